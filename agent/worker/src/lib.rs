@@ -14,6 +14,7 @@ mod error_chain;
 mod hardware;
 mod mount_table;
 mod random;
+mod watching;
 
 // Names and connections that several parts share.
 mod build_containers;

@@ -11,6 +11,7 @@ use proto::dispatch as w;
 
 use super::{ContainerError, Entry, HostContainers};
 use crate::manager_session::ManagerSession;
+use crate::watching;
 
 /// Longest wait for a manager, and for the addresses that it chooses.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
@@ -63,10 +64,9 @@ impl HostContainers {
                 )),
             })?;
         }
-        let mut attachments = self.tasks.attachments.follow();
         let is_there = || self.cluster_addresses(&entry.id).len() >= wanted.len();
-        let came = tokio::time::timeout(ANSWER_LIMIT, attachments.wait_for(|_| is_there())).await;
-        if came.is_err() {
+        let came = watching::until(self.tasks.attachments.follow(), is_there);
+        if tokio::time::timeout(ANSWER_LIMIT, came).await.is_err() {
             return Err(ContainerError::Internal(format!(
                 "no manager gave the container {} an address in its networks within {} s",
                 config.name,

@@ -13,6 +13,7 @@ use tonic::{Response, Status};
 
 use super::{Events, HostService, broken};
 use crate::containers::{ContainerError, Entry, HostContainers, StopOptions};
+use crate::watching;
 
 /// Number of the signal that ends a program at once (signal(7)).
 const SIGKILL: i32 = 9;
@@ -149,8 +150,8 @@ pub(super) async fn remove(host: &HostService, r: w::RemoveContainerRequest) -> 
 
 /// Waits until a container is removed.
 async fn wait_for_removal(containers: &HostContainers, entry: &Entry) -> Result<(), ContainerError> {
-    let is_over = |r: &Record| containers.get(&entry.id).is_none() || r.phase == Phase::Dead;
-    let _ = entry.follow().wait_for(is_over).await;
+    let is_over = || containers.get(&entry.id).is_none() || entry.record().phase == Phase::Dead;
+    watching::until(entry.follow(), is_over).await;
     if containers.get(&entry.id).is_none() {
         return Ok(());
     }
@@ -201,16 +202,15 @@ async fn outcome(
     until: Until,
     ends: u64,
 ) -> w::WaitContainerReply {
-    let mut record = entry.follow();
     let error = match until {
         Until::NotRunning => {
             let is_over = |r: &Record| !r.phase.has_program() && r.phase != Phase::Restarting;
-            let _ = record.wait_for(is_over).await;
+            let _ = entry.follow().wait_for(is_over).await;
             String::new()
         }
         Until::NextExit => {
-            let is_gone = || containers.get(&entry.id).is_none();
-            let _ = record.wait_for(|r| r.ends > ends || is_gone()).await;
+            let is_over = || entry.record().ends > ends || containers.get(&entry.id).is_none();
+            watching::until(entry.follow(), is_over).await;
             String::new()
         }
         Until::Removed => {
