@@ -13,6 +13,7 @@ The tests need no other network than loopback.
 """
 
 import base64
+import concurrent.futures
 import contextlib
 import datetime
 import hashlib
@@ -1528,6 +1529,23 @@ class Networks(Case):
         with self.assertRaises(APIError) as caught:
             self.start(network=closed.name)
         self.assertRegex(str(caught.exception), "not manually attachable")
+
+    def test_containers_join_and_leave_an_overlay_network_at_the_same_time(self):
+        overlay = self.network(driver="overlay", attachable=True)
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            outputs = pool.map(lambda n: self.output(["echo", str(n)], network=overlay.name), range(40))
+            self.assertEqual([int(output) for output in outputs], list(range(40)))
+
+    def test_a_container_that_starts_again_at_once_stays_in_its_overlay_networks(self):
+        both = self.network(driver="overlay", attachable=True, enable_ipv6=True)
+        plain = self.network(driver="overlay", attachable=True, ipam=types.IPAMConfig(pool_configs=[types.IPAMPool(subnet="10.80.0.0/24")]))
+        server = self.start(["httpd", "-f", "-p", "80", "-h", "/bin"], name=self.name(), network=plain.name)
+        for address in [None, "10.80.0.77"]:
+            client = self.create(["wget", "--spider", f"http://{server.name}/busybox"], network=both.name)
+            plain.connect(client, ipv4_address=address)
+            for _ in range(10):
+                client.start()
+                self.assertEqual(client.wait()["StatusCode"], 0, client.logs(tail=3))
 
     def test_an_inspection_shows_overlay_networks(self):
         overlay = self.network(driver="overlay", attachable=True)

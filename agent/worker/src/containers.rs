@@ -84,6 +84,8 @@ pub(crate) struct Entry {
     live: Mutex<LiveNetwork>,
     /// Held while the networks of the running container change.
     network_change: tokio::sync::Mutex<()>,
+    /// Held while the container joins networks of the cluster, or leaves them after its end.
+    cluster_change: tokio::sync::Mutex<()>,
     requests: mpsc::Sender<Request>,
     /// Number of clients that wait for the start of the program, to attach to it.
     attaching: AtomicUsize,
@@ -248,6 +250,7 @@ impl HostContainers {
             health: watch::Sender::default(),
             live: Mutex::new(live),
             network_change: tokio::sync::Mutex::default(),
+            cluster_change: tokio::sync::Mutex::default(),
             requests,
             attaching: AtomicUsize::new(0),
         });

@@ -1,11 +1,13 @@
 //! Connects containers that belong to no service to networks of the cluster. A manager chooses their addresses.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::host_network::HostAddress;
 use agent_core::single::Phase;
+use model::object::Task;
 use model::spec::NetworkAttachment;
 use proto::dispatch as w;
 
@@ -40,6 +42,8 @@ impl HostContainers {
     ) -> Result<Vec<HostAddress>, ContainerError> {
         let (config, names) = (entry.config(), super::launch::names(entry, &entry.config()));
         let image = config.task.as_ref().and_then(|t| t.container.as_ref());
+        let _change = entry.cluster_change.lock().await;
+        let mut services = Vec::new();
         for network in wanted {
             let ManagerSession { mut client, session } = self.manager(&network.name).await?;
             let mut network = network.clone();
@@ -51,7 +55,7 @@ impl HostContainers {
                 network: Some((&network).into()),
             };
             let attached = client.attach_container(request).await;
-            attached.map_err(|status| match status.code() {
+            let attached = attached.map_err(|status| match status.code() {
                 tonic::Code::NotFound => ContainerError::NoNetwork { name: network.name },
                 tonic::Code::FailedPrecondition => ContainerError::Forbidden(status.message().into()),
                 tonic::Code::AlreadyExists | tonic::Code::InvalidArgument => {
@@ -63,8 +67,16 @@ impl HostContainers {
                     status.message()
                 )),
             })?;
+            services.push(attached.into_inner().service);
         }
-        let is_there = || self.cluster_addresses(&entry.id).len() >= wanted.len();
+        // This host may still know the attachments of the container's last run. Their addresses are no longer its own.
+        let addresses = |service: &String| {
+            let mut tasks = self.tasks.attachments.of_container(&entry.id);
+            // Managers of older versions do not name the service.
+            tasks.retain(|task| service.is_empty() || task.service.to_string() == *service);
+            self.addresses_of(&tasks)
+        };
+        let is_there = || services.iter().all(|service| !addresses(service).is_empty());
         let came = watching::until(self.tasks.attachments.follow(), is_there);
         if tokio::time::timeout(ANSWER_LIMIT, came).await.is_err() {
             return Err(ContainerError::Internal(format!(
@@ -73,13 +85,17 @@ impl HostContainers {
                 ANSWER_LIMIT.as_secs()
             )));
         }
-        Ok(self.cluster_addresses(&entry.id))
+        Ok(services.iter().flat_map(addresses).collect())
     }
 
     /// The addresses of a container in networks of the cluster.
     pub(super) fn cluster_addresses(&self, container: &str) -> Vec<HostAddress> {
+        self.addresses_of(&self.tasks.attachments.of_container(container))
+    }
+
+    fn addresses_of(&self, attachments: &[Arc<Task>]) -> Vec<HostAddress> {
         let mut addresses = Vec::new();
-        for task in self.tasks.attachments.of_container(container) {
+        for task in attachments {
             for (network, address) in &task.addresses {
                 if let Some(network) = self.cluster_network(*network) {
                     addresses.push(HostAddress {
@@ -116,6 +132,21 @@ impl HostContainers {
         }
     }
 
+    /// Disconnects a container from all networks of the cluster, unless it was started again in the meantime.
+    pub(super) async fn leave_cluster_if_ended(&self, entry: &Entry) {
+        let has_ended = || match entry.record().phase {
+            Phase::Running | Phase::Paused | Phase::Starting | Phase::Restarting => false,
+            Phase::Created | Phase::Exited | Phase::Removing | Phase::Dead => true,
+        };
+        // A start holds the lock until it has its addresses, and other containers must not wait for that.
+        if has_ended() {
+            let _change = entry.cluster_change.lock().await;
+            if has_ended() {
+                self.leave_cluster(&entry.id, "").await;
+            }
+        }
+    }
+
     /// Gives running containers the addresses that managers choose later, and gives back those of containers that ended while no manager
     /// answered. Never returns.
     pub(crate) async fn follow_attachments(self: Arc<Self>) {
@@ -127,17 +158,12 @@ impl HostContainers {
                 .collect();
             containers.dedup();
             for container in containers {
-                let entry = self.get(&container);
-                match entry.as_ref().map(|entry| entry.record().phase) {
-                    Some(Phase::Running | Phase::Paused) => {
-                        if let Some(entry) = entry {
-                            self.take_new_addresses(&entry).await;
-                        }
+                match self.get(&container) {
+                    Some(entry) if matches!(entry.record().phase, Phase::Running | Phase::Paused) => {
+                        self.take_new_addresses(&entry).await;
                     }
-                    Some(Phase::Starting | Phase::Restarting) => {}
-                    Some(Phase::Created | Phase::Exited | Phase::Removing | Phase::Dead) | None => {
-                        self.leave_cluster(&container, "").await;
-                    }
+                    Some(entry) => self.leave_cluster_if_ended(&entry).await,
+                    None => self.leave_cluster(&container, "").await,
                 }
             }
             if attachments.changed().await.is_err() {
@@ -148,7 +174,7 @@ impl HostContainers {
 
     /// Changes the addresses of a running container if the managers chose other ones.
     async fn take_new_addresses(&self, entry: &Entry) {
-        let addresses = |list: &[HostAddress]| -> Vec<IpAddr> {
+        let addresses = |list: &[HostAddress]| -> BTreeSet<IpAddr> {
             let of_cluster = list
                 .iter()
                 .filter(|a| a.network.vni < agent_core::host_network::FIRST_NUMBER);

@@ -190,7 +190,7 @@ impl Worker {
         if !matches!(entry.record().phase, Phase::Restarting | Phase::Starting) {
             host.networks.leave(&entry.id);
             let (host, entry) = (host.clone(), entry.clone());
-            tokio::spawn(async move { host.leave_cluster(&entry.id, "").await });
+            tokio::spawn(async move { host.leave_cluster_if_ended(&entry).await });
         }
         if let Ok(task) = entry.as_task(&addresses) {
             host.tasks.release_volumes(&task, &entry.id).await;

@@ -2,6 +2,7 @@
 
 use manager_core::autoscale::TaskUsage;
 use manager_core::{State, admit};
+use model::object::Key;
 use model::{Bytes, NanoCpus, NodeId};
 use proto::authz::Caller;
 use proto::convert::WireError;
@@ -214,8 +215,15 @@ impl Dispatcher for DispatcherRpc {
         let decide = move |state: &State, now, ids: &mut RandomIds| {
             admit::attach_container(state, node, &wanted, now, ids)
         };
-        cluster.writer.write(decide).await?;
-        Ok(Response::new(wire::AttachContainerReply {}))
+        let (admitted, _) = cluster.writer.write(decide).await?;
+        let Some(Key::Service(service)) = admitted.keys.first() else {
+            return Err(Status::internal(
+                "the manager made no attachment for the container",
+            ));
+        };
+        Ok(Response::new(wire::AttachContainerReply {
+            service: service.to_string(),
+        }))
     }
 
     async fn detach_container(
