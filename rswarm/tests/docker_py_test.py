@@ -22,6 +22,7 @@ import io
 import json
 import os
 import pathlib
+import random
 import re
 import socket
 import struct
@@ -734,6 +735,12 @@ class Attach(Case):
         output = container.attach(stream=True, demux=True)
         container.start()
         self.assertEqual(sorted(output, key=str), sorted([(b"out\n", None), (None, b"err\n")], key=str))
+
+    def test_attach_ends_when_a_container_is_removed_before_its_start(self):
+        container = self.create()
+        output = container.attach(stream=True)
+        container.remove()
+        self.assertEqual(list(output), [])
 
     def test_earlier_output_is_not_lost(self):
         container = self.start(["echo", "out"])
@@ -1560,6 +1567,54 @@ class Networks(Case):
         free, used = self.network(labels={label: ""}), self.network(labels={label: ""})
         self.start(network=used.name)
         self.assertEqual(self.docker.networks.prune(filters={"label": label})["NetworksDeleted"], [free.name])
+
+
+class ManyClients(Case):
+    """Clients that change the same containers at the same time."""
+
+    def test_each_request_gets_an_answer_and_nothing_stays(self):
+        api, label = self.api, self.name()
+        names = [self.name() for _ in range(3)]
+        networks = [self.network().name, self.network(driver="overlay", attachable=True).name]
+
+        def clean():
+            for container in api.containers(all=True, filters={"label": label}):
+                with contextlib.suppress(NotFound):
+                    api.remove_container(container, force=True)
+
+        self.addCleanup(clean)
+
+        def create(name, network, chance):
+            command = chance.choice([PATIENT, PATIENT, ["echo"]])
+            options = chance.choice([{}, {"auto_remove": True}, {"restart_policy": {"Name": "always"}}])
+            self.docker.containers.create(IMAGE, command, name=name, network=network, labels=[label], **options)
+
+        def client(seed):
+            chance = random.Random(seed)
+            for _ in range(150):
+                name, network = chance.choice(names), chance.choice(networks)
+                calls = [
+                    lambda: create(name, network, chance),
+                    lambda: api.start(name),
+                    lambda: api.stop(name, timeout=0),
+                    lambda: api.restart(name, timeout=0),
+                    lambda: api.kill(name),
+                    lambda: (api.pause(name), api.unpause(name)),
+                    lambda: api.rename(name, chance.choice(names)),
+                    lambda: api.update_container(name, cpu_shares=512),
+                    lambda: api.connect_container_to_network(name, network),
+                    lambda: api.disconnect_container_from_network(name, network),
+                    lambda: api.remove_container(name, force=True),
+                ]
+                try:
+                    chance.choice(calls)()
+                except APIError as error:
+                    # Many requests do not fit the state of the container, but the daemon itself must never fail.
+                    self.assertLess(error.status_code, 500, error)
+
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            list(pool.map(client, range(8)))
+        # The clean-up fails if a container cannot be removed, or if it stays a member of a network.
 
 
 class Volumes(Case):

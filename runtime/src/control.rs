@@ -108,18 +108,24 @@ impl Runtime {
         let dir = self.dir(id);
         let identity: ContainerIdentity =
             state_dir::read(&dir, IDENTITY).ok_or_else(|| StopError::Unknown { id: id.into() })?;
-        let running = state_dir::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
-        if running.is_none() {
-            return Err(StopError::NotRunning { id: id.into() });
-        }
-        if !frozen {
-            return self.resume(id);
-        }
-        freezer::pause(&identity.cgroups).map_err(|source| StopError::Freeze {
-            id: id.into(),
-            action: "pause",
-            source,
-        })
+        let check_runs = || {
+            let running = state_dir::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
+            running
+                .map(drop)
+                .ok_or_else(|| StopError::NotRunning { id: id.into() })
+        };
+        check_runs()?;
+        let done = if frozen {
+            freezer::pause(&identity.cgroups).map_err(|source| StopError::Freeze {
+                id: id.into(),
+                action: "pause",
+                source,
+            })
+        } else {
+            self.resume(id)
+        };
+        // The cgroups of a container that ends at the same time vanish.
+        done.or_else(|error| check_runs().and(Err(error)))
     }
 
     fn deliver(&self, id: &str, signal: i32) -> Result<(), StopError> {

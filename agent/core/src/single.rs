@@ -79,6 +79,11 @@ impl Phase {
             Self::Created | Self::Restarting | Self::Exited | Self::Removing | Self::Dead => false,
         }
     }
+
+    /// Whether the removal of the container has begun. Then it never starts again, and its settings cannot change.
+    pub fn is_removed(self) -> bool {
+        matches!(self, Self::Removing | Self::Dead)
+    }
 }
 
 /// The next step after the end of a running program.
@@ -208,6 +213,10 @@ pub enum Input {
         /// The present time, in milliseconds since 1970.
         at_ms: u64,
     },
+    /// [`Effect::Freeze`] succeeded.
+    Frozen,
+    /// [`Effect::Freeze`] failed, so the processes continue or have ended.
+    FreezeFailed,
     /// The program ended.
     Ended(Exit),
     /// The time [`Record::restart_at`] has come.
@@ -227,7 +236,7 @@ pub enum Effect {
     Stop,
     /// Send a signal.
     Signal(i32),
-    /// Freeze all processes of the container.
+    /// Freeze all processes of the container. [`Input::Frozen`] or [`Input::FreezeFailed`] follows.
     Freeze,
     /// Let the frozen processes continue.
     Thaw,
@@ -332,6 +341,8 @@ pub fn next(record: &Record, input: &Input, now: Timestamp) -> Result<Decision, 
         Input::SetPolicy(policy) => Ok(step.set_policy(*policy)),
         Input::Launched { at_ms } => Ok(step.launched(*at_ms)),
         Input::LaunchFailed { code, error, at_ms } => Ok(step.launch_failed(*code, error, *at_ms)),
+        Input::Frozen => Ok(step.frozen()),
+        Input::FreezeFailed => Ok(step.freeze_failed()),
         Input::Ended(exit) => Ok(step.ended(*exit)),
         Input::RestartIsDue if record.phase == Phase::Restarting => Ok(step.restart_by_policy()),
         Input::RestartIsDue => Ok(step.unchanged()),
@@ -422,6 +433,10 @@ impl Step {
     }
 
     fn restart(mut self) -> Result<Decision, Refusal> {
+        // Another user waits for the removal.
+        if matches!(self.record.after_end, AfterEnd::Remove { .. }) {
+            return Err(Refusal::IsRemoved);
+        }
         match self.record.phase {
             Phase::Starting | Phase::Running | Phase::Paused => {
                 self.record.after_end = AfterEnd::Start;
@@ -457,13 +472,22 @@ impl Step {
             Phase::Running => {
                 self.record.phase = Phase::Paused;
                 self.effects.push(Effect::Freeze);
-                self.emit(Event::Pause);
                 Ok(self.done())
             }
             Phase::Paused => Err(Refusal::AlreadyPaused),
             Phase::Starting | Phase::Restarting => Err(Refusal::IsRestarting),
             Phase::Created | Phase::Exited | Phase::Removing | Phase::Dead => Err(Refusal::NotRunning),
         }
+    }
+
+    fn frozen(mut self) -> Decision {
+        self.emit(Event::Pause);
+        self.done()
+    }
+
+    fn freeze_failed(mut self) -> Decision {
+        self.record.phase = Phase::Running;
+        self.done()
     }
 
     fn unpause(mut self) -> Result<Decision, Refusal> {

@@ -265,6 +265,13 @@ fn requests_lead_to_these_steps() {
             "freeze thaw",
         ),
         (
+            "a pause that fails",
+            always.clone(),
+            vec![Input::Pause, Input::FreezeFailed],
+            Phase::Running,
+            "freeze",
+        ),
+        (
             "a removal that failed is repeated",
             Record::default(),
             vec![rm(false), Input::RemovalFailed("busy".into()), rm(false)],
@@ -338,6 +345,19 @@ fn requests_that_do_not_fit_the_state_are_refused() {
             (false, record, Vec::new())
         );
     }
+}
+
+#[test]
+fn a_restart_does_not_cancel_a_removal() {
+    let remove = Input::Remove {
+        force: true,
+        volumes: false,
+    };
+    let (killed, _) = run(running(RestartPolicy::No), &[(SECOND, remove)]);
+    assert_eq!(
+        next(&killed, &Input::Restart, Timestamp(SECOND)),
+        Err(Refusal::IsRemoved)
+    );
 }
 
 #[test]

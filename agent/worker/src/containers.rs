@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use agent_core::single::{Exit, Found, Input, Phase, Record};
+use agent_core::single::{Exit, Found, Input, Phase, Record, Refusal};
 use model::TaskId;
 use parking_lot::Mutex;
 use prost::Message;
@@ -82,8 +82,8 @@ pub(crate) struct Entry {
     record: watch::Sender<Record>,
     health: watch::Sender<HealthReport>,
     live: Mutex<LiveNetwork>,
-    /// Held while the networks of the running container change.
-    network_change: tokio::sync::Mutex<()>,
+    /// Held during each change of the container, from its creation to its removal, so that the changes follow one another.
+    turn: tokio::sync::Mutex<()>,
     /// Held while the container joins networks of the cluster, or leaves them after its end.
     cluster_change: tokio::sync::Mutex<()>,
     requests: mpsc::Sender<Request>,
@@ -96,7 +96,21 @@ struct Request {
     input: Input,
     /// How to stop the program, if the request does that.
     stop: StopOptions,
-    reply: oneshot::Sender<Result<bool, ContainerError>>,
+    reply: oneshot::Sender<Result<Handled, ContainerError>>,
+}
+
+/// The answer of the worker to a request.
+pub(crate) struct Handled {
+    /// Whether the request changed anything. A start of a running container does not.
+    pub(crate) changed: bool,
+    /// Number of the container's last run before the request, as [`Record::starts`] counts.
+    pub(crate) run: u64,
+}
+
+/// The right to change the settings of a container. Its other changes wait until this value is dropped.
+struct Turn<'a> {
+    entry: &'a Entry,
+    _held: tokio::sync::MutexGuard<'a, ()>,
 }
 
 /// How a request wants a program to be stopped. Absent values come from the container.
@@ -117,7 +131,7 @@ impl Entry {
         self.record.borrow().clone()
     }
 
-    /// Follows the record of the container. The sender is dropped after the container was removed.
+    /// Follows the record of the container. The last change comes after the container was removed.
     pub(crate) fn follow(&self) -> watch::Receiver<Record> {
         self.record.subscribe()
     }
@@ -136,7 +150,7 @@ impl Entry {
     ///
     /// # Errors
     /// The state of the container does not allow the change, or the program could not start.
-    pub(crate) async fn ask(&self, input: Input, stop: StopOptions) -> Result<bool, ContainerError> {
+    pub(crate) async fn ask(&self, input: Input, stop: StopOptions) -> Result<Handled, ContainerError> {
         let gone = || ContainerError::NoContainer {
             name: self.config().name.clone(),
         };
@@ -144,6 +158,35 @@ impl Entry {
         let request = Request { input, stop, reply };
         self.requests.send(request).await.map_err(|_| gone())?;
         answer.await.map_err(|_| gone())?
+    }
+
+    /// Waits until no other change of the container is in progress. `verb` names the own change, for errors.
+    ///
+    /// # Errors
+    /// The container is being removed.
+    async fn turn(&self, verb: &'static str) -> Result<Turn<'_>, ContainerError> {
+        let held = self.turn.lock().await;
+        if self.record().phase.is_removed() {
+            return Err(self.refused(verb, Refusal::IsRemoved));
+        }
+        Ok(Turn {
+            entry: self,
+            _held: held,
+        })
+    }
+
+    /// The error for a request that the state of the container does not allow.
+    pub(crate) fn refused(&self, verb: &'static str, why: Refusal) -> ContainerError {
+        let name = self.config().name.clone();
+        ContainerError::State { verb, name, why }
+    }
+
+    /// Waits until the start of the run with this number has succeeded or failed. Returns `false` if the container is removed before.
+    pub(crate) async fn wait_for_start(&self, run: u64) -> bool {
+        let has_started = |r: &Record| r.starts >= run && r.phase != Phase::Starting;
+        let mut record = self.follow();
+        let last = record.wait_for(|r| has_started(r) || r.phase.is_removed()).await;
+        last.is_ok_and(|r| has_started(&r))
     }
 
     /// Announces a client that attaches to the program when it starts, so that the program's first output waits for it.
@@ -188,7 +231,9 @@ impl HostContainers {
                 continue;
             };
             let created_ms = host.tasks.runtime.inspect(&id).map_or(0, |info| info.created_ms);
-            let entry = host.add(&mut host.all.lock(), id, config, record, live, created_ms);
+            let (entry, requests) = host.new_entry(id, config, record, live, created_ms);
+            host.all.lock().insert(entry.id.clone(), entry.clone());
+            tokio::spawn(worker::run(host.clone(), entry.clone(), requests));
             let found = host.found(&entry);
             if found == Found::Running {
                 host.restore_network(&entry).await;
@@ -227,20 +272,19 @@ impl HostContainers {
         Some((config, record.unwrap_or_default(), live.unwrap_or_default()))
     }
 
-    /// Adds a container to `all`, and starts its worker.
-    fn add(
-        self: &Arc<Self>,
-        all: &mut BTreeMap<String, Arc<Entry>>,
+    /// Makes the entry of a container, and the queue of requests for its worker.
+    fn new_entry(
+        &self,
         id: String,
         config: w::ContainerConfig,
         record: Record,
         live: LiveNetwork,
         created_ms: u64,
-    ) -> Arc<Entry> {
+    ) -> (Arc<Entry>, mpsc::Receiver<Request>) {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let image = self.tasks.images.store.image(&config.image_id).ok();
         let entry = Arc::new(Entry {
-            id: id.clone(),
+            id,
             created_ms,
             image_labels: image
                 .and_then(|image| image.config.labels.clone())
@@ -249,14 +293,12 @@ impl HostContainers {
             record: watch::Sender::new(record),
             health: watch::Sender::default(),
             live: Mutex::new(live),
-            network_change: tokio::sync::Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
             cluster_change: tokio::sync::Mutex::default(),
             requests,
             attaching: AtomicUsize::new(0),
         });
-        all.insert(id, entry.clone());
-        tokio::spawn(worker::run(self.clone(), entry.clone(), queue));
-        entry
+        (entry, queue)
     }
 
     /// The program of a container, as this daemon finds it.
@@ -289,16 +331,15 @@ impl HostContainers {
     }
 
     /// Changes the configuration of a container, and writes it to the disk.
-    pub(crate) fn change_config(
+    fn change_config(
         &self,
-        entry: &Entry,
+        Turn { entry, .. }: &Turn<'_>,
         change: impl FnOnce(&mut w::ContainerConfig),
     ) -> Result<(), ContainerError> {
-        let mut config = entry.config.lock();
-        let mut changed = (**config).clone();
+        let mut changed = (*entry.config()).clone();
         change(&mut changed);
         self.write(&entry.id, CONFIG, &changed.encode_to_vec())?;
-        *config = Arc::new(changed);
+        *entry.config.lock() = Arc::new(changed);
         Ok(())
     }
 
@@ -306,16 +347,17 @@ impl HostContainers {
     pub(crate) async fn rename(&self, entry: &Entry, name: &str) -> Result<(), ContainerError> {
         let name = name.trim_start_matches('/');
         create::check_name(name)?;
+        let turn = entry.turn("rename").await?;
         {
             // The lock is held so that no other container gets the name at the same time.
             let all = self.all.lock();
             create::check_is_free(&all, name)?;
-            self.change_config(entry, |config| name.clone_into(&mut config.name))?;
+            self.change_config(&turn, |config| name.clone_into(&mut config.name))?;
         }
         // Other containers of this host find it by its new name, and no longer by the old one. In networks of the cluster, this begins
         // with its next start.
         if self.cluster_addresses(&entry.id).is_empty()
-            && let Err(error) = self.change_network(entry).await
+            && let Err(error) = self.change_network(&turn).await
         {
             tracing::warn!(%error, container = entry.id, "other containers find a renamed container by its old name");
         }

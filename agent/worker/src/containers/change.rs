@@ -15,7 +15,7 @@ use runtime::Resources;
 
 use super::create::{check_memory, policy};
 use super::launch::{self, Place};
-use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK, StopOptions};
+use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK, StopOptions, Turn};
 use crate::blocking::blocking;
 use crate::tasks::probes::HealthReport;
 
@@ -79,15 +79,25 @@ impl HostContainers {
                 "Restart policy cannot be updated because AutoRemove is enabled for the container".into(),
             ));
         }
-        let before = entry.config();
-        let mut wanted = (*before).clone();
-        change_limits(&mut wanted, &update);
-        check_memory(&wanted)?;
-        self.change_config(entry, |config| *config = wanted.clone())?;
+        self.update_limits(&entry.turn("update").await?, &update).await?;
         if let Some(restart) = update.restart {
             let input = Input::SetPolicy(policy(Some(restart)));
             entry.ask(input, StopOptions::default()).await?;
         }
+        Ok(())
+    }
+
+    async fn update_limits(
+        &self,
+        turn: &Turn<'_>,
+        update: &w::UpdateContainer,
+    ) -> Result<(), ContainerError> {
+        let entry = turn.entry;
+        let before = entry.config();
+        let mut wanted = (*before).clone();
+        change_limits(&mut wanted, update);
+        check_memory(&wanted)?;
+        self.change_config(turn, |config| *config = wanted)?;
         if !matches!(entry.record().phase, Phase::Running | Phase::Paused) {
             return Ok(());
         }
@@ -95,7 +105,7 @@ impl HostContainers {
         let resources = resources(&entry.config());
         let updated = blocking(move || runtime.update(&id, &resources)).await;
         if let Err(error) = updated.and_then(|done| done) {
-            self.change_config(entry, |config| *config = (*before).clone())?;
+            self.change_config(turn, |config| *config = (*before).clone())?;
             return Err(ContainerError::Invalid(format!(
                 "Cannot update container {}: {error}",
                 entry.id
@@ -110,6 +120,7 @@ impl HostContainers {
         entry: &Entry,
         mut wanted: proto::types::NetworkAttachment,
     ) -> Result<(), ContainerError> {
+        let turn = entry.turn("connect").await?;
         let reference = if wanted.name.is_empty() {
             wanted.network.clone()
         } else {
@@ -131,12 +142,12 @@ impl HostContainers {
             )));
         }
         let before = entry.config();
-        self.change_config(entry, |config| {
+        self.change_config(&turn, |config| {
             config.networks = networks.iter().map(Into::into).chain([wanted]).collect();
             config.networks_complete = true;
         })?;
-        if let Err(error) = self.change_network(entry).await {
-            self.change_config(entry, |config| *config = (*before).clone())?;
+        if let Err(error) = self.change_network(&turn).await {
+            self.change_config(&turn, |config| *config = (*before).clone())?;
             return Err(error);
         }
         if let Some(network) = network {
@@ -147,6 +158,7 @@ impl HostContainers {
 
     /// Takes a container out of a network of this host.
     pub(crate) async fn disconnect(&self, entry: &Entry, reference: &str) -> Result<(), ContainerError> {
+        let turn = entry.turn("disconnect").await?;
         let network = self.networks.find(reference).ok();
         let name = (network.as_ref()).map_or(reference.to_owned(), |n| n.spec.name.clone());
         let config = entry.config();
@@ -163,14 +175,14 @@ impl HostContainers {
             )));
         }
         let rest: Vec<_> = networks.iter().filter(|n| n.name != name).collect();
-        self.change_config(entry, |config| {
+        self.change_config(&turn, |config| {
             config.networks = rest.iter().map(|n| (*n).into()).collect();
             config.networks_complete = true;
         })?;
         if network.is_none() {
             self.leave_cluster(&entry.id, &name).await;
         }
-        self.change_network(entry).await?;
+        self.change_network(&turn).await?;
         if let Some(network) = network {
             self.report_network(&network, "disconnect", Some(entry));
         }
@@ -178,9 +190,7 @@ impl HostContainers {
     }
 
     /// Gives a running container the networks of its changed configuration.
-    pub(super) async fn change_network(&self, entry: &Entry) -> Result<(), ContainerError> {
-        // A manager can choose an address while a user still waits for the connection to its network.
-        let _change = entry.network_change.lock().await;
+    pub(super) async fn change_network(&self, Turn { entry, .. }: &Turn<'_>) -> Result<(), ContainerError> {
         if !matches!(entry.record().phase, Phase::Running | Phase::Paused) {
             return Ok(());
         }

@@ -187,7 +187,10 @@ impl HostContainers {
         if addresses(&known) == addresses(&present) {
             return;
         }
-        if let Err(error) = self.change_network(entry).await {
+        let Ok(turn) = entry.turn("connect").await else {
+            return;
+        };
+        if let Err(error) = self.change_network(&turn).await {
             tracing::warn!(%error, container = entry.id, "cannot give a container its new address in a network of the cluster");
         }
     }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use agent_core::single::{Record, RestartPolicy};
+use agent_core::single::{Phase, Record, RestartPolicy};
 use image::StoreError;
 use parking_lot::MutexGuard;
 use prost::Message;
 use proto::host as w;
 
 use super::{
-    CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, RECORD, launch, options, random_name,
+    CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, RECORD, launch, options, random_name, worker,
 };
 use crate::clock::now;
 use crate::container_labels::ID_DIGITS;
@@ -161,8 +161,9 @@ impl HostContainers {
             auto_remove: config.auto_remove,
             ..Record::default()
         };
+        let (entry, requests);
         // The lock is held until the container is listed, so that two containers never get the same name.
-        let entry = {
+        let turn = {
             let mut all = self.all.lock();
             config.name = config.name.trim_start_matches('/').to_owned();
             if config.name.is_empty() {
@@ -171,20 +172,23 @@ impl HostContainers {
                 check_name(&config.name)?;
                 check_is_free(&all, &config.name)?;
             }
-            self.add(&mut all, id, config, record, LiveNetwork::default(), now().0)
+            (entry, requests) = self.new_entry(id, config, record, LiveNetwork::default(), now().0);
+            all.insert(entry.id.clone(), entry.clone());
+            // Other clients find the container from now on, but their changes wait until it has its files.
+            entry.turn.try_lock()
         };
-        match self.make(&entry).await {
-            Ok(warnings) => {
-                self.events.container(&entry, "create", &[]);
-                Ok((entry, warnings))
-            }
-            Err(error) => {
-                self.all.lock().remove(&entry.id);
-                let _ = std::fs::remove_dir_all(self.folder.join(&entry.id));
-                let _ = self.tasks.runtime.remove(&entry.id).await;
-                Err(error)
-            }
+        let made = self.make(&entry).await;
+        if made.is_ok() {
+            self.events.container(&entry, "create", &[]);
+            tokio::spawn(worker::run(self.clone(), entry.clone(), requests));
+        } else {
+            self.all.lock().remove(&entry.id);
+            entry.record.send_modify(|record| record.phase = Phase::Removing);
+            let _ = std::fs::remove_dir_all(self.folder.join(&entry.id));
+            let _ = self.tasks.runtime.remove(&entry.id).await;
         }
+        drop(turn);
+        made.map(|warnings| (entry, warnings))
     }
 
     /// Replaces the IDs of networks of this host by their names. An inspection still shows the ID.

@@ -1,4 +1,4 @@
-//! Writes small files so that a crash leaves either the old or the new content.
+//! Writes small files so that a crash leaves either the old or the new content, and removes them.
 
 use std::fs;
 use std::io::{self, Write};
@@ -20,5 +20,13 @@ pub(crate) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     match path.parent() {
         Some(folder) => fs::File::open(folder)?.sync_all(),
         None => Ok(()),
+    }
+}
+
+/// Removes a folder with its files. A missing folder is no error, so an interrupted removal can be repeated.
+pub(super) fn remove_folder(path: &Path) -> Result<(), String> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
+        Ok(()) | Err(_) => Ok(()),
     }
 }

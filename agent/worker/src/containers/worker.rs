@@ -5,12 +5,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::single::{Effect, Event, Found, Input, Phase, next};
+use agent_core::single::{Effect, Event, Found, Input, Phase, Refusal, next};
 use model::Timestamp;
+use runtime::StopError;
 use tokio::sync::mpsc;
 
 use super::health::HealthWatch;
-use super::{ContainerError, Entry, HostContainers, RECORD, Request, StopOptions, exit_of, launch};
+use super::{
+    ContainerError, Entry, Handled, HostContainers, RECORD, Request, StopOptions, exit_of, files, launch,
+};
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
 use crate::error_chain::chain;
@@ -72,9 +75,11 @@ impl Worker {
         }
     }
 
-    /// Carries out an input and everything that follows from it. Returns whether it changed anything.
-    async fn handle(&mut self, input: Input) -> Result<bool, ContainerError> {
-        let verb = verb(&input);
+    /// Carries out an input and everything that follows from it.
+    async fn handle(&mut self, input: Input) -> Result<Handled, ContainerError> {
+        let entry = self.entry.clone();
+        let _turn = entry.turn.lock().await;
+        let (verb, run) = (verb(&input), entry.record().starts);
         let (mut queue, mut changed, mut failure) = (VecDeque::from([input]), None, None);
         while let Some(input) = queue.pop_front() {
             if input == Input::DaemonStarted(Found::Running) {
@@ -82,11 +87,7 @@ impl Worker {
                 self.health = HealthWatch::start(&self.host, &self.entry);
             }
             let decision =
-                next(&self.entry.record(), &input, boottime()).map_err(|why| ContainerError::State {
-                    verb,
-                    name: self.entry.config().name.clone(),
-                    why,
-                })?;
+                next(&entry.record(), &input, boottime()).map_err(|why| entry.refused(verb, why))?;
             changed.get_or_insert(decision.changed);
             let record = serde_json::to_vec(&decision.record).unwrap_or_default();
             // On a full disk the container must still be stopped, so the step goes on.
@@ -100,7 +101,10 @@ impl Worker {
         }
         match failure {
             Some(error) => Err(error),
-            None => Ok(changed.unwrap_or(false)),
+            None => Ok(Handled {
+                changed: changed.unwrap_or(false),
+                run,
+            }),
         }
     }
 
@@ -137,13 +141,15 @@ impl Worker {
                     *failure = Some(ContainerError::Internal(chain(error)));
                 }
             }
-            Effect::Freeze | Effect::Thaw => {
-                let (runtime, id, frozen) = (runtime.clone(), entry.id.clone(), effect == Effect::Freeze);
-                let done = blocking(move || runtime.freeze(&id, frozen).map_err(chain)).await;
-                if let Err(error) = done.and_then(|done| done) {
-                    *failure = Some(ContainerError::Internal(error));
-                }
+            Effect::Freeze => {
+                *failure = self.freeze(true).await.err();
+                return Some(if failure.is_some() {
+                    Input::FreezeFailed
+                } else {
+                    Input::Frozen
+                });
             }
+            Effect::Thaw => *failure = self.freeze(false).await.err(),
             Effect::Release => {
                 self.health = HealthWatch::default();
                 self.release().await;
@@ -152,6 +158,20 @@ impl Worker {
             Effect::Emit(event) => self.emit(event),
         }
         None
+    }
+
+    /// Pauses the processes of the container, or lets them continue.
+    async fn freeze(&self, frozen: bool) -> Result<(), ContainerError> {
+        let (runtime, id) = (self.host.tasks.runtime.clone(), self.entry.id.clone());
+        let done = blocking(move || runtime.freeze(&id, frozen)).await;
+        match done.map_err(ContainerError::Internal)? {
+            // The program has ended a moment ago. This worker learns that next.
+            Err(StopError::NotRunning { .. }) if frozen => {
+                Err(self.entry.refused("pause", Refusal::NotRunning))
+            }
+            Ok(()) | Err(StopError::NotRunning { .. }) => Ok(()),
+            Err(error) => Err(ContainerError::Internal(chain(error))),
+        }
     }
 
     /// Reports the end of the running program to this worker.
@@ -201,7 +221,7 @@ impl Worker {
         let (host, entry) = (&self.host, &self.entry);
         let folder = host.folder.join(&entry.id);
         let removed = match host.tasks.runtime.remove(&entry.id).await {
-            Ok(()) => blocking(move || std::fs::remove_dir_all(folder).map_err(|e| e.to_string()))
+            Ok(()) => blocking(move || files::remove_folder(&folder))
                 .await
                 .and_then(|done| done),
             Err(error) => Err(chain(error)),
@@ -253,7 +273,7 @@ fn verb(input: &Input) -> &'static str {
         Input::Stop | Input::Ended(_) => "stop",
         Input::Restart => "restart",
         Input::Kill { .. } => "kill",
-        Input::Pause => "pause",
+        Input::Pause | Input::Frozen | Input::FreezeFailed => "pause",
         Input::Unpause => "unpause",
         Input::Remove { .. } | Input::RemovalFailed(_) => "remove",
         Input::SetPolicy(_) => "update",

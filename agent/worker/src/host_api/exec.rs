@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::single::{Phase, Record};
+use agent_core::single::Record;
 use proto::host as w;
 use runtime::{ContainerState, ExecConfig, ExecError, ExecSession, Runtime, Terminal};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -78,9 +78,12 @@ pub(super) async fn start(
         let is_running = matches!(info.state, ContainerState::Running { .. });
         if let Some(entry) = entry.filter(|_| !is_running) {
             let (runtime, client) = (host.runtime.clone(), entry.announce_client());
+            // A start that has begun already is the one that this client waits for.
+            let record = entry.record();
+            let run = record.starts + u64::from(!record.phase.has_program());
             tokio::spawn(async move {
                 let session = tokio::select! {
-                    session = attach_at_start(&runtime, &entry, start.stdin) => session,
+                    session = attach_at_start(&runtime, &entry, run, start.stdin) => session,
                     () = sender.closed() => return,
                 };
                 drop(client);
@@ -211,16 +214,16 @@ fn status(error: &ExecError) -> Status {
     }
 }
 
-/// Waits until a container starts, and attaches to its program, as [`attach`] does.
+/// Waits until the run with this number starts, and attaches to its program, as [`attach`] does.
 async fn attach_at_start(
     runtime: &Runtime,
     entry: &Entry,
+    run: u64,
     stdin: bool,
 ) -> Result<Option<ExecSession>, Status> {
-    let starts = entry.record().starts;
-    let has_started = |r: &Record| r.starts > starts && r.phase != Phase::Starting;
-    // The sender lives as long as the entry.
-    let _ = entry.follow().wait_for(has_started).await;
+    if !entry.wait_for_start(run).await {
+        return Ok(None);
+    }
     let error = entry.record().error;
     if !error.is_empty() {
         return Err(Status::failed_precondition(error));

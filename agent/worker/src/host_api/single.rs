@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::single::{Input, Phase, Record};
+use agent_core::single::{Input, Phase, Record, Refusal};
 use proto::host as w;
 use proto::host::change_container_request::Change;
 use proto::host::wait_container_request::Until;
@@ -66,32 +66,30 @@ pub(super) async fn change(
     };
     let none = StopOptions::default();
     let changed = match change {
-        Change::Start(_) => entry.ask(Input::Start, none).await?,
+        Change::Start(_) => entry.ask(Input::Start, none).await?.changed,
         Change::Stop(options) => {
-            let runs = entry.record().starts;
-            let changed = entry.ask(Input::Stop, stop_options(&options)?).await?;
-            wait_for_end(&entry, runs).await;
-            changed
+            let handled = entry.ask(Input::Stop, stop_options(&options)?).await?;
+            wait_for_end(&entry, handled.run).await;
+            handled.changed
         }
         Change::Restart(options) => {
-            let runs = entry.record().starts;
-            entry.ask(Input::Restart, stop_options(&options)?).await?;
-            wait_for_start(&entry, runs).await?
+            let handled = entry.ask(Input::Restart, stop_options(&options)?).await?;
+            wait_for_restart(&entry, handled.run).await?;
+            true
         }
         Change::Kill(text) => {
             let signal = signal(&text)?.unwrap_or(SIGKILL);
             let (stop_signal, _) = host.containers.stop_options(&entry);
             let is_final = signal == SIGKILL || signal == stop_signal;
-            let runs = entry.record().starts;
-            let changed = entry.ask(Input::Kill { signal, is_final }, none).await?;
+            let handled = entry.ask(Input::Kill { signal, is_final }, none).await?;
             if signal == SIGKILL {
                 // As in Docker, clients may remove the container next.
-                let _ = tokio::time::timeout(KILL_LIMIT, wait_for_end(&entry, runs)).await;
+                let _ = tokio::time::timeout(KILL_LIMIT, wait_for_end(&entry, handled.run)).await;
             }
-            changed
+            handled.changed
         }
-        Change::Pause(_) => entry.ask(Input::Pause, none).await?,
-        Change::Unpause(_) => entry.ask(Input::Unpause, none).await?,
+        Change::Pause(_) => entry.ask(Input::Pause, none).await?.changed,
+        Change::Unpause(_) => entry.ask(Input::Unpause, none).await?.changed,
         Change::Rename(name) => {
             let old = entry.config().name.clone();
             host.containers.rename(&entry, &name).await?;
@@ -111,20 +109,21 @@ pub(super) async fn change(
     })
 }
 
-/// Waits until the program of the run `runs` has ended.
-async fn wait_for_end(entry: &Entry, runs: u64) {
-    let is_over = |r: &Record| !r.phase.has_program() || r.starts != runs;
+/// Waits until the program of the run with this number has ended.
+async fn wait_for_end(entry: &Entry, run: u64) {
+    let is_over = |r: &Record| !r.phase.has_program() || r.starts != run;
     // The sender lives as long as the entry.
     let _ = entry.follow().wait_for(is_over).await;
 }
 
-/// Waits until a run after `runs` has started.
-async fn wait_for_start(entry: &Entry, runs: u64) -> Result<bool, ContainerError> {
-    let is_started = |r: &Record| r.starts > runs && r.phase != Phase::Starting;
-    let _ = entry.follow().wait_for(is_started).await;
+/// Waits until a run after `run` has started.
+async fn wait_for_restart(entry: &Entry, run: u64) -> Result<(), ContainerError> {
+    if !entry.wait_for_start(run + 1).await {
+        return Err(entry.refused("restart", Refusal::IsRemoved));
+    }
     let record = entry.record();
     if record.error.is_empty() {
-        return Ok(true);
+        return Ok(());
     }
     Err(ContainerError::Start {
         code: record.exit_code,
