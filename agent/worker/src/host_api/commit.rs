@@ -17,11 +17,15 @@ use crate::tasks::container_config::env;
 pub(super) async fn changes(host: &HostService, reference: &str) -> Result<w::ContainerChangesReply, Status> {
     use w::container_change::Kind;
     let (runtime, info) = (host.runtime.clone(), host.find(reference)?);
+    let id = info.id.clone();
     let found = blocking(move || runtime.changed_files(&info.id))
         .await
         .map_err(broken)?;
-    let found =
-        found.map_err(|e| Status::internal(format!("cannot read the files of the container: {e}")))?;
+    let found = found.map_err(|e| {
+        // Another client may have removed the container in the meantime.
+        let failed = || Status::internal(format!("cannot read the files of the container: {e}"));
+        host.find(&id).err().unwrap_or_else(failed)
+    })?;
     let change = |change: runtime::FileChange| w::ContainerChange {
         kind: match change.kind {
             ChangeKind::Modified => Kind::Modified,
