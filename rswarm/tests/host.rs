@@ -10,6 +10,10 @@ mod begins;
 mod bollard_client;
 #[path = "common/check.rs"]
 mod check;
+#[path = "host/clients.rs"]
+mod clients;
+#[path = "host/compose.rs"]
+mod compose;
 #[path = "host/containers.rs"]
 mod containers;
 #[path = "host/docker_api.rs"]
@@ -41,7 +45,8 @@ use std::time::{Duration, Instant};
 
 use begins::begins;
 use check::{contains, equal};
-use libtest_mimic::{Arguments, Failed, Trial};
+use clients::Needs;
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 use serde_json::Value;
 use wait::until;
@@ -56,14 +61,31 @@ fn main() -> ExitCode {
         println!("skipped: the tests of a whole host need root and /bin/busybox (Debian: busybox-static)");
         return ExitCode::SUCCESS;
     }
-    type Test = fn(&mut Host) -> Result<(), Failed>;
-    let all: &[(&'static str, Test)] = &[
-        // The longest are first: the others run beside them.
-        ("docker-py manages everything of a daemon", docker_api::docker_py),
+    // The longest are first: the others run beside them.
+    let with_programs: [(&str, Test, Needs); 5] = [
+        (
+            "docker-py manages everything of a daemon",
+            docker_api::docker_py,
+            Needs::DockerPy,
+        ),
+        (
+            "docker-compose runs five applications",
+            compose::five_files,
+            Needs::Compose,
+        ),
         (
             "the docker command works with a cluster",
             docker_api::docker_command,
+            Needs::Docker,
         ),
+        (
+            "an SSH agent of the user answers commands of a build",
+            ssh_agent::answers_commands,
+            Needs::Ssh,
+        ),
+        ("a Git repository is built", repository::is_built, Needs::Git),
+    ];
+    let others: &[(&str, Test)] = &[
         ("a stack is deployed, changed, rolled and removed", stack),
         ("exit codes say how a rollout ended", exit_codes),
         ("a refused command changes nothing", refusals),
@@ -71,11 +93,6 @@ fn main() -> ExitCode {
         ("a slow start of the daemon replaces no container", slow_start),
         ("a failed task is replaced and says why", replacement),
         ("an image is built by commands", builds),
-        (
-            "an SSH agent of the user answers commands of a build",
-            ssh_agent::answers_commands,
-        ),
-        ("a Git repository is built", repository::is_built),
         ("volumes show what their options say", volumes),
         ("a service has the network of its node", node_network),
         ("what a host keeps is closed to its other users", closed_to_others),
@@ -109,31 +126,42 @@ fn main() -> ExitCode {
         ("a quiet cluster writes nothing", quiet),
         ("a thousand starts and stops leave nothing behind", cycles),
     ];
-    let trials = all
-        .iter()
-        .map(|(name, test)| {
-            let trial = Trial::test(*name, move || {
-                if !apart::is_apart() {
-                    begins(name);
-                    return apart::run(name);
-                }
-                let before = machine();
-                let mut host = Host::start()?;
-                let outcome = test(&mut host);
-                let log = host.log();
-                let left = host.end();
-                if outcome.is_err() || left.is_err() {
-                    eprintln!("the daemon's last lines:\n{log}");
-                }
-                outcome?;
-                left?;
-                equal(machine(), before)
-            });
-            // These take long: `.ci/all` runs them.
-            trial.with_ignored_flag(name.starts_with("a thousand") || name.starts_with("a slow start"))
-        })
-        .collect();
-    libtest_mimic::run(&args, trials).exit_code()
+    let all = (with_programs.into_iter())
+        .map(|(name, test, needs)| (name, test, Some(needs)))
+        .chain(others.iter().map(|(name, test)| (*name, *test, None)));
+    let trials = all.map(|(name, test, needs)| {
+        let trial = Trial::ignorable_test(name, move || {
+            if apart::is_apart() {
+                with_host(test)?;
+            } else if let Some(Err(advice)) = needs.map(Needs::check) {
+                return Ok(Completion::ignored_with(format!("skipped: {advice}")));
+            } else {
+                begins(name);
+                apart::run(name)?;
+            }
+            Ok(Completion::Completed)
+        });
+        // These take long: `.ci/all` runs them.
+        trial.with_ignored_flag(name.starts_with("a thousand") || name.starts_with("a slow start"))
+    });
+    libtest_mimic::run(&args, trials.collect()).exit_code()
+}
+
+type Test = fn(&mut Host) -> Result<(), Failed>;
+
+/// Runs a test with a daemon of its own, and fails if they leave anything behind.
+fn with_host(test: Test) -> Result<(), Failed> {
+    let before = machine();
+    let mut host = Host::start()?;
+    let outcome = test(&mut host);
+    let log = host.log();
+    let left = host.end();
+    if outcome.is_err() || left.is_err() {
+        eprintln!("the daemon's last lines:\n{log}");
+    }
+    outcome?;
+    left?;
+    equal(machine(), before)
 }
 
 /// What any user of the host can open, by the modes of `folder` and of all that is below it.

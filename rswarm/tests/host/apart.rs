@@ -25,8 +25,5 @@ pub(crate) fn run(test: &str) -> Result<(), Failed> {
     if !out.status.success() {
         return Err(text.into());
     }
-    for line in text.lines().filter(|line| line.contains("skipped: ")) {
-        println!("{test}: {line}");
-    }
     Ok(())
 }

@@ -1,16 +1,15 @@
 //! The Docker Engine API of a daemon: requests as Docker's clients send them, the docker command itself, and Docker's package for Python.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use libtest_mimic::Failed;
 use serde_json::{Value, json};
 
-use crate::Host;
 use crate::check::{contains, equal};
 use crate::wait::{PATIENCE, until};
+use crate::{Host, clients};
 
 /// Sends a request and returns the status, the headers, and the body as JSON.
 pub(super) fn call(
@@ -136,30 +135,7 @@ pub(super) fn requests(host: &mut Host) -> Result<(), Failed> {
 
 /// The docker command deploys a stack, shows it, changes it and removes it.
 pub(super) fn docker_command(host: &mut Host) -> Result<(), Failed> {
-    if Command::new("docker").arg("--version").output().is_err() {
-        println!("skipped: there is no docker command (Debian: docker.io)");
-        return Ok(());
-    }
-    let docker = |line: &str| -> Result<String, Failed> {
-        let done = Command::new("docker")
-            .args(line.split(' '))
-            .current_dir(host.path(""))
-            .env(
-                "DOCKER_HOST",
-                format!("unix://{}", host.path("docker.sock").display()),
-            )
-            .env("DOCKER_CONFIG", host.path("config"))
-            .stdin(Stdio::null())
-            .output()?;
-        let (text, errors) = (
-            String::from_utf8_lossy(&done.stdout),
-            String::from_utf8_lossy(&done.stderr),
-        );
-        if !done.status.success() {
-            return Err(format!("`docker {line}` ended with {}:\n{text}{errors}", done.status).into());
-        }
-        Ok(text.into_owned())
-    };
+    let docker = |line: &str| clients::run(host, Command::new("docker").args(line.split(' ')));
     host.file("key", "hidden")?;
     host.file(
         "stack.yml",
@@ -207,34 +183,10 @@ pub(super) fn docker_command(host: &mut Host) -> Result<(), Failed> {
 /// Docker's package for Python manages everything. The tests are written in Python too.
 pub(super) fn docker_py(host: &mut Host) -> Result<(), Failed> {
     const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker_py_test.py");
-    const IS_INSTALLED: &str = "import docker; assert int(docker.__version__.split('.')[0]) >= 7";
-    // Without this file, the package would read the logins of the user.
-    fs::create_dir(host.path("config"))?;
-    host.file("config/config.json", "{}")?;
-    let python = |words: &[&str]| {
-        Command::new("python3")
-            .args(words)
-            .current_dir(host.path(""))
-            .env(
-                "DOCKER_HOST",
-                format!("unix://{}", host.path("docker.sock").display()),
-            )
-            .env("DOCKER_CONFIG", host.path("config"))
-            .env("TEST_IMAGE", "web:v1")
-            .stdin(Stdio::null())
-            .output()
-    };
-    if !python(&["-c", IS_INSTALLED]).is_ok_and(|done| done.status.success()) {
-        println!("skipped: python3 has no package docker of version 7 or later (pip install docker)");
-        return Ok(());
-    }
-    let done = python(&[TESTS])?;
-    if done.status.success() {
-        return Ok(());
-    }
-    let (text, errors) = (
-        String::from_utf8_lossy(&done.stdout),
-        String::from_utf8_lossy(&done.stderr),
-    );
-    Err(format!("`python3 {TESTS}` ended with {}:\n{text}{errors}", done.status).into())
+    // After a request without an answer, each further test would wait for its own.
+    clients::run(
+        host,
+        clients::python().args(["-Wignore::ResourceWarning", TESTS, "--failfast"]),
+    )
+    .map(drop)
 }

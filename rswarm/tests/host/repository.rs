@@ -11,10 +11,7 @@ use crate::git_server::GitServer;
 
 /// By the command line and by the Docker API.
 pub(super) fn is_built(host: &mut Host) -> Result<(), Failed> {
-    let Some(server) = GitServer::start(&host.path("repositories")) else {
-        println!("skipped: there is no git");
-        return Ok(());
-    };
+    let server = GitServer::start(&host.path("repositories")).ok_or("there is no git")?;
     let address = format!("{}/shop", server.address);
     let commit = format!("#{}", server.first);
     for (number, (reference, page)) in [("", "two"), ("#v1", "one"), (&commit, "one")]

@@ -1,7 +1,6 @@
 //! Commands of a build use an SSH agent of the user.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use libtest_mimic::Failed;
@@ -22,10 +21,6 @@ fn libraries(program: &str) -> Result<Vec<String>, Failed> {
 
 /// A step lists the keys of the agent that the build gets, has its limits, and leaves no trace.
 pub(super) fn answers_commands(host: &mut Host) -> Result<(), Failed> {
-    if !Path::new(PROGRAM).exists() {
-        println!("skipped: there is no {PROGRAM} (Debian: openssh-client)");
-        return Ok(());
-    }
     let context = host.path("with-ssh");
     for file in libraries(PROGRAM)?.iter().map(String::as_str).chain([PROGRAM]) {
         let copy = context.join(file.trim_start_matches('/'));
