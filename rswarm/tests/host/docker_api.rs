@@ -183,10 +183,12 @@ pub(super) fn docker_command(host: &mut Host) -> Result<(), Failed> {
 /// Docker's package for Python manages everything. The tests are written in Python too.
 pub(super) fn docker_py(host: &mut Host) -> Result<(), Failed> {
     const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker_py_test.py");
+    let mut python = clients::python();
+    python.env("TEST_IMAGE", "web:v1");
     // After a request without an answer, each further test would wait for its own.
     clients::run(
         host,
-        clients::python().args(["-Wignore::ResourceWarning", TESTS, "--failfast"]),
+        python.args(["-Wignore::ResourceWarning", TESTS, "--failfast"]),
     )
     .map(drop)
 }
