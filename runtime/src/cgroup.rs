@@ -61,6 +61,19 @@ pub(crate) fn counts_swap(facts: &HostFacts, parent: &str) -> bool {
     }
 }
 
+/// Whether the kernel ignores memory reservations on cgroup v1. New kernels still accept the value, but do not keep it, so this tries one in
+/// an empty cgroup. `false` if that is not possible.
+pub(crate) fn ignores_reservations() -> bool {
+    const BYTES: &str = "1048576";
+    let folder = Path::new(ROOT).join(format!("memory/rswarm-trial-{}", std::process::id()));
+    let file = folder.join("memory.soft_limit_in_bytes");
+    let kept = fs::create_dir(&folder)
+        .and_then(|()| fs::write(&file, BYTES))
+        .and_then(|()| fs::read_to_string(&file));
+    let _ = fs::remove_dir(&folder);
+    kept.is_ok_and(|kept| kept.trim() != BYTES)
+}
+
 /// Returns the name of the file for the weight of a container when disks are busy. It depends on the scheduler of the disks: `None` if that
 /// one has no weights. On cgroup v2, the folder `parent` must exist, because the root folder has no such file.
 pub(crate) fn disk_weight(facts: &HostFacts, parent: &str) -> Option<String> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::cgroup;
 use crate::config::Resources;
@@ -16,6 +17,13 @@ use crate::state_dir::{self, ContainerIdentity, IDENTITY};
 const MOVES: u32 = 100;
 
 impl Runtime {
+    /// Whether [`Resources::memory_reservation`] has no effect on this host. New kernels have reservations only with cgroup v2.
+    pub fn ignores_memory_reservations(&self) -> bool {
+        // Not a fact that each start of the daemon detects: the kernel logs a warning at the first use of the setting.
+        static IGNORES: OnceLock<bool> = OnceLock::new();
+        !self.facts().cgroup_v2 && *IGNORES.get_or_init(cgroup::ignores_reservations)
+    }
+
     /// Sets new limits for a running container. Limits that are not set in `resources` are removed. If a limit cannot be
     /// changed, the old limits stay.
     ///

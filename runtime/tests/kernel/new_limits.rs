@@ -32,6 +32,18 @@ fn look(host: &Host) -> String {
     format!("cd /sys/fs/cgroup; cat {files}; grep Cpus_allowed_list /proc/self/status")
 }
 
+/// How cgroup v1 shows that there is no limit for memory.
+const NO_LIMIT: &str = "9223372036854771712";
+
+/// How cgroup v1 shows a reservation of 32 MiB on this host.
+fn reserved(host: &Host) -> &'static str {
+    if host.runtime.ignores_memory_reservations() {
+        NO_LIMIT
+    } else {
+        "33554432"
+    }
+}
+
 /// The CPUs that this process may use, such as `0-1`.
 fn all_cpus() -> Result<String, Failed> {
     let status = fs::read_to_string("/proc/self/status")?;
@@ -55,11 +67,14 @@ fn starts_with_limits(host: Host) -> Result<(), Failed> {
     };
     let (_, text) = host.run(config)?;
     let own = if is_v2 {
-        "67108864\n33554432\n50\nmax 100000\nmax\nCpus_allowed_list:\t0\n"
+        "67108864\n33554432\n50\nmax 100000\nmax\nCpus_allowed_list:\t0\n".to_owned()
     } else {
-        "67108864\n33554432\n512\n-1\nmax\nCpus_allowed_list:\t0\noom_kill_disable 1\n"
+        format!(
+            "67108864\n{}\n512\n-1\nmax\nCpus_allowed_list:\t0\noom_kill_disable 1\n",
+            reserved(&host)
+        )
     };
-    contains(&text, own)?;
+    contains(&text, &own)?;
     // The folder of this container is gone, and others have none.
     let folder = Path::new("/sys/fs/cgroup/cpuset/rswarm-test").join(host.name());
     equal(folder.exists() && !folder.join("a").exists(), !is_v2)?;
@@ -113,11 +128,11 @@ fn changes(host: Host) -> Result<(), Failed> {
             pids: 70,
             ..Resources::default()
         };
-        let none = "9223372036854771712";
+        let (none, reserved) = (NO_LIMIT, reserved(&host));
         let rows = [
             (
                 &small,
-                "67108864\n33554432\n2\n50000\n50\n0\n".to_owned(),
+                format!("67108864\n{reserved}\n2\n50000\n50\n0\n"),
                 "67108864\n33554432\n1\n50000 100000\n50\n0\n".to_owned(),
             ),
             (
@@ -127,7 +142,7 @@ fn changes(host: Host) -> Result<(), Failed> {
             ),
             (
                 &small,
-                "67108864\n33554432\n2\n50000\n50\n0\n".to_owned(),
+                format!("67108864\n{reserved}\n2\n50000\n50\n0\n"),
                 "67108864\n33554432\n1\n50000 100000\n50\n0\n".to_owned(),
             ),
             (

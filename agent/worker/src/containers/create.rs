@@ -222,6 +222,6 @@ impl HostContainers {
         self.write(&entry.id, RECORD, &record)?;
         // The configuration comes last: a folder without it is the rest of an interrupted creation.
         self.write(&entry.id, CONFIG, &entry.config().encode_to_vec())?;
-        Ok(options::warnings(&entry.config(), self.tasks.runtime.facts()))
+        Ok(options::warnings(&entry.config(), &self.tasks.runtime))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::object::Task;
 use model::spec::is_cdi_device;
 use proto::host as w;
-use runtime::{ContainerConfig, DeviceConfig, DiskLimits, HostFacts, NamespaceOf, SeccompConfig};
+use runtime::{ContainerConfig, DeviceConfig, DiskLimits, NamespaceOf, Runtime, SeccompConfig};
 use rustix::fs::FileType;
 
 use super::{ContainerError, HostContainers, change};
@@ -85,7 +85,8 @@ fn disk_limits(limits: &w::DiskLimits) -> Result<DiskLimits, ContainerError> {
 }
 
 /// Warnings for the creator of a container about settings that this host does not have.
-pub(super) fn warnings(config: &w::ContainerConfig, facts: &HostFacts) -> Vec<String> {
+pub(super) fn warnings(config: &w::ContainerConfig, runtime: &Runtime) -> Vec<String> {
+    let facts = runtime.facts();
     let options = config.options.clone().unwrap_or_default();
     let has_weight = options.disk_weight > 0 || options.disks.iter().any(|disk| disk.weight > 0);
     let rows = [
@@ -96,6 +97,10 @@ pub(super) fn warnings(config: &w::ContainerConfig, facts: &HostFacts) -> Vec<St
         (
             options.memory_swappiness.is_some() && facts.cgroup_v2,
             "The memory swappiness has no effect: hosts with cgroup v2 have one for all programs, vm.swappiness.",
+        ),
+        (
+            options.memory_reservation_bytes > 0 && runtime.ignores_memory_reservations(),
+            "The memory reservation has no effect: the kernel of this host has reservations only with cgroup v2.",
         ),
     ];
     let rows = rows.into_iter().filter(|(is_ignored, _)| *is_ignored);
