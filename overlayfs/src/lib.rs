@@ -8,6 +8,7 @@
 mod sys;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fmt::Write;
 use std::io;
@@ -29,7 +30,8 @@ const VALUE_MAX: usize = 255;
 /// Folders that overlayfs merges into one.
 #[derive(Debug, Clone, Copy)]
 pub struct Overlay<'a> {
-    /// Read-only folders, the topmost one first. There must be at least one, or at least two without `upper`.
+    /// Read-only folders, the topmost one first. A folder may occur several times. There must be at least one, or at least two
+    /// different ones without `upper`.
     pub lower: &'a [&'a Path],
     /// The folder for all changes. Without it, the mount is read-only.
     pub upper: Option<Upper<'a>>,
@@ -70,6 +72,16 @@ impl Overlay<'_> {
         }
     }
 
+    /// Returns the lower folders without repetitions, which the kernel refuses. Many images repeat a layer, above all the empty one. The
+    /// topmost occurrence of a layer hides everything that the others would show.
+    fn distinct_lower(&self) -> impl Iterator<Item = &Path> {
+        let mut seen = BTreeSet::new();
+        self.lower
+            .iter()
+            .copied()
+            .filter(move |folder| seen.insert(*folder))
+    }
+
     /// Returns all options with their values, except the lower folders.
     ///
     /// `redirect_dir` and `metacopy` are off, because changed files could otherwise refer to files of lower layers.
@@ -84,7 +96,7 @@ impl Overlay<'_> {
     /// Mounts the folders with fsconfig(2), which needs Linux 6.8.
     fn by_fsconfig(&self, attributes: MountAttrFlags) -> io::Result<OwnedFd> {
         let fs = rustix::mount::fsopen(KIND, FsOpenFlags::FSOPEN_CLOEXEC)?;
-        let lower = self.lower.iter().map(|folder| ("lowerdir+", *folder));
+        let lower = self.distinct_lower().map(|folder| ("lowerdir+", folder));
         for (key, value) in lower.chain(self.options()) {
             let (name, _open) = short(value)?;
             rustix::mount::fsconfig_set_string(fs.as_fd(), key, &*name).map_err(|e| on(value, e.into()))?;
@@ -122,7 +134,7 @@ impl Overlay<'_> {
             open.push(folder);
             Ok(name)
         };
-        let lower: Vec<String> = self.lower.iter().map(|f| name(f)).collect::<Result<_, _>>()?;
+        let lower: Vec<String> = self.distinct_lower().map(&mut name).collect::<Result<_, _>>()?;
         let mut data = format!("lowerdir={}", lower.join(":"));
         for (key, value) in self.options() {
             let value = if value.is_absolute() {

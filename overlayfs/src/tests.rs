@@ -30,7 +30,8 @@ fn every_kernel_shows_the_same_files() {
             folder
         })
         .collect();
-    let lower: Vec<&Path> = layers.iter().map(PathBuf::as_path).collect();
+    // The top layer is also the lowest one.
+    let lower: Vec<&Path> = layers.iter().chain(&layers[..1]).map(PathBuf::as_path).collect();
     let before = fs::read_to_string("/proc/self/mountinfo").unwrap();
     type Way = fn(&Overlay<'_>, MountAttrFlags) -> io::Result<OwnedFd>;
     let ways: [(&str, Way); 2] = [

@@ -1127,6 +1127,34 @@ class Images(Case):
         self.assertIn("SpaceReclaimed", self.docker.images.prune_builds())
 
 
+class RepeatedLayers(Case):
+    """Images that have the same layer several times, as BuildKit makes them with its empty layer."""
+
+    def test_all_commands_see_the_files_of_the_top_layer(self):
+        base = pathlib.Path("/bin/busybox").read_bytes()
+        old, new = tar_of({"data/": b"", "data/version": b"old"}), tar_of({"data/": b"", "data/version": b"new"})
+        layers = [tar_of({"busybox": base}), new, tar_of({}), old, tar_of({}), new]
+        digests = [hashlib.sha256(layer).hexdigest() for layer in layers]
+        name = f"{self.name()}:latest"
+        rootfs = {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests]}
+        config = {"os": "linux", "architecture": self.docker.version()["Arch"], "config": {}, "rootfs": rootfs}
+        manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": digests}]
+        texts = {"manifest.json": json.dumps(manifest).encode(), "config.json": json.dumps(config).encode()}
+        self.docker.images.load(tar_of(texts | dict(zip(digests, layers))))
+        self.gone(self.docker.images.remove, name, force=True)
+
+        container = self.docker.containers.create(name, ["/busybox", "cat", "/data/version"], volumes=["/data"])
+        self.gone(container.remove, force=True, v=True)
+        self.assertIn("data/version", names_in(container.export()))
+        container.start()
+        self.assertEqual((container.wait()["StatusCode"], container.logs()), (0, b"new"))
+        self.assertNotIn("/data/version", [change["Path"] for change in container.diff() or []])
+        built = self.image(f"COPY --from={name} /data/version /copy")
+        self.assertEqual(self.docker.containers.run(built.id, ["cat", "/copy"], remove=True), b"new")
+        [again] = self.docker.images.load(b"".join(self.api.get_image(name)))
+        self.assertEqual(again.attrs["RootFS"]["Layers"], rootfs["diff_ids"])
+
+
 class Builds(Case):
     """`client.images.build`."""
 
@@ -1449,6 +1477,7 @@ class Networks(Case):
         self.refused(400, "", self.docker.networks.create, "")
         pool = types.IPAMPool(subnet="10.0.0.0/99")
         self.refused(400, "10.0.0.0/99", self.docker.networks.create, self.name(), ipam=types.IPAMConfig(pool_configs=[pool]))
+        self.refused(404, "network no-such not found", self.start, network="no-such")
         self.refused(404, "weave", self.docker.networks.create, self.name(), driver="weave")
         closed = {"com.docker.network.bridge.enable_icc": "false"}
         self.refused(400, "enable_icc", self.docker.networks.create, self.name(), options=closed)

@@ -204,7 +204,9 @@ pub(crate) fn view(layers: &[PathBuf], dir: &Path, write: bool) -> io::Result<Ow
 
 /// Opens the root folder of an image, without the changes by a container. Closing the descriptor removes the mount.
 pub(crate) fn image_view(layers: &[PathBuf]) -> io::Result<OwnedFd> {
-    if let [only] = layers {
+    if let [only, others @ ..] = layers
+        && others.iter().all(|layer| layer == only)
+    {
         let flags = OFlags::DIRECTORY | OFlags::PATH | OFlags::CLOEXEC;
         return Ok(rustix::fs::open(only, flags, Mode::empty())?);
     }
