@@ -56,12 +56,13 @@ const READERS_MAX: usize = 1024;
 pub(crate) type Events<T> = ReceiverStream<Result<T, Status>>;
 
 /// The gRPC service `Host`; see `proto/rswarm/host.proto`.
+#[derive(Clone)]
 pub struct HostService {
     runtime: Runtime,
     images: Arc<Images>,
     volumes: Arc<Volumes>,
     containers: Arc<HostContainers>,
-    execs: ExecRegistry,
+    execs: Arc<ExecRegistry>,
     exec_slots: Arc<Semaphore>,
     copies: Arc<Semaphore>,
     builds: Arc<Semaphore>,
@@ -81,7 +82,7 @@ impl HostService {
             images,
             volumes,
             containers,
-            execs: ExecRegistry::default(),
+            execs: Arc::default(),
             exec_slots: Arc::new(Semaphore::new(EXECS_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
             builds: Arc::new(Semaphore::new(BUILDS_MAX)),

@@ -140,9 +140,30 @@ impl Volumes {
         if self.get(&record.name).is_some() {
             return Ok(());
         }
-        fs::create_dir_all(self.path(&record.name))?;
-        fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))?;
-        self.remember(record)
+        self.alone(&record.name, || {
+            // Tasks of one service start at the same time.
+            if self.get(&record.name).is_some() {
+                return Ok(());
+            }
+            fs::create_dir_all(self.path(&record.name))?;
+            fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))?;
+            self.remember(record)
+        })
+    }
+
+    /// Runs `work` while no other call creates, mounts, fills or removes this volume.
+    pub(crate) fn alone<T>(&self, name: &str, work: impl FnOnce() -> T) -> T {
+        let users = self.users_of(name);
+        let done = {
+            let _only = users.lock();
+            work()
+        };
+        // The map and this call are the only holders, so nobody waits for this lock.
+        let mut all = self.users.lock();
+        if Arc::strong_count(&users) == 2 && self.get(name).is_none() {
+            all.remove(name);
+        }
+        done
     }
 
     fn remember(&self, record: &VolumeRecord) -> io::Result<()> {
@@ -160,7 +181,8 @@ impl Volumes {
     }
 
     /// Removes a volume and its files. Files on a mounted file server or in a mounted folder remain there, unless a
-    /// plugin provides the volume. With `force`, a failing plugin does not stop the removal. May block.
+    /// plugin provides the volume. With `force`, a failing plugin does not stop the removal. May block. Call this inside
+    /// of [`Self::alone`], together with the check that no container uses the volume.
     pub(crate) fn remove(&self, name: &str, force: bool) -> io::Result<()> {
         let path = self.path(name);
         let driver = self.get(name).map(|r| r.driver).unwrap_or_default();
@@ -184,9 +206,7 @@ impl Volumes {
         if !driver.is_empty() {
             judge(ask(&driver, async |plugin| plugin.remove(name).await))?;
         }
-        fs::remove_dir_all(self.root.join(name))?;
-        self.users.lock().remove(name);
-        Ok(())
+        fs::remove_dir_all(self.root.join(name))
     }
 
     /// The location of the volume's files. The agent uses it to find containers that have this volume mounted.
@@ -305,10 +325,8 @@ impl Volumes {
         name: &str,
         work: impl FnOnce(&Path) -> Result<(), String>,
     ) -> Result<(), String> {
-        let users = self.users_of(name);
-        let _only = users.lock();
         let path = self.path(name);
-        if is_empty(&path) { work(&path) } else { Ok(()) }
+        self.alone(name, || if is_empty(&path) { work(&path) } else { Ok(()) })
     }
 
     /// Removes the anonymous volumes of a task.
@@ -318,7 +336,7 @@ impl Volumes {
             .into_iter()
             .filter(|r| r.anonymous_of.as_deref() == Some(task))
         {
-            if let Err(error) = self.remove(&record.name, false) {
+            if let Err(error) = self.alone(&record.name, || self.remove(&record.name, false)) {
                 tracing::warn!(volume = record.name, %error, "cannot remove an anonymous volume");
             }
         }
@@ -332,6 +350,24 @@ fn is_empty(folder: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tasks_create_their_common_volume_at_the_same_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        for number in 0..200 {
+            let record = VolumeRecord {
+                name: format!("data{number}"),
+                ..VolumeRecord::default()
+            };
+            std::thread::scope(|scope| {
+                for _ in 0..4 {
+                    scope.spawn(|| volumes.ensure(&record).unwrap());
+                }
+            });
+        }
+        assert_eq!(volumes.list().len(), 200);
+    }
 
     /// In this test, the data folder is a symbolic link to another disk.
     #[test]

@@ -112,50 +112,59 @@ pub(super) async fn remove(
     host: &HostService,
     r: w::RemoveVolumesRequest,
 ) -> Result<w::RemoveVolumesReply, Status> {
-    let containers = host.runtime.list().into_iter();
-    let containers: Vec<_> = containers.map(|c| (mount_table::mounts_of(&c), c)).collect();
-    for name in &r.names {
-        if host.volumes.get(name).is_none() && !r.force {
-            return Err(no_volume(name));
+    let host = host.clone();
+    let removed = blocking(move || {
+        // One wrong name changes nothing.
+        for name in &r.names {
+            if host.volumes.get(name).is_none() && !r.force {
+                return Err(no_volume(name));
+            }
         }
-        let location = host.volumes.location(name);
-        let user = containers
+        check_unused(&host, &r.names)?;
+        r.names
             .iter()
-            .find(|(mounts, _)| mount_table::contains(mounts, location.as_ref()));
-        let stopped = host.containers.list().into_iter().find(|entry| {
-            let mounts = host.containers.summary(entry).mounts;
-            mounts.iter().any(|m| m.name == *name)
-        });
-        if let Some(entry) = stopped {
+            .try_for_each(|name| host.volumes.alone(name, || remove_one(&host, name, r.force)))
+    });
+    removed.await.map_err(broken)??;
+    Ok(w::RemoveVolumesReply {})
+}
+
+/// Removes a volume, unless another client has removed it, or has created a container with it in the meantime.
+fn remove_one(host: &HostService, name: &String, force: bool) -> Result<(), Status> {
+    if host.volumes.get(name).is_none() {
+        return Ok(());
+    }
+    check_unused(host, std::slice::from_ref(name))?;
+    let removed = host.volumes.remove(name, force);
+    removed.map_err(|e| Status::internal(format!("cannot remove the volume {name}: {e}")))?;
+    report(host, "destroy", name);
+    Ok(())
+}
+
+/// Refuses the removal of volumes that a container has.
+fn check_unused(host: &HostService, names: &[String]) -> Result<(), Status> {
+    for entry in host.containers.list() {
+        let mounts = host.containers.summary(&entry).mounts;
+        if let Some(mount) = mounts.iter().find(|m| names.contains(&m.name)) {
             return Err(Status::failed_precondition(format!(
-                "remove {name}: volume is in use - [{}]",
-                entry.id
+                "remove {}: volume is in use - [{}]",
+                mount.name, entry.id
             )));
         }
-        if let Some((_, user)) = user {
+    }
+    let locations: Vec<_> = names
+        .iter()
+        .map(|name| (name, host.volumes.location(name)))
+        .collect();
+    for user in host.runtime.list() {
+        let mounts = mount_table::mounts_of(&user);
+        let mut locations = locations.iter();
+        if let Some((name, _)) = locations.find(|(_, at)| mount_table::contains(&mounts, at.as_ref())) {
             let container = user.labels.get(NAME_LABEL).unwrap_or(&user.id);
             return Err(Status::failed_precondition(format!(
                 "volume {name} is in use by container {container}: remove the service of this container first"
             )));
         }
     }
-    let known: Vec<String> = r
-        .names
-        .iter()
-        .filter(|n| host.volumes.get(n).is_some())
-        .cloned()
-        .collect();
-    let volumes = host.volumes.clone();
-    let removed = blocking(move || {
-        for name in r.names.iter().filter(|name| volumes.get(name).is_some()) {
-            let removed = volumes.remove(name, r.force);
-            removed.map_err(|e| Status::internal(format!("cannot remove the volume {name}: {e}")))?;
-        }
-        Ok::<_, Status>(())
-    });
-    removed.await.map_err(broken)??;
-    for name in &known {
-        report(host, "destroy", name);
-    }
-    Ok(w::RemoveVolumesReply {})
+    Ok(())
 }
