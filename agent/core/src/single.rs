@@ -242,6 +242,8 @@ pub enum Effect {
     Thaw,
     /// Remove the network of the ended program, and unmount its volumes.
     Release,
+    /// Give back the addresses of the container. It keeps them as long as it runs or is about to restart.
+    FreeAddresses,
     /// Remove the container with its files.
     Remove {
         /// Whether anonymous volumes are removed too.
@@ -326,6 +328,7 @@ pub enum Refusal {
 /// [`Refusal`] if the request does not fit the state of the container. Events are never refused.
 pub fn next(record: &Record, input: &Input, now: Timestamp) -> Result<Decision, Refusal> {
     let step = Step {
+        had_addresses: record.phase.is_listed(),
         record: record.clone(),
         effects: Vec::new(),
         now,
@@ -353,13 +356,24 @@ pub fn next(record: &Record, input: &Input, now: Timestamp) -> Result<Decision, 
 
 /// A decision in progress.
 struct Step {
+    /// Whether the container had its addresses before the decision.
+    had_addresses: bool,
     record: Record,
     effects: Vec<Effect>,
     now: Timestamp,
 }
 
 impl Step {
-    fn done(self) -> Decision {
+    fn done(mut self) -> Decision {
+        if self.had_addresses && !self.record.phase.is_listed() {
+            // Whoever waits for a removal may remove the networks of the container next.
+            let removal = self
+                .effects
+                .iter()
+                .position(|effect| matches!(effect, Effect::Remove { .. }));
+            self.effects
+                .insert(removal.unwrap_or(self.effects.len()), Effect::FreeAddresses);
+        }
         Decision {
             record: self.record,
             effects: self.effects,

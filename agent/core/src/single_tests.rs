@@ -4,7 +4,7 @@ use super::*;
 
 const SECOND: u64 = 1000;
 
-/// Applies inputs one after the other, each at its time in milliseconds. Returns the last record, and a word for each effect but events.
+/// Applies inputs one after the other, each at its time in milliseconds. Returns the last record, and a word for each effect on the program and its files.
 fn run(mut record: Record, inputs: &[(u64, Input)]) -> (Record, Vec<&'static str>) {
     let mut words = Vec::new();
     for (at, input) in inputs {
@@ -24,7 +24,7 @@ fn word(effect: &Effect) -> Option<&'static str> {
         Effect::Thaw => Some("thaw"),
         Effect::Release => Some("release"),
         Effect::Remove { .. } => Some("remove"),
-        Effect::Emit(_) => None,
+        Effect::FreeAddresses | Effect::Emit(_) => None,
     }
 }
 
@@ -344,6 +344,34 @@ fn requests_that_do_not_fit_the_state_are_refused() {
             (decision.changed, decision.record, decision.effects),
             (false, record, Vec::new())
         );
+    }
+}
+
+#[test]
+fn a_container_keeps_its_addresses_only_while_it_runs_or_will_restart() {
+    let always = running(RestartPolicy::Always);
+    let (waits, _) = run(always.clone(), &[(SECOND, ended(1))]);
+    let (restarts, _) = run(always.clone(), &[(SECOND, Input::Restart)]);
+    for (what, record, input, frees) in [
+        ("the end", &running(RestartPolicy::No), ended(0), true),
+        ("an end before a restart by the policy", &always, ended(1), false),
+        ("an end before a restart by a user", &restarts, ended(0), false),
+        ("a stop before the restart", &waits, Input::Stop, true),
+        (
+            "a policy without the restart",
+            &waits,
+            Input::SetPolicy(RestartPolicy::No),
+            true,
+        ),
+        (
+            "a stop of a new container",
+            &Record::default(),
+            Input::Stop,
+            false,
+        ),
+    ] {
+        let decision = next(record, &input, Timestamp(SECOND)).expect("accepted");
+        assert_eq!(decision.effects.contains(&Effect::FreeAddresses), frees, "{what}");
     }
 }
 

@@ -232,13 +232,13 @@ pub(super) async fn create(host: &Arc<HostContainers>, entry: &Arc<Entry>) -> Re
 /// Starts the program of a container.
 ///
 /// # Errors
-/// [`ContainerError::Start`] with the exit code that clients expect.
+/// [`ContainerError::Start`] with the exit code that clients expect, or [`ContainerError::NoNetwork`].
 pub(super) async fn launch(
     host: &Arc<HostContainers>,
     entry: &Arc<Entry>,
 ) -> Result<Started, ContainerError> {
     let failed = |error: ContainerError| match error {
-        ContainerError::Start { .. } => error,
+        ContainerError::Start { .. } | ContainerError::NoNetwork { .. } => error,
         other => ContainerError::Start {
             code: HOST_FAILED,
             error: other.to_string(),

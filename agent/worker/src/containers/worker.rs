@@ -154,6 +154,11 @@ impl Worker {
                 self.health = HealthWatch::default();
                 self.release().await;
             }
+            Effect::FreeAddresses => {
+                host.networks.leave(&entry.id);
+                let (host, entry) = (host.clone(), entry.clone());
+                tokio::spawn(async move { host.leave_cluster_if_ended(&entry).await });
+            }
             Effect::Remove { volumes } => return self.remove(volumes).await,
             Effect::Emit(event) => self.emit(event),
         }
@@ -206,12 +211,6 @@ impl Worker {
         }
         let addresses = host.networks.addresses(&entry.id);
         host.report_membership(entry, "disconnect", &addresses);
-        // A container that starts again keeps its addresses.
-        if !matches!(entry.record().phase, Phase::Restarting | Phase::Starting) {
-            host.networks.leave(&entry.id);
-            let (host, entry) = (host.clone(), entry.clone());
-            tokio::spawn(async move { host.leave_cluster_if_ended(&entry).await });
-        }
         if let Ok(task) = entry.as_task(&addresses) {
             host.tasks.release_volumes(&task, &entry.id).await;
         }
@@ -221,21 +220,23 @@ impl Worker {
         let (host, entry) = (&self.host, &self.entry);
         let folder = host.folder.join(&entry.id);
         let removed = match host.tasks.runtime.remove(&entry.id).await {
-            Ok(()) => blocking(move || files::remove_folder(&folder))
-                .await
-                .and_then(|done| done),
+            Ok(()) => {
+                if volumes {
+                    host.tasks.remove_own_volumes(&entry.number().to_string()).await;
+                }
+                // The record goes last: after a crash, it tells the next daemon to complete the removal.
+                blocking(move || files::remove_folder(&folder))
+                    .await
+                    .and_then(|done| done)
+            }
             Err(error) => Err(chain(error)),
         };
         if let Err(error) = removed {
             tracing::error!(error, container = entry.id, "cannot remove a container");
             return Some(Input::RemovalFailed(error));
         }
-        host.networks.leave(&entry.id);
-        // Who removes a container may remove its network next. Without a manager, this is repeated later.
+        // Whoever removes a container may remove its network next. Without a manager, this is repeated later.
         let _ = tokio::time::timeout(DETACH_LIMIT, host.leave_cluster(&entry.id, "")).await;
-        if volumes {
-            host.tasks.remove_own_volumes(&entry.number().to_string()).await;
-        }
         host.events.container(entry, "destroy", &[]);
         host.all.lock().remove(&entry.id);
         // Clients that wait for the removal look again.

@@ -72,6 +72,8 @@ struct Inputs {
     host_network: BTreeSet<TaskId>,
     /// Containers of this host that belong to no service.
     host_containers: BTreeMap<TaskId, HostContainer>,
+    /// Containers of this host that have a network namespace, or are just getting one.
+    host_namespaces: BTreeSet<TaskId>,
     /// Gateways of the networks of this host.
     host_gateways: BTreeSet<IpAddr>,
     /// Tasks whose networks got new subnets, and that still need routes to these subnets.
@@ -311,6 +313,7 @@ impl TaskNetwork {
         container: HostContainer,
         upstream: Vec<SocketAddr>,
     ) -> Result<PathBuf, NetError> {
+        self.inputs.lock().host_namespaces.insert(container.id);
         let path = self.plane.attach(host_endpoint(&container, upstream)).await?;
         self.change(|inputs| {
             inputs.host_containers.insert(container.id, container);
@@ -324,7 +327,9 @@ impl TaskNetwork {
             inputs.host_containers.remove(&id);
         });
         self.apply().await?;
-        self.plane.detach(&id.to_string()).await
+        self.plane.detach(&id.to_string()).await?;
+        self.inputs.lock().host_namespaces.remove(&id);
+        Ok(())
     }
 
     /// Subnets of the cluster's networks that this host knows.
@@ -359,7 +364,7 @@ impl TaskNetwork {
         let inputs = self.inputs.lock();
         let of_tasks = |id: &String| {
             let id = id.parse::<TaskId>();
-            !id.is_ok_and(|id| inputs.host_containers.contains_key(&id))
+            !id.is_ok_and(|id| inputs.host_namespaces.contains(&id))
         };
         self.plane.attached().into_iter().filter(of_tasks).collect()
     }
