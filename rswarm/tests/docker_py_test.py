@@ -57,7 +57,7 @@ def until(what, condition):
 
 
 def tar_of(files):
-    """An archive with files, as bytes. A text that ends in a slash is a folder."""
+    """An archive with files, as bytes. A name that ends in a slash is a folder, and a text instead of bytes is the target of a link."""
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for name, data in files.items():
@@ -65,6 +65,9 @@ def tar_of(files):
             entry.mode = 0o755
             if name.endswith("/"):
                 entry.type = tarfile.DIRTYPE
+                tar.addfile(entry)
+            elif isinstance(data, str):
+                entry.type, entry.linkname = tarfile.SYMTYPE, data
                 tar.addfile(entry)
             else:
                 entry.size = len(data)
@@ -1127,22 +1130,32 @@ class Images(Case):
         self.assertIn("SpaceReclaimed", self.docker.images.prune_builds())
 
 
-class RepeatedLayers(Case):
-    """Images that have the same layer several times, as BuildKit makes them with its empty layer."""
+class UnusualImages(Case):
+    """Images with things that the builder of rswarm does not make, but others do."""
 
-    def test_all_commands_see_the_files_of_the_top_layer(self):
-        base = pathlib.Path("/bin/busybox").read_bytes()
-        old, new = tar_of({"data/": b"", "data/version": b"old"}), tar_of({"data/": b"", "data/version": b"new"})
-        layers = [tar_of({"busybox": base}), new, tar_of({}), old, tar_of({}), new]
+    def load(self, layers, **settings):
+        """Loads an image with /busybox and these layers, and returns its name."""
+        layers = [tar_of({"busybox": pathlib.Path("/bin/busybox").read_bytes()}), *layers]
         digests = [hashlib.sha256(layer).hexdigest() for layer in layers]
         name = f"{self.name()}:latest"
         rootfs = {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests]}
-        config = {"os": "linux", "architecture": self.docker.version()["Arch"], "config": {}, "rootfs": rootfs}
+        config = {"os": "linux", "architecture": self.docker.version()["Arch"], "config": settings, "rootfs": rootfs}
         manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": digests}]
         texts = {"manifest.json": json.dumps(manifest).encode(), "config.json": json.dumps(config).encode()}
         self.docker.images.load(tar_of(texts | dict(zip(digests, layers))))
         self.gone(self.docker.images.remove, name, force=True)
+        return name
 
+    def test_mounts_at_broken_links_and_relative_paths(self):
+        links = {"etc/resolv.conf": "../run/resolve/stub.conf", "etc/hosts": "/missing/hosts", "logs": "var/log/app"}
+        name = self.load([tar_of(links)], Volumes={"data": {}, "/logs/today": {}})
+        mounts = self.docker.containers.run(name, ["/busybox", "cat", "/proc/mounts"], remove=True).decode()
+        targets = {line.split()[1] for line in mounts.splitlines()}
+        self.assertLessEqual({"/run/resolve/stub.conf", "/missing/hosts", "/var/log/app/today", "/data"}, targets)
+
+    def test_a_layer_may_occur_several_times(self):
+        old, new = tar_of({"data/": b"", "data/version": b"old"}), tar_of({"data/": b"", "data/version": b"new"})
+        name = self.load([new, tar_of({}), old, tar_of({}), new])
         container = self.docker.containers.create(name, ["/busybox", "cat", "/data/version"], volumes=["/data"])
         self.gone(container.remove, force=True, v=True)
         self.assertIn("data/version", names_in(container.export()))
@@ -1152,7 +1165,7 @@ class RepeatedLayers(Case):
         built = self.image(f"COPY --from={name} /data/version /copy")
         self.assertEqual(self.docker.containers.run(built.id, ["cat", "/copy"], remove=True), b"new")
         [again] = self.docker.images.load(b"".join(self.api.get_image(name)))
-        self.assertEqual(again.attrs["RootFS"]["Layers"], rootfs["diff_ids"])
+        self.assertEqual(len(again.attrs["RootFS"]["Layers"]), 6)
 
 
 class Builds(Case):

@@ -71,8 +71,21 @@ pub(crate) fn open(path: &str, flags: OFlags) -> Result<OwnedFd, String> {
 }
 
 /// Opens a path inside the root file system of a container. Missing folders are created. If `file` is true, a missing
-/// last part of the path is created as an empty file.
+/// last part of the path is created as an empty file. For a broken link, its target is created: in images of whole systems, /etc/resolv.conf is such a link.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &str, file: bool) -> Result<OwnedFd, String> {
+    let mut links_left = BROKEN_LINKS_MAX;
+    create_missing(root, path, file, &mut links_left)
+}
+
+/// Maximum number of broken links on the way to one path. The kernel follows as many.
+const BROKEN_LINKS_MAX: u32 = 40;
+
+fn create_missing(
+    root: BorrowedFd<'_>,
+    path: &str,
+    file: bool,
+    links_left: &mut u32,
+) -> Result<OwnedFd, String> {
     let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let look = |p: &str| rustix::fs::openat2(root, p, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), inside);
     let parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty()).collect();
@@ -88,7 +101,15 @@ pub(crate) fn resolve(root: BorrowedFd<'_>, path: &str, file: bool) -> Result<Ow
             let folder = look(if parent.is_empty() { "/" } else { &parent }).map_err(at(format!(
                 "open {parent} in the root file system of the container"
             )))?;
-            let made = if file && depth + 1 == parts.len() {
+            let is_file = file && depth + 1 == parts.len();
+            let link = rustix::fs::readlinkat(&folder, *part, Vec::new()).ok();
+            let made = if let Some(target) = link.filter(|_| *links_left > 0) {
+                *links_left -= 1;
+                // An absolute target replaces the folder of the link.
+                let target = Path::new(&parent).join(&*target.to_string_lossy());
+                create_missing(root, &target.to_string_lossy(), is_file, links_left)?;
+                Ok(())
+            } else if is_file {
                 let flags =
                     OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
                 reopen(folder.as_fd())
@@ -96,7 +117,6 @@ pub(crate) fn resolve(root: BorrowedFd<'_>, path: &str, file: bool) -> Result<Ow
             } else {
                 reopen(folder.as_fd()).and_then(|f| rustix::fs::mkdirat(&f, *part, Mode::from(0o755)))
             };
-            // For a broken link, the lookup fails and this step fails as well.
             made.map_err(at(format!(
                 "create {here} in the root file system of the container"
             )))?;

@@ -44,15 +44,17 @@ pub(crate) struct User {
 }
 
 impl UserSpec {
-    /// Parses the text `user[:group]`. An empty text means root.
+    /// Parses the text `user[:group]`. An empty text means root, and an empty group that of the user.
     pub(crate) fn parse(spec: &str) -> Result<Self, UserError> {
         let error = |rule| UserError::Unreadable {
             spec: spec.into(),
             rule,
         };
         let name = |text: &str| -> Result<NameOrId, UserError> {
-            // A text that starts like a number must be a number in range, so that no other parser wraps it.
-            if text.starts_with(|c: char| c.is_ascii_digit() || c == '-' || c == '+') {
+            // A text that looks like a number must be a number in range, so that no other parser wraps it.
+            let has_letter = text.contains(char::is_alphabetic);
+            if text.starts_with(['-', '+']) || (text.starts_with(|c: char| c.is_ascii_digit()) && !has_letter)
+            {
                 let number = text
                     .parse::<u32>()
                     .ok()
@@ -74,16 +76,11 @@ impl UserSpec {
                 group: None,
             });
         }
-        match spec.split_once(':') {
-            None => Ok(Self {
-                user: name(spec)?,
-                group: None,
-            }),
-            Some((user, group)) => Ok(Self {
-                user: name(user)?,
-                group: Some(name(group)?),
-            }),
-        }
+        let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
+        Ok(Self {
+            user: name(user)?,
+            group: (!group.is_empty()).then(|| name(group)).transpose()?,
+        })
     }
 
     /// Looks up the user and group names in the given texts of /etc/passwd and /etc/group. Invalid lines are skipped.
@@ -181,7 +178,7 @@ mod tests {
     use super::*;
 
     const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\n:x:0:0::/:\n\nbroken:x:abc:0::/:\nbig:x:4294967296:0::/:\n\
-                          app:x:1000:1000:App:/home/app:/bin/sh\n";
+                          app:x:1000:1000:App:/home/app:/bin/sh\n3proxy:x:13:13::/:\n";
     const GROUP: &str = "root:x:0:\napp:x:1000:\nwheel:x:10:root,app\nvideo:x:44:app\n";
 
     #[test]
@@ -209,6 +206,8 @@ mod tests {
                 "app:wheel",
                 (1000, 10, &[], "/home/app"),
             ),
+            ("an empty group", "1000:", (1000, 1000, &[10, 44], "/home/app")),
+            ("a name may begin with a digit", "3proxy", (13, 13, &[], "/")),
             ("numbers need no files", "7:8", (7, 8, &[], "/")),
             ("the largest id", "2147483647", (2_147_483_647, 0, &[], "/")),
         ];
@@ -233,16 +232,13 @@ mod tests {
             "+0",
             "root:0:0",
             ":",
-            "a:",
             ":0",
-            "0x0",
-            "1e3",
             "a\nb",
             "a/b",
         ] {
             assert!(UserSpec::parse(bad).is_err(), "{bad:?}");
         }
-        for absent in ["nobody", "broken", "big", "app:nogroup"] {
+        for absent in ["nobody", "broken", "big", "app:nogroup", "a:", "0x0", "1e3"] {
             assert!(
                 UserSpec::parse(absent).unwrap().resolve(PASSWD, GROUP).is_err(),
                 "{absent:?}"

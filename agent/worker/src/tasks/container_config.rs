@@ -350,6 +350,8 @@ fn mounts_of(task: &Task, image: &Image, facts: &HostFacts<'_>) -> Vec<Mount> {
     let own: Vec<String> = own.map(|target| path(&target)).collect();
     let has = |target: &String| own.contains(&path(target));
     let of_image = image.config.volumes.iter().flat_map(BTreeMap::keys);
+    // Published images also have relative paths here. Docker takes them as paths from the root.
+    let of_image = of_image.map(|target| format!("/{}", target.trim_start_matches('/')));
     let anonymous = of_image.filter(|target| !has(target)).map(|target| Mount {
         kind: MountKind::Volume {
             name: String::new(),
@@ -359,7 +361,7 @@ fn mounts_of(task: &Task, image: &Image, facts: &HostFacts<'_>) -> Vec<Mount> {
             options: BTreeMap::new(),
             labels: BTreeMap::new(),
         },
-        target: target.clone(),
+        target,
         read_only: false,
     });
     spec.mounts.iter().cloned().chain(anonymous).collect()
