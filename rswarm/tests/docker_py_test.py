@@ -581,6 +581,25 @@ class ContainerOptions(Case):
         first = self.start(hostname="first")
         self.assertEqual(self.output(["busybox", "hostname"], network_mode=f"container:{first.id}"), b"first\n")
 
+    def test_a_mount_replaces_the_files_that_each_container_gets(self):
+        with tempfile.NamedTemporaryFile() as file:
+            pathlib.Path(file.name).write_text("own\n")
+            targets = ["/etc/hosts", "/etc/resolv.conf", "/etc/hostname"]
+            self.assertEqual(self.output(["cat", *targets], volumes=[f"{file.name}:{target}" for target in targets]), b"own\n" * 3)
+
+    def test_a_port_of_a_program_is_published_at_another_address(self):
+        with socket.create_server(("127.0.0.53", 18053)) as program:
+            self.start(["sh", "-c", "while :; do echo hello | busybox nc -l -p 80; done"], ports={80: ("127.0.0.2", 18053)})
+
+            def answer():
+                with contextlib.suppress(OSError), socket.create_connection(("127.0.0.2", 18053), timeout=5) as peer:
+                    return peer.recv(100)
+
+            self.assertEqual(until("the container answers", answer), b"hello\n")
+            program.settimeout(DEADLINE)
+            with socket.create_connection(("127.0.0.53", 18053)):
+                program.accept()[0].close()
+
     def test_published_ports_lead_into_the_container(self):
         container = self.start(
             ["sh", "-c", "while :; do echo hello | busybox nc -l -p 80; done"],

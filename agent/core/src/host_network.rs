@@ -1,7 +1,7 @@
 //! The networks of one host, for containers that belong to no service: chooses subnets and ports, and adds the containers to the wanted
 //! network of the host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -35,11 +35,33 @@ pub fn choose_subnet(taken: &[IpNet]) -> Option<IpNet> {
         .find(|pool| !taken.iter().any(|other| overlaps(pool, other)))
 }
 
-/// Chooses the host port of a published port whose number the user left open. `None` if all are taken.
-pub fn choose_port(protocol: Protocol, taken: &BTreeSet<(Protocol, u16)>) -> Option<u16> {
-    ANY_PORT
-        .into_iter()
-        .find(|port| !taken.contains(&(protocol, *port)))
+/// The ports of a host that are in use.
+#[derive(Debug, Default)]
+pub struct TakenPorts(BTreeMap<(Protocol, u16), Vec<Option<IpAddr>>>);
+
+impl TakenPorts {
+    /// Adds a port that is in use at one address, or at all for `None`. A published port counts as in use at all, because it has only one
+    /// address on a host.
+    pub fn add(&mut self, protocol: Protocol, port: u16, address: Option<IpAddr>) {
+        self.0.entry((protocol, port)).or_default().push(address);
+    }
+
+    /// Whether a container can publish a port at one address, or at all for `None`.
+    pub fn is_free(&self, protocol: Protocol, port: u16, address: Option<IpAddr>) -> bool {
+        let single = |address: Option<IpAddr>| address.filter(|address| !address.is_unspecified());
+        let is_apart =
+            |used: &Option<IpAddr>| single(*used).zip(single(address)).is_some_and(|(a, b)| a != b);
+        self.0
+            .get(&(protocol, port))
+            .is_none_or(|all| all.iter().all(is_apart))
+    }
+
+    /// Chooses the host port of a published port whose number the user left open. `None` if all are taken.
+    pub fn choose(&self, protocol: Protocol) -> Option<u16> {
+        ANY_PORT
+            .into_iter()
+            .find(|port| self.is_free(protocol, *port, None))
+    }
 }
 
 /// Reads a MAC address such as `02:42:ac:11:00:99`. The separator may also be a dash.
@@ -194,9 +216,29 @@ mod tests {
 
     #[test]
     fn a_port_without_a_number_gets_the_first_free_one() {
-        let taken = [(Protocol::Tcp, 32_768)].into();
-        assert_eq!(choose_port(Protocol::Tcp, &taken), Some(32_769));
-        assert_eq!(choose_port(Protocol::Udp, &taken), Some(32_768));
+        let mut taken = TakenPorts::default();
+        taken.add(Protocol::Tcp, 32_768, None);
+        assert_eq!(taken.choose(Protocol::Tcp), Some(32_769));
+        assert_eq!(taken.choose(Protocol::Udp), Some(32_768));
+    }
+
+    #[test]
+    fn a_port_of_a_program_is_free_at_the_other_addresses() {
+        for (used, wanted, is_free) in [
+            ("127.0.0.53", "192.0.2.1", true),
+            ("127.0.0.53", "127.0.0.53", false),
+            ("127.0.0.53", "0.0.0.0", false),
+            ("127.0.0.53", "", false),
+            ("", "192.0.2.1", false),
+        ] {
+            let mut taken = TakenPorts::default();
+            taken.add(Protocol::Udp, 53, used.parse().ok());
+            assert_eq!(
+                taken.is_free(Protocol::Udp, 53, wanted.parse().ok()),
+                is_free,
+                "{used} {wanted}"
+            );
+        }
     }
 
     #[test]

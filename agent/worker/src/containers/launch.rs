@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use agent_core::host_network::{HostAddress, HostContainer, choose_port, parse_mac};
+use agent_core::host_network::{HostAddress, HostContainer, parse_mac};
 use image::Image;
 use model::assignment::AssignmentSet;
 use model::object::Task;
@@ -456,7 +456,8 @@ async fn choose_ports(
         .map(|p| u16::try_from(p.published_end).unwrap_or(0));
     let mut at_all_addresses = BTreeSet::new();
     for (port, last) in ports.iter_mut().zip(last_of_ranges.chain(std::iter::repeat(0))) {
-        let is_at_all = port.host_ip.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let address: Option<IpAddr> = port.host_ip.parse().ok();
+        let is_at_all = address.is_some_and(|ip| ip.is_unspecified());
         let place = (port.protocol, port.published, port.target);
         // Users may name the port twice: for the IPv4 addresses of the host, and for those of IPv6.
         let is_fixed = port.published > 0 && last <= port.published;
@@ -465,9 +466,10 @@ async fn choose_ports(
         }
         let mut range = port.published..=last.max(port.published);
         if port.published == 0 {
-            port.published = choose_port(port.protocol, &taken)
+            port.published = taken
+                .choose(port.protocol)
                 .ok_or_else(|| ContainerError::Conflict("all ports for any port are in use".into()))?;
-        } else if let Some(free) = range.find(|free| !taken.contains(&(port.protocol, *free))) {
+        } else if let Some(free) = range.find(|free| taken.is_free(port.protocol, *free, address)) {
             port.published = free;
         } else {
             let address = if port.host_ip.is_empty() {
@@ -480,7 +482,7 @@ async fn choose_ports(
                 port.published
             )));
         }
-        taken.insert((port.protocol, port.published));
+        taken.add(port.protocol, port.published, None);
     }
     Ok(ports)
 }

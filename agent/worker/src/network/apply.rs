@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use agent_core::host_network::{HostContainer, add_host_containers};
+use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers};
 use agent_core::network::{
     WantedNetwork, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
 };
@@ -344,19 +344,23 @@ impl TaskNetwork {
     }
 
     /// Ports of this host that a new container cannot publish: those of services and containers, and those of other programs.
-    pub(crate) async fn taken_ports(&self) -> BTreeSet<(Protocol, u16)> {
+    pub(crate) async fn taken_ports(&self) -> TakenPorts {
         let listeners = self.plane.listeners().await;
         let listeners = listeners.inspect_err(|e| tracing::debug!("{}", chain(e)));
-        let programs = listeners.unwrap_or_default().into_iter().map(|listener| {
+        let mut taken = TakenPorts::default();
+        for listener in listeners.unwrap_or_default() {
             let protocol = match listener.protocol {
                 net::Protocol::Tcp => Protocol::Tcp,
                 net::Protocol::Udp => Protocol::Udp,
             };
-            (protocol, listener.port)
-        });
+            taken.add(protocol, listener.port, listener.address);
+        }
         let wanted = self.inputs.lock().wanted(self.node());
         let own = wanted.node_ports.iter().map(|port| (Protocol::Tcp, *port));
-        own.chain(programs).chain(wanted.ports.into_keys()).collect()
+        for (protocol, port) in own.chain(wanted.ports.into_keys()) {
+            taken.add(protocol, port, None);
+        }
+        taken
     }
 
     /// IDs of all tasks with a network namespace, including tasks that the managers do not know any more.

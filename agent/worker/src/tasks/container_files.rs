@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 
 use model::NetworkId;
 use model::assignment::AssignmentSet;
@@ -150,6 +151,12 @@ pub(super) fn files(
         ("/etc/resolv.conf", resolvers),
         ("/etc/hostname", format!("{hostname}\n")),
     ] {
+        // A mount, config or secret of the user replaces the file.
+        let mounts = spec.mounts.iter().map(|mount| &mount.target);
+        let mut taken = mounts.chain(files.iter().map(|file| &file.target));
+        if taken.any(|other| Path::new(other) == Path::new(target)) {
+            continue;
+        }
         files.push(FileMount {
             target: target.into(),
             content: content.into_bytes(),
