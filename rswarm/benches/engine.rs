@@ -91,7 +91,8 @@ impl Engine {
         let _ = self.open(method, path, kind, body).read_to_end(&mut answer);
         let answer = String::from_utf8_lossy(&answer).into_owned();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        assert!(head.starts_with("HTTP/1.1 2"), "{method} {path}: {answer}");
+        let status = head.split(' ').nth(1).unwrap();
+        assert!(status.starts_with('2'), "{method} {path}: {answer}");
         body.to_owned()
     }
 
