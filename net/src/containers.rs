@@ -21,7 +21,8 @@ use crate::stable_hash::stable_hash;
 use crate::sys;
 use crate::sys::bpf::Program;
 use crate::sys::netlink::Socket;
-use crate::sys::{link, route};
+use crate::sys::{link, nft, route};
+use crate::tables::name_server_rules;
 
 /// A container to attach to the dataplane.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,9 @@ pub struct EndpointConfig {
     /// The name servers of this container for names outside the cluster. They are asked from the namespace of the
     /// container. If the list is empty, the container uses the name servers of the dataplane.
     pub upstream: Vec<SocketAddr>,
+    /// Whether programs of the container may listen at port 53 of all addresses. The kernel then tracks the connections in its namespace,
+    /// which takes time. Only the first attachment of a container decides this.
+    pub frees_dns_port: bool,
 }
 
 /// The address of a container in one network.
@@ -49,6 +53,24 @@ pub struct EndpointAddress {
     /// Whether the network is internal. Then the container cannot use `address` for connections to addresses outside
     /// the cluster.
     pub internal: bool,
+}
+
+/// Returns the port for the sockets of the name server in the namespace of the calling thread. If the container needs port 53 for itself, a
+/// table leads its queries to another port.
+fn name_server_port(is_new: bool, frees_dns_port: bool) -> std::io::Result<u16> {
+    const TABLE: &str = "rswarm-names";
+    /// IANA has given this port to no program.
+    const OTHER_PORT: u16 = 4;
+    if is_new && frees_dns_port {
+        name_server_rules(TABLE, dns::ADDRESS, OTHER_PORT).commit(&mut Socket::netfilter()?)?;
+        return Ok(OTHER_PORT);
+    }
+    let has_table = !is_new && nft::table_exists(&mut Socket::netfilter()?, Family::V4, TABLE)?;
+    Ok(if has_table {
+        OTHER_PORT
+    } else {
+        dns::ADDRESS.port()
+    })
 }
 
 /// The settings for the links of all containers.
@@ -154,7 +176,9 @@ impl Containers {
                 inside::allow_low_ports_and_ping()?;
             }
             inside::set_up(&addresses, outer, program)?;
-            dns::Sockets::open().map_err(failed_to("listen on 127.0.0.11:53"))
+            let port = name_server_port(is_new, endpoint.frees_dns_port)
+                .map_err(failed_to("leave port 53 to the container"))?;
+            dns::Sockets::open(port).map_err(failed_to(format!("listen on {}:{port}", dns::ADDRESS.ip())))
         })
     }
 

@@ -4,4 +4,4 @@ mod answer;
 mod negative_cache;
 mod server;
 
-pub(crate) use server::{Server, Sockets, Upstream};
+pub(crate) use server::{ADDRESS, Server, Sockets, Upstream};

@@ -4,12 +4,13 @@
 
 use std::path::Path;
 
+use crate::dns;
 use crate::family::Family;
 use crate::host::firewall::{self, FIREWALLD_FORWARD, FIREWALLD_INPUT, IPTABLES_FORWARD};
 use crate::host::uplink::Uplink;
 use crate::sys::nft::{self, Batch, Chain, HookPoint};
 use crate::tables::loss_rules::loss_rules;
-use crate::tables::{dataplane_rules, host_rules};
+use crate::tables::{dataplane_rules, host_rules, name_server_rules};
 
 const FOLDER: &str = "tests/rulesets";
 
@@ -25,6 +26,10 @@ const HOST: &str = "\
 const FIREWALLS: &str = "\
 # These rules let packets of containers pass the firewalls of other programs. They stand before all other rules of
 # these chains.
+";
+const NAMES: &str = "\
+# This table is in the namespace of a container that needs port 53 for a name server of its own. It leads the queries of the
+# container to the port at which our name server listens there.
 ";
 const LOSS: &str = "\
 # This table exists only in tests and demos. It loses packets between their hosts.
@@ -62,6 +67,11 @@ fn the_rulesets_are_as_reviewed() {
                 opening(&uplink, libc::NFPROTO_INET, FIREWALLD_FORWARD, HookPoint::Forward),
                 opening(&uplink, libc::NFPROTO_INET, FIREWALLD_INPUT, HookPoint::Input),
             ],
+        ),
+        (
+            "names",
+            NAMES,
+            vec![name_server_rules("rswarm-names", dns::ADDRESS, 4)],
         ),
         ("loss", LOSS, vec![loss_rules()]),
     ];

@@ -7,6 +7,7 @@ mod dataplane_rules;
 mod expressions;
 mod host_rules;
 pub(crate) mod loss_rules;
+mod name_server_rules;
 pub(crate) mod plan;
 pub(crate) mod sets;
 mod slots;
@@ -14,6 +15,7 @@ mod slots;
 pub(crate) use dataplane_rules::{DataplaneAddresses, dataplane_rules};
 pub(crate) use expressions::interface_name;
 pub(crate) use host_rules::{NOT_ROUTED, host_rules};
+pub(crate) use name_server_rules::name_server_rules;
 
 /// The name of the nftables table in the dataplane's namespace.
 pub(crate) const TABLE: &str = "rswarm";

@@ -538,6 +538,7 @@ fn speaks_as_a_member(ip: fn(u8, u8) -> IpAddr, host_ip: fn(u8) -> IpAddr) {
         internal,
     };
     let grown = EndpointConfig {
+        frees_dns_port: false,
         mac: None,
         id: "both".into(),
         addresses: vec![address(ip(0, 2), &[0, 2], true), address(ip(1, 2), &[1], false)],

@@ -113,6 +113,7 @@ impl Fabric {
 
     fn attach(&self, host: usize, id: &str, number: u32) -> PathBuf {
         let endpoint = EndpointConfig {
+            frees_dns_port: false,
             mac: None,
             id: id.into(),
             addresses: vec![EndpointAddress {

@@ -1522,6 +1522,19 @@ class Networks(Case):
         bound = {port: [b["HostIp"] for b in to] for port, to in container.ports.items()}
         self.assertEqual(bound, {"80/tcp": ["127.0.0.1"], "81/tcp": ["0.0.0.0"]})
 
+    def test_a_name_server_of_a_container_gets_port_53(self):
+        network, other = self.network(driver="overlay", attachable=True), self.network()
+        server = ["sh", "-c", "mkdir /empty; exec httpd -f -p 53 -h /empty"]
+        single = self.start(server, name=self.name(), network=network.name, ports={"53/tcp": None})
+        service = self.docker.services.create(self.image("EXPOSE 53/udp").id, server, name=self.name(), networks=[network.id], stop_grace_period=1)
+        self.addCleanup(until, "the task is gone", lambda: not self.api.containers(all=True, filters={"name": service.name}))
+        self.gone(service.remove)
+        [task] = until("the task runs", lambda: self.docker.containers.list(filters={"name": service.name}))
+        # A change of the networks opens the sockets of our name server again.
+        other.connect(single)
+        for client, name in [(single, service.name), (task, single.name)]:
+            until(f"{name} answers", lambda: b"404 Not Found" in client.exec_run(["wget", "--spider", f"http://{name}:53/"]).output)
+
     def test_a_renamed_container_is_found_by_its_new_name_only(self):
         network, old, new = self.network(), self.name(), self.name()
         renamed, client = self.start(name=old, network=network.name), self.start(network=network.name)

@@ -515,6 +515,11 @@ pub(crate) fn publish(
     }
 }
 
+/// Whether a container with these exposed or published ports has a name server of its own, such as Pi-hole or CoreDNS.
+pub fn has_name_server(ports: impl IntoIterator<Item = (Protocol, u16)>) -> bool {
+    ports.into_iter().any(|(_, port)| port == 53)
+}
+
 /// A task that receives connections: its ID, name and addresses.
 type ServingTask<'a> = (TaskId, String, &'a [(NetworkId, IpAddr)]);
 

@@ -8,7 +8,6 @@ mod cluster;
 mod create;
 mod details;
 mod error;
-mod exposed_ports;
 mod files;
 mod health;
 mod launch;
@@ -40,7 +39,6 @@ use crate::tasks::{RunningTasks, TaskContext};
 pub(crate) use change::resources;
 pub(crate) use create::check_memory;
 pub(crate) use error::ContainerError;
-pub(crate) use exposed_ports::{add_exposed, all_ports};
 pub(crate) use networks::{HostNetworks, message as network_message};
 
 /// Maximum number of requests that wait for one container.

@@ -25,6 +25,7 @@ mod peers;
 
 // What a container needs before it starts.
 mod cdi;
+mod exposed_ports;
 mod images;
 mod network;
 mod volumes;

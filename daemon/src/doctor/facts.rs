@@ -160,6 +160,7 @@ async fn network() -> Result<Vec<String>, String> {
     let plane = Dataplane::open(config).await.map_err(|e| chain(&e))?;
     let address = Ipv4Addr::new(10, 255, 255, 2).into();
     let endpoint = EndpointConfig {
+        frees_dns_port: false,
         mac: None,
         id: NAME.into(),
         addresses: vec![EndpointAddress {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,8 +26,7 @@ use crate::wanted::Zone;
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The address of the name server in each container.
-const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
-const PORT: u16 = 53;
+pub(crate) const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 /// Maximum number of queries of one container that wait for upstream servers at the same time.
 const FORWARDS_MAX: usize = 100;
 /// How long an upstream server may take to answer, if another server can be asked next.
@@ -55,9 +54,9 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// Opens the sockets in the network namespace of the calling thread.
-    pub(crate) fn open() -> io::Result<Self> {
-        let at: SocketAddr = (ADDRESS, PORT).into();
+    /// Opens the sockets in the network namespace of the calling thread, at this port of [`ADDRESS`].
+    pub(crate) fn open(port: u16) -> io::Result<Self> {
+        let at: SocketAddr = (*ADDRESS.ip(), port).into();
         // A name server of the container itself can listen on the same port of all addresses if it sets these options as well.
         let socket = |kind| -> io::Result<OwnedFd> {
             let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

@@ -164,6 +164,7 @@ mod tests {
         let mut namespaces = Vec::new();
         for address in [first, second] {
             let endpoint = EndpointConfig {
+                frees_dns_port: false,
                 mac: None,
                 id: address.to_string(),
                 addresses: vec![EndpointAddress {

@@ -229,6 +229,7 @@ mod tests {
         let plane = inside(&host, || runtime.block_on(Dataplane::open(config)).unwrap()).unwrap();
         let address: IpAddr = Ipv4Addr::new(10, 7, 0, 2).into();
         let endpoint = EndpointConfig {
+            frees_dns_port: false,
             mac: None,
             id: "a".into(),
             addresses: vec![EndpointAddress {

@@ -177,6 +177,7 @@ impl Bed {
         first_is_internal: bool,
     ) -> PathBuf {
         let endpoint = EndpointConfig {
+            frees_dns_port: false,
             mac: None,
             id: id.into(),
             addresses: (addresses.iter().enumerate())

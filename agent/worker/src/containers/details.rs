@@ -14,9 +14,9 @@ use model::spec::{ContainerSpec, Mount, MountKind};
 use proto::host as w;
 use runtime::ContainerState;
 
-use super::exposed_ports::add_exposed;
 use super::{ContainerError, Entry, HostContainers, LiveNetwork};
 use crate::events::EventLog;
+use crate::exposed_ports::add_exposed;
 use crate::tasks::container_config;
 
 /// The state of a container, in the words of Docker.

@@ -19,7 +19,6 @@ use prost::Message;
 use proto::host as w;
 use runtime::{ContainerConfig, ContainerState, NetworkNamespace, StartError, Started};
 
-use super::exposed_ports::exposed_ports;
 use super::links;
 use super::networks::DEFAULT_NETWORK;
 use super::options::{self, Moment};
@@ -27,6 +26,7 @@ use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK, StopOpt
 use crate::blocking::blocking;
 use crate::container_labels::{IMAGE_ID_LABEL, IMAGE_LABEL, LOG_DRIVER_LABEL, NAME_LABEL, is_of_swarm};
 use crate::error_chain::chain;
+use crate::exposed_ports::{all_ports, exposed_ports};
 use crate::log_delivery::driver_label;
 use crate::tasks::{HostFacts, container_config};
 
@@ -389,10 +389,11 @@ async fn register(
         ports,
         has_own_resolvers: !upstream.is_empty(),
     };
+    let ports = all_ports(image_of(host, entry).ok().as_ref(), &entry.config());
     let attached = host
         .tasks
         .network
-        .attach_host_container(container, upstream)
+        .attach_host_container(container, upstream, ports)
         .await;
     attached.map_err(|e| ContainerError::Internal(chain(e)))
 }

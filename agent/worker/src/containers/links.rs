@@ -8,9 +8,9 @@ use model::object::Task;
 use model::spec::Protocol;
 use proto::host as w;
 
-use super::exposed_ports::all_ports;
 use super::networks::DEFAULT_NETWORK;
 use super::{ContainerError, HostContainers};
+use crate::exposed_ports::all_ports;
 use crate::tasks::container_config::env;
 
 /// Variables that every container has, so those of a linked one say nothing.

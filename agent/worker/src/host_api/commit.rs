@@ -9,8 +9,8 @@ use tonic::Status;
 use super::{HostService, broken};
 use crate::blocking::blocking;
 use crate::container_labels::IMAGE_ID_LABEL;
-use crate::containers::all_ports;
 use crate::error_chain::chain;
+use crate::exposed_ports::all_ports;
 use crate::tasks::container_config::env;
 
 /// The files that a container has changed, compared with its image.

@@ -12,8 +12,8 @@ use tonic::{Response, Status};
 
 use super::{Events, HostService};
 use crate::container_labels::SERVICE_LABEL;
-use crate::containers::add_exposed;
 use crate::error_chain::chain;
+use crate::exposed_ports::add_exposed;
 
 /// Finds the container of a task. `missing` is the error if there is none.
 fn find(host: &HostService, reference: &str, missing: Status) -> Result<ContainerInfo, Status> {

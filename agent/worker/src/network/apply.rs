@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers};
 use agent_core::network::{
-    WantedNetwork, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
+    WantedNetwork, has_name_server, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
 };
 use agent_core::peer_probes::{OverlayPath, leave_out_unreached, paths_to_probe};
 use ipnet::IpNet;
@@ -231,8 +231,8 @@ impl TaskNetwork {
         }
     }
 
-    /// Creates the network namespace of a task, and returns its path.
-    pub(crate) async fn attach(&self, task: &Task) -> Result<PathBuf, NetError> {
+    /// Creates the network namespace of a task, and returns its path. `exposed` contains the ports that its image exposes.
+    pub(crate) async fn attach(&self, task: &Task, exposed: &[(Protocol, u16)]) -> Result<PathBuf, NetError> {
         if task.spec.host_network {
             self.change(|inputs| {
                 inputs.host_network.insert(task.id);
@@ -240,8 +240,25 @@ impl TaskNetwork {
             // The process that creates the container is in the network of the host.
             return Ok("/proc/self/ns/net".into());
         }
-        let config = endpoint(task, &self.inputs.lock().set);
-        let path = self.plane.attach(config.clone()).await?;
+        let (config, frees_dns_port) = {
+            let set = &self.inputs.lock().set;
+            let published = set
+                .services
+                .get(&task.service)
+                .into_iter()
+                .flat_map(|service| &service.ports);
+            let ports = published
+                .map(|port| (port.protocol, port.target))
+                .chain(exposed.iter().copied());
+            (endpoint(task, set), has_name_server(ports))
+        };
+        let path = self
+            .plane
+            .attach(EndpointConfig {
+                frees_dns_port,
+                ..config.clone()
+            })
+            .await?;
         self.change(|inputs| {
             inputs.attached.insert(task.id);
             // The networks may have got further subnets in the meantime.
@@ -307,14 +324,20 @@ impl TaskNetwork {
     }
 
     /// Creates the network namespace of a container that belongs to no service, and returns its path. For a container that has one,
-    /// changes its addresses, names and ports. `upstream` contains its own name servers. Call [`Self::apply`] next.
+    /// changes its addresses, names and ports. `upstream` contains its own name servers, and `ports` its exposed and
+    /// published ports. Call [`Self::apply`] next.
     pub(crate) async fn attach_host_container(
         &self,
         container: HostContainer,
         upstream: Vec<SocketAddr>,
+        ports: Vec<(Protocol, u16)>,
     ) -> Result<PathBuf, NetError> {
         self.inputs.lock().host_namespaces.insert(container.id);
-        let path = self.plane.attach(host_endpoint(&container, upstream)).await?;
+        let config = EndpointConfig {
+            frees_dns_port: has_name_server(ports),
+            ..host_endpoint(&container, upstream)
+        };
+        let path = self.plane.attach(config).await?;
         self.change(|inputs| {
             inputs.host_containers.insert(container.id, container);
         });

@@ -23,6 +23,7 @@ pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
         }
     };
     EndpointConfig {
+        frees_dns_port: false,
         mac: None,
         id: task.id.to_string(),
         addresses: task.addresses.iter().map(address).collect(),
@@ -44,6 +45,7 @@ pub(super) fn host_endpoint(container: &HostContainer, upstream: Vec<SocketAddr>
         }
     };
     EndpointConfig {
+        frees_dns_port: false,
         mac: container.mac,
         id: container.id.to_string(),
         addresses: container.addresses.iter().map(address).collect(),

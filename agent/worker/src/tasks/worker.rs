@@ -31,6 +31,7 @@ use super::context::TaskContext;
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
 use crate::error_chain::chain;
+use crate::exposed_ports::exposed_ports;
 use crate::manager_contact::ManagerAbsence;
 use checks::Checks;
 pub(super) use hooks::pre_stop;
@@ -223,7 +224,7 @@ impl Worker {
                 let _ = self.context.runtime.remove(&name).await;
             }
             ContainerState::Running { .. } => {
-                if let Err(error) = self.context.network.attach(&self.task).await {
+                if let Err(error) = self.context.network.attach(&self.task, &[]).await {
                     tracing::warn!(%error, task = name, "cannot restore the network of a running task");
                 }
                 let healthy = self.local.in_net;
@@ -354,7 +355,13 @@ impl Worker {
         let image = blocking(move || images.resolve(&reference))
             .await?
             .map_err(|e| e.to_string())?;
-        let namespace = self.context.network.attach(&self.task).await.map_err(chain)?;
+        let exposed = exposed_ports(Some(&image), &[]);
+        let namespace = self
+            .context
+            .network
+            .attach(&self.task, &exposed)
+            .await
+            .map_err(chain)?;
         crash::point("agent.after_attach");
         Ok((Arc::new(image), namespace))
     }

@@ -176,16 +176,16 @@ impl<'a> Rule<'a> {
         let size = |of: &Type| if *of == Type::Address { address } else { 4 };
         let values = self.take(from, types.iter().map(size).sum());
         let mut texts = Vec::new();
-        for value in values {
+        for (value, of) in values.into_iter().zip(types.iter().cycle()) {
             if let Some(lookup) = &value.lookup {
                 self.sets[lookup.set].value = types.to_vec();
             }
             if types == [Type::Address] && value.kind == Type::Mark {
                 self.note(&format!("the {} contains the IPv4 address of a host", value.text));
             }
-            texts.push(value.constant.map_or(value.text, |bytes| types[0].show(&bytes)));
+            texts.push(value.constant.map_or(value.text, |bytes| of.show(&bytes)));
         }
-        texts.join(" | ")
+        texts.join(if types.len() > 1 { " . " } else { " | " })
     }
 
     /// The text of a key, and the index of its set.

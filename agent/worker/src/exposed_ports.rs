@@ -4,7 +4,7 @@ use image::Image;
 use model::spec::{PortSpec, Protocol};
 
 /// The ports that an image exposes, with `own` ones such as `80/tcp`, in order.
-pub(super) fn exposed_ports(image: Option<&Image>, own: &[String]) -> Vec<(Protocol, u16)> {
+pub(crate) fn exposed_ports(image: Option<&Image>, own: &[String]) -> Vec<(Protocol, u16)> {
     let of_image = image.and_then(|i| i.config.exposed_ports.as_ref());
     let all = own
         .iter()
