@@ -134,10 +134,7 @@ impl HostContainers {
 
     /// Disconnects a container from all networks of the cluster, unless it was started again in the meantime.
     pub(super) async fn leave_cluster_if_ended(&self, entry: &Entry) {
-        let has_ended = || match entry.record().phase {
-            Phase::Running | Phase::Paused | Phase::Starting | Phase::Restarting => false,
-            Phase::Created | Phase::Exited | Phase::Removing | Phase::Dead => true,
-        };
+        let has_ended = || !entry.record().phase.is_listed();
         // A start holds the lock until it has its addresses, and other containers must not wait for that.
         if has_ended() {
             let _change = entry.cluster_change.lock().await;
