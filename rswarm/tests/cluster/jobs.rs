@@ -192,7 +192,7 @@ pub(crate) fn one_container_is_run(bed: &Bed) -> Outcome {
     for (line, part) in [
         (
             "run --network closed web:v1 sh -c 'exit 0'",
-            "network create --attachable",
+            "create it with --attachable",
         ),
         ("run -d localhost:1/none:v1", "registry"),
         ("run -d --pull never web:v9", "is not on this node"),

@@ -539,7 +539,7 @@ pub(crate) fn a_network_is_used_up(bed: &Bed) -> Outcome {
     bed.refused(
         1,
         "inspect nothing",
-        "no service, task, node, network, secret or config is called nothing",
+        "no service, task, node, network, secret, config or container is called nothing",
     )?;
     // A service has the address it asks for, and no other gets it. Which ones are free nobody knows before.
     let taken = shown.to_string();
