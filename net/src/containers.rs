@@ -22,7 +22,7 @@ use crate::sys;
 use crate::sys::bpf::Program;
 use crate::sys::netlink::Socket;
 use crate::sys::{link, nft, route};
-use crate::tables::name_server_rules;
+use crate::tables::{NAME_SERVER_PORT, NAME_SERVER_TABLE, name_server_rules};
 
 /// A container to attach to the dataplane.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,16 +58,13 @@ pub struct EndpointAddress {
 /// Returns the port for the sockets of the name server in the namespace of the calling thread. If the container needs port 53 for itself, a
 /// table leads its queries to another port.
 fn name_server_port(is_new: bool, frees_dns_port: bool) -> std::io::Result<u16> {
-    const TABLE: &str = "rswarm-names";
-    /// IANA has given this port to no program.
-    const OTHER_PORT: u16 = 4;
     if is_new && frees_dns_port {
-        name_server_rules(TABLE, dns::ADDRESS, OTHER_PORT).commit(&mut Socket::netfilter()?)?;
-        return Ok(OTHER_PORT);
+        name_server_rules(dns::ADDRESS).commit(&mut Socket::netfilter()?)?;
+        return Ok(NAME_SERVER_PORT);
     }
-    let has_table = !is_new && nft::table_exists(&mut Socket::netfilter()?, Family::V4, TABLE)?;
+    let has_table = !is_new && nft::table_exists(&mut Socket::netfilter()?, Family::V4, NAME_SERVER_TABLE)?;
     Ok(if has_table {
-        OTHER_PORT
+        NAME_SERVER_PORT
     } else {
         dns::ADDRESS.port()
     })

@@ -68,11 +68,7 @@ fn the_rulesets_are_as_reviewed() {
                 opening(&uplink, libc::NFPROTO_INET, FIREWALLD_INPUT, HookPoint::Input),
             ],
         ),
-        (
-            "names",
-            NAMES,
-            vec![name_server_rules("rswarm-names", dns::ADDRESS, 4)],
-        ),
+        ("names", NAMES, vec![name_server_rules(dns::ADDRESS)]),
         ("loss", LOSS, vec![loss_rules()]),
     ];
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);

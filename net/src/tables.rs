@@ -15,7 +15,7 @@ mod slots;
 pub(crate) use dataplane_rules::{DataplaneAddresses, dataplane_rules};
 pub(crate) use expressions::interface_name;
 pub(crate) use host_rules::{NOT_ROUTED, host_rules};
-pub(crate) use name_server_rules::name_server_rules;
+pub(crate) use name_server_rules::{NAME_SERVER_PORT, NAME_SERVER_TABLE, name_server_rules};
 
 /// The name of the nftables table in the dataplane's namespace.
 pub(crate) const TABLE: &str = "rswarm";
