@@ -71,7 +71,8 @@ pub(crate) fn open(path: &str, flags: OFlags) -> Result<OwnedFd, String> {
 }
 
 /// Opens a path inside the root file system of a container. Missing folders are created. If `file` is true, a missing
-/// last part of the path is created as an empty file. For a broken link, its target is created: in images of whole systems, /etc/resolv.conf is such a link.
+/// last part of the path is created as an empty file. For a broken link, its target is created: in images of whole
+/// systems, /etc/resolv.conf is such a link.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &str, file: bool) -> Result<OwnedFd, String> {
     let mut links_left = BROKEN_LINKS_MAX;
     create_missing(root, path, file, &mut links_left)

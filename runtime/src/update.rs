@@ -19,7 +19,7 @@ const MOVES: u32 = 100;
 impl Runtime {
     /// Whether [`Resources::memory_reservation`] has no effect on this host. New kernels have reservations only with cgroup v2.
     pub fn ignores_memory_reservations(&self) -> bool {
-        // Not a fact that each start of the daemon detects: the kernel logs a warning at the first use of the setting.
+        // The daemon detects this only when a container needs it, because the kernel logs a warning at the first use of the setting.
         static IGNORES: OnceLock<bool> = OnceLock::new();
         !self.facts().cgroup_v2 && *IGNORES.get_or_init(cgroup::ignores_reservations)
     }

@@ -40,13 +40,13 @@ pub fn choose_subnet(taken: &[IpNet]) -> Option<IpNet> {
 pub struct TakenPorts(BTreeMap<(Protocol, u16), Vec<Option<IpAddr>>>);
 
 impl TakenPorts {
-    /// Adds a port that is in use at one address, or at all for `None`. A published port counts as in use at all, because it has only one
-    /// address on a host.
+    /// Adds a port that is in use at an address. `None` means all addresses. A published port takes all addresses, because a host publishes
+    /// each port only once.
     pub fn add(&mut self, protocol: Protocol, port: u16, address: Option<IpAddr>) {
         self.0.entry((protocol, port)).or_default().push(address);
     }
 
-    /// Whether a container can publish a port at one address, or at all for `None`.
+    /// Whether a container can publish a port at an address. `None` means all addresses.
     pub fn is_free(&self, protocol: Protocol, port: u16, address: Option<IpAddr>) -> bool {
         let single = |address: Option<IpAddr>| address.filter(|address| !address.is_unspecified());
         let is_apart =
