@@ -15,6 +15,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     ("manager-core", &["model"], true),
     ("agent-core", &["model"], true),
     ("overlayfs", &[], false),
+    ("resolver", &[], false),
     ("runtime", &["overlayfs"], false),
     ("image", &["overlayfs", "units"], false),
     ("net", &[], false),

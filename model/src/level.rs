@@ -62,8 +62,13 @@ impl Level {
     pub const REPEATED: Self = Self(4);
     /// Lowest level at which the cluster stores earlier unlock keys. An older manager would lose them.
     pub const FORMER_KEYS: Self = Self(4);
+    /// Lowest level at which the managers know the volumes and their nodes. An older manager would lose them, and an
+    /// older agent would create an empty folder for a volume that is lost.
+    pub const HOMES: Self = Self(5);
+    /// Lowest level at which objects belong to a stack. An older manager would lose the owner.
+    pub const OWNERS: Self = Self(5);
     /// The highest level that this build knows.
-    pub const OURS: Self = Self(4);
+    pub const OURS: Self = Self(5);
 
     /// Creates a level from its number. The number 0 means that a message contained no level, and gives the lowest
     /// level.
