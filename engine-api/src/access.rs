@@ -9,7 +9,7 @@ use crate::error::ApiError;
 
 /// Maximum size of an answer from which environments are removed, in bytes. A list of 20,000 tasks has about 40 MB.
 const ANSWER_MAX: usize = 256 << 20;
-/// The text in place of the value of an environment variable.
+/// The text in place of a value that may be secret.
 const HIDDEN: &str = "(hidden)";
 
 /// The paths that a reading client may ask for. A star stands for one name. Logs, files, join tokens and the build steps of images
@@ -46,7 +46,7 @@ const READABLE: [&str; 24] = [
 pub enum Access {
     /// Every call: the clients are root on all nodes.
     Full,
-    /// Calls that change nothing. The values of environment variables are hidden.
+    /// Calls that change nothing. The values of environment variables, and of the options of volumes and log drivers, are hidden.
     Read,
 }
 
@@ -101,12 +101,28 @@ impl Access {
     }
 }
 
-/// Removes the values of all environment variables, and the content of configs, from a JSON value.
+/// Removes the values of the options of a volume or log driver. Passwords and tokens can be in any of them, also inside
+/// an address, so only the type of the file system stays.
+fn hide_options(options: Option<&mut Value>) {
+    let options = options.and_then(Value::as_object_mut).into_iter().flatten();
+    for (_, value) in options.filter(|(name, _)| *name != "type") {
+        *value = HIDDEN.into();
+    }
+}
+
+/// Removes the values of all environment variables, the content of configs, and the options of drivers from a JSON value.
 fn hide_secrets(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_secrets),
         Value::Object(members) => {
+            let is_volume = members.contains_key("Mountpoint");
             for (key, member) in members {
+                match key.as_str() {
+                    "Options" if is_volume => hide_options(Some(member)),
+                    "DriverConfig" | "LogDriver" => hide_options(member.get_mut("Options")),
+                    "LogConfig" => hide_options(member.get_mut("Config")),
+                    _ => {}
+                }
                 match member {
                     Value::Array(variables) if key == "Env" => {
                         for variable in variables {
@@ -169,5 +185,20 @@ mod tests {
             value,
             json!([{"Spec": {"Env": ["A=(hidden)", "B=(hidden)"], "Data": ""}, "Name": "A=1"}])
         );
+    }
+
+    #[test]
+    fn a_reading_client_sees_no_options_of_volumes_and_log_drivers() {
+        let options = json!({"type": "cifs", "o": "username=me,password=s3cret"});
+        for mut value in [
+            json!({"Volumes": [{"Mountpoint": "/v", "Options": options}]}),
+            json!({"Mounts": [{"VolumeOptions": {"DriverConfig": {"Options": options}}}]}),
+            json!({"TaskTemplate": {"LogDriver": {"Options": options}}}),
+            json!({"HostConfig": {"LogConfig": {"Config": options}}}),
+        ] {
+            hide_secrets(&mut value);
+            let text = value.to_string();
+            assert!(!text.contains("s3cret") && text.contains("cifs"), "{text}");
+        }
     }
 }
