@@ -263,6 +263,7 @@ mod tests {
             ..SecretSpec::default()
         };
         let secret = Secret {
+            owner: None,
             id: model::SecretId(1),
             meta: Meta::default(),
             spec: spec.into(),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use crate::spec::{ConfigSpec, NetworkSpec, SecretSpec};
+use crate::spec::{ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec};
 use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 /// The version of an object, and the times when it was created and last changed.
@@ -36,6 +36,8 @@ pub struct Network {
     pub id: NetworkId,
     /// Version of the network, and the times of its creation and last change.
     pub meta: Meta,
+    /// The stack that the network belongs to; see [`Object::stack`].
+    pub owner: Option<String>,
     /// The network as the user wants it.
     pub spec: NetworkSpec,
     /// Subnets of the network: IPv4 and, if enabled, IPv6. The first address of each subnet is reserved for a gateway.
@@ -51,6 +53,8 @@ pub struct Secret {
     pub id: SecretId,
     /// Version of the secret, and the times of its creation and last change.
     pub meta: Meta,
+    /// The stack that the secret belongs to; see [`Object::stack`].
+    pub owner: Option<String>,
     /// Name, labels and data of the secret.
     pub spec: Arc<SecretSpec>,
 }
@@ -62,6 +66,8 @@ pub struct Config {
     pub id: ConfigId,
     /// Version of the config, and the times of its creation and last change.
     pub meta: Meta,
+    /// The stack that the config belongs to; see [`Object::stack`].
+    pub owner: Option<String>,
     /// Name, labels and data of the config.
     pub spec: Arc<ConfigSpec>,
 }
@@ -116,6 +122,19 @@ impl Object {
             Self::Secret(o) => Key::Secret(o.id),
             Self::Config(o) => Key::Config(o.id),
         }
+    }
+
+    /// The stack that the object belongs to. From [`Level::OWNERS`](crate::Level::OWNERS) on, an object gets its owner
+    /// when it is created, and keeps it. For an object without a recorded owner, the [`STACK_LABEL`] decides.
+    pub fn stack(&self) -> Option<&str> {
+        let (owner, labels) = match self {
+            Self::Service(o) => (&o.owner, &o.spec.labels),
+            Self::Network(o) => (&o.owner, &o.spec.labels),
+            Self::Secret(o) => (&o.owner, &o.spec.labels),
+            Self::Config(o) => (&o.owner, &o.spec.labels),
+            Self::Cluster(_) | Self::Node(_) | Self::Task(_) => return None,
+        };
+        owner.as_ref().or(labels.get(STACK_LABEL)).map(String::as_str)
     }
 
     /// Returns the version of the object, and the times of its creation and last change.

@@ -244,6 +244,7 @@ mod tests {
     #[test]
     fn a_container_is_found_by_its_names_and_ports() {
         let network = Arc::new(Network {
+            owner: None,
             id: NetworkId(7),
             meta: Meta::default(),
             spec: NetworkSpec {

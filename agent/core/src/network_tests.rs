@@ -70,6 +70,7 @@ fn service(id: u128, network: NetworkId, ports: Vec<PortSpec>, backends: Vec<Bac
 #[test]
 fn tasks_on_other_hosts_are_reached_through_networks_and_published_ports() {
     let network = Network {
+        owner: None,
         id: NEAR,
         meta: Meta::default(),
         spec: model::spec::NetworkSpec::default(),
@@ -188,6 +189,7 @@ fn tasks_on_other_hosts_are_reached_through_networks_and_published_ports() {
 #[test]
 fn names_virtual_addresses_and_ports_lead_to_both_families() {
     let network = Network {
+        owner: None,
         id: NEAR,
         meta: Meta::default(),
         spec: model::spec::NetworkSpec {
@@ -335,6 +337,7 @@ fn a_network_without_tasks_of_the_service_yet_has_no_addresses_for_it() {
     let network = |id: NetworkId, vni| {
         let spec = model::spec::NetworkSpec::default();
         Arc::new(Network {
+            owner: None,
             id,
             meta: Meta::default(),
             spec,
@@ -378,6 +381,7 @@ fn tasks_in_internal_networks_can_ask_only_their_own_dns_servers() {
         task.spec = Arc::new(spec);
         let here = [task.id].into();
         let mut near = Network {
+            owner: None,
             id: NEAR,
             meta: Meta::default(),
             spec: model::spec::NetworkSpec::default(),
@@ -399,6 +403,7 @@ fn tasks_in_internal_networks_can_ask_only_their_own_dns_servers() {
 #[test]
 fn a_removed_network_stays_separate_until_its_tasks_have_ended() {
     let network = |id, vni| Network {
+        owner: None,
         id,
         meta: Meta::default(),
         spec: model::spec::NetworkSpec {

@@ -133,6 +133,7 @@ mod tests {
         let byte = |id: u128| u8::try_from(id).unwrap();
         let ip = |network: NetworkId, last: u128| IpAddr::from([10, 0, byte(network.0), byte(last)]);
         let network = |id: NetworkId| Network {
+            owner: None,
             id,
             meta: Meta::default(),
             spec: NetworkSpec::default(),

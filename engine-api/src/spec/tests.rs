@@ -31,6 +31,7 @@ impl Cluster {
                 ..NetworkSpec::default()
             };
             Arc::new(Network {
+                owner: None,
                 id: NetworkId(id),
                 meta: Meta::default(),
                 spec,
@@ -49,11 +50,13 @@ impl Cluster {
         Self {
             networks: vec![network(7, "shop", &[]), network(8, "vault", &["encrypted"])],
             secrets: vec![Arc::new(Secret {
+                owner: None,
                 id: SecretId(3),
                 meta: Meta::default(),
                 spec: Arc::new(secret),
             })],
             configs: vec![Arc::new(Config {
+                owner: None,
                 id: ConfigId(4),
                 meta: Meta::default(),
                 spec: Arc::new(config),

@@ -10,11 +10,13 @@ mod join;
 pub mod level;
 mod network;
 mod node;
+mod owner;
 mod pin;
 mod rebalance;
 mod rollout;
 mod secrets_and_configs;
 mod service;
+mod spelling;
 mod stack;
 mod validate;
 

@@ -712,3 +712,171 @@ fn unsupported_volume_options_are_refused_except_for_stored_volumes() {
     update(other).expect_err("other options");
     update(with(&[])).expect("without them");
 }
+
+fn of_stack(stack: &str) -> Labels {
+    Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())])
+}
+
+/// A stack with one object of this kind. Its name is the same in the stacks `shop` and `shop_db`.
+fn stack_with(stack: &str, kind: &str) -> StackSpec {
+    let name = "shop_db_main".to_owned();
+    let mut spec = StackSpec {
+        namespace: stack.into(),
+        ..StackSpec::default()
+    };
+    match kind {
+        "service" => spec.services.push(service(&name)),
+        "network" => spec.networks.push(model::spec::NetworkSpec {
+            name,
+            ..Default::default()
+        }),
+        "secret" => spec.secrets.push(model::spec::SecretSpec {
+            name,
+            data: b"x".to_vec(),
+            ..Default::default()
+        }),
+        "config" => spec.configs.push(ConfigSpec {
+            name,
+            ..Default::default()
+        }),
+        _ => {
+            let mut user = service(&format!("{stack}_user"));
+            user.task.container.mounts.push(Mount {
+                kind: MountKind::Volume {
+                    name,
+                    no_copy: false,
+                    subpath: String::new(),
+                    driver: String::new(),
+                    options: Labels::new(),
+                    labels: of_stack(stack),
+                },
+                target: "/data".into(),
+                read_only: false,
+            });
+            spec.services.push(user);
+        }
+    }
+    spec
+}
+
+impl Cluster {
+    fn deploy(&mut self, stack: StackSpec) -> Result<Admitted, Refusal> {
+        admit::deploy_stack(&self.state, stack, true, START, &mut self.ids)
+    }
+}
+
+#[test]
+fn no_stack_takes_over_an_object_of_another_stack() {
+    for level in [model::Level::FIRST, model::Level::OWNERS] {
+        for kind in ["service", "network", "secret", "config", "volume"] {
+            let mut cluster = Cluster::at(level);
+            let made = cluster.deploy(stack_with("shop", kind));
+            cluster.commit(made);
+            let refused = cluster.deploy(stack_with("shop_db", kind)).expect_err(kind);
+            let wanted = format!("{kind} shop_db_main, which belongs to stack shop:");
+            assert!(refused.to_string().contains(&wanted), "{refused}");
+            let again = cluster.deploy(stack_with("shop", kind)).expect(kind);
+            assert_eq!(again.changes[0].verdict, StackVerdict::Unchanged, "{kind}");
+        }
+        let mut cluster = Cluster::at(level);
+        let made = cluster.config("shop_db_main");
+        cluster.commit(made);
+        let refused = cluster
+            .deploy(stack_with("shop", "config"))
+            .expect_err("made by hand");
+        assert!(refused.to_string().contains("belongs to no stack"), "{refused}");
+    }
+}
+
+#[test]
+fn no_label_moves_a_service_out_of_its_stack() {
+    // The second service was created before the level was raised.
+    for level in [model::Level::OWNERS, model::Level::FIRST] {
+        let mut cluster = Cluster::at(level);
+        let made = cluster.deploy(stack_with("shop", "service"));
+        let key = cluster.commit(made).keys[0];
+        let recorded = cluster.state.services().any(|s| s.owner.is_some());
+        assert_eq!(recorded, level == model::Level::OWNERS);
+        let mut objects: Vec<Object> = cluster.state.objects().collect();
+        for object in &mut objects {
+            if let Object::Cluster(settings) = object {
+                Arc::make_mut(settings).level = model::Level::OWNERS;
+            }
+        }
+        cluster.state = State::from_objects(cluster.state.index(), objects);
+        let update = |labels| {
+            let spec = ServiceSpec {
+                labels,
+                ..service("shop_db_main")
+            };
+            admit::update_service(&cluster.state, "shop_db_main", None, spec, START)
+        };
+        let refused = update(of_stack("blog")).expect_err("another stack");
+        assert_eq!(refused.kind(), RefusalKind::AlreadyExists);
+        let unlabelled = update(Labels::new());
+        assert_eq!(cluster.commit(unlabelled).warnings.len(), 1);
+        let removed = admit::remove_stacks(&cluster.state, &["shop".into()]);
+        assert_eq!(cluster.commit(removed).keys, [key]);
+    }
+}
+
+#[test]
+fn a_deploy_after_a_forced_update_or_with_another_spelling_changes_nothing() {
+    let mut cluster = Cluster::at(model::Level::OURS);
+    let mut stack = stack_with("shop", "service");
+    let made = cluster.deploy(stack.clone());
+    cluster.commit(made);
+    let mut forced = stack.services[0].clone();
+    forced.task.force_update = 1;
+    let made = admit::update_service(&cluster.state, "shop_db_main", None, forced, START);
+    cluster.commit(made);
+    stack.services[0].task.container.init = Some(false);
+    let again = cluster.deploy(stack).expect("the same stack");
+    assert_eq!(again.changes[0].verdict, StackVerdict::Unchanged);
+}
+
+#[test]
+fn a_label_cannot_turn_a_service_into_the_connection_of_a_container() {
+    let mut cluster = Cluster::new();
+    let made = cluster.create(service("web"));
+    cluster.commit(made);
+    let mut spec = service("web");
+    let labels = &mut spec.task.container.labels;
+    labels.insert(model::spec::ATTACHMENT_LABEL.into(), "x".into());
+    let updated = admit::update_service(&cluster.state, "web", None, spec.clone(), START);
+    spec.name = "other".into();
+    for answer in [updated, cluster.create(spec)] {
+        assert!(answer.expect_err("reserved").to_string().contains("is reserved"));
+    }
+}
+
+#[test]
+fn each_change_of_host_ports_reaches_the_tasks_and_so_does_its_rollback() {
+    use PublishMode::{Host, Ingress};
+    for (from, to, is_replaced) in [
+        ((8080, Ingress), (8080, Host), true),
+        ((8080, Host), (8080, Ingress), true),
+        ((8080, Host), (8081, Host), true),
+        ((8080, Host), (0, Host), true),
+        ((0, Host), (8080, Host), true),
+        ((8080, Ingress), (8081, Ingress), false),
+    ] {
+        let mut sim = crate::orchestrate_tests::Sim::new(1);
+        let mut spec = crate::orchestrate_tests::spec("a", 1);
+        spec.endpoint.ports = vec![port(80, from.0, from.1)];
+        sim.create(spec);
+        sim.run(30);
+        let first = sim.running()[0].clone();
+        sim.update(|s| s.endpoint.ports = vec![port(80, to.0, to.1)]);
+        sim.run(30);
+        let second = sim.running()[0].clone();
+        assert_eq!(second.id != first.id, is_replaced, "{from:?} to {to:?}");
+        assert_eq!(second.host_ports.len(), usize::from(to.1 == Host));
+        if is_replaced {
+            let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+            sim.admit(back);
+            sim.run(30);
+            assert_eq!(sim.running()[0].host_ports, first.host_ports, "back to {from:?}");
+        }
+    }
+}

@@ -174,6 +174,7 @@ mod tests {
         };
         spec.task.container.image = image.into();
         Object::Service(Arc::new(Service {
+            owner: None,
             id: ServiceId(1),
             meta: Meta::default(),
             spec: Arc::new(spec),

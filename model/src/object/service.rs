@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Meta, SlotKey, Task};
 use crate::job::JobStatus;
-use crate::spec::{PortSpec, ServiceMode, ServiceSpec};
+use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, ServiceId, Timestamp};
 
@@ -17,6 +17,8 @@ pub struct Service {
     pub id: ServiceId,
     /// Version of the service object, and the times of its creation and last change.
     pub meta: Meta,
+    /// The stack that the service belongs to; see [`Object::stack`](super::Object::stack).
+    pub owner: Option<String>,
     /// The service as the user wants it.
     pub spec: Arc<ServiceSpec>,
     /// Number of the current spec. It grows by one with every change of the task spec. Each task stores the number of
@@ -91,6 +93,7 @@ impl Service {
         Self {
             id,
             meta,
+            owner: None,
             spec: Arc::new(spec),
             spec_version: 1,
             previous_spec: None,
@@ -150,9 +153,25 @@ impl Service {
     /// Whether a task runs the current spec of the service.
     ///
     /// Specs are compared by content, not by number. So a rollback does not replace tasks that still run the earlier
-    /// spec.
+    /// spec. Host ports count, because a task keeps those with which it began.
     pub fn is_current(&self, task: &Task) -> bool {
-        task.spec_version == self.spec_version || *task.spec == self.spec.task
+        task.spec_version == self.spec_version || (*task.spec == self.spec.task && self.has_host_ports(task))
+    }
+
+    /// Whether a task has the present host ports of the service, or will get them.
+    fn has_host_ports(&self, task: &Task) -> bool {
+        if task.status.state == TaskState::New {
+            return true;
+        }
+        let wanted: BTreeSet<PortSpec> = self.endpoint.host_ports().map(PortSpec::without_name).collect();
+        let as_asked = |port: &PortSpec| {
+            let mut port = port.without_name();
+            if !wanted.contains(&port) && PortSpec::CHOSEN.contains(&port.published) {
+                port.published = 0;
+            }
+            port
+        };
+        task.host_ports.iter().map(as_asked).collect::<BTreeSet<_>>() == wanted
     }
 }
 
@@ -214,6 +233,13 @@ pub struct Endpoint {
     /// Virtual addresses of the service in each network; IPv4 comes before IPv6. There are none if the endpoint mode is
     /// `dnsrr`.
     pub vips: Vec<(NetworkId, IpAddr)>,
+}
+
+impl Endpoint {
+    /// The ports that each task publishes on its own node.
+    pub fn host_ports(&self) -> impl Iterator<Item = &PortSpec> {
+        self.ports.iter().filter(|p| p.mode == PublishMode::Host)
+    }
 }
 
 /// Progress of a rollout or rollback of a service.

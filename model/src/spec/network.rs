@@ -224,6 +224,18 @@ pub struct PortSpec {
 }
 
 impl PortSpec {
+    /// All numbers that the cluster may choose for a published port.
+    pub const CHOSEN: std::ops::RangeInclusive<u16> = 10_000..=32_767;
+
+    /// The port without its name, which does not affect a running task.
+    #[must_use]
+    pub fn without_name(&self) -> Self {
+        Self {
+            name: String::new(),
+            ..self.clone()
+        }
+    }
+
     /// Whether only one task on a node can use this port: a host port with a fixed number.
     pub fn is_of_one_task(&self) -> bool {
         self.mode == PublishMode::Host && self.published != 0

@@ -407,6 +407,7 @@ impl From<&m::Service> for w::Service {
         Self {
             id: s.id.to_string(),
             meta: Some(s.meta.into()),
+            owner: s.owner.clone(),
             spec: Some((&*s.spec).into()),
             spec_version: s.spec_version,
             previous_spec: s.previous_spec.as_deref().map(Into::into),
@@ -477,6 +478,7 @@ impl TryFrom<w::Service> for m::Service {
         Ok(Self {
             id: parse(&s.id, "id")?,
             meta: meta(s.meta),
+            owner: s.owner,
             spec: Arc::new(need(s.spec, "spec")?.try_into()?),
             spec_version: s.spec_version,
             previous_spec: s.previous_spec.map(|p| p.try_into().map(Arc::new)).transpose()?,
@@ -741,6 +743,7 @@ impl From<&m::Network> for w::Network {
         Self {
             id: n.id.to_string(),
             meta: Some(n.meta.into()),
+            owner: n.owner.clone(),
             spec: Some((&n.spec).into()),
             subnets: n.subnets.iter().map(ToString::to_string).collect(),
             vni: n.vni,
@@ -754,6 +757,7 @@ impl TryFrom<w::Network> for m::Network {
         Ok(Self {
             id: parse(&n.id, "id")?,
             meta: meta(n.meta),
+            owner: n.owner,
             spec: need(n.spec, "spec")?.try_into()?,
             subnets: nets(&n.subnets, "subnets")?,
             vni: n.vni,
@@ -766,6 +770,7 @@ impl From<&m::Secret> for w::Secret {
         Self {
             id: s.id.to_string(),
             meta: Some(s.meta.into()),
+            owner: s.owner.clone(),
             spec: Some((&*s.spec).into()),
         }
     }
@@ -777,6 +782,7 @@ impl TryFrom<w::Secret> for m::Secret {
         Ok(Self {
             id: parse(&s.id, "id")?,
             meta: meta(s.meta),
+            owner: s.owner,
             spec: Arc::new(need(s.spec, "spec")?.into()),
         })
     }
@@ -787,6 +793,7 @@ impl From<&m::Config> for w::Config {
         Self {
             id: s.id.to_string(),
             meta: Some(s.meta.into()),
+            owner: s.owner.clone(),
             spec: Some((&*s.spec).into()),
         }
     }
@@ -798,6 +805,7 @@ impl TryFrom<w::Config> for m::Config {
         Ok(Self {
             id: parse(&s.id, "id")?,
             meta: meta(s.meta),
+            owner: s.owner,
             spec: Arc::new(need(s.spec, "spec")?.into()),
         })
     }

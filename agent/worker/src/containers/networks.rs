@@ -157,6 +157,7 @@ impl HostNetworks {
         getrandom::fill(&mut random)
             .map_err(|e| invalid(format!("the kernel gives no random numbers: {e}")))?;
         let network = Arc::new(Network {
+            owner: None,
             id: NetworkId(u128::from_le_bytes(random)),
             meta: Meta {
                 created_at: now(),
@@ -347,6 +348,7 @@ pub(crate) fn message(network: &Network) -> w::HostNetwork {
 fn restored(stored: w::HostNetwork) -> Option<Network> {
     let created_at = Timestamp(stored.created_at_ms);
     Some(Network {
+        owner: None,
         id: stored.id.parse().ok()?,
         meta: Meta {
             created_at,

@@ -179,6 +179,7 @@ mod tests {
     fn set() -> AssignmentSet {
         let mut set = AssignmentSet::default();
         let secret = Secret {
+            owner: None,
             id: SecretId(1),
             meta: Meta::default(),
             spec: Arc::new(model::spec::SecretSpec {
@@ -188,6 +189,7 @@ mod tests {
         };
         set.secrets.insert(SecretId(1), Arc::new(secret));
         let config = Config {
+            owner: None,
             id: ConfigId(2),
             meta: Meta::default(),
             spec: Arc::new(model::spec::ConfigSpec {

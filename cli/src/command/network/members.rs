@@ -125,6 +125,7 @@ mod tests {
     #[test]
     fn a_network_with_ipv6_shows_both_addresses_of_its_members() {
         let network = |id: u128, ipv6: bool| Network {
+            owner: None,
             id: NetworkId(id),
             meta: Meta::default(),
             spec: NetworkSpec {

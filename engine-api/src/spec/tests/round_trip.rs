@@ -128,6 +128,7 @@ fn networks_and_nodes_come_back_as_well() {
         ..NetworkSpec::default()
     };
     let shown = docker::network(&Network {
+        owner: None,
         id: NetworkId(1),
         meta: Meta::default(),
         spec: spec.clone(),

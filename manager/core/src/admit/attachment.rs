@@ -94,7 +94,9 @@ pub fn attach_container(
     spec.task.restart.condition = RestartCondition::None;
     spec.task.placement.constraints = vec![format!("node.id=={node}")];
     spec.task.networks = vec![request.network.clone()];
-    service::create_service(state, spec, now, ids)
+    let mut scratch = Scratch::new(state);
+    let id = service::insert(&mut scratch, spec, now, ids, &mut Vec::new())?;
+    Ok(Admitted::new(scratch, vec![Key::Service(id)]))
 }
 
 /// Disconnects a container on `node` from all networks of the cluster, or only from `network` if that is not empty.

@@ -265,6 +265,7 @@ pub fn init_cluster(
     };
     let vni = allocate::free_vni(&scratch).unwrap_or_default();
     scratch.put(Object::Network(Arc::new(Network {
+        owner: None,
         id: NetworkId::new(ids),
         meta,
         spec: ingress,

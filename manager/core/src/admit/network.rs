@@ -9,7 +9,7 @@ use model::spec::{ENCRYPTED, Family, HOST_NETWORK, NetworkSpec, check_name, with
 use model::{Level, NetworkId, Timestamp};
 
 use super::secrets_and_configs::{gone, in_use};
-use super::{Admitted, Refusal, RefusalKind, check_version, level, user_of, validate};
+use super::{Admitted, Refusal, RefusalKind, check_version, level, owner, user_of, validate};
 use crate::allocate;
 use crate::state::{Kind, Scratch, State};
 
@@ -137,9 +137,11 @@ pub(super) fn add(
         created_at: now,
         updated_at: now,
     };
+    let owner = owner::of_new(scratch, &spec.labels);
     scratch.put(Object::Network(Arc::new(Network {
         id,
         meta,
+        owner,
         spec,
         subnets,
         vni,
@@ -310,8 +312,10 @@ pub fn update_network(
         check_subnet(state, spec, subnet, &subnets)?;
         subnets.push(*subnet);
     }
+    let (mut spec, mut warnings) = (spec.clone(), Vec::new());
+    owner::keep(state, key, (Kind::Network, name), &mut spec.labels, &mut warnings)?;
     scratch.put(Object::Network(Arc::new(Network {
-        spec: spec.clone(),
+        spec,
         subnets,
         meta: Meta {
             updated_at: now,
@@ -319,7 +323,10 @@ pub fn update_network(
         },
         ..(*known).clone()
     })));
-    Ok(Admitted::new(scratch, vec![key]))
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, vec![key])
+    })
 }
 
 /// The name of a user of the network: a service, or a task that has not ended.

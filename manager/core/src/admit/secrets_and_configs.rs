@@ -7,7 +7,7 @@ use model::object::{Config, Key, Meta, Object, Secret};
 use model::spec::{CONFIG_MAX, ConfigSpec, Labels, SECRET_MAX, SecretSpec, check_name};
 use model::{ConfigId, Level, SecretId, Timestamp, template};
 
-use super::{Admitted, Refusal, RefusalKind, check_version, level, user_of, validate};
+use super::{Admitted, Refusal, RefusalKind, check_version, level, owner, user_of, validate};
 use crate::state::{Kind, Scratch, State};
 
 /// Creates a secret.
@@ -52,9 +52,11 @@ pub(super) fn add_secret(
         created_at: now,
         updated_at: now,
     };
+    let owner = owner::of_new(scratch, &spec.labels);
     scratch.put(Object::Secret(Arc::new(Secret {
         id,
         meta,
+        owner,
         spec: Arc::new(spec),
     })));
     Ok(id)
@@ -114,9 +116,11 @@ pub(super) fn add_config(
         created_at: now,
         updated_at: now,
     };
+    let owner = owner::of_new(scratch, &spec.labels);
     scratch.put(Object::Config(Arc::new(Config {
         id,
         meta,
+        owner,
         spec: Arc::new(spec),
     })));
     Ok(id)
@@ -142,12 +146,17 @@ pub fn update_secret_labels(
     if spec.name != secret.spec.name || (!spec.data.is_empty() && spec.data != secret.spec.data) {
         return Err(labels_only("secret", &secret.spec.name));
     }
+    let (mut labels, mut warnings) = (spec.labels.clone(), Vec::new());
+    owner::keep(state, key, (Kind::Secret, &spec.name), &mut labels, &mut warnings)?;
     let new = Secret {
-        spec: Arc::new(relabel_secret(&secret.spec, &spec.labels)),
+        spec: Arc::new(relabel_secret(&secret.spec, &labels)),
         ..(*secret).clone()
     };
     scratch.put(Object::Secret(Arc::new(new)));
-    Ok(Admitted::new(scratch, vec![key]))
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, vec![key])
+    })
 }
 
 fn relabel_secret(spec: &SecretSpec, labels: &Labels) -> SecretSpec {
@@ -176,15 +185,20 @@ pub fn update_config_labels(
     if spec.name != config.spec.name || spec.data != config.spec.data {
         return Err(labels_only("config", &config.spec.name));
     }
+    let (mut labels, mut warnings) = (spec.labels.clone(), Vec::new());
+    owner::keep(state, key, (Kind::Config, &spec.name), &mut labels, &mut warnings)?;
     let new = Config {
         spec: Arc::new(ConfigSpec {
-            labels: spec.labels.clone(),
+            labels,
             ..(*config.spec).clone()
         }),
         ..(*config).clone()
     };
     scratch.put(Object::Config(Arc::new(new)));
-    Ok(Admitted::new(scratch, vec![key]))
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, vec![key])
+    })
 }
 
 pub(super) fn labels_only(kind: &str, name: &str) -> Refusal {

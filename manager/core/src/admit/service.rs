@@ -1,20 +1,22 @@
 //! Creates, changes, scales and removes services.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, Object, Service};
 use model::spec::{
-    HOST_NETWORK, Mount, MountKind, NetworkAttachment, OnDisconnect, PROGRESS_DEADLINE, PlacementStrategy,
-    PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
-    UpdateOrder, is_local_driver, volume_mount,
+    ATTACHMENT_LABEL, HOST_NETWORK, Mount, MountKind, NetworkAttachment, OnDisconnect, PROGRESS_DEADLINE,
+    PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy, ServiceMode,
+    ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
 };
 use model::units::format_duration;
 use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, template};
 
 use super::{
-    Admitted, Refusal, RefusalKind, check_version, dependencies, health, job, level, network, validate,
+    Admitted, Refusal, RefusalKind, check_version, dependencies, health, job, level, network, owner,
+    spelling, validate,
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
@@ -45,7 +47,34 @@ pub fn create_service(
     })
 }
 
+/// Refuses the label by which nodes recognize the connection of a single container to a network. A task with this label
+/// would start no container.
+fn check_reserved_label(spec: &ServiceSpec) -> Result<(), Refusal> {
+    let all = [&spec.labels, &spec.task.container.labels];
+    if all.iter().any(|labels| labels.contains_key(ATTACHMENT_LABEL)) {
+        return Err(Refusal::invalid(format!(
+            "service {}: the label {ATTACHMENT_LABEL} is reserved for the connections of single containers to networks: remove it, or choose another name",
+            spec.name
+        )));
+    }
+    Ok(())
+}
+
+/// Adds a service that a user has described.
 pub(super) fn add(
+    scratch: &mut Scratch,
+    spec: ServiceSpec,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+    warnings: &mut Vec<String>,
+) -> Result<ServiceId, Refusal> {
+    check_reserved_label(&spec)?;
+    owner::check_volumes(scratch, &spec)?;
+    insert(scratch, spec, now, ids, warnings)
+}
+
+/// Adds a service, also one with a reserved label.
+pub(super) fn insert(
     scratch: &mut Scratch,
     mut spec: ServiceSpec,
     now: Timestamp,
@@ -75,6 +104,7 @@ pub(super) fn add(
     };
     scratch.put(Object::Service(Arc::new(Service {
         origin: revision::first(scratch, now),
+        owner: owner::of_new(scratch, &spec.labels),
         endpoint,
         job,
         ..Service::new(id, meta, spec)
@@ -317,6 +347,10 @@ pub(super) fn change(
     let Some(service) = scratch.service(id).cloned() else {
         return Err(missing(&spec.name));
     };
+    check_reserved_label(&spec)?;
+    owner::check_volumes(scratch, &spec)?;
+    let named = (Kind::Service, service.spec.name.as_str());
+    owner::keep(scratch, Key::Service(id), named, &mut spec.labels, warnings)?;
     validate::service(&spec)?;
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
@@ -324,6 +358,9 @@ pub(super) fn change(
     resolve(scratch, &mut spec)?;
     let old = &service.spec;
     keep_scaled(&mut spec, old, warnings);
+    if spelling::means_the_same(&spec.task, &old.task) {
+        spec.task.clone_from(&old.task);
+    }
     if spec.name != old.name {
         return Err(Refusal::invalid(format!(
             "service {} cannot be renamed: create service {} and remove the old service",
@@ -385,10 +422,8 @@ fn keep_scaled(spec: &mut ServiceSpec, old: &ServiceSpec, warnings: &mut Vec<Str
 
 /// The host ports of a service. If they change, the tasks must be replaced, unlike for ports that are published on all
 /// nodes.
-pub(super) fn host_ports(endpoint: &Endpoint) -> Vec<&PortSpec> {
-    (endpoint.ports.iter())
-        .filter(|p| p.mode == PublishMode::Host)
-        .collect()
+pub(super) fn host_ports(endpoint: &Endpoint) -> BTreeSet<PortSpec> {
+    endpoint.host_ports().map(PortSpec::without_name).collect()
 }
 
 /// Sets the number of replicas of several services in one transaction.

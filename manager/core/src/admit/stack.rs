@@ -6,9 +6,11 @@ use ipnet::IpNet;
 use model::Timestamp;
 use model::ids::IdSource;
 use model::object::{Config, Key, Network, Object, Secret};
-use model::spec::{Family, HOST_NETWORK, NetworkSpec, STACK_LABEL, StackSpec, check_name};
+use model::spec::{Family, HOST_NETWORK, NetworkSpec, StackSpec, check_name};
 
-use super::{Admitted, Refusal, RefusalKind, dependencies, network, secrets_and_configs, service, user_of};
+use super::{
+    Admitted, Refusal, RefusalKind, dependencies, network, owner, secrets_and_configs, service, user_of,
+};
 use crate::state::{Kind, Scratch, State};
 use crate::txn::{StackChange, StackVerdict};
 
@@ -23,7 +25,7 @@ const SERVICES_MAX: usize = 500;
 /// [`Refusal`] with the name of the first object that cannot be created or changed. Then nothing is deployed.
 pub fn deploy_stack(
     state: &State,
-    stack: StackSpec,
+    mut stack: StackSpec,
     prune: bool,
     now: Timestamp,
     ids: &mut dyn IdSource,
@@ -38,6 +40,7 @@ pub fn deploy_stack(
     let mut scratch = Scratch::new(state);
     let mut out = Out::default();
     externals(&scratch, &stack)?;
+    claim_names(state, &mut stack)?;
     for spec in stack.networks {
         deploy_network(&mut scratch, spec, now, ids, &mut out)?;
     }
@@ -81,10 +84,12 @@ pub fn deploy_stack(
     if prune {
         prune_services(&mut scratch, &stack.namespace, &names, &mut out);
     }
-    for spec in stack.services {
+    for mut spec in stack.services {
         let name = spec.name.clone();
         if let Some(Key::Service(id)) = scratch.named(Kind::Service, &name) {
             let before = scratch.service(id).cloned();
+            // A stack file does not know how often `service update --force` replaced the tasks.
+            spec.task.force_update = before.as_ref().map_or(0, |s| s.spec.task.force_update);
             service::change(&mut scratch, id, spec, now, &mut out.warnings)?;
             let verdict = verdict(before == scratch.service(id).cloned());
             out.note(Key::Service(id), name, verdict);
@@ -101,6 +106,16 @@ pub fn deploy_stack(
     });
     dependencies::check(state, &scratch, services)?;
     Ok(out.finish(scratch))
+}
+
+/// Refuses the stack if one of its names is taken by an object that belongs to another stack, or to none.
+fn claim_names(state: &State, stack: &mut StackSpec) -> Result<(), Refusal> {
+    let services = (stack.services.iter_mut()).map(|s| (Kind::Service, &s.name, &mut s.labels));
+    let networks = (stack.networks.iter_mut()).map(|s| (Kind::Network, &s.name, &mut s.labels));
+    let secrets = (stack.secrets.iter_mut()).map(|s| (Kind::Secret, &s.name, &mut s.labels));
+    let configs = (stack.configs.iter_mut()).map(|s| (Kind::Config, &s.name, &mut s.labels));
+    let mut all = services.chain(networks).chain(secrets).chain(configs);
+    all.try_for_each(|(kind, name, labels)| owner::claim(state, &stack.namespace, kind, name, labels))
 }
 
 fn verdict(same: bool) -> StackVerdict {
@@ -205,9 +220,7 @@ fn deploy_network(
 fn prune_services(scratch: &mut Scratch, namespace: &str, keep: &[String], out: &mut Out) {
     let gone: Vec<_> = scratch
         .services()
-        .filter(|s| {
-            s.spec.labels.get(STACK_LABEL).is_some_and(|n| n == namespace) && !keep.contains(&s.spec.name)
-        })
+        .filter(|s| owner::belongs(scratch, Key::Service(s.id), namespace) && !keep.contains(&s.spec.name))
         .map(|s| (s.id, s.spec.name.clone()))
         .collect();
     for (id, name) in gone {
@@ -225,32 +238,20 @@ pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, R
     let mut out = Out::default();
     for namespace in namespaces {
         let before = out.changes.len();
-        let of = |labels: &model::spec::Labels| labels.get(STACK_LABEL).is_some_and(|n| n == namespace);
         let mut gone: Vec<(Key, String)> = Vec::new();
         gone.extend(
             state
                 .services()
-                .filter(|s| of(&s.spec.labels))
                 .map(|s| (Key::Service(s.id), s.spec.name.clone())),
         );
-        gone.extend(
-            state
-                .secrets()
-                .filter(|s| of(&s.spec.labels))
-                .map(|s| (Key::Secret(s.id), s.spec.name.clone())),
-        );
-        gone.extend(
-            state
-                .configs()
-                .filter(|s| of(&s.spec.labels))
-                .map(|s| (Key::Config(s.id), s.spec.name.clone())),
-        );
+        gone.extend(state.secrets().map(|s| (Key::Secret(s.id), s.spec.name.clone())));
+        gone.extend(state.configs().map(|s| (Key::Config(s.id), s.spec.name.clone())));
         gone.extend(
             state
                 .networks()
-                .filter(|n| of(&n.spec.labels))
                 .map(|n| (Key::Network(n.id), n.spec.name.clone())),
         );
+        gone.retain(|(key, _)| owner::belongs(state, *key, namespace));
         for (key, name) in gone {
             scratch.delete(key);
             out.note(key, name, StackVerdict::Removed);

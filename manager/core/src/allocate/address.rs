@@ -212,6 +212,7 @@ mod tests {
 
     fn network(subnets: &[&str]) -> Network {
         Network {
+            owner: None,
             id: NetworkId(1),
             meta: Meta::default(),
             spec: model::spec::NetworkSpec::default(),

@@ -11,10 +11,10 @@ use model::spec::{PortSpec, Protocol};
 use crate::state::State;
 
 /// Port numbers that the cluster chooses for published ports, as in Docker.
-const RANGE: RangeInclusive<u16> = 30_000..=32_767;
+const RANGE: RangeInclusive<u16> = 30_000..=*PortSpec::CHOSEN.end();
 /// More port numbers for the host ports of one node. They are used when [`RANGE`] has no free number left. There are
 /// more of them than a node can have tasks.
-const MORE: RangeInclusive<u16> = 10_000..=29_999;
+const MORE: RangeInclusive<u16> = *PortSpec::CHOSEN.start()..=29_999;
 
 /// The port numbers in use by services, by the given tasks and by programs of the given nodes. Host ports of services
 /// count on all nodes, because otherwise clients could not tell two services apart.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
-use model::spec::ServiceSpec;
+use model::spec::{STACK_LABEL, ServiceSpec};
 use model::{Level, ServiceId, Timestamp};
 
 use crate::allocate;
@@ -84,12 +84,17 @@ pub(crate) fn roll_back(
         None => service.previous_spec.as_ref(),
     };
     let Some(earlier) = earlier else { return };
-    let spec = ServiceSpec {
+    let mut spec = ServiceSpec {
         mode: service.spec.mode.clone(),
         // The autoscale rule stays together with the number of replicas.
         autoscale: service.spec.autoscale.clone(),
         name: service.spec.name.clone(),
         ..(**earlier).clone()
+    };
+    // The service stays in its stack.
+    match service.spec.labels.get(STACK_LABEL) {
+        Some(stack) => spec.labels.insert(STACK_LABEL.to_owned(), stack.clone()),
+        None => spec.labels.remove(STACK_LABEL),
     };
     scratch.edit_service(id, |s| {
         supersede(

@@ -124,6 +124,7 @@ mod tests {
                 ..Default::default()
             };
             let config = Config {
+                owner: None,
                 id: ConfigId(id),
                 meta: Meta::default(),
                 spec: Arc::new(spec),

@@ -151,6 +151,7 @@ pub(super) fn config(id: u128, data: Vec<u8>) -> Txn {
         ..ConfigSpec::default()
     };
     let config = Config {
+        owner: None,
         id: model::ConfigId(id),
         meta: Meta::default(),
         spec: Arc::new(spec),

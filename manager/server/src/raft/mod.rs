@@ -544,6 +544,7 @@ mod tests {
             ..ConfigSpec::default()
         };
         let config = Config {
+            owner: None,
             id: ConfigId(id),
             meta: Meta::default(),
             spec: Arc::new(spec),

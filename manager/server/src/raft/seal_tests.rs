@@ -24,6 +24,7 @@ fn secret(id: u128) -> Txn {
         ..SecretSpec::default()
     };
     let secret = Secret {
+        owner: None,
         id: SecretId(id),
         meta: Meta::default(),
         spec: Arc::new(spec),

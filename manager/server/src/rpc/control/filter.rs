@@ -241,6 +241,7 @@ mod tests {
                 ..ConfigSpec::default()
             };
             Object::Config(Arc::new(Config {
+                owner: None,
                 id: model::ConfigId(id),
                 meta: Meta::default(),
                 spec: Arc::new(spec),
