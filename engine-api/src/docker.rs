@@ -20,6 +20,7 @@ use model::{NetworkId, Timestamp};
 use proto::types::ManagerStatus;
 use serde_json::{Value, json};
 
+mod empty_fields;
 mod host_subnets;
 
 pub use host_subnets::host_subnets;
@@ -243,7 +244,7 @@ fn task_spec(t: &TaskSpec) -> Value {
             "Affinity": t.placement.affinity,
             "Platforms": t.placement.platforms.iter().map(|p| json!({"OS": p.os, "Architecture": p.arch})).collect::<Vec<_>>(),
         },
-        "LogDriver": (!t.log.name.is_empty()).then(|| json!({"Name": t.log.name, "Options": t.log.options})),
+        "LogDriver": (!t.log.name.is_empty() || !t.log.options.is_empty()).then(|| json!({"Name": t.log.name, "Options": t.log.options})),
         "Priority": t.priority,
         "DependsOn": t.depends_on.iter().map(|d| json!({"Service": d.service, "Condition": d.condition.as_str(), "Required": !d.optional})).collect::<Vec<_>>(),
         "Networks": networks_of(t),
@@ -315,6 +316,13 @@ pub fn spec(s: &ServiceSpec) -> Value {
     without_nulls(with(shown, [("TaskTemplate", task_spec(&s.task))]))
 }
 
+/// The spec of a service as a part of the service, where Docker shows no empty fields.
+fn shown_spec(s: &ServiceSpec) -> Value {
+    let mut shown = spec(s);
+    empty_fields::leave_out(&mut shown["TaskTemplate"]);
+    shown
+}
+
 /// A service. Its virtual addresses have the prefix lengths of these networks.
 pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
     let (version, created, updated) = meta(s.meta);
@@ -325,7 +333,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
     } else {
         s.previous_spec.as_ref()
     };
-    let previous = previous.map(|previous| spec(previous));
+    let previous = previous.map(|previous| shown_spec(previous));
     let shown = json!({
         "ID": s.id.to_string(), "Version": version, "CreatedAt": created, "UpdatedAt": updated,
         "UpdateStatus": s.update.as_ref().map(|u| json!({
@@ -344,7 +352,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
     });
     with(
         without_nulls(shown),
-        [("Spec", spec(&s.spec))]
+        [("Spec", shown_spec(&s.spec))]
             .into_iter()
             .chain(previous.map(|previous| ("PreviousSpec", previous))),
     )
@@ -408,7 +416,9 @@ pub fn task(t: &Task, networks: &[Arc<Network>]) -> Value {
         "NetworksAttachments": attachments(t, networks),
         "AssignedGenericResources": names(&t.granted),
     });
-    without_nulls(with(shown, [("Spec", task_spec(&t.spec))]))
+    let mut spec = task_spec(&t.spec);
+    empty_fields::leave_out(&mut spec);
+    without_nulls(with(shown, [("Spec", spec)]))
 }
 
 /// A node, with what is known of it as a manager.

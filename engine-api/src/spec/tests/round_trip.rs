@@ -163,3 +163,41 @@ fn networks_and_nodes_come_back_as_well() {
     let command = json!({"Labels": {"Role": "x"}, "Role": "manager", "Availability": "drain"});
     assert_eq!(node(&command, Some(&spec)), Ok(spec));
 }
+
+fn shown(spec: model::spec::ServiceSpec) -> Value {
+    let stored = model::object::Service::new(model::ServiceId(1), Meta::default(), spec);
+    docker::service(&stored, &[])["Spec"].take()
+}
+
+#[test]
+fn a_service_is_shown_as_it_was_sent() {
+    let sent = json!({"Name": "web", "TaskTemplate": {
+        "ContainerSpec": {"Image": "a", "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]},
+        "Placement": {"Constraints": ["node.role==manager"]},
+        "Resources": {"Limits": {"MemoryBytes": 67_108_864}},
+        "LogDriver": {"Options": {"max-size": "100k"}},
+    }});
+    let read = shown(service(&sent, None, &Cluster::new().names()).expect("it is valid"));
+    for part in [
+        "Placement",
+        "Resources/Limits",
+        "LogDriver",
+        "ContainerSpec/Mounts",
+    ] {
+        let part = format!("/TaskTemplate/{part}");
+        assert_eq!(read.pointer(&part), sent.pointer(&part), "{part}");
+    }
+}
+
+#[test]
+fn a_service_without_its_empty_fields_comes_back_as_the_same_spec() {
+    let cluster = Cluster::new();
+    for (name, change) in DOCKERS.iter().chain(OURS) {
+        let spec = changed(*change);
+        assert_eq!(
+            service(&shown(spec.clone()), None, &cluster.names()),
+            Ok(spec),
+            "{name}"
+        );
+    }
+}
