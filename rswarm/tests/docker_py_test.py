@@ -2176,6 +2176,8 @@ class Swarm(Case):
         self.refused(503, "not a swarm manager", self.docker.services.list)
         self.refused(400, "", self.docker.swarm.init, advertise_addr="nonsense::1::2")
         node = self.init(default_addr_pool=["10.20.0.0/16"], subnet_size=24, autolock_managers=True)
+        # The agent has described the node already, so that its version is good for an update.
+        self.assertTrue(self.api.inspect_node(node)["Description"]["Engine"]["EngineVersion"])
         self.assertEqual(node, self.docker.info()["Swarm"]["NodeID"])
         swarm.reload()
         self.assertEqual((swarm.attrs["DefaultAddrPool"], swarm.attrs["SubnetSize"]), (["10.20.0.0/16"], 24))

@@ -216,7 +216,8 @@ impl Bed {
     /// Types what must succeed; answers what it printed.
     pub(crate) fn ok(&self, number: u8, line: &str) -> Result<String, Failed> {
         let said = self.types(number, line)?;
-        if said.ok() {
+        // A list of the last known state does not count.
+        if said.ok() && !said.err.contains("E_NO_QUORUM") {
             Ok(said.out)
         } else {
             fail(format!("on h{number}, `rswarm {line}`:\n{}", said.all()))
@@ -232,6 +233,19 @@ impl Bed {
         } else {
             fail(format!(
                 "on h{number}, `rswarm {line}` was to be refused with \"{part}\":\n{text}"
+            ))
+        }
+    }
+
+    /// Types a read that must succeed without a quorum, with the warning that its answer is old.
+    pub(crate) fn old(&self, number: u8, line: &str) -> Result<CommandOutput, Failed> {
+        let said = self.types(number, line)?;
+        if said.ok() && said.err.contains("last known state") && said.err.contains("E_NO_QUORUM") {
+            Ok(said)
+        } else {
+            fail(format!(
+                "on h{number}, `rswarm {line}` was to be marked as old:\n{}",
+                said.all()
             ))
         }
     }

@@ -61,16 +61,13 @@ pub(crate) fn autolock(bed: &Bed) -> Outcome {
     let before = bed.all_containers("web")?;
 
     contains(&bed.ok(1, "swarm update --autolock=true")?, "SWMKEY-1-")?;
+    for number in [3, 2, 1] {
+        let identity = files(&bed.host(number).data().join("identity"))?;
+        let is_locked = identity.into_values().any(|b| b.starts_with(b"sealed "));
+        equal("a manager is locked when the command returns", is_locked, true)?;
+    }
     let key = bed.ok(1, "swarm unlock-key -q")?.trim().to_owned();
     let h2 = bed.host(2);
-    // The managers lock their disks one by one, as they hear of it.
-    let locked = |name: &str| format!("sealed {name}");
-    until("h2 has locked its key", PATIENCE, || {
-        let sealed = files(&h2.data().join("identity"))?
-            .into_values()
-            .any(|b| b.starts_with(locked("").as_bytes()));
-        Ok(is(sealed, true))
-    })?;
     equal("exit code of a daemon", h2.stop(), Some(0))?;
     h2.start()?;
     for line in ["service ls", "node ls", "network create nowhere"] {

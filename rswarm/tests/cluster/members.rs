@@ -87,7 +87,11 @@ pub(crate) fn one_of_two_managers_lost(bed: &Bed) -> Outcome {
     let before = bed.all_containers("web")?;
     let (leader, other) = (bed.leader()?, bed.followers(2)?[0]);
     other.kill();
-    for line in ["network create nowhere", "service ls", "node promote h3"] {
+    for line in [
+        "network create nowhere",
+        "swarm join-token worker",
+        "node promote h3",
+    ] {
         let said = bed.refused(leader.number, line, "E_NO_QUORUM")?;
         within(
             &format!("one of two lost: `{line}` was refused after"),

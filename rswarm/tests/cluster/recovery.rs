@@ -67,6 +67,16 @@ pub(crate) fn forced_new_cluster(bed: &Bed) -> Outcome {
     bed.host(2).kill();
     bed.host(3).kill();
     bed.refused(1, "network create nowhere", "E_NO_QUORUM")?;
+    // The operator can see and save what the new cluster will begin with.
+    contains(&bed.old(1, "service ps web")?.out, "web.2")?;
+    equal(
+        "a leader is shown",
+        bed.old(1, "node ls")?.out.contains("Leader"),
+        false,
+    )?;
+    let file = bed.host(1).data().join("without-quorum.backup");
+    let saved = bed.old(1, &format!("swarm backup -o {}", file.display()))?;
+    contains(&saved.out, "written to")?;
     bed.ok(1, "swarm init --force-new-cluster")?;
     bed.ok(1, "network create again")?;
     until("the worker is Ready, the others are not", PATIENCE, || {

@@ -1,6 +1,8 @@
 //! This node creates a cluster and becomes its first manager.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use manager_core::State;
 use manager_core::admit::{self, ClusterRequest};
@@ -16,6 +18,9 @@ use crate::leader::write_queue::{WriteError, WriteQueue};
 use crate::membership::Membership;
 use crate::raft::{KeyRing, Log};
 use crate::random::{RandomIds, new_raft_id};
+
+/// Maximum time that the creation of a cluster waits for the agent of its first node.
+const REGISTRATION_LIMIT: Duration = Duration::from_secs(5);
 
 /// Options for creating a cluster with `rswarm swarm init`.
 #[derive(Debug, Clone, Default)]
@@ -121,6 +126,24 @@ impl Manager {
             token: token.unwrap_or_default(),
             address,
         })
+    }
+
+    /// Waits until the agent of a new cluster has described its host. The description changes the version of the node,
+    /// so an update that is based on an earlier version would be refused.
+    pub(crate) async fn wait_for_registration(&self) {
+        let has_agent = self.shared.has_agent.load(Ordering::Relaxed);
+        let Some(cluster) = self.cluster().filter(|_| has_agent) else {
+            return;
+        };
+        let mut changes = cluster.log.subscribe();
+        let is_described = || {
+            let state = cluster.log.read();
+            (state.node(self.node_id())).is_some_and(|n| !n.description.engine_version.is_empty())
+        };
+        let described = async { while !is_described() && changes.next().await.is_some() {} };
+        if tokio::time::timeout(REGISTRATION_LIMIT, described).await.is_err() {
+            tracing::warn!("the cluster is created, but the agent of this node has not registered yet");
+        }
     }
 
     async fn create_log(

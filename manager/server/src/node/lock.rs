@@ -2,6 +2,7 @@
 //! managers know.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +16,53 @@ const SEALED: &str = "sealed ";
 /// Purpose with which [`seal_bytes`] encrypts the private key of the node. Bytes that were encrypted for another
 /// purpose cannot be decrypted as a private key.
 const PURPOSE: &str = "node key";
+
+/// Maximum time that a call waits for the managers to lock their disks. It is shorter than the time limit of a write.
+const LOCK_LIMIT: Duration = Duration::from_secs(8);
+/// Pause between two looks at the disk of a manager, or at the newest state.
+const PAUSE: Duration = Duration::from_millis(20);
+
+impl Manager {
+    /// Waits until the disks of all managers have the autolock setting of the cluster state. Returns the host names of
+    /// the managers that did not confirm it.
+    pub(crate) async fn wait_for_locks(&self) -> Vec<String> {
+        let Some(cluster) = self.cluster() else {
+            return Vec::new();
+        };
+        let log = &cluster.log;
+        let waits = log
+            .members()
+            .into_iter()
+            .map(|(id, node, address, _)| async move {
+                let confirmed = async {
+                    loop {
+                        let found = if id == log.raft_id() {
+                            Some(log.keys().lock_digest())
+                        } else {
+                            let status = self.shared.connections.status(node, &address, false).await?;
+                            status.lock
+                        };
+                        if found? == wanted_digest(log) {
+                            return Some(());
+                        }
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                };
+                let confirmed = tokio::time::timeout(LOCK_LIMIT, confirmed).await;
+                let name =
+                    || (log.read().node(node)).map_or(address.clone(), |n| n.description.hostname.clone());
+                confirmed.ok().flatten().is_none().then(name)
+            });
+        let late = futures::future::join_all(waits).await;
+        late.into_iter().flatten().collect()
+    }
+}
+
+/// The digest of the unlock key in the cluster state.
+fn wanted_digest(log: &Log) -> Vec<u8> {
+    let key = log.read().cluster().and_then(|c| key_of(&c.security.unlock_key));
+    UnlockKey::digest(key.as_ref())
+}
 
 /// Whether the private key of the node is encrypted in `key_file`, the content of its file.
 pub(crate) fn is_sealed(key_file: &str) -> bool {
@@ -69,6 +117,13 @@ fn key_of(bytes: &[u8]) -> Option<UnlockKey> {
 pub(crate) async fn follow_unlock_key(manager: Manager, log: Arc<Log>) {
     let mut subscription = log.subscribe();
     let mut done: Option<Vec<u8>> = None;
+    // After a crash the state can be older than the lock on the disk, and must not undo it.
+    while log.keys().is_sealed()
+        && log.keys().lock_digest() != wanted_digest(&log)
+        && log.read_latest().await.is_err()
+    {
+        tokio::time::sleep(PAUSE).await;
+    }
     loop {
         let state = log.read();
         if let Err(error) = manager.check_level_of(&state) {

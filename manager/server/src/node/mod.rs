@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use manager_core::{State, admit};
@@ -158,6 +159,8 @@ pub(crate) struct ManagerInner {
     stopped: watch::Sender<bool>,
     /// Whether the agent of this node is starting, and cannot send heartbeats yet.
     agent_is_starting: watch::Sender<bool>,
+    /// Whether this node has an agent, which registers with the leader.
+    has_agent: AtomicBool,
 }
 
 /// Keys that a locked manager must decrypt before it can start.
@@ -208,6 +211,7 @@ impl Manager {
                 locked: Mutex::new(None),
                 stopped: watch::Sender::new(false),
                 agent_is_starting: watch::Sender::new(false),
+                has_agent: AtomicBool::new(false),
             }),
         };
         let dir = manager.dir();
@@ -265,6 +269,7 @@ impl Manager {
     /// Tells this manager whether the agent of this node is starting, which can take long. Meanwhile this manager declares no node down: it
     /// would replace the running containers of its own node.
     pub fn set_agent_starting(&self, is_starting: bool) {
+        self.shared.has_agent.store(true, Ordering::Relaxed);
         self.shared.agent_is_starting.send_replace(is_starting);
     }
 

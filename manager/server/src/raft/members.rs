@@ -166,6 +166,7 @@ impl Log {
         let term = (self.term().await).ok_or_else(|| Status::unavailable("this manager has stopped"))?;
         Ok(w::StatusReply {
             raft_id: self.id,
+            lock: Some(self.keys().lock_digest()),
             term,
             leader: metrics.current_leader.unwrap_or(0),
             index,

@@ -138,6 +138,12 @@ impl Log {
         Ok(())
     }
 
+    /// The error of the last count of the voters, if that count was just now and found no quorum.
+    pub(crate) fn recently_missing_quorum(&self) -> Option<ProposeError> {
+        let (at, error) = self.count.try_lock().ok()?.clone()?;
+        error.filter(|_| at.elapsed() < COUNT_VALID)
+    }
+
     /// Counts the voters that answer. Returns an error if they are no quorum.
     pub(crate) async fn missing_quorum(&self) -> Option<ProposeError> {
         let mut count = self.count.lock().await;

@@ -45,6 +45,12 @@ impl UnlockKey {
         Self(MasterKey::random())
     }
 
+    /// A digest by which managers compare their unlock keys; empty for no key.
+    pub(crate) fn digest(key: Option<&Self>) -> Vec<u8> {
+        let digest = |key| ring::digest::digest(&ring::digest::SHA256, format!("lock of {key}").as_bytes());
+        key.map(|key| digest(key).as_ref().to_vec()).unwrap_or_default()
+    }
+
     /// Derives the key for one use. Another `salt` or `purpose` gives another key.
     pub(crate) fn derive(&self, salt: &[u8], purpose: &[u8]) -> Cipher {
         self.0.derive(salt, purpose)

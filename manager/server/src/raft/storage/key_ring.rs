@@ -288,6 +288,11 @@ impl KeyRing {
         self.ring().unlock.is_some()
     }
 
+    /// The [`UnlockKey::digest`] of the key with which the file on the disk is encrypted.
+    pub(crate) fn lock_digest(&self) -> Vec<u8> {
+        UnlockKey::digest(self.ring().unlock.as_ref())
+    }
+
     /// Encrypts the file with the data keys with another unlock key, or makes the file readable if `unlock` is none. No
     /// other file is written. After a crash, the file is in the old or in the new state.
     ///

@@ -138,14 +138,15 @@ impl ControlRpc {
         request: Request<wire::InitClusterRequest>,
     ) -> RpcResult<wire::InitClusterReply> {
         if request.get_ref().force_new {
-            return Ok(Response::new(created(
-                self.manager.force_new(&request.get_ref().advertise_addr).await?,
-                String::new(),
-            )));
+            let cluster = self.manager.force_new(&request.get_ref().advertise_addr).await?;
+            self.manager.wait_for_locks().await;
+            return Ok(Response::new(created(cluster, String::new())));
         }
         let request = init_request(request.get_ref())?;
         let unlock_key = unlock_text(&request.cluster.security.unlock_key);
         let cluster = self.manager.init(request).await?;
+        self.manager.wait_for_locks().await;
+        self.manager.wait_for_registration().await;
         Ok(Response::new(created(cluster, unlock_key)))
     }
 
@@ -154,8 +155,8 @@ impl ControlRpc {
         request: Request<wire::BackupRequest>,
     ) -> RpcResult<ResponseStream<wire::BackupPiece>> {
         let key = read_key(&request.get_ref().key)?;
-        // After this read the local state contains every acknowledged write.
-        self.read().await?;
+        // After this read the local state contains every acknowledged write, or is marked as old.
+        let read = self.read_or_old(request.metadata()).await?;
         let mut pieces = self.manager.require_cluster()?.log.backup(key);
         let (send, stream) = mpsc::channel(PIECES_QUEUED);
         tokio::spawn(async move {
@@ -168,7 +169,7 @@ impl ControlRpc {
                 }
             }
         });
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(read.reply(ReceiverStream::new(stream)))
     }
 
     pub(super) async fn restore(
@@ -193,8 +194,9 @@ impl ControlRpc {
         let done = self
             .manager
             .restore(&key, pieces, &listen, &first.advertise_addr)
-            .await;
-        Ok(Response::new(created(done?, String::new())))
+            .await?;
+        self.manager.wait_for_locks().await;
+        Ok(Response::new(created(done, String::new())))
     }
 
     pub(super) async fn join(
@@ -256,6 +258,7 @@ impl ControlRpc {
         };
         let asks_for_key =
             changes.unlock_key.as_ref().is_some_and(|key| !key.is_empty()) || request.autolock == Some(true);
+        let changes_lock = asks_for_key || (locked && changes.unlock_key.is_some());
         let expected = super::expected(request.version);
         let (_, version) = self
             .write(id, move |state, _, _| {
@@ -266,6 +269,16 @@ impl ControlRpc {
                 admit::update_cluster(state, expected, &changes)
             })
             .await?;
+        let late = if changes_lock {
+            self.manager.wait_for_locks().await
+        } else {
+            Vec::new()
+        };
+        let warning = |name| {
+            format!(
+                "manager {name} has not confirmed the new autolock setting: its disk keeps the former setting until it hears from the leader. Check it with rswarm node ls"
+            )
+        };
         // The answer contains the key from the state, not the key chosen above: a repeated request must get the key
         // that its first attempt wrote.
         let state = self.manager.require_cluster()?.log.read();
@@ -275,6 +288,7 @@ impl ControlRpc {
             version,
             unlock_key: key.map(|key| unlock_text(key)).unwrap_or_default(),
             level: cluster.map_or(0, |c| c.level.number()),
+            warnings: late.into_iter().map(warning).collect(),
         }))
     }
 
@@ -373,8 +387,9 @@ impl ControlRpc {
         Ok(Response::new(wire::RotateAuthorityReply {}))
     }
 
-    /// Adds the Raft status to the nodes that are managers. The cluster state does not contain this status.
-    pub(super) async fn with_managers(&self, objects: &mut [types::Object]) {
+    /// Adds the Raft status to the nodes that are managers. The cluster state does not contain this status. Without
+    /// a quorum there is no leader, and only this manager is known to be reachable.
+    pub(super) async fn with_managers(&self, objects: &mut [types::Object], has_quorum: bool) {
         let Some(cluster) = self.manager.cluster() else {
             return;
         };
@@ -386,7 +401,11 @@ impl ControlRpc {
             Some((node, _)) => Some(node),
             None => log.role().borrow().leader.then(|| self.manager.node_id()),
         };
-        let reached = self.manager.reached_managers().await;
+        let (leader, reached) = if has_quorum {
+            (leader, self.manager.reached_managers().await)
+        } else {
+            (None, [self.manager.node_id()].into())
+        };
         for object in objects {
             let Some(types::object::Object::Node(node)) = &mut object.object else {
                 continue;

@@ -4,6 +4,7 @@ mod cluster;
 mod dependencies;
 mod filter;
 mod image_pins;
+pub(crate) mod old_state;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use proto::control::control_server::Control;
 use proto::convert::WireError;
 use proto::status;
 use proto::types;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::RpcResult;
@@ -30,6 +32,8 @@ use crate::membership::NOT_IN_CLUSTER;
 use crate::node::Manager;
 use crate::raft::{ProposeError, UnlockKeyError};
 use crate::random::RandomIds;
+
+use old_state::StateRead;
 
 /// The Control service of a manager.
 pub struct ControlRpc {
@@ -44,6 +48,11 @@ impl ControlRpc {
     /// Returns the newest cluster state. It contains every write that any manager acknowledged before this call.
     async fn read(&self) -> Result<Arc<State>, Status> {
         Ok(self.manager.require_cluster()?.log.read_latest().await?)
+    }
+
+    /// Returns the newest cluster state, or the last known one if there is no quorum and the call accepts that.
+    async fn read_or_old(&self, call: &MetadataMap) -> Result<StateRead, Status> {
+        StateRead::of(&self.manager.require_cluster()?.log, call).await
     }
 
     async fn write(
@@ -295,8 +304,8 @@ impl Control for ControlRpc {
     }
 
     async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListReply> {
-        let request = request.into_inner();
-        let state = self.read().await?;
+        let read = self.read_or_old(request.metadata()).await?;
+        let (request, state) = (request.into_inner(), read.state.clone());
         let objects = filter::list(&state, kind_of(request.kind)?, &request.filters)
             .map_err(|e| Status::invalid_argument(e.to_string()))?;
         let mut objects: Vec<types::Object> = objects.iter().map(without_secrets).collect();
@@ -304,19 +313,19 @@ impl Control for ControlRpc {
             .iter_mut()
             .for_each(|o| dependencies::add_reason(&state, o));
         match request.kind() {
-            types::Kind::Node => self.with_managers(&mut objects).await,
+            types::Kind::Node => self.with_managers(&mut objects, read.is_confirmed()).await,
             types::Kind::Service => objects.iter_mut().for_each(|o| count_tasks(&state, o)),
             _ => {}
         }
-        Ok(Response::new(wire::ListReply {
+        Ok(read.reply(wire::ListReply {
             objects,
             index: state.index(),
         }))
     }
 
     async fn get(&self, request: Request<wire::GetRequest>) -> RpcResult<types::Object> {
-        let request = request.into_inner();
-        let state = self.read().await?;
+        let read = self.read_or_old(request.metadata()).await?;
+        let (request, state) = (request.into_inner(), read.state.clone());
         let key = match findable(kind_of(request.kind)?) {
             None => Key::Cluster,
             // As in Docker, "self" is the node that answers.
@@ -328,14 +337,14 @@ impl Control for ControlRpc {
             .ok_or_else(|| Status::not_found(NOT_IN_CLUSTER))?;
         let mut objects = [without_secrets(&object)];
         if matches!(object, Object::Node(_)) {
-            self.with_managers(&mut objects).await;
+            self.with_managers(&mut objects, read.is_confirmed()).await;
         }
         objects.iter_mut().for_each(|o| {
             count_tasks(&state, o);
             dependencies::add_reason(&state, o);
         });
         let [object] = objects;
-        Ok(Response::new(object))
+        Ok(read.reply(object))
     }
 
     async fn create(&self, request: Request<wire::CreateRequest>) -> RpcResult<wire::CreateReply> {

@@ -1,0 +1,61 @@
+//! Answers reads from the last known state while the cluster has no quorum, if the client accepts that.
+
+use std::sync::Arc;
+
+use manager_core::State;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::{Response, Status};
+
+use crate::raft::{Log, ProposeError};
+
+/// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.
+pub const ACCEPT_OLD: &str = "rswarm-accept-old";
+/// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.
+pub const OLD: &str = "rswarm-old";
+
+/// The state from which a call is answered.
+pub(super) struct StateRead {
+    pub(super) state: Arc<State>,
+    /// The warning if the state may lack acknowledged writes.
+    warning: Option<MetadataValue<Ascii>>,
+}
+
+impl StateRead {
+    /// Reads the newest state. Without a quorum, reads the state of this manager if the metadata of the call allow it.
+    pub(super) async fn of(log: &Log, call: &MetadataMap) -> Result<Self, Status> {
+        let accepts_old = call.contains_key(ACCEPT_OLD);
+        // A command makes several calls, and only the first one waits for the missing managers.
+        let latest = match log.recently_missing_quorum().filter(|_| accepts_old) {
+            Some(error) => Err(error),
+            None => log.read_latest().await,
+        };
+        let error = match latest {
+            Ok(state) => return Ok(Self { state, warning: None }),
+            Err(error) => error,
+        };
+        let state = log.read();
+        if !accepts_old || state.cluster().is_none() || !matches!(error, ProposeError::NoQuorum { .. }) {
+            return Err(error.into());
+        }
+        let warning = format!(
+            "this is the last known state, from {}, and it may be old. {error}",
+            state.time().rfc3339()
+        );
+        let warning = Some(warning.parse().map_err(|_| Status::from(error))?);
+        Ok(Self { state, warning })
+    }
+
+    /// Whether a quorum confirmed that the state is the newest one.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.warning.is_none()
+    }
+
+    /// Makes the reply to the call, which is marked if the state may be old.
+    pub(super) fn reply<T>(&self, message: T) -> Response<T> {
+        let mut reply = Response::new(message);
+        if let Some(warning) = &self.warning {
+            reply.metadata_mut().insert(OLD, warning.clone());
+        }
+        reply
+    }
+}
