@@ -1,7 +1,7 @@
 //! Connections to the daemon, and errors of its calls.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use model::NodeId;
 use model::object::{Cluster, Network, Node, Object, Service, Task};
@@ -13,6 +13,8 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+
+use crate::terminal_text;
 
 /// Maximum size of a response in bytes. A list of 20,000 tasks has about 30 MB.
 const RESPONSE_MAX: usize = 256 << 20;
@@ -96,11 +98,45 @@ impl Interceptor for TargetNode {
 /// A client of the daemon at a Unix socket.
 pub(crate) struct Client {
     pub(crate) socket: PathBuf,
+    /// Present if reads accept the last known state without a quorum. The user gets one warning about that.
+    old_state: Option<Once>,
 }
 
 impl Client {
     pub(crate) fn new(socket: PathBuf) -> Self {
-        Self { socket }
+        Self {
+            socket,
+            old_state: None,
+        }
+    }
+
+    /// Returns a client whose reads accept the last known state while the cluster has no quorum. It is for commands that
+    /// only show or save the state, and decide nothing from it.
+    pub(crate) fn accepting_old(&self) -> Self {
+        Self {
+            socket: self.socket.clone(),
+            old_state: Some(Once::new()),
+        }
+    }
+
+    /// Makes the request of a call that reads the state.
+    pub(crate) fn read_request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if self.old_state.is_some() {
+            request
+                .metadata_mut()
+                .insert(manager_server::ACCEPT_OLD, MetadataValue::from_static("1"));
+        }
+        request
+    }
+
+    /// Returns the message of a reply to such a request, and warns if the reply is marked as old.
+    pub(crate) fn read_reply<T>(&self, reply: tonic::Response<T>) -> T {
+        if let (Some(once), Some(warning)) = (&self.old_state, reply.metadata().get(manager_server::OLD)) {
+            let warning = String::from_utf8_lossy(warning.as_bytes());
+            once.call_once(|| terminal_text::to_stderr(&format!("WARNING: {warning}")));
+        }
+        reply.into_inner()
     }
 
     pub(crate) async fn control(&self) -> Result<ControlClient<Channel>, Fail> {
@@ -213,7 +249,8 @@ impl Client {
             kind: kind.into(),
             filters: list,
         };
-        Ok(self.control().await?.list(request).await?.into_inner().objects)
+        let reply = self.control().await?.list(self.read_request(request)).await?;
+        Ok(self.read_reply(reply).objects)
     }
 
     pub(crate) async fn get(&self, kind: Kind, reference: &str) -> Result<Object, Fail> {
@@ -221,12 +258,7 @@ impl Client {
             kind: kind.into(),
             reference: reference.into(),
         };
-        Ok(self
-            .control()
-            .await?
-            .get(request)
-            .await?
-            .into_inner()
-            .try_into()?)
+        let reply = self.control().await?.get(self.read_request(request)).await?;
+        Ok(self.read_reply(reply).try_into()?)
     }
 }

@@ -23,6 +23,7 @@ mod remote;
 mod render;
 mod switches;
 mod template;
+mod terminal_text;
 mod whole_lines;
 
 use std::path::Path;

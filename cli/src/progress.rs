@@ -104,7 +104,7 @@ impl<'a> Display<'a> {
     fn message(&self, text: &str) {
         match (self.output, &self.head) {
             (ProgressOutput::Lines, _) => self.line(text),
-            (ProgressOutput::Bars(..), Some(head)) => head.set_message(text.to_owned()),
+            (ProgressOutput::Bars(..), Some(head)) => head.set_message(render::one_line(text)),
             (ProgressOutput::Quiet | ProgressOutput::Bars(..), _) => {}
         }
     }
@@ -152,7 +152,7 @@ impl<'a> Display<'a> {
                 });
                 head.set_length(wanted as u64);
                 head.set_position(running as u64);
-                head.set_message(reason);
+                head.set_message(crate::terminal_text::escape(&reason).into_owned());
                 if self.label.is_empty() && wanted <= BARS_MAX {
                     update_task_bars(multi, &mut self.slots, service, tasks);
                 }
@@ -163,9 +163,28 @@ impl<'a> Display<'a> {
     /// Prints a warning to standard error. Progress bars continue below it.
     fn warn(&self, text: &str) {
         match self.output {
-            ProgressOutput::Bars(multi, _) => multi.suspend(|| eprintln!("{text}")),
-            ProgressOutput::Quiet | ProgressOutput::Lines => eprintln!("{text}"),
+            ProgressOutput::Bars(multi, _) => multi.suspend(|| render::progress(text)),
+            ProgressOutput::Quiet | ProgressOutput::Lines => render::progress(text),
         }
+    }
+
+    /// Shows how the service came to rest, and returns the exit code. `cause` is the reason of a rollback, if it is known.
+    fn finish(&self, service: &Service, cause: Option<&str>) -> u8 {
+        let (name, code) = (&service.spec.name, outcome(service));
+        if code != ROLLED_BACK {
+            self.message(&format!("verify: Service {name} converged"));
+        } else {
+            self.message(&format!("rollback: Service {name} was rolled back"));
+            // A revision without an author comes from the cluster, after a failure.
+            if service.origin.as_ref().is_none_or(|origin| origin.by.is_empty()) {
+                let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+                self.warn(&format!(
+                    "service {name} was rolled back and runs its earlier spec{cause}: `rswarm service ps {name}` shows the failed tasks"
+                ));
+            }
+        }
+        self.end();
+        code
     }
 
     /// Stops the bars and leaves them on the screen.
@@ -270,15 +289,15 @@ pub(crate) async fn wait(
     let mut follow = false;
     // Whether a rollout of an earlier command waits after its canaries. Tasks of both specs count then.
     let mut any_spec = false;
+    // The reason of the rollback, once one has begun.
+    let mut rollback: Option<String> = None;
     loop {
         let monitor = service.as_ref().map_or(Duration::ZERO, |s| s.spec.update.monitor);
         let pause = stable_from.map(|from| monitor.saturating_sub(from.elapsed()));
         let event = tokio::select! {
             event = events.message() => event?,
             () = async { match pause { Some(p) => tokio::time::sleep(p).await, None => std::future::pending().await } } => {
-                display.message(&format!("verify: Service {name} converged"));
-                display.end();
-                return Ok(service.as_ref().map_or(0, outcome));
+                return Ok(service.as_ref().map_or(0, |s| display.finish(s, rollback.as_deref())));
             }
             () = &mut limit => {
                 let why = service.as_ref().map_or(String::new(), |s| reason(s.update.as_ref(), &tasks));
@@ -353,6 +372,12 @@ pub(crate) async fn wait(
             }
             continue;
         }
+        if let Some(u) = (s.update.as_ref()).filter(|u| u.state == UpdateState::RollbackStarted)
+            && rollback.is_none()
+        {
+            display.message(&format!("rollback: {}", u.message));
+            rollback = Some(u.message.clone());
+        }
         let (running, wanted) = if any_spec {
             s.count(tasks.values())
         } else {
@@ -379,9 +404,7 @@ pub(crate) async fn wait(
         let is_complete = running == wanted && s.update.as_ref().is_none_or(|u| !u.state.is_active());
         // The manager has already monitored a completed update for the `monitor` period.
         if is_complete && s.update.as_ref().is_some_and(|u| u.completed_at.is_some()) {
-            display.message(&format!("verify: Service {name} converged"));
-            display.end();
-            return Ok(outcome(s));
+            return Ok(display.finish(s, rollback.as_deref()));
         }
         if !is_complete {
             stable_from = None;

@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use crate::client::Fail;
 use crate::template::{self, Template};
+use crate::terminal_text::{escape, to_stderr};
 
 /// Prints the error of a failed command to standard error, and returns exit code 1.
 pub(crate) fn fail(error: &Fail) -> ExitCode {
-    eprintln!("Error: {}", error.message);
+    to_stderr(&format!("Error: {}", error.message));
     ExitCode::from(1)
 }
 
@@ -23,18 +24,31 @@ pub(crate) fn text(text: &str) {
 
 /// Prints a warning to standard error.
 pub(crate) fn warn(text: &str) {
-    eprintln!("WARNING: {text}");
+    to_stderr(&format!("WARNING: {text}"));
 }
 
 /// Prints a progress message to standard error.
 pub(crate) fn progress(text: &str) {
-    eprintln!("{text}");
+    to_stderr(text);
 }
 
 /// Prints a line to standard output. If the program that reads the output has ended, this command ends too, with exit
-/// code 0.
+/// code 0. Control characters are escaped.
 pub(crate) fn line(text: impl AsRef<str>) {
-    if writeln!(std::io::stdout(), "{}", text.as_ref()).is_err() {
+    raw_line(&escape(text.as_ref()));
+}
+
+/// Prints the result of the user's template. Another program gets the exact characters, and a terminal gets them escaped.
+fn template_line(text: &str) {
+    if std::io::stdout().is_terminal() {
+        line(text);
+    } else {
+        raw_line(text);
+    }
+}
+
+fn raw_line(text: &str) {
+    if writeln!(std::io::stdout(), "{text}").is_err() {
         std::process::exit(0);
     }
 }
@@ -155,11 +169,11 @@ pub(crate) fn list(rows: &[Value], columns: &[(&str, &str)], args: &ListArgs) ->
                 out.push(head.split('\t').map(str::to_owned).collect());
             }
             for row in rows {
-                let text = template.render(row)?;
+                let text = template.render(&template::list_row(&text, row))?;
                 if heads {
                     out.push(text.split('\t').map(str::to_owned).collect());
                 } else {
-                    line(text);
+                    template_line(&text);
                 }
             }
             table(out, !args.no_trunc);
@@ -342,7 +356,7 @@ pub(crate) fn formatted(values: &[Value], format: Option<&str>) -> Result<(), Fa
         Some(format) => {
             let template = Template::parse(format)?;
             for value in values {
-                line(template.render(value)?);
+                template_line(&template.render(value)?);
             }
         }
     }

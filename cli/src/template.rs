@@ -1,5 +1,6 @@
 //! Go templates for `--format`, with the additional functions of Docker.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use gotmpl::{TemplateError, Value as Go};
@@ -98,6 +99,31 @@ pub(crate) fn headings(text: &str, heading: impl Fn(&str) -> String) -> Result<S
         }))
 }
 
+/// Field of a row that keeps the labels for the function `label`, while `Labels` is a text.
+const LABEL_MAP: &str = "LabelMap";
+
+/// Prepares a row of a list for the template `text`. As in Docker, `.Labels` is the text `KEY=VALUE,…`. The labels stay a
+/// map for a template that looks into them.
+pub(crate) fn list_row<'a>(text: &str, row: &'a Value) -> Cow<'a, Value> {
+    let looks_into = |action: &str| {
+        let action = action.split("}}").next().unwrap_or_default();
+        let mut words = action.split(|c: char| c.is_whitespace() || c == '(');
+        action.contains(".Labels.")
+            || action.contains(".Labels")
+                && !action.contains("split ")
+                && words.any(|word| ["index", "range", "with", ":="].contains(&word))
+    };
+    let is_text = text.contains(".Labels") && !text.split("{{").any(looks_into);
+    let Some(labels) = row["Labels"].as_object().filter(|_| is_text) else {
+        return Cow::Borrowed(row);
+    };
+    let pair = |(key, value): (&String, &Value)| format!("{key}={}", value.as_str().unwrap_or_default());
+    let pairs: Vec<String> = labels.iter().map(pair).collect();
+    let mut row = row.clone();
+    row[LABEL_MAP] = std::mem::replace(&mut row["Labels"], pairs.join(",").into());
+    Cow::Owned(row)
+}
+
 fn to_fail(why: &str) -> Fail {
     Fail::new(format!("template: {why}"))
 }
@@ -148,7 +174,8 @@ fn join(args: &[Go]) -> Result<Go, TemplateError> {
 
 /// Returns the label of a row by its key; empty if the row has no such label, as in Docker.
 fn label(args: &[Go]) -> Result<Go, TemplateError> {
-    let found = args.first().and_then(|row| row.field("Labels"));
+    let is_map = |labels: &&Go| matches!(labels, Go::Map(_));
+    let found = (args.first()).and_then(|row| row.field(LABEL_MAP).filter(is_map).or(row.field("Labels")));
     let found = found.and_then(|labels| labels.field(&text_argument(args, 1)));
     Ok(found.cloned().unwrap_or_else(|| go_text(String::new())))
 }
@@ -250,6 +277,21 @@ mod tests {
             ),
         ] {
             let result = headings(text, |field| format!("<{field}>"));
+            assert_eq!(result.map_err(|e| e.message), Ok(want.to_owned()), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_labels_of_a_list_are_a_text_unless_the_template_looks_into_them() {
+        let row = serde_json::json!({"Labels": {"a": "b", "c": "d,e"}});
+        for (text, want) in [
+            ("{{.Labels}} {{.Label \"c\"}}", "a=b,c=d,e d,e"),
+            ("{{index (split .Labels \",\") 0}}", "a=b"),
+            ("{{.Labels.a}}", "b"),
+            ("{{index .Labels \"a\"}}", "b"),
+            ("{{range $k, $v := .Labels}}{{$k}}{{end}}", "ac"),
+        ] {
+            let result = Template::parse(text).and_then(|t| t.render(&list_row(text, &row)));
             assert_eq!(result.map_err(|e| e.message), Ok(want.to_owned()), "{text}");
         }
     }

@@ -806,7 +806,13 @@ fn exit_codes(host: &mut Host) -> Result<(), Failed> {
     host.code(&create, 0)?;
     host.code(&["service", "update", "--image", "web:v2", "web"], 0)?;
     // A program that fails at once: the rollout goes back by itself.
-    host.code(&["service", "update", "--args", "sh -c 'exit 3'", "web"], 2)?;
+    let said = host.code(&["service", "update", "--args", "sh -c 'exit 3'", "web"], 2)?;
+    contains(&said, "was rolled back")?;
+    equal(said.contains("converged"), false)?;
+    let slot = ["inspect", "--type", "task", "--format", "{{.Name}}", "web.1"];
+    equal(host.ok(&slot)?.as_str(), "web.1\n")?;
+    let node = host.ok(&["stats", "--no-stream", "--format", "{{.Node}}", "web.1"])?;
+    equal(node.trim().is_empty(), false)?;
     let spec = host.ok(&[
         "service",
         "inspect",

@@ -70,8 +70,8 @@ macro_rules! commands {
                         let given = (pairs(&label), template_driver.is_some());
                         create(client, $kind, name, given, &file).await?;
                     }
-                    Self::Ls(args) => ls(client, $kind, &args).await?,
-                    Self::Inspect { names, how } => show(client, $kind, &names, &how).await?,
+                    Self::Ls(args) => ls(&client.accepting_old(), $kind, &args).await?,
+                    Self::Inspect { names, how } => show(&client.accepting_old(), $kind, &names, &how).await?,
                     Self::Rm { names } => remove_each(client, $kind, &names, false).await?,
                 }
                 Ok(0)

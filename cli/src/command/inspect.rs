@@ -7,8 +7,8 @@ use tonic::Code;
 
 use crate::client::{Client, Fail};
 use crate::command::{container, network, node};
-use crate::pretty;
 use crate::render::{self, InspectArgs, Inspected};
+use crate::{locate, pretty};
 
 /// Display detailed information on services, tasks, nodes, networks, secrets, configs or containers
 #[derive(clap::Args)]
@@ -119,6 +119,13 @@ async fn find(client: &Client, kinds: &[Kind], name: &str) -> Result<Object, Fai
         match client.get(*kind, name).await {
             Err(fail) if fail.code == Some(Code::NotFound) => {}
             found => return found,
+        }
+        // The name of a slot, such as web.1, stands for its present task.
+        if *kind == Kind::Task
+            && name.contains('.')
+            && let Some(tasks) = locate::candidates(client, name).await?
+        {
+            return locate::choose_task(&tasks, name).map(Object::Task);
         }
     }
     let what = match kinds {

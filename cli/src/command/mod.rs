@@ -101,8 +101,28 @@ pub(crate) enum Command {
     Completion(crate::completion::Args),
 }
 
+impl Command {
+    /// Whether the command only shows objects of the cluster, so that the last known state is better than none.
+    fn only_shows(&self) -> bool {
+        use {
+            network::Command as Network, node::Command as Node, service::Command as Service,
+            stack::Command as Stack,
+        };
+        matches!(
+            self,
+            Self::Service(Service::Ls(_) | Service::Ps { .. } | Service::Inspect { .. })
+                | Self::Node(Node::Ls(_) | Node::Ps { .. } | Node::Inspect { .. })
+                | Self::Stack(Stack::Ls(_) | Stack::Ps { .. } | Stack::Services { .. })
+                | Self::Network(Network::Ls(_) | Network::Inspect { .. })
+                | Self::Inspect(_)
+        )
+    }
+}
+
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
+    let lenient = command.only_shows().then(|| client.accepting_old());
+    let client = lenient.as_ref().unwrap_or(client);
     match command {
         Command::Swarm(c) => swarm::run(client, c).await,
         Command::Info(a) => swarm::info(client, a).await,

@@ -127,9 +127,9 @@ pub(crate) async fn diff(client: &Client, args: &DiffArgs) -> Result<u8, Fail> {
     render::line(format!("+++ revision {}", to.number));
     for (path, old, new) in differences(&from.spec, &to.spec) {
         old.iter()
-            .for_each(|old| render::line(format!("- {path}: {old}")));
+            .for_each(|old| render::line(format!("- {path}: {old}").replace('\n', "\\n")));
         new.iter()
-            .for_each(|new| render::line(format!("+ {path}: {new}")));
+            .for_each(|new| render::line(format!("+ {path}: {new}").replace('\n', "\\n")));
     }
     Ok(0)
 }

@@ -171,7 +171,10 @@ pub(crate) async fn create(
         no_resolve_image,
     };
     let reply = client.control().await?.create(request).await?.into_inner();
-    reply.warnings.iter().for_each(|w| eprintln!("Warning: {w}"));
+    reply
+        .warnings
+        .iter()
+        .for_each(|w| render::progress(&format!("Warning: {w}")));
     Ok(reply.id)
 }
 
@@ -242,7 +245,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .into_inner()
                 .warnings
                 .iter()
-                .for_each(|w| eprintln!("Warning: {w}"));
+                .for_each(|w| render::progress(&format!("Warning: {w}")));
             render::line(&args.service);
             return wait_for_service(client, &args.service, last_rollout(&old), &args.spec.wait).await;
         }

@@ -217,7 +217,10 @@ async fn deploy_stack(client: &Client, args: &DeployArgs) -> Result<u8, Fail> {
         resolve_image: ResolveImage::from(args.resolve_image).into(),
     };
     let reply = client.control().await?.deploy_stack(request).await?.into_inner();
-    reply.warnings.iter().for_each(|w| eprintln!("Warning: {w}"));
+    reply
+        .warnings
+        .iter()
+        .for_each(|w| render::progress(&format!("Warning: {w}")));
     reply.changes.iter().for_each(print_change);
     let kept = |c: &&StackChange| c.kind() == Kind::Service && c.change() != Change::Removed;
     let services: Vec<&StackChange> = reply.changes.iter().filter(kept).collect();
@@ -336,7 +339,8 @@ fn read(path: &str, max: usize) -> Result<Vec<u8>, String> {
 }
 
 fn warn(all: &[Problem]) {
-    all.iter().for_each(|w| eprintln!("Warning: {w}"));
+    all.iter()
+        .for_each(|w| render::progress(&format!("Warning: {w}")));
 }
 
 /// Returns one error with a line for each problem.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::NodeId;
 use model::object::NodeState;
+use proto::control::GetInfoRequest;
 use proto::host::{ContainerStats, StatsReply, StatsRequest};
 use serde_json::{Value, json};
 
@@ -83,6 +84,8 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
 /// Returns the containers to show by node. An empty list stands for all containers of a node.
 async fn targets(client: &Client, args: &Args) -> Result<BTreeMap<SampledNode, Vec<String>>, Fail> {
     let mut targets: BTreeMap<SampledNode, Vec<String>> = BTreeMap::new();
+    let info = client.control().await?.get_info(GetInfoRequest {}).await?;
+    let this_host = info.into_inner().hostname;
     if args.cluster {
         for (node, _) in client.nodes(&[]).await? {
             let hostname = node.description.hostname.clone();
@@ -96,7 +99,7 @@ async fn targets(client: &Client, args: &Args) -> Result<BTreeMap<SampledNode, V
     }
     if args.containers.is_empty() {
         let node = match &args.node {
-            None => (None, String::new()),
+            None => (None, this_host.clone()),
             Some(name) => {
                 let node = locate::find_node(client, name).await?;
                 (Some(node.id), node.description.hostname.clone())
@@ -126,7 +129,7 @@ async fn targets(client: &Client, args: &Args) -> Result<BTreeMap<SampledNode, V
                     let name = if located.node.is_some() {
                         name
                     } else {
-                        String::new()
+                        this_host.clone()
                     };
                     targets
                         .entry((located.node, name))

@@ -297,6 +297,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .update_cluster(request)
                 .await?
                 .into_inner();
+            reply.warnings.iter().for_each(|w| render::warn(w));
             render::line("Swarm updated.");
             unlock_line(&reply.unlock_key);
             match level {
@@ -324,7 +325,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     rotate_unlock_key: true,
                     ..UpdateClusterRequest::default()
                 };
-                Some(control.update_cluster(request).await?.into_inner().unlock_key)
+                let reply = control.update_cluster(request).await?.into_inner();
+                reply.warnings.iter().for_each(|w| render::warn(w));
+                Some(reply.unlock_key)
             } else {
                 None
             };
@@ -439,12 +442,9 @@ async fn backup(
             .to_owned(),
         None => manager_server::UnlockKey::random().to_string(),
     };
-    let mut stream = client
-        .control()
-        .await?
-        .backup(BackupRequest { key: key.clone() })
-        .await?
-        .into_inner();
+    let client = client.accepting_old();
+    let request = client.read_request(BackupRequest { key: key.clone() });
+    let mut stream = client.read_reply(client.control().await?.backup(request).await?);
     let temporary = output.with_extension("partial");
     if output.exists() {
         return Err(Fail::new(format!(

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use serde_json::json;
 
+use crate::terminal_text::to_stderr;
+
 /// Format of the log file.
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
 pub(super) enum LogFormat {
@@ -27,14 +29,14 @@ impl Reporter {
     }
 
     pub(super) fn error(&self, text: &str) {
-        eprintln!("Error: {text}");
+        to_stderr(&format!("Error: {text}"));
         self.log("error", text);
     }
 
     pub(super) fn warn(&self, text: &str) {
         // Callers that read a log file mix standard error with the output of the program.
         if self.file.is_none() {
-            eprintln!("WARNING: {text}");
+            to_stderr(&format!("WARNING: {text}"));
         }
         self.log("warning", text);
     }

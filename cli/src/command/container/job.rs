@@ -21,6 +21,7 @@ use crate::locate::locate;
 use crate::process_streams::End;
 use crate::progress::INTERRUPTED;
 use crate::render;
+use crate::terminal_text::to_stderr;
 
 /// How the client follows the job.
 pub(super) struct Follow {
@@ -82,10 +83,10 @@ pub(super) async fn run(
         && let Err(error) = remove(client, &id).await
     {
         // Only print this error, because the exit code must be that of the container.
-        eprintln!(
+        to_stderr(&format!(
             "{name} is not removed: {}: `rswarm service rm {name}` does that",
             error.message
-        );
+        ));
     }
     match ended {
         Some(ended) => ended.map(|code| code.unwrap_or(0)),
@@ -166,14 +167,14 @@ async fn show_output(client: &Client, id: &str, started: &Task, how: Attachment)
     match attach(client, started, how).await {
         Ok(End::Detached) => return Ok(None),
         Ok(End::Exited(_)) => {}
-        Ok(End::Lost(why)) => eprintln!(
+        Ok(End::Lost(why)) => to_stderr(&format!(
             "the connection to {0} was lost, and it goes on: `rswarm logs {0}` shows its output{why}",
             started.name()
-        ),
+        )),
         Err(_) => {
             // The container ended before this client was attached. Its output is in the log.
             if let Err(error) = logs::follow(client, &started.id.to_string()).await {
-                eprintln!("{}", error.message);
+                to_stderr(&error.message);
             }
         }
     }
@@ -182,12 +183,12 @@ async fn show_output(client: &Client, id: &str, started: &Task, how: Attachment)
     match (ended.status.state, code.map(u8::try_from)) {
         (TaskState::Complete | TaskState::Failed, Some(Ok(code))) => Ok(Some(code)),
         _ => {
-            eprintln!(
+            to_stderr(&format!(
                 "{} is {}: {}",
                 ended.name(),
                 ended.status.state.as_str(),
                 reason(&ended)
-            );
+            ));
             Ok(Some(NOT_RUN))
         }
     }
