@@ -289,6 +289,23 @@ fn owners_and_modes_are_applied_as_requested() {
 }
 
 #[test]
+fn a_new_target_folder_does_not_get_the_mode_of_the_source() {
+    let Some(bed) = Bed::new() else { return };
+    fs::set_permissions(bed.context().join("conf"), fs::Permissions::from_mode(0o700)).expect("a mode");
+    let built = bed
+        .build("FROM scratch\nCOPY conf /a\nCOPY --chown=5 conf/ /b/\nCOPY --chmod=750 conf /c\nCOPY . /d");
+    for (path, want) in [
+        ("/a", (0, 0o755)),
+        ("/b", (5, 0o755)),
+        ("/c", (0, 0o750)),
+        ("/d/conf", (0, 0o700)),
+    ] {
+        let (_, meta) = built.find(path).expect(path);
+        assert_eq!((meta.uid(), meta.mode() & 0o7777), want, "{path}");
+    }
+}
+
+#[test]
 fn links_of_the_image_are_followed_inside_it() {
     let Some(bed) = Bed::new() else { return };
     let outside = bed.dir.path().join("outside");

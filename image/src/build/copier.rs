@@ -11,6 +11,9 @@ use super::copy_spec::ModeChange;
 use super::source_files::{FoundSource, SourceEntry};
 use crate::layer::file_tree::{FileTree, kind};
 
+/// Mode of the folders that a copy creates for its target.
+const FOLDER_MODE: u32 = 0o755;
+
 /// Copies files into the tree `to`, with one owner and mode for all files.
 pub(crate) struct FileCopier<'a> {
     pub(crate) to: &'a FileTree,
@@ -76,7 +79,7 @@ impl<'a> FileCopier<'a> {
                 None => {
                     self.touch(part)?;
                     let owner = self.owner.unwrap_or((0, 0));
-                    self.make_folder(part, owner, 0o755).map_err(at(part))?;
+                    self.make_folder(part, owner, FOLDER_MODE).map_err(at(part))?;
                     self.folders.insert(part.to_owned(), seconds(self.time));
                 }
             }
@@ -152,14 +155,18 @@ impl<'a> FileCopier<'a> {
         Ok(())
     }
 
-    /// Returns the folder in the image that receives the files of `source`, and creates it if it is missing. A new
-    /// folder gets owner and mode of the source folder.
+    /// Returns the folder in the image that receives the files of `source`, and creates it if it is missing. Only the content of a source
+    /// folder is copied, so its owner and mode do not count. `--chmod` changes the mode of a new folder.
     fn folder_for(&mut self, target: &Path, source: &FoundSource) -> Result<PathBuf, String> {
         let real = self.to.real_path(target).map_err(at(target))?;
         let new = self.to.stat(&real).map_err(at(target))?.is_none();
         let folder = self.folder(target)?;
+        if let Some(change) = self.mode.filter(|_| new && source.folder) {
+            let (above, name) = self.to.at(&folder).map_err(at(&folder))?;
+            let mode = Mode::from(change.apply(FOLDER_MODE, true));
+            rustix::fs::chmodat(above, name, mode, AtFlags::empty()).map_err(|e| at(&folder)(e.into()))?;
+        }
         if let Some(top) = source.entries.first().filter(|_| new && source.folder) {
-            self.attributes(top, &folder).map_err(at(&folder))?;
             self.folders.insert(folder.clone(), seconds(top.stat.st_mtime));
         }
         Ok(folder)

@@ -64,7 +64,7 @@ pub(crate) fn copy(below: &[String], spec: &CopySpec, content: &[u8]) -> StepKey
         .documents
         .iter()
         .flat_map(|(name, content)| [name.clone(), content.clone()]);
-    KeyHasher::new("copy")
+    KeyHasher::new("copy 2")
         .list(below)
         .text(&spec.target)
         .list(&documents.collect::<Vec<_>>())
