@@ -4,6 +4,7 @@
 //! the build, through [`BuildHost`].
 
 // From the Dockerfile to a plan.
+mod budget;
 mod copy_spec;
 mod dockerfile;
 mod flags;

@@ -12,6 +12,7 @@ pub(crate) mod packed;
 mod prune;
 mod prune_plan;
 mod share;
+mod spare_file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -179,6 +180,10 @@ impl ImageStore {
             }),
         };
         store.sweep_blobs();
+        if let Ok(names) = fs::metadata(&file) {
+            // The store must also open on a full disk.
+            let _ = spare_file::reserve(&file, usize::try_from(names.len()).unwrap_or(0));
+        }
         Ok(store)
     }
 
@@ -382,7 +387,24 @@ impl ImageStore {
 
     pub(crate) fn save_names(&self, references: &BTreeMap<String, String>) -> Result<(), StoreError> {
         let text = serde_json::to_vec_pretty(references).map_err(|e| StoreError::Config(e.to_string()))?;
-        self.write(&self.inner.root.join("references.json"), &text)
+        let path = self.inner.root.join("references.json");
+        match self.write(&path, &text) {
+            Ok(()) => {
+                // Without room for the spare file the names are still saved, and the next change tries again.
+                let _ = spare_file::reserve(&path, text.len());
+                Ok(())
+            }
+            // Removing images is the way out of a full disk, so it must not need space.
+            Err(StoreError::Io { source, .. })
+                if matches!(
+                    source.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                ) =>
+            {
+                spare_file::replace(&path, &text).map_err(|_| at(&path)(source))
+            }
+            Err(other) => Err(other),
+        }
     }
 
     /// Returns the image ID for an image name, an image ID or its first digits (at least 4). A name with a digest finds

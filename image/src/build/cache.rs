@@ -42,13 +42,12 @@ pub(crate) struct BuildCache {
 }
 
 impl BuildCache {
-    pub(crate) fn open(store: &ImageStore) -> io::Result<Self> {
-        let folders = store.root().join("build-cache");
-        fs::create_dir_all(&folders)?;
-        Ok(Self {
+    /// Returns the cache of a store. This writes nothing, so the cache can be emptied on a full disk.
+    pub(crate) fn of(store: &ImageStore) -> Self {
+        Self {
             store: store.clone(),
-            folders,
-        })
+            folders: store.root().join("build-cache"),
+        }
     }
 
     /// Returns the cached result of a build step; `None` if the cache has no result for this key.
@@ -80,7 +79,11 @@ impl BuildCache {
         let layers = self.forget(|_| true);
         let in_use = IN_USE.lock();
         let mut bytes = 0;
-        for entry in fs::read_dir(&self.folders)? {
+        let entries = match fs::read_dir(&self.folders) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((layers, 0)),
+            entries => entries?,
+        };
+        for entry in entries {
             let path = entry?.path();
             if in_use.iter().all(|(used, _)| *used != path) {
                 bytes += bytes_below(&path);

@@ -3,6 +3,7 @@
 use super::dockerfile::{self, Instruction};
 use super::flags;
 use super::ignore::IgnoreRules;
+use super::pattern;
 use super::plan::{ImageName, InstructionError, Planner, join};
 use super::repository::Repository;
 use super::words;
@@ -115,7 +116,9 @@ impl Planner<'_> {
     /// Parses a `COPY` or `ADD` instruction.
     pub(crate) fn copy_spec(&mut self, instruction: &Instruction) -> Result<CopySpec, InstructionError> {
         let (rest, add) = (&instruction.rest, instruction.word == "ADD");
-        let (flags, body) = flags::split(rest, self.escape);
+        let (mut flags, body) = flags::split(rest, self.escape);
+        // The source must become known even if another flag lacks a variable of the base image.
+        flags.sort_by_key(|flag| flag.name != "from");
         let mut spec = CopySpec {
             from: FileOrigin::Context,
             sources: Vec::new(),
@@ -157,6 +160,7 @@ impl Planner<'_> {
                 }
             }
         }
+        self.spend(exclude.iter().map(String::len).sum::<usize>() * pattern::BYTES_PER_CHAR)?;
         spec.exclude = IgnoreRules::of(&exclude)
             .map_err(|e| InstructionError::of_value(rest.position(0), format!("--exclude: {e}")))?;
         self.copy_words(instruction, body, &mut spec)?;
@@ -167,9 +171,10 @@ impl Planner<'_> {
             ));
         }
         if spec.checksum.is_some() && spec.addresses.len() != 1 {
-            return Err(InstructionError::plain(
-                "--checksum needs exactly one source, and it must be a URL",
-            ));
+            return Err(
+                InstructionError::plain("--checksum needs exactly one source, and it must be a URL")
+                    .caused_by(&rest.text),
+            );
         }
         Ok(spec)
     }
@@ -209,7 +214,7 @@ impl Planner<'_> {
             let content = if heredoc.expand {
                 let vars = self.stages.last().map(|s| &s.vars);
                 let look = |name: &str| vars.and_then(|v| v.get(name).cloned());
-                words::expand_document(&content, &look)
+                words::expand_document(&content, &look, &self.budget)
                     .map_err(|e| InstructionError::of_value(instruction.position, e))?
             } else {
                 content

@@ -5,6 +5,8 @@ use super::words;
 
 /// Maximum size of a Dockerfile in bytes.
 pub(crate) const SIZE_MAX: usize = 1 << 20;
+/// Maximum number of instructions of a Dockerfile. Each one needs far more memory than its shortest text.
+const INSTRUCTIONS_MAX: usize = 50_000;
 /// Maximum number of heredocs of one instruction.
 const HEREDOCS_MAX: usize = 100;
 
@@ -134,6 +136,14 @@ pub(crate) fn parse(text: &str) -> Result<Dockerfile, Vec<Mistake>> {
     };
     let (mut instructions, mut mistakes) = (Vec::new(), Vec::new());
     while let Some(joined) = reader.logical_line() {
+        if instructions.len() + mistakes.len() >= INSTRUCTIONS_MAX {
+            return Err(vec![Mistake {
+                position: joined.position(0),
+                problem: format!(
+                    "the Dockerfile has more than {INSTRUCTIONS_MAX} instructions: split it into several images"
+                ),
+            }]);
+        }
         match reader.instruction(&joined) {
             Ok(instruction) => instructions.push(instruction),
             Err(mistake) => mistakes.push(mistake),

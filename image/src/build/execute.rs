@@ -21,7 +21,7 @@ use crate::config::{ConfigDocument, HistoryEntry, RootFs};
 use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::build_contexts::ContextDigests;
-use crate::store::{ImageStore, LayerJob, StoreError, id_of};
+use crate::store::{CONFIG_MAX, ImageStore, LayerJob, StoreError, id_of};
 
 /// Unused steps are removed from the build cache after this time.
 const UNUSED_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -127,7 +127,7 @@ impl ImageStore {
         };
         let parsed = dockerfile::parse(&text).map_err(|m| BuildError::mistakes(file, m))?;
         let options = request.plan_options()?;
-        let cache = BuildCache::open(self).map_err(BuildError::Context)?;
+        let cache = BuildCache::of(self);
         let mut build = Build {
             store: self,
             host,
@@ -440,6 +440,12 @@ impl Build<'_> {
             ..ConfigDocument::default()
         };
         let text = serde_json::to_vec(&document).map_err(|e| BuildError::Request(e.to_string()))?;
+        if text.len() as u64 > CONFIG_MAX {
+            return Err(BuildError::Request(format!(
+                "the config of the image is larger than {} MiB, so no other host could load it: use fewer or shorter variables, labels and instructions",
+                CONFIG_MAX >> 20
+            )));
+        }
         let id = id_of(&text);
         // If the image already has these names, nothing is written, and nobody is notified.
         let known = |tag: &Reference| self.store.references().get(&tag.to_string()) == Some(&id);

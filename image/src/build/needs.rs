@@ -38,12 +38,10 @@ impl BuildRequest {
                     needs.add_mounts(&plan);
                     return Ok(needs);
                 }
-                // The content of the images makes no difference here.
-                PlanResult::Needs(images) => bases.extend(
-                    images
-                        .into_iter()
-                        .map(|image| (image, BaseImage::Found(Box::default()))),
-                ),
+                // The images may not be on this host yet. The build itself checks the instructions that need their variables.
+                PlanResult::Needs(images) => {
+                    bases.extend(images.into_iter().map(|image| (image, BaseImage::Unread)))
+                }
             }
         }
     }
@@ -92,6 +90,18 @@ mod tests {
             ssh_agents: set(&["default"]),
         };
         assert_eq!(request.needs(text).expect("a valid file"), needs);
+    }
+
+    #[test]
+    fn variables_of_the_base_image_hide_no_need() {
+        let text = "FROM base AS a\nUSER $UID\nFROM a\nWORKDIR $HOME\nVOLUME $HOME\nCOPY --chown=$UID --from=tools /a /a\n\
+                    RUN --mount=type=cache,target=$HOME --mount=type=secret,uid=$UID,id=npm true";
+        let needs = BuildNeeds {
+            images: set(&["base", "tools"]),
+            secrets: set(&["npm"]),
+            ..BuildNeeds::default()
+        };
+        assert_eq!(BuildRequest::default().needs(text).expect("a valid file"), needs);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 /// The network of a `RUN` step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum BuildNetwork {
-    /// The command can reach other hosts.
+    /// The command has a network namespace of its own, from which it can reach other hosts.
     #[default]
     Default,
     /// The command has only the loopback interface.

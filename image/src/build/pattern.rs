@@ -7,6 +7,9 @@
 //! alternatives, and `\` is no escape in brackets. It also cannot tell whether a path below a folder may match, or
 //! how long a match is.
 
+/// Memory that a compiled pattern needs for each character, in bytes.
+pub(crate) const BYTES_PER_CHAR: usize = size_of::<Part>();
+
 /// A part of a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
@@ -106,15 +109,17 @@ impl Pattern {
         end.contains(&true)
     }
 
-    /// Returns the possible lengths of a match at the start of the text, the smallest first.
-    pub(crate) fn prefixes(&self, text: &[char]) -> Vec<usize> {
-        let mut found = Vec::new();
+    /// Returns the possible lengths of a match at the start of the text, the smallest first, and the number of characters that were
+    /// read to find them.
+    pub(crate) fn prefixes(&self, text: &[char]) -> (Vec<usize>, usize) {
+        let (mut found, mut read) = (Vec::new(), 0);
         self.run(text.iter().copied(), |count, done| {
+            read = count;
             if done {
                 found.push(count);
             }
         });
-        found
+        (found, read)
     }
 
     /// Reads a text. Returns for each part whether it may come next; the last entry means that all parts matched.

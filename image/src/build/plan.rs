@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use config_changes::{WrongChange, change_config};
 
+use super::budget::PlanBudget;
 use super::copy_spec::{CopySpec, FileOrigin};
 use super::dockerfile::{self, Dockerfile, Instruction, JoinedText, Mistake, TextPosition};
 use super::network::BuildNetwork;
@@ -21,6 +22,8 @@ use crate::platform::{Platform, PlatformError};
 const STAGES_MAX: usize = 1_000;
 /// Maximum number of steps of a stage. An image has fewer layers.
 const STEPS_MAX: usize = 10_000;
+/// A stage needs about this many times the size that the config of its base image has as JSON.
+const CONFIG_FACTOR: usize = 4;
 /// The variable PATH for images whose config has none.
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Build arguments for proxies. Every `RUN` step gets them without an `ARG` instruction. They are not part of the image
@@ -65,6 +68,8 @@ pub(crate) struct ImageName {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BaseImage {
     Found(Box<ImageConfig>),
+    /// The caller reads no images. The plan then lacks the instructions that need variables of this image.
+    Unread,
     /// The reason why the image cannot be used.
     Missing(String),
 }
@@ -149,6 +154,7 @@ pub(crate) fn plan(
         escape: file.escape,
         globals: platform_args(options),
         stages: Vec::new(),
+        budget: PlanBudget::default(),
     };
     let mut early = Vec::new();
     for instruction in &file.instructions {
@@ -160,12 +166,19 @@ pub(crate) fn plan(
             )),
             (_, Some(_)) => planner.in_stage(instruction),
         };
-        if let Err(fault) = result {
-            let position = fault.position.unwrap_or(instruction.position);
-            let mistake = Mistake {
-                position,
-                problem: format!("{}: {}", instruction.word, fault.problem),
-            };
+        let mistake = |position, problem: &str| Mistake {
+            position,
+            problem: format!("{}: {problem}", instruction.word),
+        };
+        if let Some(refusal) = planner.budget.refusal() {
+            return Err(vec![mistake(instruction.position, refusal)]);
+        }
+        if let Err(fault) = result
+            && !planner.may_be_valid(instruction, &fault)
+        {
+            let spent = planner.budget.spend(fault.problem.len());
+            spent.map_err(|refusal| vec![mistake(instruction.position, &refusal)])?;
+            let mistake = mistake(fault.position.unwrap_or(instruction.position), &fault.problem);
             match planner.stages.last_mut() {
                 Some(stage) => stage.mistakes.push((mistake, fault.depends)),
                 None => early.push(mistake),
@@ -241,6 +254,14 @@ impl InstructionError {
             ..Self::at(position, problem)
         }
     }
+
+    /// Marks the error as one of a value, if the text that caused it has variables.
+    pub(crate) fn caused_by(self, text: &str) -> Self {
+        Self {
+            depends: text.contains('$'),
+            ..self
+        }
+    }
 }
 
 /// A stage whose instructions are being parsed.
@@ -253,6 +274,8 @@ pub(crate) struct OpenStage {
     pub(crate) own_cmd: bool,
     /// Whether the configs of all images below this stage are known.
     complete: bool,
+    /// The bytes of the budget that were spent before this stage began.
+    spent_before: usize,
     needs_stages: BTreeSet<usize>,
     needs_images: BTreeSet<ImageName>,
     mistakes: Vec<(Mistake, bool)>,
@@ -264,6 +287,7 @@ pub(crate) struct Planner<'a> {
     pub(crate) escape: char,
     globals: BTreeMap<String, String>,
     pub(crate) stages: Vec<OpenStage>,
+    pub(crate) budget: PlanBudget,
 }
 
 impl OpenStage {
@@ -274,6 +298,7 @@ impl OpenStage {
             vars: vars.map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
             own_cmd: false,
             complete: true,
+            spent_before: 0,
             needs_stages: BTreeSet::new(),
             needs_images: BTreeSet::new(),
             mistakes: Vec::new(),
@@ -289,9 +314,33 @@ impl Planner<'_> {
         rest: &JoinedText,
         word: words::Word<'_>,
     ) -> Result<String, InstructionError> {
+        self.spend(word.text.len())?;
         let vars = self.stages.last().map_or(&self.globals, |s| &s.vars);
-        words::expand(word.text, self.escape, &|name| vars.get(name).cloned())
-            .map_err(|e| InstructionError::of_value(rest.position(word.at), e))
+        words::expand(
+            word.text,
+            self.escape,
+            &|name| vars.get(name).cloned(),
+            &self.budget,
+        )
+        .map_err(|e| InstructionError::of_value(rest.position(word.at), e))
+    }
+
+    /// Whether the current stage lacks the variables of its base image.
+    pub(crate) fn lacks_variables(&self) -> bool {
+        self.stages.last().is_some_and(|stage| !stage.complete)
+    }
+
+    /// Whether an error may disappear as soon as the variables of the base image are known.
+    pub(crate) fn may_be_valid(&self, instruction: &Instruction, fault: &InstructionError) -> bool {
+        let mut texts = instruction.heredocs.iter().map(|heredoc| &heredoc.content);
+        let has_variables = instruction.rest.text.contains('$') || texts.any(|text| text.contains('$'));
+        // `FROM` sees only the arguments before the first stage.
+        fault.depends && has_variables && instruction.word != "FROM" && self.lacks_variables()
+    }
+
+    /// Counts a text that the plan keeps.
+    pub(crate) fn spend(&self, bytes: usize) -> Result<(), InstructionError> {
+        self.budget.spend(bytes).map_err(InstructionError::plain)
     }
 
     fn global_arg(&mut self, instruction: &Instruction) -> Result<(), InstructionError> {
@@ -340,7 +389,12 @@ impl Planner<'_> {
         for word in words::split(&rest.text, self.escape) {
             // Only arguments before the first FROM are defined here.
             let vars = &self.globals;
-            let text = words::expand(word.text, self.escape, &|name| vars.get(name).cloned());
+            let text = words::expand(
+                word.text,
+                self.escape,
+                &|name| vars.get(name).cloned(),
+                &self.budget,
+            );
             match text.map_err(|e| InstructionError::of_value(rest.position(word.at), e)) {
                 Ok(text) => match text.strip_prefix("--platform=") {
                     Some(wanted) => match platform_of(wanted) {
@@ -406,10 +460,18 @@ impl Planner<'_> {
         let earlier = self.stage_number(base, false);
         let (mut needs_stages, mut needs_images) = (BTreeSet::new(), BTreeSet::new());
         let (mut complete, mut fault) = (true, None);
-        let mut author = None;
+        let (mut author, mut inherited) = (None, BTreeMap::new());
+        let spent_before = self.budget.spent();
         let (origin, mut config) = match earlier {
             Some(number) => {
                 let below = &self.stages[number];
+                // The new stage copies the config, the variables and the history of that stage.
+                let end = self
+                    .stages
+                    .get(number + 1)
+                    .map_or(spent_before, |next| next.spent_before);
+                self.spend(end - below.spent_before)?;
+                inherited.clone_from(&below.vars);
                 needs_stages.insert(number);
                 complete = below.complete;
                 author.clone_from(&below.stage.author);
@@ -422,7 +484,14 @@ impl Planner<'_> {
                     platform: platform.clone(),
                 };
                 let config = match self.bases.get(&image) {
-                    Some(BaseImage::Found(config)) => ImageConfig::clone(config),
+                    Some(BaseImage::Found(config)) => {
+                        self.spend(serde_json::to_vec(config).map_or(0, |json| json.len() * CONFIG_FACTOR))?;
+                        ImageConfig::clone(config)
+                    }
+                    Some(BaseImage::Unread) => {
+                        complete = false;
+                        ImageConfig::default()
+                    }
                     Some(BaseImage::Missing(problem)) => {
                         complete = false;
                         fault = Some(InstructionError::of_value(position, problem.clone()));
@@ -453,12 +522,16 @@ impl Planner<'_> {
             author,
             history: Vec::new(),
         };
-        self.stages.push(OpenStage {
+        let mut open = OpenStage {
             complete,
+            spent_before,
             needs_stages,
             needs_images,
             ..OpenStage::new(stage)
-        });
+        };
+        // The config has the `ENV` variables of an earlier stage, but not its arguments.
+        open.vars.extend(inherited);
+        self.stages.push(open);
         fault.map_or(Ok(triggers), Err)
     }
 
@@ -527,23 +600,30 @@ impl Planner<'_> {
                 Some(BaseImage::Missing(problem)) => {
                     Err(InstructionError::of_value(position, problem.clone()))
                 }
-                Some(BaseImage::Found(_)) | None => Ok(()),
+                Some(BaseImage::Found(_) | BaseImage::Unread) | None => Ok(()),
             },
             FileOrigin::Context | FileOrigin::Stage(_) => Ok(()),
         }
     }
 
     fn in_stage(&mut self, instruction: &Instruction) -> Result<(), InstructionError> {
+        let heredocs = instruction.heredocs.iter().map(|heredoc| &heredoc.content);
+        let spent = self.budget.spend_on(heredocs.chain([&instruction.rest.text]));
+        spent.map_err(InstructionError::plain)?;
         match instruction.word.as_str() {
             "ARG" => self.arg(instruction),
             "WORKDIR" => self.workdir(instruction),
             "COPY" | "ADD" => {
                 let spec = self.copy_spec(instruction)?;
+                self.spend(spec.target.len() + size_of::<CopySpec>())?;
                 let created_by = format!("{} {}", instruction.word, instruction.rest.text);
                 self.step(instruction, created_by, StepAction::Copy(Box::new(spec)))
             }
             "RUN" => {
                 let spec = self.run_spec(instruction)?;
+                let lists = spec.argv.iter().chain(&spec.env).chain(&spec.proxy_env);
+                let spent = self.budget.spend_on(lists.chain([&spec.cwd, &spec.user]));
+                spent.map_err(InstructionError::plain)?;
                 let created_by = format!("RUN {}", spec.argv.join(" "));
                 self.step(instruction, created_by, StepAction::Run(Box::new(spec)))
             }
@@ -595,6 +675,7 @@ impl Planner<'_> {
         for (name, default) in self.args(instruction)? {
             let given = self.options.build_args.get(&name).cloned();
             let value = given.or(default).or_else(|| self.globals.get(&name).cloned());
+            self.spend(value.as_ref().map_or(0, String::len))?;
             if let (Some(value), Some(open)) = (value, self.stages.last_mut()) {
                 open.vars.insert(name, value);
             }
@@ -613,9 +694,10 @@ impl Planner<'_> {
             },
         )?;
         if text.is_empty() {
-            return Err(InstructionError::plain(
-                "the path is missing: write the path of a folder",
-            ));
+            return Err(
+                InstructionError::plain("the path is missing: write the path of a folder")
+                    .caused_by(&rest.text),
+            );
         }
         let Some(open) = self.stages.last_mut() else {
             return Ok(());
@@ -628,6 +710,7 @@ impl Planner<'_> {
         }
         let owner = Some(open.stage.config.user.clone()).filter(|u| !u.is_empty());
         let created_by = format!("WORKDIR {path}");
+        self.spend(created_by.len() + path.len() + owner.as_ref().map_or(0, String::len))?;
         self.step(instruction, created_by, StepAction::Folder { path, owner })
     }
 

@@ -17,7 +17,7 @@ impl ImageStore {
             path: self.root().display().to_string(),
             source,
         };
-        let cache = BuildCache::open(self).map_err(at)?;
+        let cache = BuildCache::of(self);
         let (layers, folders) = cache.clear().map_err(at)?;
         Ok(self.remove_contexts(Duration::ZERO) + folders + self.remove_unused(layers))
     }
@@ -30,18 +30,18 @@ impl ImageStore {
     /// Removes the results of build steps that no build has used for the duration `unused`, and their layers if no
     /// image has them. Returns the number of freed bytes. The store records the last use of a step only once per hour.
     pub fn expire_builds(&self, unused: Duration) -> u64 {
-        BuildCache::open(self).map_or(0, |cache| self.remove_unused(cache.expire(unused)))
+        self.remove_unused(BuildCache::of(self).expire(unused))
     }
 
     /// Returns the disk usage of the build cache: layers that no image has, folders of cache mounts, and build
     /// contexts.
     pub fn disk_use_of_builds(&self) -> DiskShare {
-        let (Ok(cache), Ok(images)) = (BuildCache::open(self), self.layers_of_images()) else {
+        let Ok(images) = self.layers_of_images() else {
             return DiskShare::default();
         };
         let is_here = |layer: &String| !images.contains(layer) && self.layer_folder(layer).exists();
         let layers: Vec<String> = self.layers_of_steps().into_iter().filter(is_here).collect();
-        let folders = cache.mounted_folders();
+        let folders = BuildCache::of(self).mounted_folders();
         let (contexts, context_bytes) = self.kept_contexts();
         let folder_bytes: u64 = folders.iter().map(|f| bytes_below(f)).sum();
         let bytes = self.size_of_layers(&layers) + folder_bytes + context_bytes;

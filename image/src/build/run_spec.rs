@@ -96,7 +96,12 @@ impl Planner<'_> {
         for flag in &flags {
             let position = rest.position(flag.at);
             match flag.name {
-                "mount" => mounts.push(self.mount(rest, flag)?),
+                "mount" => match self.mount(rest, flag) {
+                    Ok(mount) => mounts.push(mount),
+                    // The client must still learn the secrets and images of the other mounts.
+                    Err(fault) if self.may_be_valid(instruction, &fault) => {}
+                    Err(fault) => return Err(fault),
+                },
                 "network" => {
                     let value = self.value(rest, flag)?;
                     network = value
@@ -108,7 +113,8 @@ impl Planner<'_> {
                         return Err(InstructionError::at(
                             position,
                             "--security=insecure is not supported: a build cannot get more privileges",
-                        ));
+                        )
+                        .caused_by(flag.value.map_or("", |word| word.text)));
                     }
                 }
                 name => {
@@ -216,15 +222,18 @@ impl Planner<'_> {
                 }
                 None => None,
             };
-            fields
-                .set(&name.trim_matches('"').to_ascii_lowercase(), value.as_deref())
-                .map_err(wrong)?;
+            let set = fields.set(&name.trim_matches('"').to_ascii_lowercase(), value.as_deref());
+            // With `uid=$APP_UID`, the client must still learn the ID of the secret.
+            if !(self.lacks_variables() && text.contains('$')) {
+                set.map_err(wrong)?;
+            }
         }
         let folder = self
             .stages
             .last()
             .map(|s| s.stage.config.working_dir.clone())
             .unwrap_or_default();
+        self.spend(folder.len() + size_of::<RunMount>())?;
         let from = fields.from.clone().map(|name| self.files_of(&name));
         if let Some(files) = &from {
             self.check_files(files, position)?;

@@ -36,6 +36,10 @@ impl Planner<'_> {
         match instruction.word.as_str() {
             "ENV" => {
                 let pairs = self.pairs(rest)?;
+                // Each name is searched among those of the config.
+                let names = self.config()?.env.len() + pairs.len();
+                let compared = self.budget.compare(names.saturating_mul(pairs.len()));
+                compared.map_err(InstructionError::plain)?;
                 let open = self.open()?;
                 for (name, value) in pairs {
                     set_env(&mut open.stage.config, &name, &value);
@@ -53,11 +57,17 @@ impl Planner<'_> {
                     user(&text).map_err(|e| InstructionError::of_value(rest.position(0), e))?;
             }
             "EXPOSE" => {
-                let vars = self.open()?.vars.clone();
+                let vars = self.stages.last().map(|open| &open.vars);
                 let wrong = |e: String| InstructionError::of_value(rest.position(0), e);
-                let list = words::expand_all(&rest.text, self.escape, &|name| vars.get(name).cloned());
+                let list = words::expand_all(
+                    &rest.text,
+                    self.escape,
+                    &|name| vars?.get(name).cloned(),
+                    &self.budget,
+                );
                 for text in list.map_err(wrong)? {
                     for port in ports(&text).map_err(wrong)? {
+                        self.spend(port.len())?;
                         self.config()?
                             .exposed_ports
                             .get_or_insert_default()
@@ -80,6 +90,7 @@ impl Planner<'_> {
                 }
             }
             "ENTRYPOINT" => {
+                self.spend_on_shell()?;
                 let open = self.open()?;
                 open.stage.config.entrypoint = command(&open.stage.config, &rest.text);
                 if !open.own_cmd {
@@ -88,6 +99,7 @@ impl Planner<'_> {
                 }
             }
             "CMD" => {
+                self.spend_on_shell()?;
                 let open = self.open()?;
                 open.stage.config.cmd = command(&open.stage.config, &rest.text);
                 open.own_cmd = true;
@@ -135,6 +147,16 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Counts the copy of the shell that a command gets.
+    fn spend_on_shell(&self) -> Result<(), InstructionError> {
+        let shell = self
+            .stages
+            .last()
+            .into_iter()
+            .flat_map(|open| &open.stage.config.shell);
+        self.budget.spend_on(shell).map_err(InstructionError::plain)
+    }
+
     fn open(&mut self) -> Result<&mut OpenStage, InstructionError> {
         self.stages.last_mut().ok_or_else(|| {
             InstructionError::plain(
@@ -171,7 +193,7 @@ impl Planner<'_> {
             let (name, value) = pair.ok_or_else(|| {
                 let problem =
                     format!("\"{text}\" is not a name with a value: write NAME=VALUE, with quotes around a value that has spaces");
-                InstructionError::at(rest.position(word.at), problem)
+                InstructionError::at(rest.position(word.at), problem).caused_by(word.text)
             })?;
             Ok((name.to_owned(), value.to_owned()))
         };

@@ -1,6 +1,7 @@
 //! Splits the text of an instruction into words, and replaces its variables. Quotes and escapes work as in shells and
 //! Docker.
 
+use super::budget::PlanBudget;
 use super::pattern::Pattern;
 
 /// Maximum depth of variables inside variables, such as `${A:-${B:-…}}`.
@@ -48,25 +49,35 @@ pub(crate) fn split(text: &str, escape: char) -> Vec<Word<'_>> {
 }
 
 /// Expands one word: removes quotes and replaces variables.
-pub(crate) fn expand(word: &str, escape: char, vars: Lookup<'_>) -> Result<String, String> {
-    Expander::new(word, escape, vars, true)
+pub(crate) fn expand(
+    word: &str,
+    escape: char,
+    vars: Lookup<'_>,
+    budget: &PlanBudget,
+) -> Result<String, String> {
+    Expander::new(word, escape, vars, budget)
         .until(None, false)
         .map(|r| r.text)
 }
 
 /// Replaces variables and removes quotes as [`expand`] does, and then splits the text into words. So the value of a
 /// variable may become several words.
-pub(crate) fn expand_all(text: &str, escape: char, vars: Lookup<'_>) -> Result<Vec<String>, String> {
-    Expander::new(text, escape, vars, true)
-        .until(None, false)
-        .map(|r| r.words)
+pub(crate) fn expand_all(
+    text: &str,
+    escape: char,
+    vars: Lookup<'_>,
+    budget: &PlanBudget,
+) -> Result<Vec<String>, String> {
+    let mut expander = Expander::new(text, escape, vars, budget);
+    expander.splits = true;
+    expander.until(None, false).map(|r| r.words)
 }
 
 /// Replaces the variables in the text of a heredoc. Quotes stay in the text.
-pub(crate) fn expand_document(text: &str, vars: Lookup<'_>) -> Result<String, String> {
-    Expander::new(text, '\\', vars, false)
-        .until(None, false)
-        .map(|r| r.text)
+pub(crate) fn expand_document(text: &str, vars: Lookup<'_>, budget: &PlanBudget) -> Result<String, String> {
+    let mut expander = Expander::new(text, '\\', vars, budget);
+    expander.quotes = false;
+    expander.until(None, false).map(|r| r.text)
 }
 
 /// Parses a JSON list of words, such as `["ls", "-l"]`. Returns `None` if the text is not such a list.
@@ -82,14 +93,18 @@ struct Expander<'a> {
     at: usize,
     escape: char,
     vars: Lookup<'a>,
+    budget: &'a PlanBudget,
     quotes: bool,
+    /// Whether the result is also split into words.
+    splits: bool,
     depth: usize,
 }
 
-/// A text after its variables were replaced. It is also split into words.
+/// A text after its variables were replaced. With `splits`, it is also split into words.
 #[derive(Default)]
 struct ExpandedText {
     text: String,
+    splits: bool,
     words: Vec<String>,
     open: Option<String>,
 }
@@ -97,7 +112,9 @@ struct ExpandedText {
 impl ExpandedText {
     fn push(&mut self, c: char) {
         self.text.push(c);
-        self.open.get_or_insert_default().push(c);
+        if self.splits {
+            self.open.get_or_insert_default().push(c);
+        }
     }
 
     /// Adds a text that is not between quotes. White space in it begins a new word.
@@ -114,7 +131,9 @@ impl ExpandedText {
 
     fn add_quoted(&mut self, text: &str) {
         self.text.push_str(text);
-        self.open.get_or_insert_default().push_str(text);
+        if self.splits {
+            self.open.get_or_insert_default().push_str(text);
+        }
     }
 
     fn done(mut self) -> Self {
@@ -124,13 +143,15 @@ impl ExpandedText {
 }
 
 impl<'a> Expander<'a> {
-    fn new(text: &str, escape: char, vars: Lookup<'a>, quotes: bool) -> Self {
+    fn new(text: &str, escape: char, vars: Lookup<'a>, budget: &'a PlanBudget) -> Self {
         Self {
             chars: text.chars().collect(),
             at: 0,
             escape,
             vars,
-            quotes,
+            budget,
+            quotes: true,
+            splits: false,
             depth: 0,
         }
     }
@@ -148,7 +169,10 @@ impl<'a> Expander<'a> {
     /// Expands the text up to the character `stop`, or to the end if there is none. With `raw`, escape characters stay
     /// in the result, because a pattern needs them.
     fn until(&mut self, stop: Option<char>, raw: bool) -> Result<ExpandedText, String> {
-        let mut read = ExpandedText::default();
+        let mut read = ExpandedText {
+            splits: self.splits && stop.is_none(),
+            ..ExpandedText::default()
+        };
         while let Some(c) = self.next() {
             match c {
                 c if stop == Some(c) => return Ok(read.done()),
@@ -181,6 +205,7 @@ impl<'a> Expander<'a> {
                 }
                 c => read.add(c.encode_utf8(&mut [0; 4])),
             }
+            self.budget.check_text(read.text.len())?;
         }
         match stop {
             Some(_) => Err("a \"${\" is not closed".into()),
@@ -208,6 +233,7 @@ impl<'a> Expander<'a> {
                 }
                 c => text.push(c),
             }
+            self.budget.check_text(text.len())?;
         }
     }
 
@@ -226,6 +252,13 @@ impl<'a> Expander<'a> {
         self.chars[from..self.at].iter().collect()
     }
 
+    /// Returns a copy of the value of a variable.
+    fn value(&self, name: &str) -> Result<Option<String>, String> {
+        let value = (self.vars)(name);
+        self.budget.spend(value.as_ref().map_or(0, String::len))?;
+        Ok(value)
+    }
+
     /// Returns the value of the variable after a `$`. The caller has already read the `$`.
     fn dollar(&mut self) -> Result<String, String> {
         if self.peek() != Some('{') {
@@ -233,7 +266,7 @@ impl<'a> Expander<'a> {
             return Ok(if name.is_empty() {
                 "$".into()
             } else {
-                (self.vars)(&name).unwrap_or_default()
+                self.value(&name)?.unwrap_or_default()
             });
         }
         self.depth += 1;
@@ -251,7 +284,7 @@ impl<'a> Expander<'a> {
     }
 
     fn substitute(&mut self, name: &str) -> Result<String, String> {
-        let value = (self.vars)(name);
+        let value = self.value(name)?;
         let mut action = self.next().ok_or("a \"${\" is not closed")?;
         // With a colon, an empty value counts as not set.
         let colon = action == ':';
@@ -282,14 +315,19 @@ impl<'a> Expander<'a> {
                 let longest = self.peek() == Some(action);
                 self.at += usize::from(longest);
                 let pattern = self.until(Some('}'), true)?.text;
-                Ok(trimmed(&value, &pattern, action == '#', longest))
+                let search = ValueSearch::new(&value, &pattern, self.budget)?;
+                if action == '#' {
+                    search.without_prefix(longest)
+                } else {
+                    search.without_suffix(longest)
+                }
             }
             '/' if !colon => {
                 let all = self.peek() == Some('/');
                 self.at += usize::from(all);
                 let pattern = self.until(Some('/'), true)?.text;
                 let other = self.until(Some('}'), false)?.text;
-                Ok(replaced(&value, &pattern, &other, all))
+                ValueSearch::new(&value, &pattern, self.budget)?.replaced(&other, all)
             }
             other => Err(format!(
                 "\"${{{name}{}{other}\" is not a valid form of a variable",
@@ -299,40 +337,70 @@ impl<'a> Expander<'a> {
     }
 }
 
-fn trimmed(value: &str, pattern: &str, front: bool, longest: bool) -> String {
-    let chars: Vec<char> = value.chars().collect();
-    let pattern = Pattern::value(pattern);
-    if front {
-        let ends = pattern.prefixes(&chars);
-        let end = if longest { ends.last() } else { ends.first() };
-        return chars[end.copied().unwrap_or(0)..].iter().collect();
-    }
-    let matches = |start: &usize| pattern.prefixes(&chars[*start..]).last() == Some(&(chars.len() - start));
-    let mut starts = 0..=chars.len();
-    let start = if longest {
-        starts.find(matches)
-    } else {
-        starts.rev().find(matches)
-    };
-    chars[..start.unwrap_or(chars.len())].iter().collect()
+/// The value of a variable, and a pattern that is searched in it.
+struct ValueSearch<'a> {
+    chars: Vec<char>,
+    pattern: Pattern,
+    /// The comparisons that each character of the value may take.
+    cost: usize,
+    budget: &'a PlanBudget,
 }
 
-fn replaced(value: &str, pattern: &str, other: &str, all: bool) -> String {
-    let chars: Vec<char> = value.chars().collect();
-    let pattern = Pattern::value(pattern);
-    let (mut out, mut at, mut done) = (String::new(), 0, false);
-    while at < chars.len() {
-        let length = pattern.prefixes(&chars[at..]).last().copied().unwrap_or(0);
-        if length == 0 || (done && !all) {
-            out.push(chars[at]);
-            at += 1;
-        } else {
-            out.push_str(other);
-            at += length;
-            done = true;
-        }
+impl<'a> ValueSearch<'a> {
+    fn new(value: &str, pattern: &str, budget: &'a PlanBudget) -> Result<Self, String> {
+        let cost = pattern.len() + 1;
+        // One attempt may read the whole value, and it is counted only after its end.
+        budget.compare(cost.saturating_mul(value.len() + 1))?;
+        Ok(Self {
+            chars: value.chars().collect(),
+            pattern: Pattern::value(pattern),
+            cost,
+            budget,
+        })
     }
-    out
+
+    /// Returns the possible lengths of a match that begins at `start`, the smallest first.
+    fn lengths(&self, start: usize) -> Result<Vec<usize>, String> {
+        let (lengths, read) = self.pattern.prefixes(&self.chars[start..]);
+        self.budget.compare(self.cost * (read + 1))?;
+        Ok(lengths)
+    }
+
+    fn without_prefix(&self, longest: bool) -> Result<String, String> {
+        let ends = self.lengths(0)?;
+        let end = if longest { ends.last() } else { ends.first() };
+        Ok(self.chars[end.copied().unwrap_or(0)..].iter().collect())
+    }
+
+    fn without_suffix(&self, longest: bool) -> Result<String, String> {
+        let all = self.chars.len();
+        for step in 0..=all {
+            let start = if longest { step } else { all - step };
+            if self.lengths(start)?.last() == Some(&(all - start)) {
+                return Ok(self.chars[..start].iter().collect());
+            }
+        }
+        Ok(self.chars.iter().collect())
+    }
+
+    fn replaced(&self, other: &str, all: bool) -> Result<String, String> {
+        let (mut out, mut at, mut done) = (String::new(), 0, false);
+        while at < self.chars.len() && (all || !done) {
+            let length = self.lengths(at)?.last().copied().unwrap_or(0);
+            if length == 0 {
+                out.push(self.chars[at]);
+                at += 1;
+            } else {
+                self.budget.check_text(out.len() + other.len())?;
+                out.push_str(other);
+                at += length;
+                done = true;
+            }
+        }
+        out.extend(&self.chars[at..]);
+        self.budget.spend(out.len())?;
+        Ok(out)
+    }
 }
 
 #[cfg(test)]
@@ -384,7 +452,11 @@ mod tests {
             ("a$", "a$"),
             ("50%", "50%"),
         ] {
-            assert_eq!(expand(text, '\\', &vars).as_deref(), Ok(want), "{text}");
+            assert_eq!(
+                expand(text, '\\', &vars, &PlanBudget::default()).as_deref(),
+                Ok(want),
+                "{text}"
+            );
         }
     }
 
@@ -402,7 +474,7 @@ mod tests {
             ("\"a", "double quote"),
             (&"${X:-".repeat(60), "nested deeper"),
         ] {
-            let got = expand(text, '\\', &vars).expect_err(text);
+            let got = expand(text, '\\', &vars, &PlanBudget::default()).expect_err(text);
             assert!(got.contains(want), "{text}: {got}");
         }
     }
@@ -415,12 +487,12 @@ mod tests {
             [(1, "a"), (4, "'b c'"), (10, "d\\ e"), (15, "\"\"")]
         );
         assert_eq!(
-            expand_all("80 $S \"$S\"", '\\', &vars).expect("words"),
+            expand_all("80 $S \"$S\"", '\\', &vars, &PlanBudget::default()).expect("words"),
             ["80", "a", "b", "a b"]
         );
         let document = "say \"$V\" 'x' \\$V \\n\n";
         assert_eq!(
-            expand_document(document, &vars).as_deref(),
+            expand_document(document, &vars, &PlanBudget::default()).as_deref(),
             Ok("say \"v1.2.3\" 'x' $V \\n\n")
         );
         assert_eq!(

@@ -109,7 +109,7 @@ impl ImageStore {
     /// Removes the kept contexts that no build has used for the duration `unused`. Returns their total size in bytes.
     pub(crate) fn remove_contexts(&self, unused: Duration) -> u64 {
         drop(self.pending_contexts().late());
-        let Ok(aside) = self.scratch() else { return 0 };
+        let mut bytes = 0;
         let entries = fs::read_dir(self.contexts()).into_iter().flatten().flatten();
         for entry in entries {
             let list = fs::metadata(entry.path().join("list"));
@@ -119,10 +119,15 @@ impl ImageStore {
                 .is_none_or(|passed| passed >= unused)
             {
                 // A rename is atomic: a build that starts at this moment gets the whole context or nothing.
-                let _ = fs::rename(entry.path(), aside.path.join(entry.file_name()));
+                // It also needs no new folder, which a full disk would refuse.
+                let aside = self.root().join("tmp").join(entry.file_name());
+                if fs::rename(entry.path(), &aside).is_ok() {
+                    bytes += bytes_below(&aside);
+                    let _ = fs::remove_dir_all(aside);
+                }
             }
         }
-        bytes_below(&aside.path)
+        bytes
     }
 
     /// Returns the number of kept build contexts and their total size in bytes.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{OpenStage, PATH, PlanOptions, PlannedStage, Planner, StageOrigin, TextPosition};
+use crate::build::budget::PlanBudget;
 use crate::build::dockerfile;
 use crate::config::ImageConfig;
 use crate::platform::Platform;
@@ -60,6 +61,7 @@ pub(crate) fn change_config(config: ImageConfig, changes: &[String]) -> Result<I
         escape: '\\',
         globals: BTreeMap::new(),
         stages: vec![stage],
+        budget: PlanBudget::default(),
     };
     for change in changes {
         let wrong = |instruction: &str, problem: String| WrongChange {

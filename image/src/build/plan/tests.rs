@@ -152,6 +152,16 @@ fn arguments_have_the_same_scope_as_in_docker() {
         ("none", "FROM base\nARG X\nRUN x", &[]),
         ("not declared", "FROM base\nRUN x", &[]),
         ("before FROM only", "ARG X=1\nFROM base\nRUN x", &[]),
+        (
+            "of the stage below",
+            "FROM base AS a\nARG GIVEN X=1\nFROM a\nRUN x",
+            &["GIVEN=g", "X=1"],
+        ),
+        (
+            "of another stage",
+            "FROM base AS a\nARG X=1\nFROM base\nRUN x",
+            &[],
+        ),
         ("repeated", "ARG X=1\nFROM base\nARG X\nRUN x", &["X=1"]),
         (
             "ENV wins after it",
@@ -355,6 +365,11 @@ fn invalid_dockerfiles_are_refused_with_a_reason() {
         ("FROM base\nCOPY git@h:x.git /", "use ADD for URLs"),
         ("FROM base\nENV A=${B?say it}", "B: say it"),
         ("FROM base\nONBUILD FROM x", "FROM is not allowed in ONBUILD"),
+        ("FROM base\nWORKDIR $NONE", "the path is missing"),
+        (
+            "FROM base\nRUN --mount=type=secret,id=a,uid=$NONE x",
+            "is not a number",
+        ),
         ("FROM base\nSHELL bash", "JSON list"),
         ("FROM base\nVOLUME /../x", "write an absolute path"),
         ("FROM base\nUSER 4294967296", "is not a user"),
@@ -383,4 +398,56 @@ fn invalid_dockerfiles_are_refused_with_a_reason() {
     )
     .expect_err("no stage");
     assert!(got[0].problem.contains("there is no stage \"x\""));
+}
+
+#[test]
+fn instructions_see_the_variables_of_the_base_image() {
+    let stage = target("FROM base AS a\nFROM a\nWORKDIR $FROM_BASE\nUSER $FROM_BASE\nLABEL $FROM_BASE=1");
+    assert_eq!((&*stage.config.working_dir, &*stage.config.user), ("/yes", "yes"));
+    let mistakes = planned("FROM base\nUSER $FROM_BASE\nFOO", &options()).expect_err("a mistake");
+    assert_eq!(mistakes.iter().map(|m| m.position.line).collect::<Vec<_>>(), [3]);
+}
+
+#[test]
+fn a_small_dockerfile_cannot_take_much_memory_or_time() {
+    // The variable A has 64 KiB.
+    let start = format!(
+        "FROM scratch AS a\nENV A=aaaaaaaaaaaaaaaa\n{}",
+        "ENV A=$A$A\n".repeat(12)
+    );
+    let (text, memory, time) = ("longer than 1 MiB", "more than 32 MiB", "comparisons");
+    for (first, repeated, count, want) in [
+        ("", "ENV A=$A$A\n", 8, text),
+        ("", "ARG A=\"$A$A\"\n", 8, text),
+        ("ENV B=${A//a/0123456789abcdefg}", "", 0, text),
+        ("COPY <<E /e\n$A$A$A$A$A$A$A$A$A$A$A$A$A$A$A$A$A\nE", "", 0, text),
+        ("", "LABEL B=\"$A\"\n", 600, memory),
+        ("", "RUN x\n", 600, memory),
+        ("", "FROM a\n", 600, memory),
+        ("WORKDIR $A\n", "WORKDIR b\n", 600, memory),
+        ("WORKDIR $A\n", "COPY b c\n", 600, memory),
+        ("EXPOSE 1-9999\n", "FROM a\n", 600, memory),
+        ("", "COPY --exclude=\"$A\" b c\n", 20, memory),
+        ("ENV B=${A#$A}", "", 0, time),
+        (
+            "ENV B=${A%*bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb}",
+            "",
+            0,
+            time,
+        ),
+        ("", "USER a\n", 50_000, "more than 50000 instructions"),
+    ] {
+        let file = format!("{start}{first}{}", repeated.repeat(count));
+        let mistakes = planned(&file, &options()).err().unwrap_or_default();
+        assert!(
+            matches!(&mistakes[..], [only] if only.problem.contains(want) && only.position.line > 14),
+            "{first}{repeated}: {mistakes:?}"
+        );
+    }
+    let large = format!(
+        "FROM scratch AS a\nENV A={}\n{}",
+        "a".repeat(10_000),
+        "RUN x\n".repeat(500)
+    );
+    assert_eq!(target(&large).steps.len(), 500);
 }
