@@ -54,8 +54,8 @@ fn is_readable(path: &str) -> bool {
     let words: Vec<&str> = path.trim_matches('/').split('/').collect();
     READABLE.iter().any(|known| {
         let known: Vec<&str> = known.trim_matches('/').split('/').collect();
-        // Names of images contain slashes.
-        let is_image = known.first() == Some(&"images") && known.len() == 3 && words.len() > 3;
+        // Names of images contain slashes, and `docker inspect` first asks for a container with that name.
+        let is_image = matches!(known[..], ["images" | "containers", "*", "json"]) && words.len() > 3;
         let fits = |(known, word): (&&str, &&str)| *known == "*" || known == word;
         if is_image {
             return words.first() == known.first() && words.last() == known.last();
@@ -159,6 +159,7 @@ mod tests {
             "/containers/web/json",
             "/images/a/b/c:1/json",
             "/services/x",
+            "/containers/shop/web:1/json",
             "/events",
         ] {
             assert!(allows("GET", path), "{path}");

@@ -6,7 +6,7 @@ use std::io;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::DefaultBodyLimit;
-use axum::http::{HeaderValue, Request, header};
+use axum::http::{HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::serve::{IncomingStream, Listener};
@@ -111,7 +111,24 @@ fn router() -> Router {
 
 /// The answer for all endpoints that rswarm does not have.
 async fn missing(request: Request<Body>) -> ApiError {
+    if request.method() == "GET"
+        && let Some((kind, name)) = inspected_object(request.uri().path())
+    {
+        return ApiError::new(StatusCode::NOT_FOUND, format!("No such {kind}: {name:.200}"));
+    }
     ApiError::unsupported(request.method().as_str(), request.uri().path())
+}
+
+/// Returns the kind and the name of the object that a path asks for, if the name has a slash. Only images have such names, but
+/// `docker inspect` asks for each kind in turn, and continues only after "not found".
+fn inspected_object(path: &str) -> Option<(&str, &str)> {
+    let (kinds, rest) = path.strip_prefix('/')?.split_once('/')?;
+    let name = match kinds {
+        "containers" | "plugins" => rest.strip_suffix("/json")?,
+        "networks" | "volumes" | "services" | "tasks" | "nodes" | "secrets" | "configs" => rest,
+        _ => return None,
+    };
+    Some((kinds.strip_suffix('s')?, name)).filter(|_| name.contains('/'))
 }
 
 async fn answer(

@@ -237,6 +237,22 @@ async fn other_requests_need_the_daemon() {
 }
 
 #[tokio::test]
+async fn only_images_have_names_with_slashes() {
+    let described = ["containers", "plugins"].map(|kind| format!("/{kind}/shop/web:1/json"));
+    let others = [
+        "networks", "volumes", "services", "tasks", "nodes", "secrets", "configs",
+    ];
+    for path in described
+        .into_iter()
+        .chain(others.map(|kind| format!("/{kind}/shop/web:1")))
+    {
+        let (status, message) = send("GET", &path, "").await;
+        assert_eq!(status, StatusCode::NOT_FOUND, "{path}");
+        assert!(message.ends_with(": shop/web:1"), "{message}");
+    }
+}
+
+#[tokio::test]
 async fn an_unknown_driver_of_networks_is_not_found() {
     let body = r#"{"Name":"lan","Driver":"weave"}"#;
     let (status, message) = send("POST", "/networks/create", body).await;
