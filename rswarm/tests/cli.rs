@@ -102,7 +102,6 @@ fn a_wrong_value_is_wrong_usage_and_its_flag_is_named() {
         ("logs --tail some web.1", "--tail", "all"),
         ("logs --since yesterday web.1", "--since", "write 10m"),
         ("build --progress loud .", "--progress", "plain"),
-        ("build --network mine .", "--network", "none"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
         let out = rswarm(&words);

@@ -93,6 +93,7 @@ fn main() -> ExitCode {
         ("a slow start of the daemon replaces no container", slow_start),
         ("a failed task is replaced and says why", replacement),
         ("an image is built by commands", builds),
+        ("each build step has a network of its own", build_networks),
         ("volumes show what their options say", volumes),
         ("a service has the network of its node", node_network),
         ("what a host keeps is closed to its other users", closed_to_others),
@@ -514,6 +515,46 @@ fn builds(host: &mut Host) -> Result<(), Failed> {
         &["Steps:2:1: RUN echo this", "exit code 1\n  | this is why"],
     )?;
     host.types("run --rm made").map(drop)
+}
+
+/// A step listens at a port that the host uses too, finds containers and the host by name, and leaves no endpoint.
+fn build_networks(host: &mut Host) -> Result<(), Failed> {
+    let taken = std::net::TcpListener::bind("0.0.0.0:0")?;
+    let port = taken.local_addr()?.port();
+    fs::create_dir(host.path("c"))?;
+    let context = host.path("c").display().to_string();
+    let listens =
+        format!("FROM web:v1\nRUN httpd -p {port} -h /www && wget -q -O - http://127.0.0.1:{port}/\n");
+    host.file("c/Dockerfile", &listens)?;
+    host.ok(&["build", &context])?;
+    host.refused(&["build", "--network", "host", &context], &["in use"])?;
+    host.refused(
+        &["build", "--no-cache", "--network", "ci", &context],
+        &["network ci", "no such network"],
+    )?;
+
+    host.types("network create --driver bridge ci")?;
+    host.types("run -d --name cache --network ci --stop-signal KILL -p 18093:8080 web:v1")?;
+    host.file(
+        "c/Dockerfile",
+        "FROM web:v1\nRUN wget -q -O - http://cache:8080/ http://up:18093/ >/got\n",
+    )?;
+    let build = [
+        "build",
+        "-t",
+        "made",
+        "--network",
+        "ci",
+        "--add-host",
+        "up:host-gateway",
+        &context,
+    ];
+    until("the step reaches the container", || {
+        Ok(host.run(&build)?.status.success())
+    })?;
+    equal(host.types("run --rm made cat /got")?.as_str(), "v1\nv1\n")?;
+    host.types("rm -f cache")?;
+    host.types("network rm ci").map(drop)
 }
 
 /// A folder of the host, memory, what the image has, and what is mounted later; nothing of it stays mounted.
@@ -1115,6 +1156,7 @@ fn replacement(host: &mut Host) -> Result<(), Failed> {
 fn full_disk(host: &mut Host) -> Result<(), Failed> {
     host.types("service create --name web --update-monitor 0s --stop-signal KILL web:v1 sleep 1000")?;
     let before = host.pids("web.1")?;
+    host.types("tag web:v1 old:1")?;
     let filler = host.path("data/filler");
     let mut file = fs::File::create(&filler)?;
     let room = || rustix::fs::statvfs(host.path("data")).map_or(0, |disk| disk.f_bavail * disk.f_frsize);
@@ -1144,6 +1186,13 @@ fn full_disk(host: &mut Host) -> Result<(), Failed> {
         kept.push(format!("c{i}"));
     }
     contains(&refusal, "E_DISK_FULL")?;
+    // Removing images needs no space.
+    for removal in ["rmi old:1", "image prune --all --force"] {
+        let mut file = fs::File::options().append(true).open(&filler)?;
+        while file.write_all(&[1; 512]).is_ok() {}
+        host.types(removal)?;
+    }
+    host.refused(&["image", "inspect", "web:v2"], &["web:v2"])?;
     fs::remove_file(&filler)?;
     until("the manager goes on by itself", || {
         Ok(host.run(&["service", "scale", "-d", "web=2"])?.status.success())

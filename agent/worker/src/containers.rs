@@ -3,6 +3,7 @@
 //! Each container has a folder with its configuration and its record. A worker per container lets `agent_core::single` decide, writes the
 //! record, and carries out the decision. A restarted daemon continues from these folders, without a manager.
 
+mod build_network;
 mod change;
 mod cluster;
 mod create;
@@ -218,6 +219,7 @@ impl HostContainers {
             folder,
             all: Mutex::default(),
         });
+        host.disconnect_interrupted_steps().await;
         let folders = std::fs::read_dir(&host.folder).into_iter().flatten().flatten();
         let mut all = Vec::new();
         for folder in folders {

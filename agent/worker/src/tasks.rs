@@ -36,7 +36,7 @@ pub(crate) use context::{HostSettings, StartLimits, TaskContext};
 pub use devices::check_devices;
 pub(crate) use host_facts::HostFacts;
 pub(crate) use host_shutdown::{GRACE_MAX, stop_containers};
-pub(crate) use resolvers::Resolvers;
+pub(crate) use resolvers::{Resolvers, file as resolver_file};
 pub(crate) use status_queue::StatusQueue;
 
 /// The workers of all tasks of this host.

@@ -37,26 +37,6 @@ use ssh::SshAgents;
 /// Capacity of the queue of messages to the daemon.
 const QUEUE: usize = 4;
 
-/// The network of RUN steps.
-#[derive(Clone, Copy, clap::ValueEnum)]
-enum StepNetwork {
-    #[value(alias = "bridge", alias = "")]
-    Default,
-    None,
-    Host,
-}
-
-impl StepNetwork {
-    /// Name of the network in requests to the daemon.
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Default => "default",
-            Self::None => "none",
-            Self::Host => "host",
-        }
-    }
-}
-
 /// Build an image from a Dockerfile
 #[derive(clap::Args)]
 #[command(
@@ -95,15 +75,9 @@ pub(crate) struct BuildArgs {
     /// Pull newer versions of the base images
     #[arg(long)]
     pull: bool,
-    /// Network of RUN steps: default, none or host
-    #[arg(
-        long,
-        default_value = "default",
-        value_name = "NETWORK",
-        value_enum,
-        hide_possible_values = true
-    )]
-    network: StepNetwork,
+    /// Network of RUN steps: default, none, host, or the name of a network of this host
+    #[arg(long, default_value = "default", value_name = "NETWORK")]
+    network: String,
     /// Add a hostname to /etc/hosts of RUN steps; the address host-gateway stands for this node (repeatable)
     #[arg(long, value_name = "HOST:IP")]
     add_host: Vec<String>,
@@ -286,7 +260,7 @@ async fn build(client: &Client, args: &BuildArgs, progress: Progress) -> Result<
         platform: args.platform.clone(),
         no_cache: args.no_cache,
         pull: args.pull,
-        network: args.network.as_str().to_owned(),
+        network: args.network.clone(),
         hosts: hosts(&args.add_host)?,
         secrets: secrets::read(&args.secret)?,
         ssh_agents: agents.ids(),

@@ -108,7 +108,7 @@ pub(super) fn read(frontend: &str, all: &HashMap<String, String>) -> Result<Attr
         pairs.collect()
     };
     let hosts = text("add-hosts").split(',').filter(|host| !host.is_empty());
-    let hosts = hosts.map(build_host).collect::<Result<_, _>>();
+    let hosts = hosts.map(step_host).collect::<Result<_, _>>();
     let options = BuildOptions {
         dockerfile: file.to_owned(),
         build_args: pairs_of("build-arg:"),
@@ -193,6 +193,19 @@ fn refuse(frontend: &str, all: &HashMap<String, String>) -> Result<(), Status> {
     Ok(())
 }
 
+/// The address that clients write in place of `host-gateway`. The real one depends on the network of each step. No host has this one
+/// (RFC 3927, section 2.1).
+pub(super) const GATEWAY_PLACEHOLDER: &str = "169.254.0.1";
+
+/// Reads a host name with its address.
+fn step_host(text: &str) -> Result<proto::host::BuildHostName, crate::error::ApiError> {
+    let mut host = build_host(text)?;
+    if host.address == GATEWAY_PLACEHOLDER {
+        host.address = model::spec::HOST_GATEWAY.to_owned();
+    }
+    Ok(host)
+}
+
 #[cfg(test)]
 mod tests {
     use proto::host::BuildHostName;
@@ -203,6 +216,13 @@ mod tests {
         let pairs = pairs.iter();
         let all = pairs.map(|&(key, value)| (key.to_owned(), value.to_owned()));
         read("dockerfile.v0", &all.collect())
+    }
+
+    #[test]
+    fn the_announced_gateway_stands_for_the_host() {
+        let address = |text: &str| step_host(text).unwrap().address;
+        assert_eq!(address(&format!("up={GATEWAY_PLACEHOLDER}")), "host-gateway");
+        assert_eq!(address("db=10.0.0.5"), "10.0.0.5");
     }
 
     #[test]

@@ -16,6 +16,7 @@ use tokio_stream::{Stream, StreamExt};
 use tokio_util::io::ReaderStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::attributes::GATEWAY_PLACEHOLDER;
 use super::session::SessionName;
 use super::{Shared, build, output};
 use crate::daemon::Daemon;
@@ -54,10 +55,10 @@ pub(super) fn worker() -> WorkerRecord {
         architecture: architecture().into(),
         ..Platform::default()
     };
-    // RUN steps use the network of this node. Clients replace the name `host-gateway` by this address.
+    // Clients replace the name `host-gateway` by this address.
     let gateway = (
         "org.mobyproject.buildkit.worker.moby.host-gateway-ip",
-        "127.0.0.1",
+        GATEWAY_PLACEHOLDER,
     );
     WorkerRecord {
         id: "rswarm".into(),

@@ -89,7 +89,7 @@ pub(super) fn place(config: &w::ContainerConfig) -> Result<Place, ContainerError
 }
 
 /// The membership in a network without any wishes.
-fn to_network(name: &str) -> NetworkAttachment {
+pub(super) fn to_network(name: &str) -> NetworkAttachment {
     NetworkAttachment {
         network: model::NetworkId::NIL,
         name: name.to_owned(),

@@ -22,7 +22,7 @@ use tonic::Status;
 use super::ssh_agents::{AgentSocket, WaitingConnections};
 use super::{Events, HostService, QUEUE, done};
 use crate::build_containers::BuildContainer;
-use crate::containers::{check_memory, resources};
+use crate::containers::{HostContainers, check_memory, resources};
 use crate::error_chain::chain;
 use crate::images::{FetchStatus, Images, credentials};
 
@@ -52,6 +52,11 @@ pub(crate) fn build(
     let logins = logins
         .filter_map(|(registry, auth)| Some((registry, credentials(Some(auth))?)))
         .collect();
+    // Every other text names a network of this host.
+    let (network, network_name) = match options.network.parse() {
+        Ok(network) => (network, None),
+        Err(_) => (BuildNetwork::Default, Some(options.network)),
+    };
     let request = BuildRequest {
         dockerfile: options.dockerfile,
         dockerfile_text: options.dockerfile_text,
@@ -63,10 +68,7 @@ pub(crate) fn build(
         platform: options.platform,
         no_cache: options.no_cache,
         pull: options.pull,
-        network: options
-            .network
-            .parse()
-            .map_err(|e: String| Status::invalid_argument(e))?,
+        network,
         hosts: hosts.collect(),
         secrets: secrets.collect(),
         ssh_agents: options.ssh_agents.into_iter().collect(),
@@ -75,6 +77,8 @@ pub(crate) fn build(
     let (events, receiver) = mpsc::channel(QUEUE);
     let client = BuildClient {
         containers: host.runtime.clone(),
+        host: host.containers.clone(),
+        network_name,
         images: host.images.clone(),
         events,
         tokio: Handle::current(),
@@ -101,6 +105,9 @@ pub(crate) fn build(
 /// The client of a running build, and the parts of the agent that the build uses.
 struct BuildClient {
     containers: Runtime,
+    host: Arc<HostContainers>,
+    /// The network of this host that the user chose for the steps.
+    network_name: Option<String>,
     images: Arc<Images>,
     events: mpsc::Sender<Result<w::ImageEvent, Status>>,
     tokio: Handle,
@@ -141,10 +148,13 @@ impl BuildHost for BuildClient {
 
     fn network_files(&self, network: BuildNetwork, hosts: &[(String, String)]) -> Vec<(String, String)> {
         let mut lines = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
+        let gateway = match network {
+            BuildNetwork::Default => self.host.host_address().to_string(),
+            BuildNetwork::None | BuildNetwork::Host => "127.0.0.1".to_owned(),
+        };
         for (name, address) in hosts {
-            // The command runs in the network of the host.
             let address = if address == HOST_GATEWAY {
-                "127.0.0.1"
+                &gateway
             } else {
                 address
             };
@@ -152,9 +162,8 @@ impl BuildHost for BuildClient {
         }
         let resolvers = match network {
             BuildNetwork::None => String::new(),
-            BuildNetwork::Default | BuildNetwork::Host => {
-                std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default()
-            }
+            BuildNetwork::Default => self.host.step_resolvers(),
+            BuildNetwork::Host => std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
         };
         vec![
             ("/etc/hosts".into(), lines),
@@ -165,7 +174,18 @@ impl BuildHost for BuildClient {
     fn run(&self, command: &BuildCommand, output: &mut dyn FnMut(&str)) -> Result<i32, String> {
         let container = BuildContainer::register(&self.containers);
         let id = &container.id;
-        let ended = self.run_container(id, command, output);
+        let mut endpoint = None;
+        let network = match command.network {
+            BuildNetwork::None => NetworkNamespace::New,
+            // The shim opens this path, and runs in the network of the host.
+            BuildNetwork::Host => NetworkNamespace::Path("/proc/self/ns/net".into()),
+            BuildNetwork::Default => {
+                let connected = self.host.connect_step(id, self.network_name.as_deref());
+                let connected = endpoint.insert(self.tokio.block_on(connected)?);
+                NetworkNamespace::Path(connected.namespace.clone())
+            }
+        };
+        let ended = self.run_container(id, command, network, output);
         let moved = match &ended {
             Ok(0) => (self.containers.take_changes(id, &command.changes))
                 .map_err(|e| format!("cannot store the files that the command changed: {e}")),
@@ -174,6 +194,9 @@ impl BuildHost for BuildClient {
         // This also kills remaining processes, before the caller removes files that they use.
         if let Err(error) = self.tokio.block_on(self.containers.remove(id)) {
             tracing::warn!(%error, container = id, "cannot remove the container of a build");
+        }
+        if let Some(endpoint) = endpoint {
+            self.tokio.block_on(self.host.disconnect_step(endpoint));
         }
         moved.and(ended)
     }
@@ -228,6 +251,7 @@ impl BuildClient {
         &self,
         id: &str,
         command: &BuildCommand,
+        network: NetworkNamespace,
         output: &mut dyn FnMut(&str),
     ) -> Result<i32, String> {
         let containers = &self.containers;
@@ -237,7 +261,7 @@ impl BuildClient {
         let mounts = mounts.map(|mount| self.mount(mount, &mut agents));
         let config = ContainerConfig {
             mounts: mounts.collect::<Result<_, _>>()?,
-            ..config(id, command, &self.limits)
+            ..config(id, command, network, &self.limits)
         };
         containers.create(config).map_err(chain)?;
         let started = self.tokio.block_on(containers.start(id));
@@ -334,7 +358,12 @@ fn limits(config: w::ContainerConfig) -> ContainerConfig {
     }
 }
 
-fn config(id: &str, command: &BuildCommand, limits: &ContainerConfig) -> ContainerConfig {
+fn config(
+    id: &str,
+    command: &BuildCommand,
+    network: NetworkNamespace,
+    limits: &ContainerConfig,
+) -> ContainerConfig {
     let file = |f: &image::BuildFile| FileMount {
         target: f.target.clone(),
         content: f.content.0.clone(),
@@ -352,11 +381,7 @@ fn config(id: &str, command: &BuildCommand, limits: &ContainerConfig) -> Contain
         user: command.user.clone(),
         layers: command.layers.clone(),
         files: command.files.iter().map(file).collect(),
-        network: match command.network {
-            BuildNetwork::None => NetworkNamespace::New,
-            // The shim opens this path, and runs in the network of the host.
-            BuildNetwork::Default | BuildNetwork::Host => NetworkNamespace::Path("/proc/self/ns/net".into()),
-        },
+        network,
         cap_add: CAPABILITIES.map(str::to_owned).into(),
         log: LogConfig::default(),
         ..limits.clone()
