@@ -29,6 +29,26 @@ const SSH_VARIABLE: &str = "SSH_AUTH_SOCK=";
 /// Maximum length of one output line, in characters. Longer lines are cut.
 const LINE_MAX: usize = 4 << 10;
 
+/// Size at which Linux refuses one argument or variable of a program (`MAX_ARG_STRLEN`), with pages of 4 KiB.
+const ARGUMENT_MAX: usize = 128 << 10;
+
+/// Adds the probable cause to the error of a command that did not start, if the command or a variable is too long for the kernel.
+fn with_length_hint(problem: String, spec: &RunSpec) -> String {
+    let is_long = |text: &&String| text.len() >= ARGUMENT_MAX;
+    let what = match spec.env.iter().find(is_long) {
+        Some(variable) => format!(
+            "the variable {:.100}",
+            variable.split('=').next().unwrap_or_default()
+        ),
+        None if spec.argv.iter().any(|word| is_long(&word)) => "the command".to_owned(),
+        None => return problem,
+    };
+    format!(
+        "{problem}: {what} must be shorter than {} KiB, so keep its text in a file",
+        ARGUMENT_MAX >> 10
+    )
+}
+
 /// Environment, mounts and files that a command gets in addition to the files of the image.
 struct CommandInputs {
     env: Vec<String>,
@@ -149,7 +169,8 @@ impl Build<'_> {
             let line: String = line.collect();
             tail.push(&line);
             self.event(number, StepEvent::Output(begun.elapsed(), line));
-        })?;
+        });
+        let code = code.map_err(|problem| with_length_hint(problem, spec))?;
         drop(found.folders);
         if code != 0 {
             let mut problem = format!("the command ended with exit code {code}");

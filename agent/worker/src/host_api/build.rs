@@ -17,6 +17,7 @@ use runtime::{
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_util::task::TaskTracker;
 use tonic::Status;
 
 use super::ssh_agents::{AgentSocket, WaitingConnections};
@@ -79,6 +80,7 @@ pub(crate) fn build(
         containers: host.runtime.clone(),
         host: host.containers.clone(),
         network_name,
+        disconnects: TaskTracker::new(),
         images: host.images.clone(),
         events,
         tokio: Handle::current(),
@@ -97,6 +99,9 @@ pub(crate) fn build(
             }
             Err(error) => Err(Status::invalid_argument(chain(error))),
         };
+        // The client may remove the network of the build next.
+        client.disconnects.close();
+        client.tokio.block_on(client.disconnects.wait());
         let _ = client.events.blocking_send(last);
     });
     Ok(Events::new(receiver))
@@ -108,6 +113,8 @@ struct BuildClient {
     host: Arc<HostContainers>,
     /// The network of this host that the user chose for the steps.
     network_name: Option<String>,
+    /// Removals of the network namespaces of ended steps.
+    disconnects: TaskTracker,
     images: Arc<Images>,
     events: mpsc::Sender<Result<w::ImageEvent, Status>>,
     tokio: Handle,
@@ -196,7 +203,10 @@ impl BuildHost for BuildClient {
             tracing::warn!(%error, container = id, "cannot remove the container of a build");
         }
         if let Some(endpoint) = endpoint {
-            self.tokio.block_on(self.host.disconnect_step(endpoint));
+            // The next step need not wait for this.
+            let host = self.host.clone();
+            let disconnect = async move { host.disconnect_step(endpoint).await };
+            self.disconnects.spawn_on(disconnect, &self.tokio);
         }
         moved.and(ended)
     }
