@@ -14,7 +14,8 @@ use model::{Bytes, ConfigId, NetworkId, SecretId};
 /// Most ports in one range.
 const RANGE_MAX: usize = 4_096;
 
-fn fields(text: &str) -> Vec<(String, String)> {
+/// Splits an option such as `type=bind,ro` into names and values. A name without a value has the value `true`.
+pub fn fields(text: &str) -> Vec<(String, String)> {
     let pair = |field: &String| match field.split_once('=') {
         Some((key, value)) => (key.trim().to_owned(), value.trim().to_owned()),
         None => (field.trim().to_owned(), "true".to_owned()),

@@ -9,6 +9,7 @@ mod layer_jobs;
 mod layer_sizes;
 mod manifests;
 pub(crate) mod packed;
+mod paths;
 mod prune;
 mod prune_plan;
 mod share;

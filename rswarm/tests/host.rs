@@ -94,6 +94,7 @@ fn main() -> ExitCode {
         ("a failed task is replaced and says why", replacement),
         ("an image is built by commands", builds),
         ("each build step has a network of its own", build_networks),
+        ("a container mounts the files of another image", image_mounts),
         ("volumes show what their options say", volumes),
         ("a service has the network of its node", node_network),
         ("what a host keeps is closed to its other users", closed_to_others),
@@ -514,6 +515,9 @@ fn builds(host: &mut Host) -> Result<(), Failed> {
         &build,
         &["Steps:2:1: RUN echo this", "exit code 1\n  | this is why"],
     )?;
+    let long = format!("FROM made\nENV LONG={}\nRUN true\n", "a".repeat(128 << 10));
+    host.file("Steps", &long)?;
+    host.refused(&build, &["the variable LONG must be shorter than 128 KiB"])?;
     host.types("run --rm made").map(drop)
 }
 
@@ -555,6 +559,44 @@ fn build_networks(host: &mut Host) -> Result<(), Failed> {
     equal(host.types("run --rm made cat /got")?.as_str(), "v1\nv1\n")?;
     host.types("rm -f cache")?;
     host.types("network rm ci").map(drop)
+}
+
+/// The files are read-only, also for the next run, and their image stays while the container exists.
+fn image_mounts(host: &mut Host) -> Result<(), Failed> {
+    let all = "type=image,src=web:v2,dst=/other";
+    let read = format!("run --rm --user 1000 --mount {all} web:v1 cat /other/www/index.html");
+    equal(host.types(&read)?.as_str(), "v2\n")?;
+    host.refused(
+        &[
+            "run",
+            "--rm",
+            "--mount",
+            all,
+            "web:v1",
+            "sh",
+            "-c",
+            ": >/other/new",
+        ],
+        &["Read-only"],
+    )?;
+    for (mount, why) in [
+        ("type=image,src=none:1,dst=/a", "none:1 not found"),
+        (
+            "type=image,src=web:v2,dst=/a,image-subpath=../../var",
+            "does not exist",
+        ),
+        ("type=image,src=web:v2,dst=/other/", "Duplicate mount point"),
+    ] {
+        host.refused(&["create", "--mount", all, "--mount", mount, "web:v1"], &[why])?;
+    }
+    host.types("create --name part --mount type=image,src=web:v2,dst=/www,image-subpath=www web:v1 cat /www/index.html")?;
+    host.refused(&["rmi", "web:v2"], &["in use"])?;
+    host.types("tag web:v1 web:v2")?;
+    host.types("image prune --all --force")?;
+    for _ in 0..2 {
+        equal(host.types("start -a part")?.as_str(), "v2\n")?;
+    }
+    host.types("rm part").map(drop)
 }
 
 /// A folder of the host, memory, what the image has, and what is mounted later; nothing of it stays mounted.

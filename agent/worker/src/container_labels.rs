@@ -18,6 +18,8 @@ pub(crate) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 pub(crate) const IMAGE_LABEL: &str = "rswarm.image";
 /// ID of the container's image.
 pub(crate) const IMAGE_ID_LABEL: &str = "rswarm.image.id";
+/// IDs of the images that the container mounts, with commas between them.
+pub(crate) const MOUNTED_IMAGES_LABEL: &str = "rswarm.image.mounted";
 /// Whether only the agent sets a label: on the containers of tasks.
 pub(crate) fn is_of_swarm(label: &str) -> bool {
     label.starts_with("com.docker.swarm.") || label.starts_with("rswarm.")
@@ -30,7 +32,13 @@ pub(crate) const STOP_AFTER_LABEL: &str = "rswarm.stop_after_ms";
 
 /// Removes the labels that only this host reads.
 pub(crate) fn without_own(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    for own in [IMAGE_LABEL, IMAGE_ID_LABEL, LOG_DRIVER_LABEL, STOP_AFTER_LABEL] {
+    for own in [
+        IMAGE_LABEL,
+        IMAGE_ID_LABEL,
+        MOUNTED_IMAGES_LABEL,
+        LOG_DRIVER_LABEL,
+        STOP_AFTER_LABEL,
+    ] {
         labels.remove(own);
     }
     labels

@@ -11,6 +11,7 @@ mod details;
 mod error;
 mod files;
 mod health;
+mod image_mounts;
 mod launch;
 mod links;
 mod networks;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::Bytes;
 use model::spec::{Labels, Mount, MountKind, TmpfsMount};
+use proto::host::ImageMount;
 use serde::Deserialize;
 
 use super::choice::choice;
@@ -21,6 +22,38 @@ pub(super) struct MountJson {
     bind_options: BindOptionsJson,
     volume_options: VolumeOptionsJson,
     tmpfs_options: TmpfsOptionsJson,
+    image_options: ImageOptionsJson,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ImageOptionsJson {
+    subpath: String,
+}
+
+impl MountJson {
+    /// Whether the mount shows the files of an image. Only containers without a service can have such a mount.
+    pub(super) fn is_image(&self) -> bool {
+        self.kind == "image"
+    }
+
+    /// Converts a mount of the type `image`.
+    pub(super) fn into_image(self) -> Result<ImageMount, SpecError> {
+        let has_others = self.bind_options != BindOptionsJson::default()
+            || self.volume_options != VolumeOptionsJson::default()
+            || self.tmpfs_options != TmpfsOptionsJson::default();
+        let what = format!(
+            "BindOptions, VolumeOptions or TmpfsOptions of the mount {}",
+            self.target
+        );
+        refuse(has_others, &what, "the mount has another type, so leave it out")?;
+        Ok(ImageMount {
+            image: self.source,
+            subpath: self.image_options.subpath,
+            target: self.target,
+            image_id: String::new(),
+        })
+    }
 }
 
 #[derive(Default, PartialEq, Deserialize)]
@@ -105,6 +138,11 @@ fn mount(json: MountJson) -> Result<Mount, SpecError> {
             "the mount has another type, so leave it out",
         )?;
     }
+    refuse(
+        !json.image_options.subpath.is_empty(),
+        &what("ImageOptions"),
+        "the mount has another type, so leave it out",
+    )?;
     refuse(
         kind == Kind::Tmpfs && !json.source.is_empty(),
         &what("Source"),

@@ -154,6 +154,7 @@ impl HostContainers {
         }
         launch::mac(&config)?;
         launch::add_volumes_of_others(self, &mut config)?;
+        super::image_mounts::pin(self, &mut config)?;
         let id = format!("{:032x}{:032x}", random()?, random()?);
         debug_assert_eq!(id.len(), ID_DIGITS);
         let record = Record {

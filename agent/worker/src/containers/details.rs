@@ -97,7 +97,9 @@ impl HostContainers {
             image_id: config.image_id.clone(),
             ports: ports(entry, image),
             mounts: match (image, task) {
-                (Some(image), Some(task)) => self.mounts(task, image),
+                (Some(image), Some(task)) => {
+                    [self.mounts(task, image), super::image_mounts::shown(&config)].concat()
+                }
                 _ => Vec::new(),
             },
             endpoints: self.endpoints(entry),

@@ -183,6 +183,7 @@ fn runtime_config(
     // Only this host reads these labels. Clients see those of the configuration.
     let driver = driver_label(&task.spec.log).map(|driver| (LOG_DRIVER_LABEL.to_owned(), driver));
     made.labels.extend(driver);
+    super::image_mounts::apply(host, entry, &mut made, moment)?;
     made.labels.insert(NAME_LABEL.to_owned(), config.name.clone());
     made.labels.insert(IMAGE_LABEL.to_owned(), name);
     made.labels.insert(IMAGE_ID_LABEL.to_owned(), image.id.clone());

@@ -1,6 +1,6 @@
 //! Finds the images that must not be removed from this host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use runtime::{ContainerState, Runtime};
@@ -8,28 +8,34 @@ use tonic::Status;
 
 use super::Images;
 use crate::blocking::blocking;
-use crate::container_labels::IMAGE_ID_LABEL;
+use crate::container_labels::{IMAGE_ID_LABEL, MOUNTED_IMAGES_LABEL};
 
 /// Longest wait for the answer of a manager which images the services need.
 const NEEDED_LIMIT: Duration = Duration::from_secs(5);
 
-/// IDs of the images from which the containers of this host were created, including stopped containers.
+/// IDs of the images that the containers of this host use, including stopped containers.
 fn of_containers(runtime: &Runtime) -> BTreeSet<String> {
     let containers = runtime.list();
-    let ids = containers.iter().filter_map(|c| c.labels.get(IMAGE_ID_LABEL));
-    ids.cloned().collect()
+    containers.iter().flat_map(|c| of_container(&c.labels)).collect()
+}
+
+/// IDs of the image of a container with these labels, and of the images that it mounts.
+fn of_container(labels: &BTreeMap<String, String>) -> Vec<String> {
+    let lists = [IMAGE_ID_LABEL, MOUNTED_IMAGES_LABEL]
+        .into_iter()
+        .filter_map(|label| labels.get(label));
+    lists.flat_map(|ids| ids.split(',')).map(str::to_owned).collect()
 }
 
 impl Images {
-    /// IDs of the images from which the running containers of this host were created.
+    /// IDs of the images that the running containers of this host use.
     pub(crate) fn of_running_containers(&self) -> BTreeSet<String> {
         let running = self.runtime.list().into_iter();
         let running = running.filter(|c| matches!(c.state, ContainerState::Running { .. }));
-        let ids = running.filter_map(|c| c.labels.get(IMAGE_ID_LABEL).cloned());
-        ids.collect()
+        running.flat_map(|c| of_container(&c.labels)).collect()
     }
 
-    /// IDs of the images from which the containers of this host were created, including stopped containers.
+    /// IDs of the images that the containers of this host use, including stopped containers.
     pub(crate) fn of_containers(&self) -> BTreeSet<String> {
         of_containers(&self.runtime)
     }

@@ -28,7 +28,8 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     for text in &json.binds {
         all.push(binds::read(text, &json.volume_driver)?);
     }
-    for mut mount in mount::mounts(json.mounts, &[])? {
+    let (images, others): (Vec<_>, Vec<_>) = json.mounts.into_iter().partition(MountJson::is_image);
+    for mut mount in mount::mounts(others, &[])? {
         mount.target = target(&mount.target)?;
         all.push(mount);
     }
@@ -41,6 +42,12 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
             "Duplicate mount point: {}",
             twice.target
         )));
+    }
+    for json in images {
+        let mut mount = json.into_image()?;
+        mount.target = target(&mount.target)?;
+        targets.insert(mount.target.clone());
+        parts.options.image_mounts.push(mount);
     }
     for path in &parts.form.volumes {
         let target = target(path)?;
@@ -104,8 +111,13 @@ pub(super) fn shown(parts: &Parts) -> Value {
     let has_own_field =
         |m: &Mount| binds.contains(&m.target) || in_memory.contains(&m.target) || driver(m).is_some();
     let others = mounts.iter().filter(|mount| !has_own_field(mount));
+    let images = parts.options.image_mounts.iter().map(|mount| {
+        json!({
+            "Type": "image", "Source": mount.image, "Target": mount.target, "ReadOnly": true, "ImageOptions": {"Subpath": mount.subpath},
+        })
+    });
     json!({
-        "Binds": form.binds, "Tmpfs": form.tmpfs, "Mounts": others.map(docker::mount).collect::<Vec<_>>(),
+        "Binds": form.binds, "Tmpfs": form.tmpfs, "Mounts": others.map(docker::mount).chain(images).collect::<Vec<_>>(),
         "VolumesFrom": parts.options.volumes_from, "VolumeDriver": mounts.iter().find_map(driver).unwrap_or_default(),
     })
 }

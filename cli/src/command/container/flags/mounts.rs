@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use deploy::grammar;
 use model::Bytes;
 use model::spec::{Mount, MountKind, TmpfsMount};
+use proto::host::ImageMount;
 
 use super::Draft;
 use crate::caller::Caller;
@@ -21,7 +22,8 @@ pub(super) struct MountFlags {
     /// nocopy or a propagation such as rslave, with commas between them
     #[arg(long, short, value_name = "[VOLUME|PATH:]TARGET[:OPTIONS]")]
     volume: Vec<String>,
-    /// Attach a mount to the container, as --mount of `rswarm service create` (repeatable)
+    /// Attach a mount to the container, as --mount of `rswarm service create`; type=image mounts the files of an image read-only, or
+    /// only its image-subpath=PATH (repeatable)
     #[arg(long, value_name = "type=TYPE,source=SOURCE,target=PATH")]
     mount: Vec<String>,
     /// Mount a file system in memory into the container (repeatable). OPTIONS are size=BYTES [default: no limit], mode=OCTAL
@@ -49,6 +51,10 @@ impl MountFlags {
     pub(super) fn apply(&self, draft: &mut Draft, caller: &Caller<'_>) -> Result<(), Fail> {
         let mounts = &mut draft.task.container.mounts;
         for text in &self.mount {
+            if let Some(mount) = image_mount(text)? {
+                draft.options.image_mounts.push(mount);
+                continue;
+            }
             let mut mount = grammar::parse_mount(text)?;
             if let MountKind::Bind { source, .. } = &mut mount.kind
                 && source.starts_with('.')
@@ -85,6 +91,33 @@ impl MountFlags {
         }
         Ok(())
     }
+}
+
+/// Parses `type=image,source=IMAGE,target=PATH[,image-subpath=PATH]`. Returns `None` for a mount of another type.
+fn image_mount(text: &str) -> Result<Option<ImageMount>, Fail> {
+    let fields = grammar::fields(text);
+    if !fields
+        .iter()
+        .any(|(key, value)| key == "type" && value == "image")
+    {
+        return Ok(None);
+    }
+    let to_error = |why: &str| Fail::new(format!("--mount {text}: {why}"));
+    let mut mount = ImageMount::default();
+    for (key, value) in fields {
+        match key.as_str() {
+            // As in Docker, the mount is read-only with any value.
+            "type" | "readonly" | "ro" => {}
+            "source" | "src" => mount.image = value,
+            "target" | "destination" | "dst" => mount.target = value,
+            "image-subpath" => mount.subpath = value,
+            other => return Err(to_error(&format!("an image mount has no option {other}"))),
+        }
+    }
+    if mount.image.is_empty() || !mount.target.starts_with('/') {
+        return Err(to_error("write type=image,source=IMAGE,target=/PATH"));
+    }
+    Ok(Some(mount))
 }
 
 /// Parses `[NAME-OR-PATH:]TARGET[:OPTIONS]`. As in Docker, a missing folder of the host is created.

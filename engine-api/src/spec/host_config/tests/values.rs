@@ -165,6 +165,13 @@ fn each_volume_is_mounted_once() {
     }
 }
 
+#[test]
+fn an_image_mount_is_shown_as_it_was_sent() {
+    let mount = json!({"Type": "image", "Source": "pages:1", "Target": "/pages", "ReadOnly": true, "ImageOptions": {"Subpath": "www"}});
+    let config = with(&json!({"Mounts": [mount]}));
+    assert_eq!(again(&config)["HostConfig"]["Mounts"], json!([mount]));
+}
+
 fn volume(mount: &proto::types::Mount) -> &str {
     match &mount.kind {
         Some(proto::types::mount::Kind::Volume(volume)) => &volume.name,
