@@ -61,6 +61,8 @@ const MUST_HAPPEN: &[&str] = &[
     "stacks with an IPv6 address deployed",
     "stale proposals",
     "tasks stopped by their cut off hosts",
+    "volumes mounted",
+    "volumes reset",
     "updates of healthy services",
 ];
 

@@ -277,6 +277,10 @@ pub fn parse_mount(text: &str) -> Result<Mount, String> {
             ("volume-nocopy", MountKind::Volume { no_copy, .. }) => *no_copy = yes(key, value)?,
             ("volume-subpath", MountKind::Volume { subpath, .. }) => subpath.clone_from(value),
             ("volume-driver", MountKind::Volume { driver, .. }) => driver.clone_from(value),
+            ("volume-scope", MountKind::Volume { labels, .. }) => {
+                let scope = model::spec::VolumeScope::parse(value).map_err(|why| format!("{text}: {why}"))?;
+                labels.insert(model::spec::VOLUME_SCOPE_LABEL.into(), scope.as_str().into());
+            }
             ("volume-label", MountKind::Volume { labels, .. }) => {
                 let (k, v) = value.split_once('=').unwrap_or((value, ""));
                 labels.insert(k.into(), v.into());

@@ -468,6 +468,7 @@ const NETWORK: Shape = Shape::Object(&[
 const VOLUME: Shape = Shape::Object(&[
     used("name", Shape::Text),
     used("external", Shape::External),
+    used("scope", Shape::Text),
     used("driver", Shape::Text),
     used("driver_opts", Shape::Pairs(false)),
     used("labels", Shape::Pairs(false)),

@@ -27,9 +27,6 @@ services:
     secrets: [db-password]
     volumes: ["entries:/data"]
     stop_grace_period: 1m
-    deploy:
-      # The volume is on one node's disk.
-      placement: {constraints: [node.labels.guestbook == db]}
 
   cache:
     image: ${REGISTRY:-docker.io}/guestbook/cache:${VERSION:-1}

@@ -108,6 +108,8 @@ ids! {
     SecretId,
     /// Id of a config.
     ConfigId,
+    /// Identifies a volume that the managers know. It follows from the name of the volume.
+    VolumeId,
 }
 
 impl TaskId {

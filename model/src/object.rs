@@ -4,18 +4,20 @@ mod cluster;
 mod node;
 mod service;
 mod task;
+mod volume;
 
 pub use cluster::*;
 pub use node::*;
 pub use service::*;
 pub use task::*;
+pub use volume::*;
 
 use std::sync::Arc;
 
 use ipnet::IpNet;
 
 use crate::spec::{ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec};
-use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
+use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp, VolumeId};
 
 /// The version of an object, and the times when it was created and last changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -89,6 +91,8 @@ pub enum Object {
     Secret(Arc<Secret>),
     /// A config.
     Config(Arc<Config>),
+    /// A volume.
+    Volume(Arc<Volume>),
 }
 
 /// Identifies one object of the replicated state by its kind and its id.
@@ -108,6 +112,8 @@ pub enum Key {
     Secret(SecretId),
     /// A config.
     Config(ConfigId),
+    /// A volume.
+    Volume(VolumeId),
 }
 
 impl Object {
@@ -121,6 +127,7 @@ impl Object {
             Self::Network(o) => Key::Network(o.id),
             Self::Secret(o) => Key::Secret(o.id),
             Self::Config(o) => Key::Config(o.id),
+            Self::Volume(o) => Key::Volume(o.id),
         }
     }
 
@@ -132,7 +139,7 @@ impl Object {
             Self::Network(o) => (&o.owner, &o.spec.labels),
             Self::Secret(o) => (&o.owner, &o.spec.labels),
             Self::Config(o) => (&o.owner, &o.spec.labels),
-            Self::Cluster(_) | Self::Node(_) | Self::Task(_) => return None,
+            Self::Cluster(_) | Self::Node(_) | Self::Task(_) | Self::Volume(_) => return None,
         };
         owner.as_ref().or(labels.get(STACK_LABEL)).map(String::as_str)
     }
@@ -147,6 +154,7 @@ impl Object {
             Self::Network(o) => o.meta,
             Self::Secret(o) => o.meta,
             Self::Config(o) => o.meta,
+            Self::Volume(o) => o.meta,
         }
     }
 }

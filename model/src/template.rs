@@ -62,6 +62,14 @@ pub fn expand(text: &str, task: &Task, node: TemplateNode<'_>) -> Result<String,
     filled.map_err(|why| format!("the template {text:.80}: {why}"))
 }
 
+/// Fills in the template fields of a text that does not mention the node of the task.
+///
+/// # Errors
+/// As for [`expand`].
+pub fn expand_without_node(text: &str, task: &Task) -> Result<String, String> {
+    expand(text, task, EXAMPLE)
+}
+
 /// Fills in a text whose template fields are all plain, such as `{{.Task.Slot}}`. `None`: the text has a field without a value, or needs
 /// the parser.
 fn fill_in_fields(text: &str, value: impl Fn(&str) -> Option<String>) -> Option<String> {

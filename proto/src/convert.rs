@@ -10,6 +10,7 @@ mod health;
 mod job;
 mod object;
 mod spec;
+mod volume;
 
 /// Error in the content of a received message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -148,6 +149,7 @@ mod tests {
                 })
                 .into(),
             disk_is_short: true,
+            volumes: [("data".to_owned(), model::object::VolumeContent::Files)].into(),
             ..NodeDescription::default()
         };
         assert_eq!(

@@ -504,6 +504,7 @@ async fn serve(
                     unreached: None,
                     ports_in_use: None,
                     disk_is_short: None,
+                    volumes: None,
                 };
                 let reply = tokio::time::timeout(period, client.heartbeat(request)).await;
                 let reply = reply.map_err(|_| Status::unavailable("no answer"))??;

@@ -54,6 +54,8 @@ mod rolling;
 mod rollouts;
 #[path = "cluster/strain.rs"]
 mod strain;
+#[path = "cluster/volumes.rs"]
+mod volumes;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -300,6 +302,16 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "what fits nowhere else waits for a deadline",
         Start::Cluster(1, 2),
         drain::what_fits_nowhere_else_waits,
+    ),
+    (
+        "files of a volume stay with their service",
+        Start::Cluster(1, 2),
+        volumes::files_stay_with_their_service,
+    ),
+    (
+        "lost files of a volume need an operator",
+        Start::Cluster(1, 1),
+        volumes::lost_files_need_an_operator,
     ),
     (
         "packets of networks are lost, and nothing else",

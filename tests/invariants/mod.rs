@@ -20,6 +20,7 @@ mod live_processes;
 mod log_time_is_steady;
 mod moves_keep_serving;
 mod networks_are_apart;
+mod never_empty_twice;
 mod one_task_a_slot;
 mod placement_is_allowed;
 mod ports_are_unique;
@@ -37,13 +38,15 @@ mod state_is_sound;
 mod stops_have_a_reason;
 mod task_is_fixed;
 mod tasks_have_a_service;
+mod tasks_run_at_home;
 mod transition_by_owner;
 mod versions_grow;
 mod views_are_whole;
+mod writers_leave_first;
 
 use std::collections::BTreeMap;
 
-use manager_core::schedule::filter;
+use manager_core::schedule::constraint;
 use manager_core::{Changes, Entry, State};
 use model::NodeId;
 use model::object::{Availability, Key, Object, Task};
@@ -102,6 +105,7 @@ const ALWAYS: &[Always] = &[
     ("log_time_is_steady", "M25", log_time_is_steady::check),
     ("moves_keep_serving", "D18", moves_keep_serving::check),
     ("networks_are_apart", "I31", networks_are_apart::check),
+    ("never_empty_twice", "I51", never_empty_twice::check),
     ("one_task_a_slot", "I20", one_task_a_slot::check),
     (
         "placement_is_allowed",
@@ -123,9 +127,11 @@ const ALWAYS: &[Always] = &[
     ),
     ("stops_have_a_reason", "I41", stops_have_a_reason::check),
     ("task_is_fixed", "I14, I15", task_is_fixed::check),
+    ("tasks_run_at_home", "I50", tasks_run_at_home::check),
     ("transition_by_owner", "I16, I19", transition_by_owner::check),
     ("versions_grow", "I11", versions_grow::check),
     ("views_are_whole", "I10", views_are_whole::check),
+    ("writers_leave_first", "I52", writers_leave_first::check),
 ];
 
 /// Properties that must hold when the leader has no more changes to plan.
@@ -147,7 +153,7 @@ const MOMENT: &[Property<Cluster>] = &[
 pub fn must_leave(state: &State, node: NodeId, task: &Task) -> bool {
     state.node(node).is_some_and(|n| {
         n.spec.availability == Availability::Drain
-            || !filter::constraints_hold(n, &task.spec.placement.constraints)
+            || !constraint::all_hold(n, &task.spec.placement.constraints)
     })
 }
 

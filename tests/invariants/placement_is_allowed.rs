@@ -17,9 +17,12 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         let Some(id) = after.node.filter(|_| !had) else {
             continue;
         };
+        // The home of a volume takes its tasks also while it is paused.
+        let is_bound = !after.volumes.is_empty();
         let fits = seen.before.node(id).is_some_and(|n| {
             n.status.state == NodeState::Ready
-                && n.spec.availability == Availability::Active
+                && (n.spec.availability == Availability::Active
+                    || (n.spec.availability == Availability::Pause && is_bound))
                 && filter::suits(n, &after.spec)
         });
         let most = after.spec.placement.max_replicas_per_node;

@@ -10,10 +10,10 @@ use manager_core::{Action, Admitted, Refusal, RefusalKind, admit};
 use model::NanoCpus;
 use model::object::{Availability, Drain, Node, NodeState, Object, Service, Task, UpdateState};
 use model::spec::{
-    Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget, Healthcheck, NetProbe,
-    NetworkAttachment, NetworkSpec, OnDisconnect, Placement, PlacementStrategy, PortSpec, PublishMode,
-    Rebalance, RestartCondition, STACK_LABEL, Schedule, SecretRef, SecretSpec, ServiceMode, ServiceSpec,
-    StackSpec, UpdateOrder,
+    Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget, Healthcheck, Mount, MountKind,
+    NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, Placement, PlacementStrategy, PortSpec,
+    PublishMode, Rebalance, RestartCondition, STACK_LABEL, Schedule, SecretRef, SecretSpec, ServiceMode,
+    ServiceSpec, StackSpec, UpdateOrder,
 };
 use model::task_state::DesiredState;
 use model::{NetworkId, SecretId};
@@ -92,6 +92,7 @@ impl Cluster {
             }
             (21..=24, Some(s)) if s.is_between_specs() => self.steer(&s),
             (21, Some(s)) => self.rebalance(&s),
+            (22, _) => self.reset_volume(),
             _ => Ok(()),
         }
     }
@@ -221,6 +222,7 @@ impl Cluster {
         self.place(&mut spec);
         self.rollout_knobs(&mut spec);
         self.depend(&mut spec);
+        self.mount(&mut spec);
         let waits = !spec.task.depends_on.is_empty();
         let kind = match (spec.mode.is_job(), spec.schedule.is_some()) {
             (false, _) if waits => "dependents created",
@@ -285,6 +287,39 @@ impl Cluster {
             // Preempted services may have fewer running tasks.
             self.disturbed();
         }
+    }
+
+    /// Gives some services a volume: one that other services may have too, or one for each slot.
+    fn mount(&mut self, spec: &mut ServiceSpec) {
+        if spec.mode.is_global() || !self.rng.percent(30) {
+            return;
+        }
+        let name = match self.rng.below(3) {
+            0 => format!("{}-{{{{.Task.Slot}}}}", spec.name),
+            number => format!("data{number}"),
+        };
+        spec.task.container.mounts.push(Mount {
+            kind: MountKind::Volume {
+                name,
+                no_copy: false,
+                subpath: String::new(),
+                driver: String::new(),
+                options: Default::default(),
+                labels: Default::default(),
+            },
+            target: "/data".into(),
+            read_only: false,
+        });
+        self.note("volumes mounted", format!("{} mounts a volume", spec.name));
+    }
+
+    /// Gives up the data of a random volume. The managers refuse this while a task uses the volume.
+    fn reset_volume(&mut self) -> Result<(), String> {
+        let names: Vec<String> = self.state.volumes().map(|v| v.name.clone()).collect();
+        let Some(name) = self.rng.pick(&names) else {
+            return Ok(());
+        };
+        self.ask("volumes reset", admit::rehome_volume(&self.state, &name, None))
     }
 
     /// Adds random dependencies. The managers reject some of them, because they would form a circle.
@@ -553,7 +588,7 @@ impl Cluster {
             node.is_some_and(|n| n.status.state == NodeState::Ready)
         };
         // A service that must not run twice stops its task first.
-        let single = |s: &Service| (self.state.tasks_of_service(s.id)).any(|t| s.spec.is_exclusive(&t.spec));
+        let single = |s: &Service| (self.state.tasks_of_service(s.id)).any(|t| s.spec.leaves_first(&t.spec));
         let well = (services.iter())
             .filter(|s| !single(s) && self.is_well(s) && self.state.tasks_of_service(s.id).all(heard));
         let well: Vec<_> = well.map(|s| s.id).collect();

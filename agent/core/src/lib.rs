@@ -31,5 +31,6 @@ pub mod outbox;
 pub mod peer_probes;
 mod task_names;
 pub mod usage;
+pub mod volume_home;
 
 pub use step::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};

@@ -217,6 +217,7 @@ impl Agent {
             images: images.clone(),
             network: network.clone(),
             usage: UsageMeter::new(runtime.clone()),
+            volumes: volumes.clone().watch(),
             role: watch::Sender::new(None),
         };
         let tasks = Arc::new(tasks);

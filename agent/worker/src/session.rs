@@ -54,6 +54,8 @@ pub(crate) struct SessionContext {
     pub(crate) images: Arc<Images>,
     pub(crate) network: Arc<HostNetwork>,
     pub(crate) usage: UsageMeter,
+    /// The named volumes of this node. `None` until the agent has looked.
+    pub(crate) volumes: watch::Receiver<Option<model::object::NodeVolumes>>,
     /// The role that the managers give to this node. `None` until a manager has sent it.
     pub(crate) role: watch::Sender<Option<NodeRole>>,
 }

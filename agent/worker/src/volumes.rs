@@ -1,6 +1,7 @@
 //! Volumes of this host. A volume is a folder that remains when its containers are removed, or a file system that is
 //! mounted at this folder.
 
+mod home;
 mod mount;
 mod plugin;
 
@@ -197,6 +198,7 @@ impl Volumes {
             }
             asked => asked.map_err(io::Error::other),
         };
+        self.note_removal(name)?;
         while mount_table::is_mounted(&path) {
             mount::unmount(&path)?;
             if !driver.is_empty() {

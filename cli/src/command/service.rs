@@ -374,7 +374,7 @@ async fn why(client: &Client, args: &WhyArgs) -> Result<(), Fail> {
         reference: args.service.clone(),
     };
     let reply = client.control().await?.service_why(request).await?.into_inner();
-    let shown = reply.tasks.len();
+    let shown = reply.tasks.iter().filter(|t| !t.nodes.is_empty()).count();
     let waiting = usize::try_from(reply.waiting).unwrap_or(usize::MAX);
     if reply.tasks.is_empty() {
         render::progress(&format!("{} has no tasks", args.service));
@@ -390,10 +390,14 @@ async fn why(client: &Client, args: &WhyArgs) -> Result<(), Fail> {
             })
             .collect();
         if args.format.is_none() {
-            let name = if waiting == 0 { &args.service } else { &task.name };
+            let name = if waiting == 0 && !task.nodes.is_empty() {
+                &args.service
+            } else {
+                &task.name
+            };
             render::line(format!("{name}: {}", task.message));
         }
-        // A task that waits for another service has no list of nodes.
+        // Only a task without a node has a list of nodes.
         if task.nodes.is_empty() && args.format.is_none() {
             continue;
         }

@@ -451,6 +451,9 @@ impl SpecArgs {
         set(&self.update_failure_action, &mut update.failure_action);
         set(&self.update_max_failure_ratio, &mut update.max_failure_ratio);
         set(&self.update_order, &mut update.order);
+        if let Some(order) = self.update_order {
+            update.is_stop_first_explicit = order == UpdateOrder::StopFirst;
+        }
         set(&self.update_canary, &mut update.canary);
         set(&self.update_deadline, &mut update.progress_deadline);
         let rollback = &mut s.rollback;

@@ -249,7 +249,7 @@ fn print_change(change: &StackChange) {
         Kind::Network => "network",
         Kind::Secret => "secret",
         Kind::Config => "config",
-        Kind::Cluster | Kind::Node | Kind::Task => "object",
+        Kind::Cluster | Kind::Node | Kind::Task | Kind::Volume => "object",
     };
     let (name, id) = (&change.name, &change.id);
     match change.change() {

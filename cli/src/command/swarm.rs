@@ -307,7 +307,15 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                         "the level was not raised: the manager that leads knows no levels; install a newer rswarm there",
                     ));
                 }
-                Some(_) => render::line(format!("Its log and messages are of level {} now.", reply.level)),
+                Some(_) => {
+                    render::line(format!("Its log and messages are of level {} now.", reply.level));
+                    if reply.level >= model::Level::HOMES.number() {
+                        let volumes = super::volume::cluster::all(client).await?;
+                        if !volumes.is_empty() {
+                            super::volume::cluster::print(&volumes, &render::ListArgs::default())?;
+                        }
+                    }
+                }
             }
         }
         Command::Ca {

@@ -1,5 +1,6 @@
-//! `volume`: manages the volumes of this node.
+//! `volume`: manages the volumes of this node, and the homes of volumes in the cluster.
 
+pub(crate) mod cluster;
 mod prune;
 
 use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
@@ -10,7 +11,7 @@ use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::render::{self, InspectArgs, ListArgs, Look};
 
-/// Manage volumes of this node
+/// Manage volumes
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Create a volume on this node
@@ -29,9 +30,33 @@ pub(crate) enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         name: String,
     },
-    /// List volumes
-    #[command(alias = "list", after_help = "Keys of --filter: name, driver, label")]
-    Ls(ListArgs),
+    /// List the volumes of this node, or of the cluster
+    #[command(
+        alias = "list",
+        after_help = "Keys of --filter: name, driver, label; with --cluster: name, scope, home"
+    )]
+    Ls {
+        /// List the named volumes of all nodes, each with the node that has its data
+        #[arg(long)]
+        cluster: bool,
+        #[command(flatten)]
+        args: ListArgs,
+    },
+    /// Use the files that a node has in a volume, and run the tasks of the volume there
+    Adopt {
+        /// Volume that gets a new home
+        volume: String,
+        /// Node that has the files
+        node: String,
+    },
+    /// Let the tasks of a volume start with an empty folder, on any node. The former files are not deleted
+    Reset {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        force: bool,
+        /// Volume whose data is given up
+        volume: String,
+    },
     /// Display detailed information on one or more volumes
     Inspect {
         /// Volumes to inspect
@@ -44,6 +69,9 @@ pub(crate) enum Command {
     /// Remove one or more volumes and their data
     #[command(alias = "remove")]
     Rm {
+        /// Remove the volume from its home, whichever node that is, and let the managers forget it
+        #[arg(long)]
+        cluster: bool,
         /// Do not fail if a volume does not exist, or if its plugin fails: the plugin may then keep the data
         #[arg(long, short)]
         force: bool,
@@ -82,7 +110,30 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     .name,
             );
         }
-        Command::Ls(args) => {
+        Command::Ls { cluster: true, args } => cluster::print(&cluster::all(client).await?, &args)?,
+        Command::Adopt { volume, node } => {
+            cluster::rehome(client, &volume, Some(node.clone())).await?;
+            render::line(format!("The home of volume {volume} is {node} now."));
+        }
+        Command::Reset { force, volume } => {
+            if !force
+                && !render::confirm(&format!(
+                    "The tasks of volume {volume} will start without its data."
+                ))?
+            {
+                return Err(Fail::new(format!("volume {volume} was not reset")));
+            }
+            cluster::rehome(client, &volume, None).await?;
+            render::line(format!(
+                "The next task of volume {volume} starts with an empty folder."
+            ));
+        }
+        Command::Rm {
+            cluster: true,
+            force,
+            volumes,
+        } => cluster::remove(client, &volumes, force).await?,
+        Command::Ls { cluster: false, args } => {
             let reply = client
                 .host()
                 .await?
@@ -108,7 +159,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             render::inspect(reply.volumes.iter().map(|v| value(v).into()).collect(), &how)?;
         }
         Command::Prune(args) => return prune::prune(client, args).await,
-        Command::Rm { force, volumes } => {
+        Command::Rm {
+            cluster: false,
+            force,
+            volumes,
+        } => {
             client
                 .host()
                 .await?

@@ -73,6 +73,7 @@ pub(crate) struct ComposeVolume {
     pub object: ComposeObject,
     pub driver: String,
     pub driver_opts: Option<Positioned<BTreeMap<String, String>>>,
+    pub scope: Option<Positioned<String>>,
     pub labels: Labels,
 }
 
@@ -82,6 +83,10 @@ impl ComposeVolume {
         Self {
             object: ComposeObject::read(entry),
             driver: text(node, "driver"),
+            scope: node.get("scope").map(|scope| Positioned {
+                at: scope.at,
+                value: text(node, "scope"),
+            }),
             driver_opts: node.get("driver_opts").map(|options| Positioned {
                 at: options.at,
                 value: pairs(node, "driver_opts"),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use model::spec::{Mount, MountKind, TmpfsMount, is_local_driver, volume_mount};
+use model::spec::{
+    Mount, MountKind, TmpfsMount, VOLUME_SCOPE_LABEL, VolumeScope, is_local_driver, volume_mount,
+};
 
 use super::context::StackContext;
 use crate::compose::{ComposeMount, ComposeMountKind, ComposeService, ComposeVolume, ComposeVolumeOptions};
@@ -72,6 +74,14 @@ fn volume(
                 .unwrap_or_default();
             labels.extend(volume.labels.clone());
             labels = stack.labels(&labels);
+        }
+        if let Some(word) = &volume.scope {
+            match VolumeScope::parse(&word.value) {
+                Ok(scope) => drop(labels.insert(VOLUME_SCOPE_LABEL.into(), scope.as_str().into())),
+                Err(why) => stack
+                    .report
+                    .problem(word.at, &format!("volumes.{source}.scope"), why),
+            }
         }
     } else if !source.is_empty() {
         let message = format!("undefined volume \"{source}\"");

@@ -1,6 +1,6 @@
 //! Converts the settings of a rollout or a rollback.
 
-use model::spec::UpdateConfig;
+use model::spec::{UpdateConfig, UpdateOrder};
 
 use crate::compose::ComposeUpdate;
 
@@ -16,6 +16,7 @@ pub(super) fn update(config: Option<&ComposeUpdate>) -> UpdateConfig {
         failure_action: config.failure_action.unwrap_or(default.failure_action),
         max_failure_ratio: config.max_failure_ratio.unwrap_or(default.max_failure_ratio),
         order: config.order.unwrap_or(default.order),
+        is_stop_first_explicit: config.order == Some(UpdateOrder::StopFirst),
         canary: config.canary.unwrap_or(default.canary),
         progress_deadline: config.progress_deadline.unwrap_or(default.progress_deadline),
     }

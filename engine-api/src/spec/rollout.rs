@@ -36,6 +36,7 @@ pub(super) fn update(
     setting: &str,
     json: Option<UpdateConfigJson>,
     old: &UpdateConfig,
+    is_new: bool,
 ) -> Result<UpdateConfig, SpecError> {
     let default = UpdateConfig::default();
     let Some(json) = json else {
@@ -65,6 +66,9 @@ pub(super) fn update(
         )?,
         max_failure_ratio: json.max_failure_ratio,
         order: order(&format!("{setting}.Order"), &json.order)?,
+        // Clients send back the order that we show. Only a new or changed word is the choice of a user.
+        is_stop_first_explicit: json.order == "stop-first"
+            && (is_new || old.is_stop_first_explicit || old.order != UpdateOrder::StopFirst),
         canary: json.canary.unwrap_or(old.canary),
         progress_deadline: json
             .progress_deadline

@@ -21,6 +21,7 @@ fn is_unused(volume: &Volume, filters: &PruneFilters, version: Version) -> bool 
     // Only this host knows whether a volume is unused, and other hosts may use what a plugin provides.
     let is_local = model::spec::is_local_driver(&volume.driver);
     volume.users.is_empty()
+        && !volume.is_home
         && is_local
         && (with_named || volume.anonymous)
         && filters.matches(&volume.labels, volume.created_at_ms)

@@ -13,13 +13,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use manager_core::admit;
 use manager_core::node_health::UnregisteredNodes;
 use manager_core::{Dirty, Entry, State, plan};
 use model::ids::IdSource;
 use model::object::{
     Meta, Node, NodeDescription, NodeSpec, NodeStatus, Object, Service, SlotKey, Task, TaskStatus,
 };
-use model::spec::{Labels, ServiceMode, ServiceSpec};
+use model::spec::{Labels, Mount, MountKind, ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
 use model::{Bytes, NanoCpus, NodeId, ServiceId, TaskId, Timestamp};
 
@@ -60,7 +61,8 @@ fn node(id: u32) -> Object {
     }))
 }
 
-fn service(id: u32) -> Arc<Service> {
+/// A service. With `has_volumes`, each of its slots has a volume of its own.
+fn service(id: u32, has_volumes: bool) -> Arc<Service> {
     let mut spec = ServiceSpec {
         name: format!("s{id}"),
         mode: ServiceMode::Replicated { replicas: REPLICAS },
@@ -72,6 +74,18 @@ fn service(id: u32) -> Arc<Service> {
     spec.task.placement.spread = vec!["node.labels.zone".into()];
     spec.task.resources.reservations.cpu = NanoCpus(100_000_000);
     spec.task.resources.reservations.memory = Bytes(64 << 20);
+    spec.task.container.mounts.extend(has_volumes.then(|| Mount {
+        kind: MountKind::Volume {
+            name: format!("s{id}-{{{{.Task.Slot}}}}"),
+            no_copy: false,
+            subpath: String::new(),
+            driver: String::new(),
+            options: BTreeMap::new(),
+            labels: Labels::new(),
+        },
+        target: "/data".into(),
+        read_only: false,
+    }));
     let id = ServiceId(u128::from(id) + 1);
     Arc::new(Service::new(id, Meta::default(), spec))
 }
@@ -91,6 +105,16 @@ fn task(service: &Service, spec: &Arc<model::spec::TaskSpec>, slot: u32, id: u12
     }))
 }
 
+/// A cluster at the newest level.
+fn cluster(ids: &mut Counter) -> Object {
+    let mut request = admit::ClusterRequest::default();
+    request.description.level = model::Level::OURS;
+    let made = admit::init_cluster(&State::new(), &request, NodeId(0), Timestamp(0), ids);
+    let mut state = State::new();
+    commit(&mut state, made.unwrap().txn.actions);
+    Object::Cluster(state.cluster().unwrap().clone())
+}
+
 /// Resident memory of this process.
 fn resident() -> usize {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap();
@@ -98,13 +122,13 @@ fn resident() -> usize {
 }
 
 /// Places all tasks, in entries like those of a leader. Returns the state, tasks per second, and bytes per task.
-fn place(nodes: u32, tasks: u32) -> (State, f64, f64) {
-    let services: Vec<Arc<Service>> = (0..tasks / REPLICAS).map(service).collect();
+fn place(nodes: u32, tasks: u32, has_volumes: bool) -> (State, f64, f64) {
+    let services: Vec<Arc<Service>> = (0..tasks / REPLICAS).map(|id| service(id, has_volumes)).collect();
     let objects = (0..nodes)
         .map(node)
         .chain(services.iter().cloned().map(Object::Service));
-    let mut state = State::from_objects(1, objects);
     let mut ids = Counter(1 << 100);
+    let mut state = State::from_objects(1, objects.chain([cluster(&mut ids)]));
     let before = resident();
     let mut seconds = 0.0;
     let mut last = Vec::new();
@@ -134,7 +158,8 @@ fn place(nodes: u32, tasks: u32) -> (State, f64, f64) {
         commit(&mut state, next.txn.actions);
     }
     let placed: usize = last.iter().sum();
-    assert_eq!(placed, usize::try_from(tasks).unwrap());
+    let volumes = if has_volumes { tasks } else { 0 };
+    assert_eq!(placed, usize::try_from(tasks + volumes).unwrap());
     let bytes = (resident() - before) as f64 / f64::from(tasks);
     (state, f64::from(tasks) / seconds, bytes)
 }
@@ -201,9 +226,11 @@ fn lookups() -> f64 {
 
 fn main() {
     let before = lookups();
-    let (_, small, _) = place(1_000, 100_000);
+    let (_, small, _) = place(1_000, 100_000, false);
     println!("1,000 nodes, 100,000 tasks: {small:.0} placements/s");
-    let (mut state, large, bytes) = place(10_000, 1_000_000);
+    let with_volumes = place(1_000, 100_000, true).1 / small;
+    println!("with a new volume for each task: {with_volumes:.2} of this rate");
+    let (mut state, large, bytes) = place(10_000, 1_000_000, false);
     println!("10,000 nodes, 1,000,000 tasks: {large:.0} placements/s, {bytes:.0} bytes a task");
     let took = replan(&mut state);
     println!("one change in it is planned in {took:.2} ms");
@@ -213,7 +240,7 @@ fn main() {
         fixed / small
     );
     println!(
-        "{{\"lookups_per_placement\":{:.2},\"placements_per_s_1k_100k\":{small:.0},\"placements_per_s_10k_1m\":{large:.0},\"bytes_per_task\":{bytes:.0},\"replan_ms\":{took:.3}}}",
+        "{{\"lookups_per_placement\":{:.2},\"placements_per_s_1k_100k\":{small:.0},\"placements_per_s_10k_1m\":{large:.0},\"rate_with_volumes\":{with_volumes:.2},\"bytes_per_task\":{bytes:.0},\"replan_ms\":{took:.3}}}",
         fixed / small
     );
 }

@@ -19,6 +19,7 @@ mod service;
 mod spelling;
 mod stack;
 mod validate;
+mod volume;
 
 use std::sync::Arc;
 
@@ -47,6 +48,7 @@ pub use secrets_and_configs::{
 };
 pub use service::{create_service, remove_services, scale_services, update_service};
 pub use stack::{deploy_stack, remove_stacks};
+pub use volume::{rehome_volume, remove_volumes};
 
 pub use crate::txn::{StackChange, StackVerdict};
 

@@ -466,7 +466,7 @@ pub fn affected(changes: &Changes) -> Affected {
                     affected.everyone = true;
                 }
                 Object::Task(t) => affected.nodes.extend(t.node),
-                Object::Cluster(_) | Object::Node(_) => {}
+                Object::Cluster(_) | Object::Node(_) | Object::Volume(_) => {}
             }
         }
         affected.everyone |= match (&change.before, &change.after) {

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::object::{NodeDescription, PortInUse};
+use model::object::{NodeDescription, NodeVolumes, PortInUse, VolumeContent};
 use model::{Level, NodeId};
 
 use crate::state::State;
 
-/// The used ports and the disk state that nodes reported to one leader after they registered.
+/// The used ports, the disk state and the volumes that nodes reported to one leader after they registered.
 #[derive(Debug, Default)]
 pub struct DescriptionChanges {
     ports: BTreeMap<NodeId, BTreeSet<PortInUse>>,
     short_disks: BTreeMap<NodeId, bool>,
+    volumes: BTreeMap<NodeId, NodeVolumes>,
 }
 
 impl DescriptionChanges {
@@ -25,7 +26,13 @@ impl DescriptionChanges {
         self.short_disks.insert(node, is_short);
     }
 
-    /// Forgets the reports of a node that registered again, because its new description contains them.
+    /// Stores the named volumes that a node has now.
+    pub fn volumes(&mut self, node: NodeId, volumes: NodeVolumes) {
+        self.volumes.insert(node, volumes);
+    }
+
+    /// Forgets the reports of a node that registered again, because its new description contains them. It
+    /// does not contain the volumes.
     pub fn forget(&mut self, node: NodeId) {
         self.ports.remove(&node);
         self.short_disks.remove(&node);
@@ -36,11 +43,13 @@ impl DescriptionChanges {
     pub fn review(&mut self, state: &State) -> Vec<(NodeId, NodeDescription)> {
         self.ports.retain(|id, _| state.node(*id).is_some());
         self.short_disks.retain(|id, _| state.node(*id).is_some());
+        self.volumes.retain(|id, _| state.node(*id).is_some());
         let level = state.level();
         let nodes: BTreeSet<NodeId> = self
             .ports
             .keys()
             .chain(self.short_disks.keys())
+            .chain(self.volumes.keys())
             .copied()
             .collect();
         let change = |id: NodeId| {
@@ -49,12 +58,23 @@ impl DescriptionChanges {
             let ports = ports.unwrap_or(&known.ports_in_use);
             let is_short = self.short_disks.get(&id).filter(|_| level >= Level::DISK);
             let is_short = *is_short.unwrap_or(&known.disk_is_short);
+            // A home does not change its node's description, so a node with many volumes writes little to the log.
+            let is_unknown = |(name, content): &(&String, &VolumeContent)| {
+                **content == VolumeContent::Mount || state.volume(name).is_none_or(|v| v.home != Some(id))
+            };
+            let volumes = self.volumes.get(&id).filter(|_| level >= Level::HOMES);
+            let volumes = volumes.unwrap_or(&known.volumes).iter().filter(is_unknown);
             let description = || NodeDescription {
                 ports_in_use: ports.clone(),
                 disk_is_short: is_short,
+                volumes: volumes
+                    .clone()
+                    .map(|(name, content)| (name.clone(), *content))
+                    .collect(),
                 ..known.clone()
             };
-            let is_other = (ports, is_short) != (&known.ports_in_use, known.disk_is_short);
+            let is_other = (ports, is_short) != (&known.ports_in_use, known.disk_is_short)
+                || !volumes.clone().eq(&known.volumes);
             is_other.then(|| (id, description()))
         };
         nodes.into_iter().filter_map(change).collect()

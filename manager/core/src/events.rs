@@ -69,7 +69,7 @@ fn describe(object: &Object) -> Option<(&'static str, String, &str, Facts)> {
         Object::Network(o) => ("network", o.id.to_string(), &o.spec.name, Vec::new()),
         Object::Secret(o) => ("secret", o.id.to_string(), &o.spec.name, Vec::new()),
         Object::Config(o) => ("config", o.id.to_string(), &o.spec.name, Vec::new()),
-        Object::Cluster(_) | Object::Task(_) => return None,
+        Object::Cluster(_) | Object::Task(_) | Object::Volume(_) => return None,
     })
 }
 

@@ -37,6 +37,7 @@ pub mod events;
 pub mod host_ports;
 pub mod members;
 pub mod node_health;
+pub mod volumes;
 
 // The replicated state, and the transactions that change it.
 pub mod state;
@@ -56,6 +57,8 @@ mod orchestrate_tests;
 mod placement_tests;
 #[cfg(test)]
 mod readiness_tests;
+#[cfg(test)]
+mod volume_tests;
 
 pub use admit::{Admitted, Refusal, RefusalKind};
 pub use plan::{Dirty, Plan, plan};

@@ -10,6 +10,7 @@ mod reap;
 pub(crate) mod rebalance_on_join;
 mod restart;
 pub(crate) mod revision;
+pub mod shortfall;
 mod slots;
 mod update;
 

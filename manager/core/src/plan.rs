@@ -15,6 +15,7 @@ use crate::orchestrate;
 use crate::schedule;
 use crate::state::{Scratch, State};
 use crate::txn::{Changes, Txn};
+use crate::volumes;
 
 /// The objects that the next call of [`plan`] must check, because they or related objects changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -76,7 +77,7 @@ impl Dirty {
                     self.room = true;
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
-                Key::Network(_) | Key::Cluster => self.room = true,
+                Key::Network(_) | Key::Cluster | Key::Volume(_) => self.room = true,
                 Key::Task(_) => {
                     for object in change.before.iter().chain(change.after.iter()) {
                         if let Object::Task(task) = object {
@@ -158,7 +159,8 @@ fn released_address(before: Option<&Object>, after: Option<&Object>) -> bool {
             | Object::Task(_)
             | Object::Network(_)
             | Object::Secret(_)
-            | Object::Config(_),
+            | Object::Config(_)
+            | Object::Volume(_),
         )
         | None => Vec::new(),
     };
@@ -217,6 +219,9 @@ pub fn plan(
         orchestrate::enforce_node(&mut scratch, node, &mut services);
         require_unchanged_if_touched(&mut scratch, touched, Key::Node(node));
     }
+    if dirty.all || services.iter().any(|id| state.service(*id).is_none()) {
+        volumes::forget_unused(&mut scratch);
+    }
     let mut wake = BTreeMap::new();
     let mut report = BTreeMap::new();
     let room = dirty.room || dirty.all;
@@ -226,6 +231,8 @@ pub fn plan(
     loop {
         for id in &services {
             let touched = scratch.touched();
+            // Before the history of the service is cut, because its ended tasks show which volumes have data.
+            volumes::record_use(&mut scratch, *id);
             if let Some(at) = orchestrate::reconcile(&mut scratch, *id, now, ids) {
                 wake.insert(*id, at);
             }

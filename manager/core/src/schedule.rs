@@ -6,9 +6,11 @@ pub mod constraint;
 pub mod explain;
 pub mod filter;
 mod generic;
+mod homes;
 mod preempt;
 pub(crate) mod rebalance;
 mod spread;
+pub(crate) mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
 use crate::state::{Fullness, NodeClass, Scratch, State};
+use crate::volumes;
 
 /// Number of failures of a service on a node, within [`FAILURE_WINDOW_MS`], after which the node becomes the last
 /// choice.
@@ -71,7 +74,11 @@ fn record_reasons(
     let mut like: Option<(Arc<Task>, String)> = None;
     for task in pending(unplaced) {
         let known = like.take().filter(|(known, _)| {
-            let any = |t: &Task| matches!(t.slot, SlotKey::Replica(_)) && t.desired != DesiredState::Ready;
+            let any = |t: &Task| {
+                matches!(t.slot, SlotKey::Replica(_))
+                    && t.desired != DesiredState::Ready
+                    && volumes::on_disk(&t.spec).next().is_none()
+            };
             known.service == task.service && any(known) && any(&task) && have_equal_requirements(known, &task)
         });
         let text = known.map_or_else(|| no_node(scratch, closed, &task), |(_, text)| text);
@@ -91,6 +98,10 @@ fn record_reasons(
 /// The reasons why each node is unsuitable for a task, as one line for the user.
 fn no_node(state: &State, closed: ClosedNodes<'_>, task: &Task) -> String {
     let asked = filter::Requirements::of(state, task);
+    let at_home = |home: &Node| refusal(state, home, closed, (task, &asked));
+    if let Some(why) = explain::waits_for_volume(state, task, &asked.volumes.rule, at_home) {
+        return why;
+    }
     let mut refused: BTreeMap<filter::ExclusionReason, usize> = BTreeMap::new();
     for reason in candidates(state, task).filter_map(|n| refusal(state, n, closed, (task, &asked))) {
         *refused.entry(reason).or_default() += 1;
@@ -122,7 +133,8 @@ fn place(
                 kept: &room.kept,
             };
             // An equal task before this one has already searched. Only the node that it took has changed.
-            let plain = is_ordinary_replica(task, &load);
+            let needs = homes::VolumeNeeds::of(scratch, task);
+            let plain = is_ordinary_replica(task, &load) && needs.is_free();
             let known = like
                 .take()
                 .filter(|known| plain && have_equal_requirements(&known.task, task));
@@ -139,10 +151,12 @@ fn place(
                     load.put(task.slot, node);
                     let granted = generic::grant(scratch, node, task);
                     let host_ports = allocate::ports_on(scratch, node, task);
+                    let claims = survey::claim(scratch, needs.surveys, node);
                     scratch.change_task(task, |t| {
                         t.node = Some(node);
                         t.granted = granted;
                         t.host_ports = host_ports;
+                        t.volumes = claims;
                         t.status.state = TaskState::Assigned;
                         t.status.at = now;
                         t.status.message = "scheduler assigned task to node".into();
@@ -327,14 +341,18 @@ struct Candidate {
 impl NodeChoice {
     fn of(state: &State, closed: ClosedNodes<'_>, task: Arc<Task>, load: &ServiceLoad) -> Self {
         let asked = filter::Requirements::of(state, &task);
-        let classes = match task.slot {
-            SlotKey::Node(own) => state
+        let only = match task.slot {
+            SlotKey::Node(own) => Some(own),
+            SlotKey::Replica(_) => asked.volumes.home(),
+        };
+        let classes = match only {
+            Some(own) => state
                 .node_load(own)
                 .class
                 .map(|class| (class, own))
                 .into_iter()
                 .collect(),
-            SlotKey::Replica(_) => state.classes(),
+            None => state.classes(),
         };
         let kind = |(class, one)| {
             let one = state.node(one).filter(|one| !asked.refuses_class(one, &task))?;
@@ -349,8 +367,12 @@ impl NodeChoice {
             asked,
             task,
         };
-        if let SlotKey::Node(own) = choice.task.slot {
+        if let Some(own) = only {
             choice.add(state, closed, own, false, load);
+            return choice;
+        }
+        let preferred = choice.asked.volumes.preferred;
+        if preferred.is_some_and(|node| choice.add(state, closed, node, false, load)) {
             return choice;
         }
         choice.known.extend(load.nodes());

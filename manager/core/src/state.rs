@@ -13,8 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
-use model::object::{Cluster, Config, Key, Network, Node, NodeRole, Object, Secret, Service, SlotKey, Task};
-use model::{ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
+use model::object::{
+    Cluster, Config, Key, Network, Node, NodeRole, NodeVolumes, Object, Secret, Service, SlotKey, Task,
+    Volume, VolumeContent,
+};
+use model::{ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp, VolumeId};
 use sha2::{Digest, Sha256};
 
 use crate::txn::Answer;
@@ -36,6 +39,7 @@ pub struct State {
     networks: OrdMap<NetworkId, Arc<Network>>,
     secrets: OrdMap<SecretId, Arc<Secret>>,
     configs: OrdMap<ConfigId, Arc<Config>>,
+    volumes: OrdMap<VolumeId, Arc<Volume>>,
     // Indexes: functions of the tables above, updated by `put` and `delete` only.
     // Each write copies one leaf of every map that it touches. So keys in random order must not hold values that are
     // reference-counted.
@@ -44,6 +48,8 @@ pub struct State {
     by_node: tasks_by_node::TasksByNode,
     unplaced: OrdSet<TaskId>,
     with_affinity: OrdSet<ServiceId>,
+    /// The volumes that nodes report.
+    files: OrdSet<(VolumeId, NodeId)>,
     dependencies: dependencies::DependencyIndex,
     loads: node_loads::NodeLoads,
     // The value is the holder: within one entry the next holder may be written before the last one releases the
@@ -65,6 +71,12 @@ fn name_key(kind: Kind, name: &str) -> NameKey {
     let mut half = [0; 16];
     half.copy_from_slice(&digest[..16]);
     (kind, half)
+}
+
+/// The id of the volume with this name. Two transactions that create the same volume thus write the same object, and
+/// one of them is refused.
+pub fn volume_id(name: &str) -> VolumeId {
+    VolumeId(u128::from_be_bytes(name_key(Kind::Volume, name).1))
 }
 
 /// Maximum number of requests whose answers are stored: far more than can be in progress during an election.
@@ -146,6 +158,7 @@ impl State {
             .chain(self.networks.values().cloned().map(Object::Network))
             .chain(self.secrets.values().cloned().map(Object::Secret))
             .chain(self.configs.values().cloned().map(Object::Config))
+            .chain(self.volumes.values().cloned().map(Object::Volume))
             .chain(self.services.values().cloned().map(Object::Service))
             .chain(self.tasks.values().cloned().map(Object::Task))
     }
@@ -225,6 +238,31 @@ impl State {
     /// All configs.
     pub fn configs(&self) -> impl Iterator<Item = &Arc<Config>> {
         self.configs.values()
+    }
+    /// The volume with this name.
+    pub fn volume(&self, name: &str) -> Option<&Arc<Volume>> {
+        self.volumes.get(&volume_id(name))
+    }
+    /// All volumes.
+    pub fn volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        self.volumes.values()
+    }
+    /// The nodes that report files under the name of a volume. The home of the volume does not report them.
+    pub fn nodes_with_files<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
+        self.nodes_with(name, VolumeContent::Files)
+    }
+    /// The nodes on which the volume with this name has a driver or options.
+    pub fn nodes_that_mount<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
+        self.nodes_with(name, VolumeContent::Mount)
+    }
+    fn nodes_with<'a>(&'a self, name: &'a str, content: VolumeContent) -> impl Iterator<Item = NodeId> + 'a {
+        let id = (!self.files.is_empty()).then(|| volume_id(name));
+        let nodes = id.map(|id| self.files.range((id, NodeId(0))..=(id, NodeId(u128::MAX))));
+        let has = move |id: &NodeId| {
+            self.node(*id)
+                .is_some_and(|n| n.description.volumes.get(name) == Some(&content))
+        };
+        nodes.into_iter().flatten().map(|(_, node)| *node).filter(has)
     }
 
     /// The tasks of a service, ordered by slot.
@@ -368,6 +406,7 @@ impl State {
             Key::Network(id) => self.networks.get(&id).map(|o| o.meta.version),
             Key::Secret(id) => self.secrets.get(&id).map(|o| o.meta.version),
             Key::Config(id) => self.configs.get(&id).map(|o| o.meta.version),
+            Key::Volume(id) => self.volumes.get(&id).map(|o| o.meta.version),
         };
         version.unwrap_or(0)
     }
@@ -382,6 +421,7 @@ impl State {
             Key::Network(id) => self.networks.get(&id).cloned().map(Object::Network),
             Key::Secret(id) => self.secrets.get(&id).cloned().map(Object::Secret),
             Key::Config(id) => self.configs.get(&id).cloned().map(Object::Config),
+            Key::Volume(id) => self.volumes.get(&id).cloned().map(Object::Volume),
         }
     }
 
@@ -391,6 +431,7 @@ impl State {
             Object::Cluster(o) => self.cluster = Some(o),
             Object::Node(o) => {
                 self.loads.put_node(&o);
+                self.index_files(o.id, &o.description.volumes);
                 self.nodes.insert(o.id, o);
             }
             Object::Service(o) => {
@@ -420,7 +461,25 @@ impl State {
                 self.names.insert(name_key(Kind::Config, &o.spec.name), o.id.0);
                 self.configs.insert(o.id, o);
             }
+            Object::Volume(o) => {
+                self.volumes.insert(o.id, o);
+            }
         }
+    }
+
+    /// Updates the index of reported volumes. Call this before the node is replaced or removed.
+    fn index_files(&mut self, node: NodeId, names: &NodeVolumes) {
+        let none = NodeVolumes::new();
+        let old = self.nodes.get(&node).map_or(&none, |n| &n.description.volumes);
+        for name in old.keys().filter(|name| !names.contains_key(*name)) {
+            self.files.remove(&(volume_id(name), node));
+        }
+        (self.files).extend(
+            names
+                .keys()
+                .filter(|name| !old.contains_key(*name))
+                .map(|name| (volume_id(name), node)),
+        );
     }
 
     /// Stores a new version of a task. `old` is the present version.
@@ -482,6 +541,7 @@ impl State {
             Key::Cluster => self.cluster = None,
             Key::Node(id) => {
                 self.loads.remove_node(id);
+                self.index_files(id, &NodeVolumes::new());
                 self.nodes.remove(&id);
             }
             Key::Service(id) => {
@@ -500,13 +560,16 @@ impl State {
             Key::Config(id) => {
                 self.configs.remove(&id);
             }
+            Key::Volume(id) => {
+                self.volumes.remove(&id);
+            }
         }
     }
 
     fn unindex(&mut self, key: Key) {
         match key {
             // These objects are written over their old version.
-            Key::Cluster | Key::Node(_) | Key::Task(_) => {}
+            Key::Cluster | Key::Node(_) | Key::Task(_) | Key::Volume(_) => {}
             Key::Service(id) => {
                 if let Some(old) = self.services.get(&id).cloned() {
                     self.dependencies.remove_service(&old);
@@ -573,6 +636,7 @@ impl State {
             || rebuilt.by_node != self.by_node
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity
+            || rebuilt.files != self.files
             || rebuilt.dependencies != self.dependencies
             || !rebuilt.loads.agrees(&self.loads)
             || rebuilt.addresses != self.addresses

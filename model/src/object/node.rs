@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::Meta;
+use super::{Meta, NodeVolumes};
 use crate::spec::{GenericResources, Labels, Platform, Protocol, UpdateOrder};
 use crate::{Bytes, Level, NanoCpus, NodeId, Timestamp};
 
@@ -122,6 +122,9 @@ pub struct NodeDescription {
     pub ports_in_use: BTreeSet<PortInUse>,
     /// Whether the disk of the host with images and containers is nearly full.
     pub disk_is_short: bool,
+    /// The named volumes that the node has, other than those whose home the node is known to be. At most
+    /// [`NODE_VOLUMES_MAX`](crate::spec::NODE_VOLUMES_MAX).
+    pub volumes: NodeVolumes,
 }
 
 impl NodeDescription {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::Meta;
+use super::{Meta, VolumeClaim};
 use crate::spec::{Labels, Names, PortSpec, TaskSpec};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
@@ -65,6 +65,8 @@ pub struct Task {
     /// Above 0, the task should move to another node, and the number limits the parallel moves of its service. 0: the
     /// task stays.
     pub moving: u32,
+    /// The volumes of the task whose home is its node. The scheduler sets them together with the node.
+    pub volumes: Vec<VolumeClaim>,
 }
 
 /// Creates a task without a service and without a node.
@@ -92,6 +94,7 @@ impl Default for Task {
             iteration: 0,
             granted: Names::default(),
             moving: 0,
+            volumes: Vec::new(),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The specs of services and of their tasks.
 
 use super::{
-    Autoscale, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, NetworkAttachment, OnDisconnect,
-    Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
+    Autoscale, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, Mount, NetworkAttachment,
+    OnDisconnect, Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
 };
 
 /// A service as the user wants it.
@@ -38,6 +38,14 @@ impl ServiceSpec {
     pub fn is_exclusive(&self, task: &TaskSpec) -> bool {
         matches!(task.on_disconnect, OnDisconnect::StopAfter(_))
             && self.update.order == UpdateOrder::StopFirst
+    }
+
+    /// Whether a task that leaves its node must end before its replacement starts on another node. Two tasks could
+    /// otherwise write to the same files.
+    pub fn leaves_first(&self, task: &TaskSpec) -> bool {
+        self.is_exclusive(task)
+            || self.update.is_stop_first_explicit
+            || task.container.mounts.iter().any(Mount::is_shared_and_writable)
     }
 
     /// The approximate size of the spec in bytes. Only parts without a small limit are counted exactly.

@@ -17,6 +17,9 @@ pub struct UpdateConfig {
     pub max_failure_ratio: f64,
     /// Whether the old task of a slot stops before the new one starts.
     pub order: UpdateOrder,
+    /// Whether the user wrote the order stop-first, instead of leaving it to the default. A task then also stops first
+    /// when it leaves its node.
+    pub is_stop_first_explicit: bool,
     /// Number of slots that get the new spec first, as canaries. The other slots wait until an operator promotes the
     /// rollout; 0: no canaries.
     pub canary: u32,
@@ -39,6 +42,7 @@ impl Default for UpdateConfig {
             failure_action: FailureAction::Pause,
             max_failure_ratio: 0.0,
             order: UpdateOrder::StopFirst,
+            is_stop_first_explicit: false,
             canary: 0,
             progress_deadline: PROGRESS_DEADLINE,
         }

@@ -1,8 +1,8 @@
-//! The options of volumes with the local driver: Docker's `type`, `device` and `o`.
+//! Volumes with the local driver: their scope, and Docker's options `type`, `device` and `o`.
 
 use std::collections::BTreeMap;
 
-use super::{NameError, check_name};
+use super::{Mount, MountKind, NameError, check_name};
 
 /// Name of the driver for volumes on the node itself. An empty driver name means the same.
 pub const LOCAL_DRIVER: &str = "local";
@@ -10,6 +10,95 @@ pub const LOCAL_DRIVER: &str = "local";
 /// Whether a driver name means the local driver.
 pub fn is_local_driver(name: &str) -> bool {
     name.is_empty() || name == LOCAL_DRIVER
+}
+
+/// The label of a volume that sets its [`VolumeScope`]. Docker's clients can set a label, and keep it when they send a
+/// spec back.
+pub const VOLUME_SCOPE_LABEL: &str = "rswarm.volume.scope";
+
+/// Maximum number of volume names that a node reports. The names are part of the node's entry in the log.
+pub const NODE_VOLUMES_MAX: usize = 4096;
+
+/// Whether the name of a volume means one folder in the cluster, or one on each node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeScope {
+    /// The volume has one folder, on its home. All tasks that use the volume run there.
+    Cluster,
+    /// Each node has a folder of its own.
+    Node,
+}
+
+impl VolumeScope {
+    /// The word for the scope in files and lists.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Node => "node",
+        }
+    }
+
+    /// Parses the word for a scope.
+    ///
+    /// # Errors
+    /// One sentence with the known words.
+    pub fn parse(word: &str) -> Result<Self, String> {
+        let mut all = [Self::Cluster, Self::Node].into_iter();
+        all.find(|scope| scope.as_str().eq_ignore_ascii_case(word))
+            .ok_or_else(|| format!("there is no scope {word:.40}: use cluster or node"))
+    }
+}
+
+/// A named volume whose files are on the disk of a node, as a mount describes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskVolume<'a> {
+    /// Name of the volume. It may contain templates.
+    pub name: &'a str,
+    /// The scope that the user set; absent: the managers decide.
+    pub scope: Option<VolumeScope>,
+}
+
+impl DiskVolume<'_> {
+    /// Whether the name is another one on each node or for each task, so that the volume can have no home.
+    pub fn is_named_by_node_or_task(&self) -> bool {
+        let mentions = |field: &str| self.name.matches(field).count();
+        self.name.contains("{{")
+            && (mentions(".Node") > 0
+                || mentions(".ID") + mentions(".Name") > mentions(".Service.ID") + mentions(".Service.Name"))
+    }
+
+    /// Whether each slot of a service has a volume of its own.
+    pub fn is_named_by_slot(&self) -> bool {
+        self.name.contains(".Slot") && self.name.contains("{{")
+    }
+}
+
+impl Mount {
+    /// The volume of the mount, if it has a name and neither a driver nor options.
+    pub fn disk_volume(&self) -> Option<DiskVolume<'_>> {
+        let MountKind::Volume {
+            name,
+            driver,
+            options,
+            labels,
+            ..
+        } = &self.kind
+        else {
+            return None;
+        };
+        let scope = || VolumeScope::parse(labels.get(VOLUME_SCOPE_LABEL)?).ok();
+        (!name.is_empty() && is_local_driver(driver) && options.is_empty())
+            .then(|| DiskVolume { name, scope: scope() })
+    }
+
+    /// Whether the container can write through this mount to files that another task may have, too.
+    pub fn is_shared_and_writable(&self) -> bool {
+        !self.read_only
+            && match &self.kind {
+                MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
+                MountKind::Bind { .. } => true,
+                MountKind::Tmpfs(_) => false,
+            }
+    }
 }
 
 /// The file system that is mounted as a volume. A volume without options is a folder of its own instead.

@@ -203,10 +203,10 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
                 Key::Secret(id) => diff.remove_secrets.push(id),
                 Key::Config(id) => diff.remove_configs.push(id),
                 Key::Service(id) => diff.remove_services.push(id),
-                Key::Cluster | Key::Node(_) => {
+                Key::Cluster | Key::Node(_) | Key::Volume(_) => {
                     return Err(WireError {
                         field: "removed",
-                        problem: "names a node or the cluster".into(),
+                        problem: "names a node, a volume or the cluster".into(),
                     });
                 }
             }

@@ -277,6 +277,7 @@ impl From<&m::NodeDescription> for w::NodeDescription {
             generic: super::spec::wire_generic(&d.generic),
             ports_in_use: Some(d.ports_in_use.iter().cloned().collect()),
             disk_is_short: d.disk_is_short,
+            volumes: (!d.volumes.is_empty()).then(|| (&d.volumes).into()),
         }
     }
 }
@@ -297,6 +298,7 @@ impl From<w::NodeDescription> for m::NodeDescription {
             generic: super::spec::generic(d.generic),
             ports_in_use: d.ports_in_use.map(w::PortsInUse::into_set).unwrap_or_default(),
             disk_is_short: d.disk_is_short,
+            volumes: d.volumes.unwrap_or_default().into(),
         }
     }
 }
@@ -606,6 +608,7 @@ impl From<&m::Task> for w::Task {
             fence: t.fence,
             iteration: t.iteration,
             granted: super::spec::wire_names(&t.granted),
+            volumes: wire(&t.volumes),
             moving: t.moving,
         }
     }
@@ -641,6 +644,7 @@ impl TryFrom<w::Task> for m::Task {
             fence: t.fence,
             iteration: t.iteration,
             granted: super::spec::names(t.granted),
+            volumes: wire(t.volumes),
             moving: t.moving,
         })
     }
@@ -823,6 +827,7 @@ impl From<&m::Object> for w::Object {
                 m::Object::Network(x) => Object::Network((&**x).into()),
                 m::Object::Secret(x) => Object::Secret((&**x).into()),
                 m::Object::Config(x) => Object::Config((&**x).into()),
+                m::Object::Volume(x) => Object::Volume((&**x).into()),
             }),
         }
     }
@@ -840,6 +845,7 @@ impl TryFrom<w::Object> for m::Object {
             Object::Network(x) => Self::Network(Arc::new(x.try_into()?)),
             Object::Secret(x) => Self::Secret(Arc::new(x.try_into()?)),
             Object::Config(x) => Self::Config(Arc::new(x.try_into()?)),
+            Object::Volume(x) => Self::Volume(Arc::new(x.try_into()?)),
         })
     }
 }
@@ -854,6 +860,7 @@ impl From<m::Key> for w::Key {
             m::Key::Network(id) => (w::Kind::Network, id.to_string()),
             m::Key::Secret(id) => (w::Kind::Secret, id.to_string()),
             m::Key::Config(id) => (w::Kind::Config, id.to_string()),
+            m::Key::Volume(id) => (w::Kind::Volume, id.to_string()),
         };
         Self {
             kind: kind.into(),
@@ -873,6 +880,7 @@ impl TryFrom<w::Key> for m::Key {
             w::Kind::Network => Self::Network(parse(&k.id, "key.id")?),
             w::Kind::Secret => Self::Secret(parse(&k.id, "key.id")?),
             w::Kind::Config => Self::Config(parse(&k.id, "key.id")?),
+            w::Kind::Volume => Self::Volume(parse(&k.id, "key.id")?),
         })
     }
 }

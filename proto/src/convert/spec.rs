@@ -417,6 +417,7 @@ impl From<&m::UpdateConfig> for w::UpdateConfig {
             .into(),
             max_failure_ratio: u.max_failure_ratio,
             order: w::UpdateOrder::from(u.order).into(),
+            is_stop_first_explicit: u.is_stop_first_explicit,
             canary: u.canary,
             progress_deadline_ns: Some(nanos(u.progress_deadline)),
         }
@@ -443,6 +444,7 @@ impl TryFrom<w::UpdateConfig> for m::UpdateConfig {
             },
             max_failure_ratio: u.max_failure_ratio,
             order: u.order().into(),
+            is_stop_first_explicit: u.is_stop_first_explicit,
             canary: u.canary,
             progress_deadline: (u.progress_deadline_ns).map_or(m::PROGRESS_DEADLINE, Duration::from_nanos),
         })

@@ -60,8 +60,8 @@ fn shows(bed: &Bed, host: u8, version: &str, entries: &[String]) -> Outcome {
     Ok(())
 }
 
-/// Images are pushed, deployed on three hosts and updated; a host is lost, then the one with the database for a while: every
-/// entry is there.
+/// Images are pushed, deployed on three hosts without a constraint, updated, removed and deployed again. The host of the
+/// database is drained; another host is lost, then the one with the database for a while: every entry is there.
 pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
     if !Path::new(IMAGES).exists() {
         println!("skipped: there is no {IMAGES}: `.ci/guestbook` makes it");
@@ -91,7 +91,8 @@ pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
             ok(&format!("rmi {own} {pushed}"), "")?;
         }
     }
-    bed.ok(1, "node update --label-add guestbook=db h2")?;
+    // The database then gets a worker, which the scenario can cut off.
+    bed.ok(1, "node update --availability pause h1")?;
     let deploy = format!("stack deploy --timeout 3m --with-registry-auth -c {EXAMPLE}/stack.yml guestbook");
     let mut entries = Vec::new();
     for version in ["1", "2"] {
@@ -105,19 +106,30 @@ pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
             shows(bed, host, version, &entries)?;
         }
     }
-    equal("tasks of the database", bed.running(1, "guestbook_db")?.len(), 1)?;
-
-    bed.hosts.isolate(&[bed.host(3)])?;
-    until("h3 is Down", PATIENCE, || {
-        Ok(is(bed.nodes(1)?["h3"].status.as_str(), "Down"))
-    })?;
+    let home = bed.runs(1, "guestbook_db", 1)?.remove(0).node;
+    let (home_number, other) = if home == "h2" { (2, 3) } else { (3, 2) };
+    bed.ok(1, "node update --availability active h1")?;
+    bed.ok(1, "service update -q --force guestbook_db")?;
     shows(bed, 1, "2", &entries)?;
-    bed.hosts.heal()?;
-    bed.hosts.isolate(&[bed.host(2)])?;
-    until("h2 is Down", PATIENCE, || {
-        Ok(is(bed.nodes(1)?["h2"].status.as_str(), "Down"))
-    })?;
-    bed.hosts.heal()?;
+    bed.ok(1, "stack rm guestbook")?;
+    ok(&deploy, "2")?;
+    shows(bed, 1, "2", &entries)?;
+    bed.ok(1, &format!("node drain {home} --wait --timeout 2m"))?;
+    equal("tasks of the database", bed.running(1, "guestbook_db")?.len(), 0)?;
+    bed.ok(1, &format!("node update --availability active {home}"))?;
+    shows(bed, 1, "2", &entries)?;
+
+    for lost in [other, home_number] {
+        bed.hosts.isolate(&[bed.host(lost)])?;
+        until(&format!("h{lost} is Down"), PATIENCE, || {
+            Ok(is(bed.nodes(1)?[&format!("h{lost}")].status.as_str(), "Down"))
+        })?;
+        if lost == other {
+            shows(bed, 1, "2", &entries)?;
+        }
+        bed.hosts.heal()?;
+    }
+    bed.runs(1, "guestbook_db", 1)?;
     shows(bed, 1, "2", &entries)?;
     ask(bed, 3, "POST", "the last one")?;
     entries.push("the last one".into());

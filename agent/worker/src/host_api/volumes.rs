@@ -13,6 +13,7 @@ use crate::volumes::{VolumeRecord, Volumes, check_driver};
 fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Volume {
     w::Volume {
         anonymous: record.anonymous_of.is_some(),
+        is_home: volumes.is_home(&record.name),
         users,
         mountpoint: volumes.path(&record.name).display().to_string(),
         name: record.name,

@@ -23,6 +23,9 @@ use crate::clock::boottime;
 use crate::manager_session::ManagerSession;
 use crate::random::random_share;
 
+/// Number of heartbeats that contain the volumes of the node after each change. A heartbeat may be lost, and the list may
+/// be too long for every heartbeat.
+const VOLUME_REPORTS: u32 = 3;
 /// Shortest time between two heartbeats, even if a manager asks for a shorter one.
 const PERIOD_MIN: Duration = Duration::from_millis(10);
 /// Maximum number of heartbeats that wait for an answer at the same time.
@@ -69,6 +72,8 @@ pub(super) async fn run(
 ) -> Status {
     // The description of the node contained the ports. After their first change, every heartbeat contains them.
     let mut ports_changed = false;
+    let mut volumes = context.volumes.clone();
+    let mut volume_reports = VOLUME_REPORTS;
     let mut tracker = HeartbeatTracker::new(period(period_ns), boottime());
     let ManagerSession { client, session } = session;
     let mut connections = vec![client];
@@ -147,12 +152,22 @@ pub(super) async fn run(
                     .collect(),
             });
         let ports = ports_changed.then(|| ports_in_use.borrow_and_update().iter().cloned().collect());
+        if volumes.has_changed().unwrap_or(false) {
+            volume_reports = VOLUME_REPORTS;
+        }
+        let reported = volumes
+            .borrow_and_update()
+            .as_ref()
+            .filter(|_| volume_reports > 0)
+            .map(Into::into);
+        volume_reports = volume_reports.saturating_sub(1);
         let request = w::HeartbeatRequest {
             session: session.clone(),
             unreached,
             used: context.usage.node_use().map(Into::into),
             ports_in_use: ports,
             disk_is_short: Some(context.images.disk_is_short()),
+            volumes: reported,
         };
         let (mut client, connection) = (connections[turn].clone(), turn);
         waiting.push(Box::pin(async move {

@@ -474,6 +474,9 @@ fn translate_mount(
                 ));
             };
             let name = &wanted.record.name;
+            if let Some(claim) = task.volumes.iter().find(|claim| claim.name == *name) {
+                volumes.claim(&wanted.record, claim)?;
+            }
             volumes
                 .ensure(&wanted.record)
                 .map_err(|e| format!("cannot create the volume {name}: {e}"))?;

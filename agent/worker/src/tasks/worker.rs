@@ -3,6 +3,7 @@
 
 mod checks;
 mod disk_limit;
+mod former_writers;
 mod hooks;
 mod image_fetch;
 
@@ -309,6 +310,9 @@ impl Worker {
         self.set_activity(Activity::Other, "preparing");
         self.report();
         let mut preparation = self.fetch_image().await;
+        if let Preparation::Done = preparation {
+            preparation = self.wait_for_former_writers().await;
+        }
         if let Preparation::Done = preparation {
             preparation = self.make_container().await;
         }

@@ -9,7 +9,7 @@ use crate::moment;
 /// Remove the anonymous volumes of this node that no container uses
 #[derive(clap::Args)]
 pub(crate) struct PruneArgs {
-    /// Remove all volumes that no container uses, not only anonymous ones. Volumes of plugins stay
+    /// Remove all volumes that no container uses, not only anonymous ones. Volumes of plugins stay, and so do volumes of services whose home is this node
     #[arg(long, short)]
     all: bool,
     #[command(flatten)]
@@ -60,6 +60,7 @@ pub(crate) async fn prune_volumes(client: &Client, all: bool, filter: &Filter) -
 fn is_prunable(volume: &Volume, all: bool, filter: &Filter) -> bool {
     // Other hosts may use what a plugin provides.
     volume.users.is_empty()
+        && !volume.is_home
         && model::spec::is_local_driver(&volume.driver)
         && (all || volume.anonymous)
         && filter.matches(volume.created_at_ms, &volume.labels)

@@ -169,7 +169,11 @@ pub(super) fn edit_cluster(
     let mut cluster = (**known).clone();
     edit(&mut cluster)?;
     let mut scratch = Scratch::new(state);
+    let gets_homes = known.level < Level::HOMES && cluster.level >= Level::HOMES;
     scratch.put(Object::Cluster(Arc::new(cluster)));
+    if gets_homes {
+        crate::schedule::survey::record_all(&mut scratch);
+    }
     Ok(Admitted::new(scratch, vec![Key::Cluster]))
 }
 

@@ -43,6 +43,9 @@ pub fn update_node(
     validate::labels("node", reference, &spec.labels)?;
     spec.drain = drain(state, &node, &spec, now)?;
     let mut warnings = Vec::new();
+    if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
+        warnings.extend(super::volume::drain_warnings(state, node.id));
+    }
     if spec.role != node.spec.role {
         match spec.role {
             NodeRole::Worker => may_demote(state, &node, reference, reached)?,
@@ -157,7 +160,8 @@ fn may_demote(
 /// Removes nodes, and marks their unfinished tasks as Orphaned. If one of the nodes cannot be removed, none is.
 ///
 /// # Errors
-/// [`Refusal`] if one of the nodes is missing or is a manager, or if it is not down and `force` is not set.
+/// [`Refusal`] if one of the nodes is missing or is a manager, or without `force` if it is not down or has
+/// the only copy of a volume.
 pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
     let mut keys = Vec::new();
@@ -180,6 +184,9 @@ pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result
                     "node {reference} is not down: let it leave the cluster or stop its daemon first, or use --force"
                 ),
             ));
+        }
+        if !force {
+            super::volume::check_node_removal(&scratch, id)?;
         }
         super::join::orphan(&mut scratch, id, "its node was removed");
         scratch.delete(key);

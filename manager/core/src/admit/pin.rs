@@ -52,7 +52,8 @@ impl Pinning {
                 | Key::Task(_)
                 | Key::Network(_)
                 | Key::Secret(_)
-                | Key::Config(_),
+                | Key::Config(_)
+                | Key::Volume(_),
             )
             | None => None,
         };

@@ -16,7 +16,7 @@ use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, template
 
 use super::{
     Admitted, Refusal, RefusalKind, check_version, dependencies, health, job, level, network, owner,
-    spelling, validate,
+    spelling, validate, volume,
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
@@ -41,6 +41,7 @@ pub fn create_service(
     let mut warnings = Vec::new();
     let id = add(&mut scratch, spec, now, ids, &mut warnings)?;
     dependencies::check(state, &scratch, [id])?;
+    volume::check_agreement(&scratch, [id])?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
@@ -84,6 +85,8 @@ pub(super) fn insert(
     validate::service(&spec)?;
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
+    volume::check_scopes(scratch, &spec)?;
+    keep_known_order(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
     if let (Some(rule), ServiceMode::Replicated { replicas }) = (&spec.autoscale, &mut spec.mode) {
@@ -110,6 +113,13 @@ pub(super) fn insert(
         ..Service::new(id, meta, spec)
     })));
     Ok(id)
+}
+
+/// Leaves out that the user wrote stop-first where it has no meaning, or where an older manager would lose it.
+fn keep_known_order(state: &State, spec: &mut ServiceSpec) {
+    spec.update.is_stop_first_explicit &=
+        state.level() >= Level::HOMES && spec.update.order == UpdateOrder::StopFirst;
+    spec.rollback.is_stop_first_explicit = false;
 }
 
 /// Refuses volumes with driver options that no host supports. Options that any service already uses for the same volume
@@ -255,6 +265,7 @@ fn placement_beyond(spec: &ServiceSpec) -> Option<&'static str> {
 const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
+    volume::warn(state, spec, warnings);
     if spec.update.monitor < spec.update.delay && spec.update.monitor.is_zero() {
         warnings.push(format!(
             "service {}: with update monitor 0s, a rollout does not notice a task that ends just after its start",
@@ -311,6 +322,7 @@ pub fn update_service(
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
     dependencies::check(state, &scratch, [id])?;
+    volume::check_agreement(&scratch, [id])?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
@@ -354,6 +366,8 @@ pub(super) fn change(
     validate::service(&spec)?;
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
+    volume::check_scopes(scratch, &spec)?;
+    keep_known_order(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
     let old = &service.spec;

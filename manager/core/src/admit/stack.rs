@@ -100,10 +100,15 @@ pub fn deploy_stack(
     }
     let services = out.changes.iter().filter_map(|c| match c.key {
         Key::Service(id) => Some(id),
-        Key::Cluster | Key::Node(_) | Key::Task(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) => {
-            None
-        }
+        Key::Cluster
+        | Key::Node(_)
+        | Key::Task(_)
+        | Key::Network(_)
+        | Key::Secret(_)
+        | Key::Config(_)
+        | Key::Volume(_) => None,
     });
+    super::volume::check_agreement(&scratch, services.clone())?;
     dependencies::check(state, &scratch, services)?;
     Ok(out.finish(scratch))
 }
@@ -277,7 +282,7 @@ pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, R
                 "network",
                 user_of(&scratch, |t| t.networks.iter().any(|n| n.network == id)),
             ),
-            Key::Service(_) | Key::Cluster | Key::Node(_) | Key::Task(_) => continue,
+            Key::Service(_) | Key::Cluster | Key::Node(_) | Key::Task(_) | Key::Volume(_) => continue,
         };
         if let Some(user) = user {
             let user = format!("{user}, which is outside the stack");

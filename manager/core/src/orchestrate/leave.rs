@@ -10,7 +10,7 @@ use model::task_state::DesiredState;
 use model::{Level, NodeId, TaskId, Timestamp};
 
 use super::Wake;
-use crate::schedule::filter;
+use crate::schedule::constraint;
 use crate::state::{Scratch, State};
 
 /// Stops the tasks of a service that must leave their nodes and serve no clients. Returns the tasks that must leave,
@@ -58,7 +58,7 @@ fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Dr
         let asked = &task.spec.placement.constraints;
         let holds = asked.is_empty()
             || *(fits.entry((task.spec_version, node.id)))
-                .or_insert_with(|| filter::constraints_hold(node, asked));
+                .or_insert_with(|| constraint::all_hold(node, asked));
         if !holds {
             let why = "its node no longer meets the placement constraints";
             found.push((task.clone(), why, relabelled(state)));
@@ -71,7 +71,7 @@ fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Dr
 pub(super) fn must_leave(state: &State, task: &Task) -> bool {
     let stays = |n: &Arc<Node>| {
         n.spec.availability != Availability::Drain
-            && filter::constraints_hold(n, &task.spec.placement.constraints)
+            && constraint::all_hold(n, &task.spec.placement.constraints)
     };
     !task.node.and_then(|id| state.node(id)).is_some_and(stays)
 }
@@ -93,7 +93,7 @@ fn relabelled(state: &State) -> Drain {
 fn serves(state: &State, service: &Service, task: &Task) -> bool {
     let down = |n: &Arc<Node>| n.status.state == NodeState::Down;
     matches!(service.spec.mode, ServiceMode::Replicated { .. })
-        && !service.spec.is_exclusive(&task.spec)
+        && !service.spec.leaves_first(&task.spec)
         && task.desired == DesiredState::Running
         && task.is_ready()
         && !task.node.and_then(|id| state.node(id)).is_none_or(down)

@@ -1,5 +1,5 @@
-//! Moves tasks to other nodes. The old task stops when the task that replaces it is ready. The number of parallel moves
-//! is limited.
+//! Moves tasks to other nodes. The old task stops when the task that replaces it is ready, unless the two could write
+//! to the same files. The number of parallel moves is limited.
 //!
 //! The tasks and their nodes show which moves are in progress, so a new leader continues these moves.
 
@@ -65,6 +65,15 @@ pub(super) fn drive(
         task.node
             .iter()
             .for_each(|id| scratch.require_unchanged(Key::Node(*id)));
+        busy += 1;
+        if service.spec.leaves_first(&task.spec) {
+            // The slot gets its next task as any slot without one, and that task waits for the end of this one.
+            scratch.edit_task(task.id, |t| {
+                t.desired = DesiredState::Shutdown;
+                t.status.message = "moves to another node".into();
+            });
+            continue;
+        }
         let spec = (task.spec.clone(), task.spec_version);
         make_task(
             scratch,
@@ -76,7 +85,6 @@ pub(super) fn drive(
             now,
             ids,
         );
-        busy += 1;
     }
 }
 
@@ -141,6 +149,10 @@ fn step(
     }
     let most = many(old);
     if most == 0 {
+        let stopped_first = |t: &Arc<Task>| t.moving > 0 && service.spec.leaves_first(&t.spec);
+        if !old.is_ready() && tasks.iter().rev().nth(1).is_some_and(stopped_first) {
+            return SlotMove::Moves;
+        }
         return SlotMove::Stays;
     }
     let failed = tasks

@@ -17,6 +17,12 @@ pub const LENGTH_MAX: usize = 256;
 /// Maximum memory for a compiled regular expression, in bytes.
 const REGEX_MAX: usize = 64 << 10;
 
+/// Whether a node satisfies all constraints. A constraint that cannot be parsed holds on no node; the manager refuses
+/// such constraints when a service is created.
+pub fn all_hold(node: &Node, constraints: &[String]) -> bool {
+    constraints.iter().all(|c| parse(c).is_ok_and(|c| c.holds(node)))
+}
+
 /// The reason why a placement constraint is not valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {

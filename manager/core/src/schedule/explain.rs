@@ -7,7 +7,9 @@ use model::task_state::TaskState;
 use model::{Bytes, NanoCpus, ServiceId, TaskId};
 
 use super::filter::{self, ExclusionReason};
+use super::homes::HomeRule;
 use crate::state::State;
+use crate::volumes::host_name;
 use crate::{allocate, host_ports};
 
 /// Whether one node is suitable for a task, with the reason if it is not.
@@ -39,8 +41,53 @@ pub fn no_node(refused: &BTreeMap<ExclusionReason, usize>, task: &Task) -> Strin
     format!("no suitable node ({})", parts.join("; "))
 }
 
+/// One line for users about a task that waits because of a volume; `None` if its volumes leave a choice of nodes.
+/// `refusal` gives the reason why the home does not take the task.
+pub(super) fn waits_for_volume(
+    state: &State,
+    task: &Task,
+    rule: &HomeRule,
+    refusal: impl Fn(&Node) -> Option<ExclusionReason>,
+) -> Option<String> {
+    let (home, name) = match rule {
+        HomeRule::Anywhere | HomeRule::Beside(_) => return None,
+        HomeRule::Nowhere(why) => return Some(why.clone()),
+        HomeRule::At(home, name) => (*home, name),
+    };
+    let waits = format!("waits for volume {name} on {}", host_name(state, home));
+    let reset = format!("`rswarm volume reset {name}` starts with an empty volume instead");
+    let Some(node) = state.node(home) else {
+        return Some(format!(
+            "{waits}: if that host has joined again, run `rswarm volume adopt {name} NODE`; {reset}"
+        ));
+    };
+    if matches!(task.slot, SlotKey::Node(own) if own != home) {
+        return Some(format!(
+            "{waits}: give the volume the scope node, so that each node has a folder of its own"
+        ));
+    }
+    let host = &node.description.hostname;
+    Some(match (refusal(node), node.status.state) {
+        (Some(ExclusionReason::NotReady), NodeState::Down) => {
+            format!("{waits}, which is down: the task starts when {host} is back; {reset}")
+        }
+        (Some(ExclusionReason::NotReady), NodeState::Ready) => {
+            format!(
+                "{waits}, which is drained: the task starts after `rswarm node update --availability active {host}`"
+            )
+        }
+        (Some(why), _) => format!(
+            "{waits}, which does not take the task: {}{}",
+            words(why),
+            asked_of(why, task)
+        ),
+        (None, _) => waits,
+    })
+}
+
 fn words(refused: ExclusionReason) -> &'static str {
     match refused {
+        ExclusionReason::Volume => "not the node for its volumes",
         ExclusionReason::NotReady => "not ready, paused or drained",
         ExclusionReason::Resources => "insufficient resources",
         ExclusionReason::Constraint => "scheduling constraints not satisfied",
@@ -66,6 +113,7 @@ fn asked_of(refused: ExclusionReason, task: &Task) -> String {
     let mut list: Vec<String> = Vec::new();
     match refused {
         ExclusionReason::NotReady
+        | ExclusionReason::Volume
         | ExclusionReason::CannotEncrypt
         | ExclusionReason::Kept
         | ExclusionReason::Disk
@@ -131,6 +179,7 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
             holder.map_or_else(asked, |holder| format!("{}: {holder} uses it", asked()))
         }
         ExclusionReason::Constraint
+        | ExclusionReason::Volume
         | ExclusionReason::Platform
         | ExclusionReason::MaxReplicas
         | ExclusionReason::CannotEncrypt

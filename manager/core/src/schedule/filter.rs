@@ -10,12 +10,15 @@ use model::task_state::DesiredState;
 use super::affinity::Neighbours;
 use super::constraint::{self, Constraint};
 use super::generic;
+use super::homes::VolumeNeeds;
 use crate::host_ports;
 use crate::state::{NodeReservations, State};
 
 /// The reason why a node is not suitable for a task, in the order of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ExclusionReason {
+    /// The data of a volume of the task is not on the node, or a service that shares the volume cannot run there.
+    Volume,
     /// The node is not ready, or takes no tasks.
     NotReady,
     /// The node has too little free CPU or memory.
@@ -47,6 +50,7 @@ pub enum ExclusionReason {
 pub(super) struct Requirements {
     constraints: Option<Vec<Constraint>>,
     neighbours: Neighbours,
+    pub(super) volumes: VolumeNeeds,
     /// Whether only the free CPU and memory must be checked for each node. All other requirements are then equal for
     /// all nodes of a class.
     is_size_alone: bool,
@@ -59,8 +63,10 @@ impl Requirements {
         let all = task.spec.placement.constraints.iter();
         let constraints: Option<Vec<Constraint>> = all.map(|c| constraint::parse(c).ok()).collect();
         let neighbours = Neighbours::of(state, task);
+        let volumes = VolumeNeeds::of(state, task);
         let is_size_alone = constraints.iter().flatten().all(|c| !c.names_one_node())
             && neighbours.is_empty()
+            && volumes.is_free()
             && task.host_ports.is_empty()
             && task.spec.resources.reservations.generic.is_empty()
             && task.spec.placement.max_replicas_per_node == 0
@@ -68,6 +74,7 @@ impl Requirements {
         Self {
             constraints,
             neighbours,
+            volumes,
             is_size_alone,
         }
     }
@@ -75,17 +82,31 @@ impl Requirements {
     /// Whether the common properties of a node class make all its nodes unsuitable. `node` is any node of the class.
     pub(super) fn refuses_class(&self, node: &Node, task: &Task) -> bool {
         let holds = |all: &Vec<Constraint>| all.iter().all(|c| c.names_one_node() || c.holds(node));
-        !takes(node)
-            || node.description.disk_is_short
+        self.closed(node).is_some()
             || !self.constraints.as_ref().is_some_and(holds)
             || !runs_on(node, &task.spec.placement.platforms)
             || cannot_encrypt(node, task)
             || !fits(NodeReservations::default(), node, task)
     }
 
+    /// The reason why a node takes no new task. A pause or a short disk does not keep a task from the home of its
+    /// volume, because the task can run nowhere else.
+    fn closed(&self, node: &Node) -> Option<ExclusionReason> {
+        let is_home = self.volumes.home() == Some(node.id);
+        let is_paused =
+            node.status.state == NodeState::Ready && node.spec.availability == Availability::Pause;
+        if !(takes(node) || is_home && is_paused) {
+            return Some(ExclusionReason::NotReady);
+        }
+        (node.description.disk_is_short && !is_home).then_some(ExclusionReason::Disk)
+    }
+
     /// Whether the node could take the task if all tasks there stopped. The class of the node must be suitable.
     pub(super) fn allows(&self, node: &Node, task: &Task) -> bool {
-        self.holds(node) && generic::has_enough(node, task) && program_with_port(node, task).is_none()
+        self.volumes.allow(node)
+            && self.holds(node)
+            && generic::has_enough(node, task)
+            && program_with_port(node, task).is_none()
     }
 
     /// Whether one node of a suitable class is unsuitable for the task. `like` is any node of that class.
@@ -122,11 +143,11 @@ pub(super) fn check_by(
     task: &Task,
     asked: &Requirements,
 ) -> Option<ExclusionReason> {
-    if !takes(node) {
-        return Some(ExclusionReason::NotReady);
+    if !asked.volumes.allow(node) {
+        return Some(ExclusionReason::Volume);
     }
-    if node.description.disk_is_short {
-        return Some(ExclusionReason::Disk);
+    if let Some(closed) = asked.closed(node) {
+        return Some(closed);
     }
     if !has_room(state, node, task) {
         return Some(ExclusionReason::Resources);
@@ -171,15 +192,7 @@ fn others_there(state: &State, node: &Node, task: &Task) -> usize {
 
 /// Whether a node satisfies the constraints and platforms of a task spec. These do not depend on the tasks on the node.
 pub fn suits(node: &Node, spec: &TaskSpec) -> bool {
-    constraints_hold(node, &spec.placement.constraints) && runs_on(node, &spec.placement.platforms)
-}
-
-/// Whether a node satisfies all constraints. A constraint that cannot be parsed holds on no node; the manager refuses
-/// such constraints when a service is created.
-pub fn constraints_hold(node: &Node, constraints: &[String]) -> bool {
-    constraints
-        .iter()
-        .all(|c| constraint::parse(c).is_ok_and(|c| c.holds(node)))
+    constraint::all_hold(node, &spec.placement.constraints) && runs_on(node, &spec.placement.platforms)
 }
 
 /// Unfinished tasks of the same service on a node, without the task itself.

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{Node, Task};
+use model::spec::VolumeScope;
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId};
 
 use super::{ClosedNodes, NodeChoice, ServiceLoad, representative, spread};
-use crate::allocate;
 use crate::state::State;
+use crate::{allocate, volumes};
 
 /// The tasks of a service that should move to nodes with fewer tasks of this service, in the order of their moves. Each
 /// move is planned on the result of the one before.
@@ -59,7 +60,10 @@ fn best(state: &State, task: &Task, load: &ServiceLoad) -> Option<NodeId> {
 /// the tasks of the service are spread evenly. The state does not change.
 fn first(state: &State, service: ServiceId) -> Option<(Arc<Task>, Arc<Task>)> {
     let mut by_node: BTreeMap<_, Vec<&Arc<Task>>> = BTreeMap::new();
-    for task in state.tasks_of_service(service).filter(|t| settled(t)) {
+    for task in state
+        .tasks_of_service(service)
+        .filter(|t| settled(t) && !has_data(state, t))
+    {
         by_node.entry(task.node?).or_default().push(task);
     }
     let mut sources: Vec<_> = by_node.into_iter().collect();
@@ -84,6 +88,13 @@ fn first(state: &State, service: ServiceId) -> Option<(Arc<Task>, Arc<Task>)> {
         stays.insert(here);
     }
     None
+}
+
+/// Whether a move would take a task away from its data. Only the scope `node` says that the data need not follow.
+fn has_data(state: &State, task: &Task) -> bool {
+    volumes::of_task(task).any(|(name, mount)| {
+        mount.scope.or_else(|| Some(state.volume(&name)?.scope)) != Some(VolumeScope::Node)
+    })
 }
 
 /// Whether a task runs, and is not about to stop or to move.

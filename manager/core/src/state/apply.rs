@@ -227,5 +227,6 @@ fn stamped(object: Object, version: u64, created_at: Timestamp, updated_at: Time
         Object::Network(o) => stamp!(Network, o),
         Object::Secret(o) => stamp!(Secret, o),
         Object::Config(o) => stamp!(Config, o),
+        Object::Volume(o) => stamp!(Volume, o),
     }
 }

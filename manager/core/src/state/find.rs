@@ -1,7 +1,7 @@
 //! Finds the object that a user names by its id, its name, or the unique beginning of its id.
 
 use model::object::Key;
-use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, VolumeId};
 
 use super::{State, name_key};
 
@@ -20,6 +20,8 @@ pub enum Kind {
     Secret,
     /// A config.
     Config,
+    /// A volume.
+    Volume,
 }
 
 impl Kind {
@@ -32,6 +34,7 @@ impl Kind {
             Self::Network => "network",
             Self::Secret => "secret",
             Self::Config => "config",
+            Self::Volume => "volume",
         }
     }
 }
@@ -104,6 +107,7 @@ impl State {
                 }
             }
             Kind::Service | Kind::Network | Kind::Secret | Kind::Config => self.prefixed(kind, reference),
+            Kind::Volume => Vec::from_iter(self.volume(reference).map(|v| Key::Volume(v.id))),
         };
         match matches.as_slice() {
             [] => Err(missing()),
@@ -156,6 +160,8 @@ impl State {
             Kind::Network => pick(self.networks.keys().map(|id| (*id, Key::Network(*id))), prefix),
             Kind::Secret => pick(self.secrets.keys().map(|id| (*id, Key::Secret(*id))), prefix),
             Kind::Config => pick(self.configs.keys().map(|id| (*id, Key::Config(*id))), prefix),
+            // Users know volumes only by their names.
+            Kind::Volume => Vec::new(),
         }
     }
 }
@@ -168,5 +174,6 @@ fn key_of(kind: Kind, id: u128) -> Option<Key> {
         Kind::Network => Key::Network(NetworkId(id)),
         Kind::Secret => Key::Secret(SecretId(id)),
         Kind::Config => Key::Config(ConfigId(id)),
+        Kind::Volume => Key::Volume(VolumeId(id)),
     })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use manager_core::descriptions::DescriptionChanges;
 use model::NodeId;
-use model::object::PortInUse;
+use model::object::{NodeVolumes, PortInUse};
 use parking_lot::Mutex;
 
 use super::node_status::write_changes;
@@ -65,6 +65,11 @@ impl DescriptionReports {
     /// Stores the report of `node` about the ports on which programs of its host listen.
     pub(crate) fn report_ports(&self, node: NodeId, ports: BTreeSet<PortInUse>) {
         self.reported.lock().ports(node, ports);
+    }
+
+    /// Stores the report of `node` about its named volumes.
+    pub(crate) fn report_volumes(&self, node: NodeId, volumes: NodeVolumes) {
+        self.reported.lock().volumes(node, volumes);
     }
 
     /// Stores the report of `node` about whether its disk has little free space.

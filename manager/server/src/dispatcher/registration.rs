@@ -44,6 +44,8 @@ impl Dispatcher {
         }
         let ports = (written < Level::PORTS).then(|| std::mem::take(&mut description.ports_in_use));
         description.disk_is_short &= written >= Level::DISK;
+        // Heartbeats report the volumes.
+        description.volumes.clone_from(&known.description.volumes);
         description.answers &= written >= Level::ENCRYPTED;
         let tunnel_key = description.tunnel_key;
         description.tunnel_key = tunnel_key.filter(|key| admit::level::may_say_key(&state, node, key));

@@ -66,6 +66,11 @@ impl Dispatcher for DispatcherRpc {
                 .descriptions
                 .report_ports(node, ports.clone().into_set());
         }
+        if let Some(volumes) = &request.volumes {
+            dispatcher
+                .descriptions
+                .report_volumes(node, volumes.clone().into());
+        }
         if let Some(is_short) = request.disk_is_short {
             dispatcher.descriptions.report_disk(node, is_short);
         }

@@ -289,7 +289,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(6);
 
 /// Whether only the leader can answer a call of the gRPC method `path`. Every manager can answer calls that only read.
 fn needs_leader(path: &str) -> bool {
-    const HERE: [&str; 12] = [
+    const HERE: [&str; 13] = [
         "GetInfo",
         "InitCluster",
         "JoinCluster",
@@ -300,6 +300,7 @@ fn needs_leader(path: &str) -> bool {
         "Get",
         "Watch",
         "ServiceWhy",
+        "ListClusterVolumes",
         "ServiceHistory",
         "Backup",
     ];

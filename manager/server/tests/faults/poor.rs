@@ -158,6 +158,7 @@ fn heartbeats_arrive_in_time_beside_large_messages_on_a_slow_line() {
                 unreached: None,
                 ports_in_use: None,
                 disk_is_short: None,
+                volumes: None,
             };
             let beat = async { tokio::time::timeout(PERIOD, client.heartbeat(request)).await };
             // The agent reads its assignments at the same time.

@@ -72,6 +72,7 @@ pub(super) fn all(state: &State, kind: types::Kind) -> Box<dyn Iterator<Item = O
         types::Kind::Network => Box::new(state.networks().cloned().map(Object::Network)),
         types::Kind::Secret => Box::new(state.secrets().cloned().map(Object::Secret)),
         types::Kind::Config => Box::new(state.configs().cloned().map(Object::Config)),
+        types::Kind::Volume => Box::new(state.volumes().cloned().map(Object::Volume)),
     }
 }
 
@@ -80,9 +81,12 @@ fn is_attachment(object: &Object) -> bool {
     match object {
         Object::Service(o) => o.spec.labels.contains_key(ATTACHMENT_LABEL),
         Object::Task(o) => o.spec.container.labels.contains_key(ATTACHMENT_LABEL),
-        Object::Cluster(_) | Object::Node(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_) => {
-            false
-        }
+        Object::Cluster(_)
+        | Object::Node(_)
+        | Object::Network(_)
+        | Object::Secret(_)
+        | Object::Config(_)
+        | Object::Volume(_) => false,
     }
 }
 
@@ -95,6 +99,7 @@ fn kind_name(kind: types::Kind) -> &'static str {
         types::Kind::Network => "network",
         types::Kind::Secret => "secret",
         types::Kind::Config => "config",
+        types::Kind::Volume => "volume",
     }
 }
 
@@ -106,6 +111,7 @@ fn keys(kind: types::Kind) -> &'static [&'static str] {
         types::Kind::Task => &["id", "name", "label", "service", "node", "desired-state"],
         types::Kind::Network => &["id", "name", "label", "driver", "scope", "type", "dangling"],
         types::Kind::Secret | types::Kind::Config => &["id", "name", "label"],
+        types::Kind::Volume => &["name"],
     }
 }
 
@@ -153,6 +159,7 @@ fn name(object: &Object) -> (String, u32) {
         Object::Network(o) => (o.spec.name.clone(), 0),
         Object::Secret(o) => (o.spec.name.clone(), 0),
         Object::Config(o) => (o.spec.name.clone(), 0),
+        Object::Volume(o) => (o.name.clone(), 0),
     }
 }
 
@@ -205,7 +212,7 @@ fn on_node(state: &State, task: &Task, value: &str) -> bool {
 
 fn labels(state: &State, object: &Object, test: impl Fn(&Labels) -> bool) -> bool {
     match object {
-        Object::Cluster(_) => false,
+        Object::Cluster(_) | Object::Volume(_) => false,
         Object::Node(o) => test(&o.description.engine_labels) || test(&o.spec.labels),
         Object::Service(o) => test(&o.spec.labels),
         Object::Task(o) => {

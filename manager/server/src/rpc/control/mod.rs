@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::admit::{self, StackVerdict};
+use manager_core::orchestrate::shortfall;
 use manager_core::schedule::explain;
+use manager_core::volumes::listing;
 use manager_core::{Admitted, Kind, Refusal, RequestId, State};
 use model::Timestamp;
 use model::object::{Key, Object, Revision, Service};
@@ -121,6 +123,7 @@ fn findable(kind: types::Kind) -> Option<Kind> {
         types::Kind::Network => Some(Kind::Network),
         types::Kind::Secret => Some(Kind::Secret),
         types::Kind::Config => Some(Kind::Config),
+        types::Kind::Volume => Some(Kind::Volume),
     }
 }
 
@@ -411,7 +414,7 @@ impl Control for ControlRpc {
         let kind = match findable(kind_of(request.kind)?) {
             Some(Kind::Task) | None => {
                 return Err(Status::invalid_argument(
-                    "only nodes, services, networks, secrets and configs can be removed",
+                    "only nodes, services, networks, secrets, configs and volumes can be removed",
                 ));
             }
             Some(kind) => kind,
@@ -424,6 +427,7 @@ impl Control for ControlRpc {
                 Kind::Network => admit::remove_networks(state, &refs),
                 Kind::Secret => admit::remove_secrets(state, &refs),
                 Kind::Config => admit::remove_configs(state, &refs),
+                Kind::Volume => admit::remove_volumes(state, &refs),
                 Kind::Task => Ok(Admitted::default()),
             })
             .await?;
@@ -500,6 +504,45 @@ impl Control for ControlRpc {
             })
             .await?;
         Ok(updated(written))
+    }
+
+    async fn rehome_volume(
+        &self,
+        request: Request<wire::RehomeVolumeRequest>,
+    ) -> RpcResult<wire::UpdateReply> {
+        let id = RequestOrigin::of(&request);
+        let wanted = request.into_inner();
+        let written = self
+            .write(id, move |state, _, _| {
+                admit::rehome_volume(state, &wanted.name, wanted.node.as_deref())
+            })
+            .await?;
+        Ok(updated(written))
+    }
+
+    async fn list_cluster_volumes(
+        &self,
+        _: Request<wire::ListClusterVolumesRequest>,
+    ) -> RpcResult<wire::ListClusterVolumesReply> {
+        let state = self.read().await?;
+        let volumes = listing::list(&state).into_iter().map(|row| {
+            let (home_id, home) = row
+                .home
+                .map(|(id, host)| (id.to_string(), host))
+                .unwrap_or_default();
+            wire::ClusterVolume {
+                name: row.name,
+                scope: row.scope.as_str().into(),
+                home,
+                home_id,
+                state: row.state.into(),
+                services: row.services,
+                copies: row.copies,
+            }
+        });
+        Ok(Response::new(wire::ListClusterVolumesReply {
+            volumes: volumes.collect(),
+        }))
     }
 
     async fn run_job(&self, request: Request<wire::RunJobRequest>) -> RpcResult<wire::UpdateReply> {
@@ -604,7 +647,21 @@ impl Control for ControlRpc {
                 ..wire::TaskWhy::default()
             })
         });
-        let tasks = said.into_iter().map(|(task, nodes)| wire::TaskWhy {
+        // A service that waits for another one has no other reason.
+        let lacking = state
+            .service(id)
+            .filter(|_| held.is_none())
+            .map(|s| shortfall::reasons(&state, s));
+        let lacking = lacking.unwrap_or_default();
+        // The room for one more task is no answer while tasks are missing.
+        let is_asked = waiting > 0 || lacking.is_empty();
+        let said = said.into_iter().filter(|_| is_asked);
+        let lacking = lacking.into_iter().map(|(name, message)| wire::TaskWhy {
+            name,
+            message,
+            ..wire::TaskWhy::default()
+        });
+        let tasks = said.map(|(task, nodes)| wire::TaskWhy {
             task: task.id.to_string(),
             name: task.name(),
             message: if task.status.error.is_empty() {
@@ -615,7 +672,7 @@ impl Control for ControlRpc {
             nodes: nodes.into_iter().map(node).collect(),
         });
         Ok(Response::new(wire::ServiceWhyReply {
-            tasks: held.into_iter().chain(tasks).collect(),
+            tasks: held.into_iter().chain(tasks).chain(lacking).collect(),
             waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
         }))
     }

@@ -1,0 +1,71 @@
+//! Lets a task wait until the containers of ended tasks have left its volumes.
+//!
+//! The managers do not wait for a task that they gave up with its node, nor for the tasks of a removed service. Such a
+//! task may still run on this node, for example a database that shuts down.
+
+use std::time::Duration;
+
+use model::TaskId;
+use model::object::Activity;
+
+use super::{Preparation, Worker};
+use crate::blocking::blocking;
+use crate::clock::boottime;
+use crate::container_labels::NAME_LABEL;
+use crate::mount_table::{contains, mounts_of};
+
+/// Time between two looks at the containers.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+impl Worker {
+    /// Waits until no container of a task that should stop has a volume mounted whose home is this node.
+    pub(super) async fn wait_for_former_writers(&mut self) -> Preparation {
+        while !self.task.volumes.is_empty() {
+            let (volume, writer) = match self.former_writer().await {
+                Ok(Some(found)) => found,
+                Ok(None) => break,
+                Err(error) => return Preparation::Failed(error),
+            };
+            self.set_activity(
+                Activity::Other,
+                format!("waits until {writer} has left volume {volume}"),
+            );
+            self.report();
+            tokio::select! {
+                order = self.order.changed() => {
+                    if order.is_err() {
+                        return Preparation::AgentStops;
+                    }
+                    self.take_order();
+                }
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+            self.local.away_since = self.absence.borrow().since;
+            if !self.local.wanted(boottime()) {
+                return Preparation::NotWanted;
+            }
+        }
+        Preparation::Done
+    }
+
+    /// A volume of the task, and the name of a container that should stop but still has this volume mounted.
+    async fn former_writer(&self) -> Result<Option<(String, String)>, String> {
+        let (context, task) = (self.context.clone(), self.task.clone());
+        let set = self.order.borrow().set.clone();
+        blocking(move || {
+            let should_stop = |id: &str| {
+                let id = id.parse::<TaskId>();
+                id.is_ok_and(|id| id != task.id && set.tasks.get(&id).is_none_or(|t| !t.is_live()))
+            };
+            let mut stopping = context.runtime.list().into_iter().filter(|c| should_stop(&c.id));
+            stopping.find_map(|container| {
+                let mounts = mounts_of(&container);
+                let mut names = task.volumes.iter().map(|claim| &claim.name);
+                let volume = names.find(|name| contains(&mounts, context.volumes.location(name).as_ref()))?;
+                let name = container.labels.get(NAME_LABEL).unwrap_or(&container.id);
+                Some((volume.clone(), name.clone()))
+            })
+        })
+        .await
+    }
+}

@@ -1,0 +1,88 @@
+//! The commands for volumes that the managers answer: `ls --cluster`, `rm --cluster`, `adopt` and `reset`.
+
+use proto::control::{ClusterVolume, ListClusterVolumesRequest, RehomeVolumeRequest, RemoveRequest};
+use proto::host::RemoveVolumesRequest;
+use proto::types::Kind;
+use serde_json::{Value, json};
+
+use crate::client::{Client, Fail};
+use crate::render::{self, ListArgs, Look};
+
+/// The volumes of services, and other named volumes of all nodes.
+pub(crate) async fn all(client: &Client) -> Result<Vec<ClusterVolume>, Fail> {
+    let mut control = client.control().await?;
+    let reply = control.list_cluster_volumes(ListClusterVolumesRequest {}).await?;
+    Ok(reply.into_inner().volumes)
+}
+
+/// Prints volumes with their scopes and homes.
+pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> {
+    let row = |v: &ClusterVolume| {
+        json!({
+            "ID": v.name, "Name": v.name, "Scope": v.scope, "Home": v.home, "State": v.state,
+            "Services": v.services.join(","), "Copies": v.copies.join(","),
+        })
+    };
+    let mut rows: Vec<Value> = volumes.iter().map(row).collect();
+    let known = [
+        ("name", Look::Holds("Name")),
+        ("scope", Look::Is("Scope")),
+        ("home", Look::Is("Home")),
+    ];
+    render::filter(&mut rows, &args.filter, &known)?;
+    let columns = [
+        ("NAME", "Name"),
+        ("SCOPE", "Scope"),
+        ("HOME", "Home"),
+        ("STATE", "State"),
+        ("SERVICES", "Services"),
+        ("FILES ON OTHER NODES", "Copies"),
+    ];
+    render::list(&rows, &columns, args)
+}
+
+/// Makes the folder of `node` the contents of a volume; without a node, an empty folder.
+pub(super) async fn rehome(client: &Client, name: &str, node: Option<String>) -> Result<(), Fail> {
+    let name = name.to_owned();
+    let request = RehomeVolumeRequest { name, node };
+    client.control().await?.rehome_volume(request).await?;
+    Ok(())
+}
+
+/// Makes the managers forget each volume, and removes its folder on its home.
+pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), Fail> {
+    let known = all(client).await?;
+    for name in names {
+        let volume = known.iter().find(|v| v.name == *name);
+        if force && volume.is_none() {
+            continue;
+        }
+        // The managers first, because they refuse a volume in use. A folder that stays is listed again.
+        let request = RemoveRequest {
+            kind: Kind::Volume.into(),
+            references: vec![name.clone()],
+            force,
+        };
+        client.control().await?.remove(request).await?;
+        if let Some((volume, home)) = volume.and_then(|v| Some((v, v.home_id.parse().ok()?))) {
+            let request = RemoveVolumesRequest {
+                names: vec![name.clone()],
+                force: true,
+            };
+            let removed = client.host_of(Some(home)).await?.remove_volumes(request).await;
+            if let Err(status) = removed {
+                let problem = format!(
+                    "the cluster has forgotten volume {name}, but its files are still on {}: {}: run `rswarm volume rm {name}` there",
+                    volume.home,
+                    status.message()
+                );
+                if !force {
+                    return Err(Fail::new(problem));
+                }
+                render::warn(&problem);
+            }
+        }
+        render::line(name);
+    }
+    Ok(())
+}

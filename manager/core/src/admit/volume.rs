@@ -1,0 +1,266 @@
+//! Checks the volumes of services and nodes, and carries out the decisions of operators about volumes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::object::{Key, Meta, Object, Service, SlotKey, Task, Volume, VolumeRole};
+use model::spec::{
+    MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VolumeScope, check_name,
+};
+use model::{Level, NodeId, ServiceId};
+
+use super::{Admitted, Refusal, RefusalKind, level};
+use crate::schedule::constraint;
+use crate::state::{Kind, Scratch, State, volume_id};
+use crate::volumes::{self, host_name};
+
+/// Maximum number of volumes or services that one message names.
+const NAMED_MAX: usize = 10;
+
+/// Refuses a scope that is unknown, that cannot apply to its volume, or that another service contradicts.
+pub(super) fn check_scopes(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    for mount in &spec.task.container.mounts {
+        let MountKind::Volume { name, labels, .. } = &mount.kind else {
+            continue;
+        };
+        let Some(word) = labels.get(VOLUME_SCOPE_LABEL) else {
+            continue;
+        };
+        let what = format!(
+            "service {}: volume {}",
+            spec.name,
+            if name.is_empty() { &mount.target } else { name }
+        );
+        let refuse = |why: &str| Refusal::invalid(format!("{what}: {why}"));
+        let scope = VolumeScope::parse(word).map_err(|why| refuse(&why))?;
+        if scope == VolumeScope::Cluster {
+            level::require(
+                state,
+                Level::HOMES,
+                &format!("{what}: the scope cluster"),
+                "start its tasks on any node",
+            )?;
+            if mount.disk_volume().is_none_or(|v| v.is_named_by_node_or_task()) {
+                return Err(refuse(
+                    "the scope cluster needs a volume without a driver or options, whose name is the same for every node and task: leave out the scope",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses two services that give one volume different scopes. `state` contains the result of the whole request, so
+/// that a stack can change the scope for all its services at once.
+pub(super) fn check_agreement(
+    state: &State,
+    keys: impl IntoIterator<Item = ServiceId>,
+) -> Result<(), Refusal> {
+    for service in keys.into_iter().filter_map(|id| state.service(id)) {
+        for (name, mount) in volumes::shared_by(service) {
+            let Some(scope) = mount.scope else { continue };
+            let differs = |other: &&Arc<Service>| {
+                volumes::shared_by(other).any(|(own, v)| own == name && v.scope.is_some_and(|s| s != scope))
+            };
+            if let Some(other) = state.services().find(differs) {
+                return Err(Refusal::invalid(format!(
+                    "service {} gives volume {name} the scope {}, but service {} gives it the other scope: use one scope, or two volumes",
+                    service.spec.name,
+                    scope.as_str(),
+                    other.spec.name
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Warns about settings with which several tasks write to one volume, or with which no task can reach it.
+pub(super) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
+    let service = &spec.name;
+    let is_many = match spec.mode {
+        ServiceMode::Replicated { replicas } => replicas > 1,
+        ServiceMode::Global | ServiceMode::GlobalJob => true,
+        ServiceMode::ReplicatedJob { .. } => false,
+    };
+    for mount in &spec.task.container.mounts {
+        let Some(volume) = mount.disk_volume().filter(|v| v.scope != Some(VolumeScope::Node)) else {
+            continue;
+        };
+        let name = volume.name;
+        let is_own = volume.is_named_by_slot() || (!is_many && !volume.is_named_by_node_or_task());
+        if spec.update.order == UpdateOrder::StartFirst && !mount.read_only && is_own {
+            warnings.push(format!(
+                "service {service}: with the update order start-first, the old and the new task write to volume {name} at the same time: a database needs stop-first"
+            ));
+        }
+        let Some(home) = state
+            .volume(name)
+            .filter(|v| v.may_have_data)
+            .and_then(|v| v.home)
+        else {
+            continue;
+        };
+        let host = host_name(state, home);
+        if state
+            .node(home)
+            .is_some_and(|n| !constraint::all_hold(n, &spec.task.placement.constraints))
+        {
+            warnings.push(format!(
+                "service {service}: volume {name} is on {host}, which does not satisfy the constraints: the tasks will wait"
+            ));
+        } else if is_many {
+            warnings.push(format!(
+                "service {service}: volume {name} is on {host}, so all tasks run there: with the scope node, each node has a folder of its own"
+            ));
+        }
+    }
+}
+
+/// Tells which services cannot run while a node is drained.
+pub(super) fn drain_warnings(state: &State, node: NodeId) -> Vec<String> {
+    let host = host_name(state, node);
+    let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
+    let warning = |task: &Arc<Task>| {
+        let service = &task.service_name;
+        if let Some((name, _)) = volumes::of_task(task).find(|(name, _)| is_here(name)) {
+            return Some(format!(
+                "service {service} stops, and waits until {host} is active again: its volume {name} is there"
+            ));
+        }
+        let is_unknown =
+            |name: &String| state.volume(name).is_none() && matches!(task.slot, SlotKey::Replica(_));
+        let (name, _) = volumes::of_task(task).find(|(name, v)| is_unknown(name) && v.scope.is_none())?;
+        Some(format!(
+            "service {service} starts on another node without the files of its volume {name}: after `rswarm swarm update --level newest`, tasks wait for their volumes"
+        ))
+    };
+    let all: BTreeSet<String> = state
+        .tasks_of_node(node)
+        .filter(|t| t.is_live())
+        .filter_map(warning)
+        .collect();
+    all.into_iter().take(NAMED_MAX).collect()
+}
+
+/// Refuses the removal of a node that has the only copy of a volume.
+pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
+    let at_home = state
+        .volumes()
+        .filter(|v| v.home == Some(node) && v.may_have_data);
+    let names: BTreeSet<&str> = at_home.map(|v| v.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        RefusalKind::InUse,
+        format!(
+            "node {} has the only copy of these volumes: {}: give each one up with `rswarm volume reset NAME`, or use --force, after which their tasks wait",
+            host_name(state, node),
+            Vec::from_iter(names.into_iter().take(NAMED_MAX)).join(", ")
+        ),
+    ))
+}
+
+/// Gives a volume other contents: the folder that `node` has under its name, or without a node an empty folder. No
+/// files are deleted.
+///
+/// # Errors
+/// [`Refusal`] if the volume or the node is missing, or while a task that uses the volume may run.
+pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Admitted, Refusal> {
+    check_name("volume", name)?;
+    level::require(
+        state,
+        Level::HOMES,
+        &format!("volume {name}: a home"),
+        "start its tasks on any node",
+    )?;
+    let known = state.volume(name);
+    let is_reported = state.nodes_with_files(name).next().is_some();
+    if known.is_none() && !is_reported {
+        return Err(missing(name));
+    }
+    let home = match node.map(|node| state.find(Kind::Node, node)).transpose()? {
+        Some(Key::Node(id)) => Some(id),
+        Some(_) | None => None,
+    };
+    if let Some(home) = home {
+        let has_files =
+            state.nodes_with_files(name).any(|n| n == home) || known.is_some_and(|v| v.home == Some(home));
+        if !has_files {
+            return Err(Refusal::invalid(format!(
+                "node {} reports no files in a volume {name}: `rswarm volume ls --cluster` shows the nodes that do, a few seconds after the files were written",
+                host_name(state, home)
+            )));
+        }
+    } else if known.is_some_and(|v| v.scope == VolumeScope::Node) {
+        return Err(Refusal::invalid(format!(
+            "volume {name} has the scope node, so no task waits for it: `rswarm volume rm {name}` removes its folder on one node"
+        )));
+    }
+    let mut scratch = Scratch::new(state);
+    let placed: Vec<Arc<Task>> = volumes::tasks_with(state, name)
+        .filter(|t| t.node.is_some())
+        .cloned()
+        .collect();
+    if let Some(task) = placed.iter().find(|t| home.is_none() || t.node != home) {
+        return Err(Refusal::new(
+            RefusalKind::InUse,
+            format!(
+                "volume {name} is in use by task {}: stop it first (rswarm service scale {}=0)",
+                task.name(),
+                task.service_name
+            ),
+        ));
+    }
+    let id = volume_id(name);
+    if home.is_none() || known.is_none_or(|v| v.home != home) || placed.is_empty() {
+        scratch.put(Object::Volume(Arc::new(Volume {
+            id,
+            meta: known.map_or_else(Meta::default, |v| v.meta),
+            name: name.to_owned(),
+            scope: VolumeScope::Cluster,
+            home,
+            epoch: known.map_or(1, |v| v.epoch + 1),
+            role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
+            may_have_data: home.is_some(),
+        })));
+        // A waiting task that gets a node meanwhile would use the former contents.
+        for task in volumes::tasks_with(state, name) {
+            scratch.require_unchanged(Key::Task(task.id));
+        }
+    }
+    Ok(Admitted::new(scratch, vec![Key::Volume(id)]))
+}
+
+/// Makes the managers forget volumes. If one of them is in use, none is forgotten.
+///
+/// # Errors
+/// [`Refusal`] if a volume is missing, or if a service or a task uses it.
+pub fn remove_volumes(state: &State, names: &[String]) -> Result<Admitted, Refusal> {
+    let mut scratch = Scratch::new(state);
+    let mut keys = Vec::new();
+    for name in names {
+        let key = Key::Volume(state.volume(name).ok_or_else(|| missing(name))?.id);
+        let service = volumes::services_with(state, name).map(|s| &s.spec.name);
+        if let Some(user) = service
+            .chain(volumes::tasks_with(state, name).map(|t| &t.service_name))
+            .next()
+        {
+            return Err(Refusal::new(
+                RefusalKind::InUse,
+                format!(
+                    "volume {name} is in use by service {user}: remove the service, and wait until its tasks have ended"
+                ),
+            ));
+        }
+        scratch.delete(key);
+        keys.push(key);
+    }
+    Ok(Admitted::new(scratch, keys))
+}
+
+fn missing(name: &str) -> Refusal {
+    let message = format!("volume {name:.80} not found: `rswarm volume ls --cluster` shows those that exist");
+    Refusal::new(RefusalKind::NotFound, message)
+}

@@ -1,0 +1,108 @@
+//! Explains why a service has fewer ready tasks than it should, where the reason is not the lack of a node.
+
+use std::sync::Arc;
+
+use model::object::{NodeState, Service, Task};
+use model::spec::{RestartCondition, ServiceMode};
+use model::task_state::{DesiredState, TaskState};
+use model::units::format_duration;
+
+use super::restart::{Restart, ended_by_itself, restart_after};
+use super::{by_slot, node};
+use crate::schedule::explain::TASKS_MAX;
+use crate::state::State;
+use crate::volumes::host_name;
+
+/// The reasons for the first [`TASKS_MAX`] slots without a ready task, each with the name of the slot. Tasks that wait
+/// for a node are left out, because the scheduler explains them.
+pub fn reasons(state: &State, service: &Service) -> Vec<(String, String)> {
+    let whole = |why: &str| vec![(service.spec.name.clone(), why.to_owned())];
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas: 0 } => return whole("the service is scaled to 0 replicas"),
+        ServiceMode::Global | ServiceMode::GlobalJob if node::eligible(state, service).is_empty() => {
+            return whole(
+                "no node is ready and active, and satisfies the constraints and platforms of the service",
+            );
+        }
+        ServiceMode::Replicated { .. }
+        | ServiceMode::Global
+        | ServiceMode::ReplicatedJob { .. }
+        | ServiceMode::GlobalJob => {}
+    }
+    let slots = by_slot(state, service.id).into_values();
+    let explained = slots.filter_map(|tasks| Some((tasks.last()?.name(), of_slot(state, service, &tasks)?)));
+    explained.take(TASKS_MAX).collect()
+}
+
+/// The reason why a slot has no ready task; `None` if it has one, needs none, or waits for a node.
+fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<String> {
+    let is_down = |t: &Task| {
+        t.node
+            .and_then(|n| state.node(n))
+            .is_some_and(|n| n.status.state == NodeState::Down)
+    };
+    if tasks.iter().any(|t| t.is_live() && t.is_ready() && !is_down(t)) {
+        return None;
+    }
+    let Some(live) = tasks.iter().rfind(|t| t.is_live()) else {
+        let last = tasks.last().filter(|t| ended_by_itself(t))?;
+        let is_job = service.spec.mode.is_job();
+        if is_job && last.status.state == TaskState::Complete {
+            return None;
+        }
+        let next = match restart_after(service, tasks) {
+            Restart::Never if is_job => "the run of the job makes no further attempt",
+            Restart::Never if last.spec.restart.condition == RestartCondition::None => {
+                "the restart condition is none: `rswarm service update --force` starts a new task"
+            }
+            Restart::Never => {
+                "the restart policy allows no further attempt: `rswarm service update --force` starts a new task"
+            }
+            Restart::Now | Restart::At(_) | Restart::NotBefore(_) => "a new task follows",
+        };
+        return Some(format!("{}; {next}", ending(state, last)));
+    };
+    let host = host_name(state, live.node?);
+    let stopping = tasks
+        .iter()
+        .any(|t| t.id != live.id && !t.status.state.is_terminal());
+    let now = if is_down(live) {
+        format!("the task is on {host}, which is down")
+    } else if live.status.unready {
+        format!(
+            "the task runs on {host}, but is not ready: {}",
+            live.status.message
+        )
+    } else if live.desired == DesiredState::Ready && stopping {
+        format!("the new task on {host} waits for the end of the old one")
+    } else if live.desired == DesiredState::Ready && live.run_at > live.meta.created_at {
+        let delay = format_duration(live.run_at.since(live.meta.created_at));
+        format!("the new task on {host} starts after a restart delay of {delay}")
+    } else {
+        format!(
+            "the task on {host} is {}: {}",
+            live.status.state.as_str(),
+            live.status.message
+        )
+    };
+    let failed = tasks
+        .iter()
+        .rfind(|t| t.id != live.id)
+        .filter(|t| ended_by_itself(t));
+    Some(failed.map_or_else(
+        || now.clone(),
+        |failed| format!("{}; {now}", ending(state, failed)),
+    ))
+}
+
+/// How a task ended.
+fn ending(state: &State, task: &Task) -> String {
+    let host = task
+        .node
+        .map(|n| format!(" on {}", host_name(state, n)))
+        .unwrap_or_default();
+    if task.status.state == TaskState::Complete {
+        return format!("the program of the last task{host} ended with exit code 0");
+    }
+    format!("the last task{host} failed: {}", task.status.error)
+}

@@ -1,0 +1,169 @@
+//! Finds the scope of a volume and the node with its data, from its users and from the folders that nodes report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::NodeId;
+use model::object::{Key, Meta, Object, Service, Task, Volume, VolumeClaim, VolumeRole};
+use model::spec::{DiskVolume, ServiceMode, VolumeScope};
+use model::task_state::TaskState;
+
+use super::constraint::all_hold;
+use crate::state::{Scratch, State, volume_id};
+use crate::volumes::{is_bound, of_task, services_with};
+
+/// A volume as it will be stored when a task that uses it gets a node.
+#[derive(Debug, Clone)]
+pub(crate) struct Survey {
+    /// The volume. It has a home only if its tasks must run there.
+    pub(crate) volume: Volume,
+    /// Nodes that all have files under this name. An operator must choose one of them.
+    pub(crate) rivals: Vec<NodeId>,
+}
+
+/// Finds out what the cluster knows about the volume `name`, which `task` mounts as `mount`.
+pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume<'_>) -> Survey {
+    let known = state.volume(&name);
+    // The spec of the service counts, so that tasks of two specs do not change the scope back and forth.
+    let is_current = || {
+        state
+            .service(task.service)
+            .is_none_or(|s| s.spec_version == task.spec_version || s.spec.task == *task.spec)
+    };
+    // A volume that an operator made with options, as for a file server, has no files on the disk of a node.
+    let is_mounted = |home: Option<NodeId>| {
+        state
+            .nodes_that_mount(&name)
+            .any(|n| home.is_none_or(|home| home == n))
+    };
+    let stands = |v: &&Arc<Volume>| match mount.scope {
+        Some(scope) => scope == v.scope || !is_current(),
+        None => v.home.is_none() || !is_mounted(v.home),
+    };
+    if let Some(known) = known.filter(stands) {
+        let mut volume = (**known).clone();
+        volume.home = volume.home.filter(|_| is_bound(state, known));
+        let rivals = Vec::new();
+        return Survey { volume, rivals };
+    }
+    let users: Vec<&Arc<Service>> = if mount.is_named_by_slot() {
+        Vec::new()
+    } else {
+        services_with(state, &name).collect()
+    };
+    let of_slot = state.tasks_of_slot(task.service, task.slot);
+    let tasks = of_slot.chain(users.iter().flat_map(|s| state.tasks_of_service(s.id)));
+    let used_on = nodes_of_last_use(tasks, &name);
+    let fits_one_node = used_on.len() <= 1
+        && !is_mounted(None)
+        && users.iter().all(|s| has_one_task(s))
+        && can_meet(state, &users);
+    let scope = mount.scope.unwrap_or(if fits_one_node {
+        VolumeScope::Cluster
+    } else {
+        VolumeScope::Node
+    });
+    let mut holders: Vec<NodeId> = match scope {
+        VolumeScope::Node => Vec::new(),
+        VolumeScope::Cluster if used_on.is_empty() => state.nodes_with_files(&name).collect(),
+        VolumeScope::Cluster => used_on.keys().copied().collect(),
+    };
+    let home = if holders.len() == 1 { holders.pop() } else { None };
+    // A task that was only prepared may not have made the folder yet.
+    let has_folder = home.is_some_and(|home| used_on.get(&home).is_none_or(|ran| *ran));
+    let volume = Volume {
+        id: volume_id(&name),
+        meta: known.map_or_else(Meta::default, |v| v.meta),
+        name,
+        scope,
+        home,
+        epoch: known.map_or(1, |v| v.epoch + 1),
+        role: if has_folder {
+            VolumeRole::Adopt
+        } else {
+            VolumeRole::Create
+        },
+        may_have_data: home.is_some(),
+    };
+    let rivals = holders;
+    Survey { volume, rivals }
+}
+
+/// The nodes on which tasks use a volume, each with whether a task has run there. If all tasks have ended, this is the
+/// node of the one that ran last.
+fn nodes_of_last_use<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>, name: &str) -> BTreeMap<NodeId, bool> {
+    let uses = |t: &&Arc<Task>| t.node.is_some() && of_task(t).any(|(own, _)| own == name);
+    let mut tasks: Vec<&Arc<Task>> = tasks.filter(uses).collect();
+    let has_run = |t: &Task| t.running_at.is_some() || t.status.state == TaskState::Complete;
+    let runs = |t: &Task| has_run(t) && !t.status.state.is_terminal();
+    if tasks.iter().any(|t| runs(t)) {
+        tasks.retain(|t| runs(t));
+    } else if let Some(last) = (tasks.iter().copied().filter(|t| has_run(t))).max_by_key(|t| t.over_at()) {
+        tasks = vec![last];
+    } else {
+        tasks.retain(|t| !t.status.state.is_terminal());
+    }
+    tasks.iter().filter_map(|t| Some((t.node?, has_run(t)))).collect()
+}
+
+/// Whether a service runs at most one task at a time.
+fn has_one_task(service: &Service) -> bool {
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => {
+            service.spec.autoscale.as_ref().map_or(replicas, |rule| rule.max) <= 1
+        }
+        ServiceMode::ReplicatedJob {
+            completions,
+            max_concurrent,
+        } => completions <= 1 || max_concurrent == 1,
+        ServiceMode::Global | ServiceMode::GlobalJob => false,
+    }
+}
+
+/// Whether one node satisfies the constraints of all services. A service for which no node is suitable yet does not
+/// count.
+fn can_meet(state: &State, services: &[&Arc<Service>]) -> bool {
+    let rules = services.iter().map(|s| &s.spec.task.placement.constraints);
+    let rules: Vec<_> = rules
+        .filter(|rules| !rules.is_empty() && state.nodes().any(|n| all_hold(n, rules)))
+        .collect();
+    rules.len() <= 1
+        || state
+            .nodes()
+            .any(|n| rules.iter().all(|rules| all_hold(n, rules)))
+}
+
+/// Makes `node` the home of those surveyed volumes that have none. Returns the claims of the task that goes there.
+pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -> Vec<VolumeClaim> {
+    let mut claims = Vec::new();
+    for Survey { mut volume, .. } in surveys {
+        if volume.scope == VolumeScope::Cluster {
+            volume.home = Some(node);
+            claims.push(VolumeClaim {
+                name: volume.name.clone(),
+                epoch: volume.epoch,
+                role: volume.role,
+            });
+        }
+        // A volume that an operator resets meanwhile must not be claimed with its old epoch.
+        if volume.meta.version > 0 {
+            scratch.require_unchanged(Key::Volume(volume.id));
+        }
+        scratch.put(Object::Volume(Arc::new(volume)));
+    }
+    claims
+}
+
+/// Stores the volumes that tasks use or have used, when the cluster reaches the level that has homes.
+pub(crate) fn record_all(scratch: &mut Scratch) {
+    let tasks: Vec<Arc<Task>> = scratch.tasks().filter(|t| t.node.is_some()).cloned().collect();
+    let mut seen = BTreeSet::new();
+    for task in &tasks {
+        for (name, mount) in of_task(task).filter(|(name, _)| seen.insert(name.clone())) {
+            let Survey { volume, .. } = survey(scratch, task, name, mount);
+            if volume.home.is_some() || volume.scope == VolumeScope::Node {
+                scratch.put(Object::Volume(Arc::new(volume)));
+            }
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! Tests of the homes of volumes, from requests of users to the nodes of tasks.
+
+use model::object::{Availability, NodeState, Task, VolumeContent, VolumeRole};
+use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VolumeScope};
+use model::task_state::{DesiredState, TaskState};
+use model::{Level, NodeId};
+
+use crate::admit::{self, ClusterChanges};
+use crate::orchestrate::shortfall;
+use crate::orchestrate_tests::Sim;
+use crate::txn::{Action, Txn};
+use crate::volumes::listing;
+
+fn volume(name: &str, scope: Option<&str>) -> Mount {
+    Mount {
+        kind: MountKind::Volume {
+            name: name.into(),
+            no_copy: false,
+            subpath: String::new(),
+            driver: String::new(),
+            options: Default::default(),
+            labels: scope
+                .map(|s| (VOLUME_SCOPE_LABEL.to_owned(), s.to_owned()))
+                .into_iter()
+                .collect(),
+        },
+        target: format!("/{}", name.replace(['{', '}', '.'], "")),
+        read_only: false,
+    }
+}
+
+fn service(name: &str, replicas: u32, volumes: &[&str]) -> ServiceSpec {
+    let mut spec = ServiceSpec {
+        name: name.into(),
+        mode: ServiceMode::Replicated { replicas },
+        ..ServiceSpec::default()
+    };
+    spec.task.container.image = "db".into();
+    spec.task.container.mounts = volumes.iter().map(|name| volume(name, None)).collect();
+    spec
+}
+
+fn on(mut spec: ServiceSpec, host: &str) -> ServiceSpec {
+    spec.task.placement.constraints = vec![format!("node.hostname=={host}")];
+    spec
+}
+
+impl Sim {
+    fn live(&self, service: &str) -> Vec<&Task> {
+        let all = self
+            .state
+            .tasks()
+            .filter(|t| t.service_name == service && t.is_live());
+        all.map(|t| &**t).collect()
+    }
+
+    /// The node of the only live task of a service, which must run.
+    fn host_of(&self, service: &str) -> u128 {
+        let tasks = self.live(service);
+        assert_eq!(tasks.len(), 1, "{tasks:?}");
+        assert_eq!(tasks[0].status.state, TaskState::Running, "{:?}", tasks[0].status);
+        tasks[0].node.unwrap().0
+    }
+
+    /// The reason of the only live task of a service, which must have no node.
+    fn waits(&self, service: &str) -> &str {
+        let tasks = self.live(service);
+        assert_eq!((tasks.len(), tasks[0].node), (1, None));
+        &tasks[0].status.error
+    }
+
+    fn reports(&mut self, node: u128, name: &str, content: VolumeContent) {
+        let known = self.state.node(NodeId(node)).unwrap();
+        let mut description = known.description.clone();
+        description.volumes.insert(name.into(), content);
+        self.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::NodeSeen {
+                node: known.id,
+                description: Some(Box::new(description)),
+                status: known.status.clone(),
+            }],
+        });
+    }
+
+    fn rehome(&mut self, name: &str, node: Option<&str>) {
+        let made = admit::rehome_volume(&self.state, name, node);
+        self.admit(made);
+        self.run(10);
+    }
+
+    fn remove_web(&mut self) {
+        let gone = admit::remove_services(&self.state, &["web".into()]);
+        self.admit(gone);
+        self.run(10);
+    }
+}
+
+#[test]
+fn updates_leave_a_task_with_its_volume_at_every_level() {
+    for level in [Level::VOLUMES, Level::HOMES] {
+        let mut sim = Sim::new(3);
+        sim.write_at(level);
+        sim.create(service("web", 1, &["data"]));
+        let home = sim.host_of("web");
+        for _ in 0..4 {
+            sim.update(|s| s.task.force_update += 1);
+            sim.run(30);
+            assert_eq!(sim.host_of("web"), home, "level {level}");
+        }
+        assert_eq!(sim.state.volumes().count(), usize::from(level == Level::HOMES));
+    }
+}
+
+#[test]
+fn a_task_waits_for_its_drained_lost_or_removed_home_and_says_so() {
+    let mut sim = Sim::new(3);
+    sim.create(service("web", 1, &["data"]));
+    let home = sim.host_of("web");
+    sim.node_spec(home, |s| s.availability = Availability::Drain);
+    sim.run(30);
+    assert!(
+        sim.waits("web")
+            .contains(&format!("volume data on n{home}, which is drained"))
+    );
+    sim.node_spec(home, |s| s.availability = Availability::Pause);
+    sim.run(10);
+    assert_eq!(sim.host_of("web"), home, "a paused home takes its task");
+    assert_eq!(sim.live("web")[0].volumes[0].role, VolumeRole::Home);
+    sim.node_seen(home, NodeState::Down);
+    sim.run(30);
+    assert!(sim.waits("web").contains("which is down"));
+    assert_eq!(listing::list(&sim.state)[0].state, "home down");
+    let names = [format!("n{home}")];
+    let refused = admit::remove_nodes(&sim.state, &names, false).unwrap_err();
+    assert!(refused.to_string().contains("only copy of these volumes: data"));
+    let removed = admit::remove_nodes(&sim.state, &names, true);
+    sim.admit(removed);
+    sim.run(10);
+    assert!(sim.waits("web").contains("the removed node"));
+    sim.rehome("data", None);
+    assert_ne!(sim.host_of("web"), home);
+    let claim = &sim.live("web")[0].volumes[0];
+    assert_eq!((claim.epoch, claim.role), (2, VolumeRole::Reset));
+}
+
+#[test]
+fn a_volume_outlives_its_service_and_is_neither_reset_nor_forgotten_while_in_use() {
+    let mut sim = Sim::new(3);
+    sim.create(on(service("web", 1, &["data"]), "n3"));
+    assert!(admit::rehome_volume(&sim.state, "data", None).is_err());
+    assert!(admit::remove_volumes(&sim.state, &["data".into()]).is_err());
+    sim.remove_web();
+    sim.create(service("web", 1, &["data"]));
+    assert_eq!(sim.host_of("web"), 3);
+    sim.remove_web();
+    let forgotten = admit::remove_volumes(&sim.state, &["data".into()]);
+    sim.admit(forgotten);
+    assert_eq!(sim.state.volumes().count(), 0);
+}
+
+#[test]
+fn services_that_share_volumes_run_on_a_node_that_suits_them_all() {
+    let mut sim = Sim::new(3);
+    for spec in [
+        service("a", 1, &["one"]),
+        service("b", 1, &["two"]),
+        service("both", 1, &["one", "two"]),
+        on(service("picky", 1, &["two"]), "n2"),
+    ] {
+        let made = admit::create_service(&sim.state, spec, sim.now, &mut sim.ids);
+        sim.admit(made);
+    }
+    sim.run(10);
+    assert_eq!(["a", "b", "both", "picky"].map(|s| sim.host_of(s)), [2; 4]);
+}
+
+#[test]
+fn the_scope_follows_from_the_users_unless_it_is_set() {
+    let with = |replicas, mount| {
+        let mut spec = service("web", replicas, &[]);
+        spec.task.container.mounts = vec![mount];
+        spec
+    };
+    let (cluster, node) = (VolumeScope::Cluster, VolumeScope::Node);
+    // The service, the scopes of the known volumes, and the number of nodes with tasks.
+    let rows = [
+        (with(1, volume("data", None)), vec![cluster], 1),
+        (with(3, volume("data", None)), vec![node], 3),
+        (with(3, volume("data", Some("cluster"))), vec![cluster], 1),
+        (with(1, volume("data", Some("node"))), vec![node], 1),
+        (with(3, volume("data-{{.Task.Slot}}", None)), vec![cluster; 3], 3),
+        (with(1, volume("data-{{.Node.Hostname}}", None)), vec![], 1),
+        (with(1, volume("data-{{.Task.ID}}", None)), vec![], 1),
+        (with(1, volume("data-{{.Service.Name}}", None)), vec![cluster], 1),
+    ];
+    for (spec, scopes, nodes) in rows {
+        let (mut sim, row) = (Sim::new(3), format!("{:?}", spec.task.container.mounts));
+        sim.create(spec);
+        assert_eq!(
+            Vec::from_iter(sim.state.volumes().map(|v| v.scope)),
+            scopes,
+            "{row}"
+        );
+        let used = std::collections::BTreeSet::from_iter(sim.live("web").iter().map(|t| t.node.unwrap()));
+        assert_eq!(used.len(), nodes, "{row}");
+        sim.remove_web();
+        assert!(sim.state.volumes().all(|v| v.scope == cluster), "{row}");
+    }
+}
+
+#[test]
+fn the_scope_node_frees_a_task_that_waits_for_its_home() {
+    let mut sim = Sim::new(2);
+    sim.create(service("web", 1, &["data"]));
+    let home = sim.host_of("web");
+    sim.node_spec(home, |s| s.availability = Availability::Drain);
+    sim.run(10);
+    sim.update(|s| s.task.container.mounts = vec![volume("data", Some("node"))]);
+    sim.run(30);
+    assert_ne!(sim.host_of("web"), home);
+}
+
+#[test]
+fn files_on_one_node_choose_the_home_and_files_on_two_need_an_operator() {
+    let mut sim = Sim::new(3);
+    sim.reports(3, "one", VolumeContent::Files);
+    sim.reports(2, "two", VolumeContent::Files);
+    sim.reports(3, "two", VolumeContent::Files);
+    sim.reports(1, "nfs", VolumeContent::Mount);
+    for name in ["one", "two", "nfs"] {
+        sim.create(service(name, 1, &[name]));
+    }
+    assert_eq!(sim.host_of("one"), 3);
+    assert_eq!(sim.state.volume("nfs").unwrap().scope, VolumeScope::Node);
+    assert!(sim.waits("two").contains("files on several nodes (n2, n3)"));
+    assert!(admit::rehome_volume(&sim.state, "two", Some("n1")).is_err());
+    sim.rehome("two", Some("n2"));
+    assert_eq!(sim.host_of("two"), 2);
+    assert_eq!(sim.live("two")[0].volumes[0].role, VolumeRole::Adopt);
+}
+
+#[test]
+fn a_task_that_never_started_binds_its_volume_to_no_node() {
+    let mut sim = Sim::new(2);
+    let mut spec = on(service("web", 1, &["data"]), "n1");
+    spec.task.container.image = "missing".into();
+    sim.create(spec);
+    sim.update(|s| *s = on(service("web", 1, &["data"]), "n2"));
+    sim.run(60);
+    assert_eq!(sim.host_of("web"), 2);
+}
+
+#[test]
+fn raising_the_level_gives_each_volume_the_node_of_its_user() {
+    let mut sim = Sim::new(0);
+    for id in 1..=3 {
+        let mut node = crate::orchestrate_tests::node(id, &format!("n{id}"));
+        node.description.level = Level::HOMES;
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(model::object::Object::Node(node.into()))],
+        });
+    }
+    sim.write_at(Level::VOLUMES);
+    sim.create(on(service("web", 1, &["data"]), "n2"));
+    sim.create(service("many", 3, &["cache"]));
+    let changes = ClusterChanges {
+        level: Some(Level::HOMES),
+        ..ClusterChanges::default()
+    };
+    let raised = admit::update_cluster(&sim.state, None, &changes);
+    sim.admit(raised);
+    let data = sim.state.volume("data").unwrap();
+    assert_eq!((data.home, data.role), (Some(NodeId(2)), VolumeRole::Adopt));
+    assert_eq!(sim.state.volume("cache").unwrap().scope, VolumeScope::Node);
+}
+
+#[test]
+fn a_task_that_could_share_files_with_its_successor_leaves_first() {
+    let bind = |read_only| Mount {
+        kind: MountKind::Bind {
+            source: "/srv".into(),
+            propagation: String::new(),
+            non_recursive: false,
+            create_source: false,
+        },
+        target: "/srv".into(),
+        read_only,
+    };
+    for (name, mount, is_explicit, leaves_first) in [
+        ("no mount", None, false, false),
+        ("a mount that only reads", Some(bind(true)), false, false),
+        ("a writable folder", Some(bind(false)), false, true),
+        (
+            "a volume of each node",
+            Some(volume("data", Some("node"))),
+            false,
+            true,
+        ),
+        ("stop-first, written out", None, true, true),
+    ] {
+        for by_rebalance in [false, true] {
+            let (mut sim, mut spec) = (Sim::new(2), service("web", 2, &[]));
+            spec.task.container.mounts.extend(mount.clone());
+            spec.update.order = UpdateOrder::StopFirst;
+            spec.update.is_stop_first_explicit = is_explicit;
+            sim.node_spec(2, |s| s.availability = Availability::Pause);
+            sim.create(spec);
+            sim.node_spec(2, |s| s.availability = Availability::Active);
+            if by_rebalance {
+                let made = admit::rebalance_service(&sim.state, "web", 1, false);
+                sim.admit(made);
+            } else {
+                sim.node_spec(1, |s| s.availability = Availability::Drain);
+            }
+            sim.settle();
+            let is_early = |t: &&Task| t.running_at.is_none() && t.desired == DesiredState::Running;
+            assert_eq!(!sim.live("web").iter().any(is_early), leaves_first, "{name}");
+            sim.run(30);
+            let moved = sim
+                .live("web")
+                .iter()
+                .filter(|t| t.is_ready() && t.node == Some(NodeId(2)))
+                .count();
+            assert_eq!(moved, if by_rebalance { 1 } else { 2 }, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_service_without_tasks_says_why() {
+    type Change = fn(&mut ServiceSpec);
+    let rows: [(Change, &str); 5] = [
+        (
+            |s| s.mode = ServiceMode::Replicated { replicas: 0 },
+            "scaled to 0",
+        ),
+        (
+            |s| s.task.container.image = "missing".into(),
+            "failed: No such image",
+        ),
+        (|s| s.task.container.image = "slow".into(), "is preparing"),
+        (
+            |s| {
+                s.task.container.image = "exit".into();
+                s.task.restart.condition = model::spec::RestartCondition::None;
+            },
+            "ended with exit code 0; the restart condition is none",
+        ),
+        (
+            |s| {
+                s.mode = ServiceMode::Global;
+                s.task.placement.constraints = vec!["node.labels.a==b".into()];
+            },
+            "no node is ready and active",
+        ),
+    ];
+    for (change, part) in rows {
+        let (mut sim, mut spec) = (Sim::new(1), service("web", 1, &[]));
+        change(&mut spec);
+        sim.create(spec);
+        sim.run(20);
+        let reasons = shortfall::reasons(&sim.state, sim.web());
+        assert!(
+            reasons.len() == 1 && reasons[0].1.contains(part),
+            "{part}: {reasons:?}"
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! The homes of volumes: which node has the data of a volume, and which services use it.
+//!
+//! The entry that places the first task of a volume also sets its home. From then on, all tasks that use the volume run
+//! there or wait.
+
+pub mod listing;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::object::{Key, Object, Service, SlotKey, Task, Volume, VolumeClaim, VolumeRole};
+use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
+use model::task_state::TaskState;
+use model::{Level, NodeId, ServiceId, template};
+
+use crate::state::{Scratch, State};
+
+/// The volumes of a task spec whose files are on the disk of a node.
+pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
+    spec.container.mounts.iter().filter_map(Mount::disk_volume)
+}
+
+/// The volumes of a task that can have a home, each with its name for this task.
+pub fn of_task(task: &Task) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
+    let is_global = matches!(task.slot, SlotKey::Node(_));
+    on_disk(&task.spec)
+        .filter(move |v| !(v.is_named_by_node_or_task() || is_global && v.is_named_by_slot()))
+        .filter_map(|v| Some((template::expand_without_node(v.name, task).ok()?, v)))
+}
+
+/// The volumes that all slots of a service share, each with its name.
+pub(crate) fn shared_by(service: &Service) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
+    let name = |v: &DiskVolume<'_>| {
+        if !v.name.contains("{{") {
+            return Some(v.name.to_owned());
+        }
+        let task = Task {
+            service: service.id,
+            service_name: service.spec.name.clone(),
+            service_labels: service.spec.labels.clone(),
+            ..Task::default()
+        };
+        template::expand_without_node(v.name, &task).ok()
+    };
+    on_disk(&service.spec.task)
+        .filter(|v| !v.is_named_by_node_or_task() && !v.is_named_by_slot())
+        .filter_map(move |v| Some((name(&v)?, v)))
+}
+
+/// The services whose slots share the volume with this name.
+pub(crate) fn services_with<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
+    state
+        .services()
+        .filter(move |s| shared_by(s).any(|(own, _)| own == name))
+}
+
+/// The tasks that use a volume and have not ended, also those without a node.
+pub(crate) fn tasks_with<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = &'a Arc<Task>> {
+    let uses = move |t: &&Arc<Task>| !t.status.state.is_terminal() && of_task(t).any(|(own, _)| own == name);
+    state.tasks().filter(uses)
+}
+
+/// The host name of a node, or words for a node that the cluster does not have any more.
+pub(crate) fn host_name(state: &State, node: NodeId) -> String {
+    state.node(node).map_or_else(
+        || format!("the removed node {}", node.short()),
+        |n| n.description.hostname.clone(),
+    )
+}
+
+/// Whether a volume must stay on its home: the home may have data, or a task there is about to write some.
+pub fn is_bound(state: &State, volume: &Volume) -> bool {
+    let claims = |t: &Arc<Task>| {
+        (!t.status.state.is_terminal() || may_have_written(t))
+            && (t.volumes.iter()).any(|c| (&c.name, c.epoch) == (&volume.name, volume.epoch))
+    };
+    (volume.home).is_some_and(|home| volume.may_have_data || state.tasks_of_node(home).any(claims))
+}
+
+/// Whether a task has run, or ended without proof that it has not.
+fn may_have_written(task: &Task) -> bool {
+    let never_started = task.status.state == TaskState::Rejected && task.spec.container.pre_start.is_empty();
+    task.running_at.is_some() || (task.status.state.is_terminal() && !never_started)
+}
+
+/// Records which volumes the tasks of a service have used. The home must not create such a volume again.
+pub(crate) fn record_use(scratch: &mut Scratch, service: ServiceId) {
+    let is_first = |c: &VolumeClaim| c.role != VolumeRole::Home;
+    let tasks = scratch.tasks_of_service(service);
+    let tasks: Vec<Arc<Task>> = (tasks.filter(|t| t.volumes.iter().any(is_first) && may_have_written(t)))
+        .cloned()
+        .collect();
+    for task in tasks {
+        for claim in &task.volumes {
+            let is_claimed = |v: &&Arc<Volume>| (v.epoch, v.home) == (claim.epoch, task.node);
+            let Some(known) = scratch.volume(&claim.name).filter(is_claimed) else {
+                continue;
+            };
+            let role = task.running_at.map_or(known.role, |_| VolumeRole::Home);
+            if (role, true) != (known.role, known.may_have_data) {
+                let used = Volume {
+                    role,
+                    may_have_data: true,
+                    ..(**known).clone()
+                };
+                scratch.put(Object::Volume(Arc::new(used)));
+            }
+        }
+    }
+}
+
+/// Forgets the volumes with the scope `node` that no service uses any more. Their folders stay on the nodes.
+pub(crate) fn forget_unused(scratch: &mut Scratch) {
+    let of_nodes = |state: &State| -> Vec<Arc<Volume>> {
+        let all = state.volumes().filter(|v| v.scope == VolumeScope::Node);
+        all.cloned().collect()
+    };
+    if scratch.level() < Level::HOMES || !scratch.volumes().any(|v| v.scope == VolumeScope::Node) {
+        return;
+    }
+    let of_services = scratch.services().flat_map(|s| shared_by(s));
+    let of_tasks = scratch.tasks().flat_map(|t| of_task(t));
+    let used: BTreeSet<String> = of_services.chain(of_tasks).map(|(name, _)| name).collect();
+    for volume in of_nodes(scratch).iter().filter(|v| !used.contains(&v.name)) {
+        scratch.delete(Key::Volume(volume.id));
+    }
+}

@@ -1,0 +1,84 @@
+//! Describes the volumes of a cluster for operators.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::NodeId;
+use model::object::{Availability, NodeState, Volume, VolumeRole};
+use model::spec::VolumeScope;
+
+use super::{host_name, of_task, shared_by};
+use crate::state::State;
+
+/// One volume with its home and its users.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeRow {
+    /// Name of the volume.
+    pub name: String,
+    /// Scope of the volume.
+    pub scope: VolumeScope,
+    /// Id and host name of the home.
+    pub home: Option<(NodeId, String)>,
+    /// The condition of the volume in a few words, such as `in use`.
+    pub state: &'static str,
+    /// Names of the services that use the volume.
+    pub services: Vec<String>,
+    /// Host names of the nodes other than the home that have files under this name.
+    pub copies: Vec<String>,
+}
+
+/// Lists the volumes that the managers know, and those of which nodes report files, sorted by name.
+pub fn list(state: &State) -> Vec<VolumeRow> {
+    let mut users: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    for service in state.services() {
+        for (name, _) in shared_by(service) {
+            users.entry(name).or_default().insert(&service.spec.name);
+        }
+    }
+    let mut in_use = BTreeSet::new();
+    for task in state.tasks().filter(|t| t.is_live()) {
+        for (name, _) in of_task(task) {
+            in_use.extend(task.running_at.map(|_| name.clone()));
+            users.entry(name).or_default().insert(&task.service_name);
+        }
+    }
+    let reported = state.nodes().flat_map(|n| n.description.volumes.keys());
+    let names: BTreeSet<&String> = state.volumes().map(|v| &v.name).chain(reported).collect();
+    let row = |name: &String| {
+        let volume = state.volume(name);
+        let home = volume.and_then(|v| v.home);
+        let services = Vec::from_iter(users.get(name).into_iter().flatten().map(|s| (*s).to_owned()));
+        let copies = state.nodes_with_files(name).filter(|node| Some(*node) != home);
+        let mut copies: Vec<String> = copies.map(|node| host_name(state, node)).collect();
+        copies.sort();
+        let is_contested = volume.is_none() && !services.is_empty() && copies.len() > 1;
+        let usual = match (in_use.contains(name), services.is_empty()) {
+            (true, _) => "in use",
+            (false, true) => "unused",
+            (false, false) if is_contested => "needs adopt",
+            (false, false) => "not in use",
+        };
+        VolumeRow {
+            name: name.clone(),
+            scope: volume.map_or(VolumeScope::Node, |v| v.scope),
+            home: home.map(|node| (node, host_name(state, node))),
+            state: volume.and_then(|v| problem(state, v)).unwrap_or(usual),
+            services,
+            copies,
+        }
+    };
+    names.into_iter().map(row).collect()
+}
+
+/// The reason why tasks cannot use the data of a volume; `None` if they can.
+fn problem(state: &State, volume: &Volume) -> Option<&'static str> {
+    let Some(home) = volume.home else {
+        return (volume.role == VolumeRole::Reset).then_some("starts empty");
+    };
+    let Some(node) = state.node(home) else {
+        return Some("home removed");
+    };
+    if node.status.state == NodeState::Down {
+        return Some("home down");
+    }
+    (node.spec.availability == Availability::Drain).then_some("home drained")
+}

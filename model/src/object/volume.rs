@@ -1,0 +1,64 @@
+//! Volumes as the managers know them: which node has the data, and what this node may do if the folder is missing.
+
+use std::collections::BTreeMap;
+
+use super::Meta;
+use crate::spec::VolumeScope;
+use crate::{NodeId, VolumeId};
+
+/// A named volume of services whose files are on the disk of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Volume {
+    /// Id of the volume.
+    pub id: VolumeId,
+    /// Version of the volume, and the times of its creation and last change.
+    pub meta: Meta,
+    /// Name of the volume, with its templates filled in.
+    pub name: String,
+    /// Whether the name means one folder in the cluster, or one on each node.
+    pub scope: VolumeScope,
+    /// The node with the data; absent: the volume has the scope `node`, or no node was chosen yet.
+    pub home: Option<NodeId>,
+    /// Number of the volume's contents, from 1. It grows when an operator chooses other contents.
+    pub epoch: u64,
+    /// What the home does with the folder.
+    pub role: VolumeRole,
+    /// Whether the home may have data. Until then, the scheduler may choose another home.
+    pub may_have_data: bool,
+}
+
+/// What the home of a volume does with its folder before a task starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeRole {
+    /// The node creates the folder if it is missing.
+    Create,
+    /// The node begins with an empty folder. It keeps the files of an earlier epoch beside it.
+    Reset,
+    /// The node takes the folder that it has. Without one, the task does not start.
+    Adopt,
+    /// The node needs the folder of this epoch. Without it, the task does not start.
+    Home,
+}
+
+/// The right of a task to use a volume on its node, which is the home of the volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeClaim {
+    /// Name of the volume.
+    pub name: String,
+    /// The epoch of the volume when the task got its node.
+    pub epoch: u64,
+    /// The role of the home when the task got its node.
+    pub role: VolumeRole,
+}
+
+/// What a node has under the name of a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeContent {
+    /// Files on its own disk.
+    Files,
+    /// A driver or options, which mount something else, such as a folder of a file server.
+    Mount,
+}
+
+/// The volumes that a node reports, by name.
+pub type NodeVolumes = BTreeMap<String, VolumeContent>;

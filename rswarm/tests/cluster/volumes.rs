@@ -1,0 +1,122 @@
+//! A service with a volume keeps its files, whatever happens to its tasks and hosts.
+
+use libtest_mimic::Failed;
+
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
+
+const CREATE: &str =
+    "service create -q --name db --update-monitor 0s --restart-delay 0s --mount src=data,dst=/data";
+
+/// The number of the host on which the only task of `db` runs.
+fn host_of_db(bed: &Bed) -> Result<u8, Failed> {
+    let task = bed.runs(1, "db", 1)?.remove(0);
+    Ok(task.node.trim_start_matches('h').parse()?)
+}
+
+/// Waits until the output of a command contains a text.
+fn says(bed: &Bed, line: &str, part: &str) -> Outcome {
+    until(&format!("`{line}` says {part}"), PATIENCE, || {
+        let said = bed.ok(1, line)?;
+        Ok(if said.contains(part) { Ok(()) } else { Err(said) })
+    })
+    .map(drop)
+}
+
+/// Updates, a new service, a drain and a lost host: the task is on the host with the files, or waits and says why.
+pub(crate) fn files_stay_with_their_service(bed: &Bed) -> Outcome {
+    bed.ok(
+        1,
+        &format!("{CREATE} --constraint node.hostname==h2 web:v1 sleep 1000000"),
+    )?;
+    let folder = bed.host(2).data().join("volumes/data");
+    std::fs::write(folder.join("_data/rows"), "orders")?;
+    for change in ["--constraint-rm node.hostname==h2", "--force", "--env-add A=1"] {
+        bed.ok(1, &format!("service update -q {change} db"))?;
+        equal(change, host_of_db(bed)?, 2)?;
+    }
+    bed.ok(1, "service rm db")?;
+    bed.ok(2, "volume prune -a -f")?;
+    bed.ok(1, &format!("{CREATE} web:v1 sleep 1000000"))?;
+    equal("host of the new service", host_of_db(bed)?, 2)?;
+    bed.refused(1, "volume reset -f data", "in use by task db.1")?;
+
+    let drain = bed.types(1, "node drain h2 --wait --timeout 1m")?;
+    contains(
+        &drain.all(),
+        "service db stops, and waits until h2 is active again",
+    )?;
+    says(
+        bed,
+        "service ps --no-trunc db",
+        "waits for volume data on h2, which is drained",
+    )?;
+    bed.ok(1, "node update --availability active h2")?;
+    equal("host after the drain", host_of_db(bed)?, 2)?;
+
+    bed.hosts.isolate(&[bed.host(2)])?;
+    says(
+        bed,
+        "service why db",
+        "waits for volume data on h2, which is down",
+    )?;
+    says(bed, "volume ls --cluster", "home down")?;
+    bed.hosts.heal()?;
+    equal("host after its return", host_of_db(bed)?, 2)?;
+    equal("containers of db", bed.all_containers("db")?.len(), 1)?;
+    equal(
+        "the files",
+        std::fs::read_to_string(folder.join("_data/rows"))?.as_str(),
+        "orders",
+    )
+}
+
+/// A home that has lost its folder starts no task. An operator chooses other files, or none.
+pub(crate) fn lost_files_need_an_operator(bed: &Bed) -> Outcome {
+    let folder = |host: u8| bed.host(host).data().join("volumes/data");
+    bed.ok(2, "volume create data")?;
+    std::fs::write(folder(2).join("_data/rows"), "orders")?;
+    says(bed, "volume ls --cluster --format {{.Copies}}", "h2")?;
+    bed.ok(1, &format!("{CREATE} web:v1 sleep 1000000"))?;
+    equal("the host with the files", host_of_db(bed)?, 2)?;
+    let scale = |replicas: usize| -> Outcome {
+        bed.ok(1, &format!("service scale -d db={replicas}"))?;
+        if replicas == 0 {
+            until("db has no tasks", PATIENCE, || {
+                Ok(is(bed.tasks(1, "db")?.len(), 0))
+            })?;
+        }
+        Ok(())
+    };
+
+    scale(0)?;
+    bed.ok(1, "volume create data")?;
+    std::fs::rename(folder(2).join("_data/rows"), folder(1).join("_data/rows"))?;
+    std::fs::remove_dir_all(folder(2))?;
+    scale(1)?;
+    says(
+        bed,
+        "service why db",
+        "the data of volume data is not on its node any more",
+    )?;
+    equal("an empty folder was made", folder(2).exists(), false)?;
+    scale(0)?;
+    says(bed, "volume ls --cluster --format {{.Copies}}", "h1")?;
+    bed.ok(1, "volume adopt data h1")?;
+    scale(1)?;
+    equal("the adopted host", host_of_db(bed)?, 1)?;
+
+    scale(0)?;
+    bed.ok(1, "volume reset -f data")?;
+    scale(1)?;
+    let home = host_of_db(bed)?;
+    equal(
+        "rows after the reset",
+        folder(home).join("_data/rows").exists(),
+        false,
+    )?;
+    bed.refused(1, "volume rm --cluster data", "in use by service db")?;
+    scale(0)?;
+    bed.ok(1, "service rm db")?;
+    bed.ok(1, "volume rm --cluster data")?;
+    equal("the folder after the removal", folder(home).exists(), false)
+}
