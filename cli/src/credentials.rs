@@ -46,12 +46,24 @@ fn key(registry: &str) -> &str {
     if registry == HUB { HUB_KEY } else { registry }
 }
 
+/// Returns the home folder of the user. Without `HOME` it reads `/etc/passwd` itself, because glibc would load libraries
+/// of the host for that.
+fn home_folder() -> Option<PathBuf> {
+    if let Some(home) = std::env::var_os("HOME").filter(|home| !home.is_empty()) {
+        return Some(home.into());
+    }
+    let user = rustix::process::getuid().as_raw().to_string();
+    let users = fs::read_to_string("/etc/passwd").ok()?;
+    let own = users.lines().find(|line| line.split(':').nth(2) == Some(&user))?;
+    own.split(':').nth(5).map(PathBuf::from)
+}
+
 impl DockerConfig {
     /// Reads the configuration file. A missing file counts as empty.
     pub(crate) fn read() -> Result<Self, Fail> {
         let folder = match std::env::var_os("DOCKER_CONFIG").filter(|f| !f.is_empty()) {
             Some(folder) => PathBuf::from(folder),
-            None => std::env::home_dir()
+            None => home_folder()
                 .unwrap_or_else(|| PathBuf::from("/"))
                 .join(".docker"),
         };

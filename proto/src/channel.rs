@@ -175,7 +175,7 @@ async fn dial(address: &str, name: String, config: Arc<ClientConfig>) -> Result<
         source,
     };
     let late = || io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 s");
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(address))
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, resolver::connect(address))
         .await
         .map_err(|_| unreachable(late()))?
         .map_err(unreachable)?;

@@ -2,7 +2,7 @@
 //! or host (`eth0`, `eth0:2377`). Otherwise, it is the address from which this host sends packets to the other hosts.
 //! The address may change with each DHCP lease.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 fn name_and_port(text: &str) -> (&str, Option<&str>) {
     match text.rsplit_once(':') {
@@ -48,9 +48,8 @@ pub fn looked_up(text: &str) -> Result<String, String> {
     let (name, port) = name_and_port(&text);
     let wrong =
         |why: String| format!("{name} is neither an interface nor a host name with an address: {why}");
-    let found = (name, 0u16).to_socket_addrs().map_err(|e| wrong(e.to_string()))?;
+    let mut all = resolver::lookup_blocking(name).map_err(|e| wrong(e.to_string()))?;
     // Prefer IPv4 addresses.
-    let mut all: Vec<IpAddr> = found.map(|address| address.ip()).collect();
     all.sort_by_key(IpAddr::is_ipv6);
     let ip = *all
         .first()

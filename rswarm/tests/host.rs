@@ -22,6 +22,8 @@ mod docker_api;
 mod git_server;
 #[path = "host/host_network.rs"]
 mod host_network;
+#[path = "host/name_lookups.rs"]
+mod name_lookups;
 #[path = "host/proxy.rs"]
 mod proxy;
 #[path = "host/repository.rs"]
@@ -115,6 +117,7 @@ fn main() -> ExitCode {
             "Rust's package for Docker manages and builds",
             bollard_client::manages,
         ),
+        ("a name lookup loads no library", name_lookups::load_no_library),
         ("a console attaches over a web socket", web_socket::attaches),
         (
             "a network of a host has the chosen addresses",

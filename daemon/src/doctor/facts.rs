@@ -18,7 +18,7 @@ use proto::control::control_client::ControlClient;
 use proto::control::{GetInfoRequest, ListRequest};
 use proto::types::Kind;
 use runtime::{ContainerConfig, Runtime, RuntimeConfig};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use super::checks::Facts;
 
@@ -205,7 +205,7 @@ async fn nodes(socket: &Path) -> Result<Vec<(String, bool)>, Box<dyn std::error:
         if node.id.to_string() == own || address.is_empty() {
             continue;
         }
-        let connected = tokio::time::timeout(NODE_LIMIT, TcpStream::connect(address)).await;
+        let connected = tokio::time::timeout(NODE_LIMIT, resolver::connect(address)).await;
         let name = format!("{} ({address})", node.description.hostname);
         found.push((name, matches!(connected, Ok(Ok(_)))));
     }

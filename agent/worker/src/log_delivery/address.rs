@@ -1,12 +1,11 @@
 //! Addresses of systems that receive logs, such as `udp://10.0.0.1:514` or `unix:///dev/log`, and connections to them.
 
 use std::io;
-use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream};
+use tokio::net::{UdpSocket, UnixDatagram, UnixStream};
 
 /// Longest wait for a connection, and for the other side to take a message.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -68,13 +67,13 @@ impl Address {
     async fn open(&self) -> io::Result<Link> {
         match self {
             Self::Udp(host) => {
-                let target = resolve(host).await?;
+                let target = resolver::socket_addresses(host).await?[0];
                 let own = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
                 let socket = UdpSocket::bind(own).await?;
                 socket.connect(target).await?;
                 Ok(Link::Udp(socket))
             }
-            Self::Tcp(host) => Ok(Link::Stream(Box::new(TcpStream::connect(host).await?))),
+            Self::Tcp(host) => Ok(Link::Stream(Box::new(resolver::connect(host).await?))),
             Self::Unix(path) => {
                 let socket = UnixDatagram::unbound()?;
                 match socket.connect(path) {
@@ -88,13 +87,6 @@ impl Address {
             }
         }
     }
-}
-
-async fn resolve(host: &str) -> io::Result<std::net::SocketAddr> {
-    let host = host.to_owned();
-    let found = tokio::task::spawn_blocking(move || host.to_socket_addrs().map(|mut all| all.next()));
-    let found = found.await.map_err(io::Error::other)??;
-    found.ok_or_else(|| io::Error::other("the name has no address"))
 }
 
 impl Connection {

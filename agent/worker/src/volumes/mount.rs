@@ -3,7 +3,6 @@
 
 use std::ffi::CString;
 use std::io;
-use std::net::ToSocketAddrs;
 use std::path::Path;
 
 use model::spec::VolumeMount;
@@ -111,12 +110,9 @@ fn with_address(mount: &VolumeMount, data: &str) -> Result<String, String> {
     for option in &mut options {
         if let Some(server) = option.strip_prefix("addr=") {
             let server = server.trim_start_matches('[').trim_end_matches(']');
-            let found = (server, 0u16).to_socket_addrs().map(|mut all| all.next());
-            let found = found
+            let found = resolver::lookup_blocking(server)
                 .map_err(|e| format!("cannot resolve the host name of the file server {server}: {e}"))?;
-            let found = found
-                .ok_or_else(|| format!("the host name of the file server {server} has no IP address"))?;
-            *option = format!("addr={}", found.ip());
+            *option = format!("addr={}", found[0]);
         }
     }
     Ok(options.join(","))

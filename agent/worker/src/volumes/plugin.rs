@@ -114,7 +114,7 @@ impl Plugin {
             .map_err(|e| failed(e.to_string()))?
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
-        let builder = reqwest::Client::builder()
+        let builder = resolver::http_client()
             .tls_backend_preconfigured(tls)
             .no_proxy()
             .timeout(CALL_LIMIT);
