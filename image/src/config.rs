@@ -103,7 +103,104 @@ pub(crate) struct ConfigDocument {
     pub(crate) other: Map<String, Value>,
 }
 
+/// The keys of each object in a config, as the specification writes them.
+const DOCUMENT_KEYS: &[&str] = &[
+    "created",
+    "author",
+    "architecture",
+    "variant",
+    "os",
+    "config",
+    "rootfs",
+    "history",
+];
+const CONFIG_KEYS: &[&str] = &[
+    "User",
+    "ExposedPorts",
+    "Env",
+    "Entrypoint",
+    "Cmd",
+    "Volumes",
+    "WorkingDir",
+    "Labels",
+    "StopSignal",
+    "Healthcheck",
+    "OnBuild",
+    "Shell",
+];
+const HEALTHCHECK_KEYS: &[&str] = &[
+    "Test",
+    "Interval",
+    "Timeout",
+    "Retries",
+    "StartPeriod",
+    "StartInterval",
+];
+const ROOTFS_KEYS: &[&str] = &["type", "diff_ids"];
+const HISTORY_KEYS: &[&str] = &["created", "created_by", "author", "comment", "empty_layer"];
+
+/// Gives the known keys of an object their proper case, and removes those whose value is `null`.
+fn normalise_keys(object: &mut Value, keys: &[&str]) {
+    let Value::Object(fields) = object else { return };
+    for key in keys {
+        let spellings: Vec<String> = fields
+            .keys()
+            .filter(|k| k.eq_ignore_ascii_case(key))
+            .cloned()
+            .collect();
+        let values = spellings
+            .iter()
+            .filter_map(|spelling| Some((spelling == key, fields.remove(spelling)?)));
+        let best = values
+            .filter(|(_, value)| !value.is_null())
+            .max_by_key(|(is_proper, _)| *is_proper);
+        if let Some((_, value)) = best {
+            fields.insert((*key).to_owned(), value);
+        }
+    }
+}
+
+/// Replaces each `null` among the values of an object with `empty`.
+fn fill_nulls(object: Option<&mut Value>, empty: &Value) {
+    let values = object
+        .and_then(Value::as_object_mut)
+        .into_iter()
+        .flat_map(Map::values_mut);
+    values
+        .filter(|value| value.is_null())
+        .for_each(|value| value.clone_from(empty));
+}
+
 impl ConfigDocument {
+    /// Parses a config as Docker does: the case of keys does not matter, and `null` is an empty value.
+    pub(crate) fn read(text: &[u8]) -> serde_json::Result<Self> {
+        let mut document: Value = serde_json::from_slice(text)?;
+        normalise_keys(&mut document, DOCUMENT_KEYS);
+        if let Some(config) = document.get_mut("config") {
+            normalise_keys(config, CONFIG_KEYS);
+            fill_nulls(config.get_mut("Labels"), &Value::from(""));
+            fill_nulls(config.get_mut("ExposedPorts"), &Map::new().into());
+            fill_nulls(config.get_mut("Volumes"), &Map::new().into());
+        }
+        for (place, keys) in [
+            ("/config/Healthcheck", HEALTHCHECK_KEYS),
+            ("/rootfs", ROOTFS_KEYS),
+        ] {
+            if let Some(object) = document.pointer_mut(place) {
+                normalise_keys(object, keys);
+            }
+        }
+        for step in document
+            .get_mut("history")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            normalise_keys(step, HISTORY_KEYS);
+        }
+        serde_json::from_value(document)
+    }
+
     /// Returns the labels of the image.
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
         let config = self.config.as_ref();
@@ -157,6 +254,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn keys_may_have_any_case_and_values_may_be_null() {
+        let read = |config: &str| {
+            let text = format!(
+                r#"{{"OS":"linux","architecture":null,"Config":{config},"RootFS":{{"Diff_IDs":["a"]}}}}"#
+            );
+            serde_json::to_value(ConfigDocument::read(text.as_bytes()).unwrap()).unwrap()
+        };
+        for (odd, usual) in [
+            (
+                r#"{"user":"app","cmd":["a"],"ENV":["A=1"]}"#,
+                r#"{"User":"app","Cmd":["a"],"Env":["A=1"]}"#,
+            ),
+            (r#"{"User":null,"WorkingDir":null,"StopSignal":null}"#, "{}"),
+            (r#"{"User":null,"user":"app"}"#, r#"{"User":"app"}"#),
+            (
+                r#"{"healthcheck":{"test":["NONE"],"Retries":null}}"#,
+                r#"{"Healthcheck":{"Test":["NONE"]}}"#,
+            ),
+            (
+                r#"{"Labels":{"a":null},"Volumes":{"/a":null}}"#,
+                r#"{"Labels":{"a":""},"Volumes":{"/a":{}}}"#,
+            ),
+        ] {
+            assert_eq!(read(odd), read(usual), "{odd}");
+        }
+        assert_eq!(read("{}")["rootfs"]["diff_ids"][0], "a");
+    }
+
+    #[test]
     fn a_document_preserves_unknown_fields() {
         let text = r#"{
             "created": "2024-05-01T00:00:00Z", "author": "shop", "architecture": "arm64", "variant": "v8", "os": "linux",
@@ -166,7 +292,7 @@ mod tests {
             "rootfs": {"type": "layers", "diff_ids": ["sha256:00"]},
             "history": [{"created": "2024-05-01T00:00:00Z", "created_by": "COPY a /", "comment": "c"}, {"empty_layer": true}]
         }"#;
-        let document: ConfigDocument = serde_json::from_str(text).expect("it is read");
+        let document: ConfigDocument = ConfigDocument::read(text.as_bytes()).expect("it is read");
         let written = serde_json::to_value(&document).expect("it is written");
         assert_eq!(written, serde_json::from_str::<Value>(text).expect("JSON"));
     }

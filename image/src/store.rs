@@ -485,7 +485,7 @@ impl ImageStore {
         }
         let path = self.config_path(id);
         let text = fs::read(&path).map_err(at(&path))?;
-        let document: Arc<ConfigDocument> = serde_json::from_slice(&text)
+        let document: Arc<ConfigDocument> = ConfigDocument::read(&text)
             .map(Arc::new)
             .map_err(|e| StoreError::Config(format!("{}: {e}", path.display())))?;
         let mut known = self.inner.configs.lock();
@@ -634,7 +634,7 @@ pub fn id_of(config: &[u8]) -> String {
 
 /// Whether this host can run an image with this config. If the config names no platform, the image counts as suitable.
 pub fn runs_here(config: &[u8]) -> bool {
-    let Ok(document) = serde_json::from_slice::<ConfigDocument>(config) else {
+    let Ok(document) = ConfigDocument::read(config) else {
         return true;
     };
     let own = Platform {
@@ -651,7 +651,7 @@ pub fn runs_here(config: &[u8]) -> bool {
 
 /// Parses the config of an image, and checks its list of layers.
 pub(crate) fn parse(config: &[u8]) -> Result<ConfigDocument, StoreError> {
-    let document: ConfigDocument = serde_json::from_slice(config)
+    let document = ConfigDocument::read(config)
         .map_err(|e| StoreError::Config(format!("the image config is invalid: {e}")))?;
     check(&document)?;
     Ok(document)

@@ -805,3 +805,57 @@ fn pruning_removes_images_without_a_name_and_frees_their_layers() {
     );
     assert!(store.list().is_empty());
 }
+
+#[test]
+fn layers_of_unusual_builders_are_unpacked() {
+    if !is_root() {
+        return;
+    }
+    let file = (&b"a"[..], FILE, &b"hi"[..], "");
+    let mark = b"38 SCHILY.xattr.user.overlay.impure=y\n";
+    let link = |name: &'static [u8], target| (name, tar::EntryType::Link, &b""[..], target);
+    let device = (&b"null"[..], tar::EntryType::Char, &b""[..], "");
+    for (what, layer) in [
+        ("no padding at the end", tar_of(&[file])[..514].to_vec()),
+        (
+            "marks of an overlay without root",
+            tar_of(&[(b"x", tar::EntryType::XHeader, mark, ""), file]),
+        ),
+        (
+            "hard links to a device",
+            tar_of(&[device, link(b"b", "./null"), link(b"c", "b"), file]),
+        ),
+    ] {
+        let (_dir, store) = store();
+        let folder = unpacked(&store, &layer);
+        assert_eq!(fs::read(folder.join("a")).unwrap(), b"hi", "{what}");
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1, "{what}");
+        assert!(
+            rustix::fs::lgetxattr(folder.join("a"), "user.overlay.impure", &mut [0; 8]).is_err(),
+            "{what}"
+        );
+    }
+    let (_dir, store) = store();
+    assert!(refused(&store, &saved(&tar_of(&[file])[..513])).contains("incomplete"));
+}
+
+#[test]
+fn archives_in_xz_and_bzip2_are_imported() {
+    use base64::Engine;
+    if !is_root() {
+        return;
+    }
+    // Each is a tar with the file `a`.
+    for packed in [
+        "/Td6WFoAAATm1rRGAgAhAQwAAACPmEGc4Af/ADpdADCAM1AYaImC7aeAafrabh37Vt2UQ54+8kwGpJ1ipUzGTaqreU0GlzHZmgURzLZZUq5Si6W+mN8MlAAAAADCyAet9tWKdAABVoAQAAAAOth9+LHEZ/sCAAAAAARZWg==",
+        "QlpoMTFBWSZTWf9zkwIAACzbgMmAQAB1AAAA4GAeAAgIIABUQhoNDQaeoJKbVDRp6nqAfcXdmjlgh9TcnGegiwW3hKJgRTRFViGhE4foAqZ/F3JFOFCQ/3OTAg==",
+    ] {
+        let packed = base64::engine::general_purpose::STANDARD.decode(packed).unwrap();
+        let (_dir, store) = store();
+        let id = store.import(&packed[..], &ImportRequest::default()).unwrap();
+        assert_eq!(
+            fs::read(store.resolve(&id).unwrap().layers[0].join("a")).unwrap(),
+            b"hi"
+        );
+    }
+}

@@ -38,7 +38,7 @@ impl ImageStore {
         let name = name.map_err(StoreError::from)?;
         let config = change_config(ImageConfig::default(), &request.changes)?;
         let mut job = self.layer_job();
-        let layer = job.add_unknown(compress::open(source).map_err(LoadError::Read)?)?;
+        let layer = job.add_unknown(compress::open_archive(source).map_err(LoadError::Read)?)?;
         let now = DateTime::<Utc>::from(SystemTime::now());
         let now = Some(now.to_rfc3339_opts(SecondsFormat::AutoSi, true));
         let platform = request.platform.clone().unwrap_or_else(Platform::host);

@@ -1,4 +1,4 @@
-//! Decompresses gzip and zstd streams, and reads uncompressed streams unchanged. The first bytes of a stream tell its
+//! Decompresses gzip, zstd, xz and bzip2 streams, and reads uncompressed streams unchanged. The first bytes of a stream tell its
 //! format. A small stream that expands to a huge size (a decompression bomb) is refused early.
 
 use std::cell::Cell;
@@ -16,16 +16,26 @@ pub(crate) const LIMIT: &str = "E_LAYER_LIMIT";
 
 /// Decompresses a stream. The format may be gzip, zstd or uncompressed.
 pub(crate) fn open<'a>(source: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    decompress(source, RATIO_FROM)
+    decompress(source, RATIO_FROM, false)
+}
+
+/// Decompresses an archive of a user, like [`open`]. It may also have the formats xz and bzip2, for which layers have no
+/// media type.
+pub(crate) fn open_archive<'a>(source: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    decompress(source, RATIO_FROM, true)
 }
 
 /// Decompresses a layer of the store, like [`open`]. The compression ratio was checked when the store
 /// received the layer.
 pub(crate) fn open_stored<'a>(source: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    decompress(source, u64::MAX)
+    decompress(source, u64::MAX, false)
 }
 
-fn decompress<'a>(mut source: impl Read + 'a, ratio_from: u64) -> io::Result<Box<dyn Read + 'a>> {
+fn decompress<'a>(
+    mut source: impl Read + 'a,
+    ratio_from: u64,
+    is_archive: bool,
+) -> io::Result<Box<dyn Read + 'a>> {
     let mut magic = [0u8; 6];
     let mut have = 0;
     while have < magic.len() {
@@ -51,6 +61,10 @@ fn decompress<'a>(mut source: impl Read + 'a, ratio_from: u64) -> io::Result<Box
     let plain: Box<dyn Read + 'a> = match magic {
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(counted)),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::stream::read::Decoder::new(counted)?),
+        [0xfd, b'7', b'z', b'X', b'Z', 0] if is_archive => {
+            Box::new(lzma_rust2::XzReader::new(io::BufReader::new(counted), true))
+        }
+        [b'B', b'Z', b'h', ..] if is_archive => Box::new(bzip2_rs::DecoderReader::new(counted)),
         [0xfd, b'7', b'z', b'X', b'Z', 0] => return unsupported("xz"),
         [b'B', b'Z', b'h', ..] => return unsupported("bzip2"),
         _ => return Ok(Box::new(counted)),

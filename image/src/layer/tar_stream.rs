@@ -245,6 +245,16 @@ impl<R: Read> TarStream<R> {
         Ok(())
     }
 
+    /// Skips the padding after the completely read content of a file, and accepts the end of the bytes there. Some
+    /// builders end a layer with the last byte of its last file.
+    pub(crate) fn skip_optional_padding(&mut self) -> Result<(), UnpackError> {
+        if self.content == 0 {
+            let padding = std::mem::take(&mut self.padding);
+            io::copy(&mut (&mut self.source).take(padding), &mut io::sink()).map_err(unreadable)?;
+        }
+        Ok(())
+    }
+
     fn block(&mut self) -> Result<Option<[u8; 512]>, UnpackError> {
         let mut block = [0; 512];
         let mut have = 0;

@@ -5,6 +5,7 @@
 //! (kernel: filesystems/overlayfs.rst). A whiteout hides files of the layers below, but never deletes a file of its own
 //! layer, whatever the order of the files in the archive is.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -26,6 +27,8 @@ const ENTRIES_MAX: u64 = 2_000_000;
 const BYTES_MAX: u64 = 64 << 30;
 /// Maximum length of a path in the archive in bytes, as in the kernel.
 const NAME_MAX: usize = 4096;
+/// Maximum number of skipped device files whose names are remembered. A full `/dev` of old systems has some thousands.
+const DEVICES_MAX: usize = 10_000;
 /// Size in bytes of the buffer for copying the content of files.
 const BUFFER: usize = 128 << 10;
 /// Start of the file name of a whiteout, which marks a file of the layers below as deleted.
@@ -73,6 +76,7 @@ pub(crate) fn unpack(source: impl Read, into: &Path) -> Result<String, UnpackErr
         folders: Vec::new(),
         buffer: vec![0; BUFFER],
         without_xattrs: 0,
+        devices: BTreeSet::new(),
     };
     let mut archive = TarStream::new(&mut hashing);
     let mut count = 0;
@@ -84,6 +88,7 @@ pub(crate) fn unpack(source: impl Read, into: &Path) -> Result<String, UnpackErr
         }
         count += 1;
         tree.place(&entry, &mut archive)?;
+        archive.skip_optional_padding()?;
     }
     // The digest includes the padding after the last entry.
     io::copy(&mut hashing, &mut io::sink()).map_err(whole)?;
@@ -133,6 +138,8 @@ struct TargetFolder {
     buffer: Vec<u8>,
     /// Number of files that lost their extended attributes, because the disk does not support them.
     without_xattrs: u64,
+    /// Names of the skipped device files. Hard links to them are skipped too.
+    devices: BTreeSet<Vec<u8>>,
 }
 
 impl TargetFolder {
@@ -214,7 +221,14 @@ impl TargetFolder {
                 rustix::fs::unlinkat(&folder, last, AtFlags::empty()).map_err(|e| io(e.into()))?;
             }
         }
-        match entry.kind {
+        self.devices.remove(&name);
+        let is_device_link =
+            entry.kind == TarEntryKind::HardLink && self.devices.contains(&inside(&entry.target)?);
+        match if is_device_link {
+            TarEntryKind::Device
+        } else {
+            entry.kind
+        } {
             TarEntryKind::Folder => {
                 if found != Existing::Folder {
                     make_folder(folder.as_fd(), last).map_err(io)?;
@@ -262,7 +276,12 @@ impl TargetFolder {
                 .map_err(io::Error::from)
                 .and_then(|()| attributes.apply_by_name(folder.as_fd(), last))
                 .map_err(io),
-            TarEntryKind::Device => Ok(()),
+            TarEntryKind::Device => {
+                if self.devices.len() < DEVICES_MAX {
+                    self.devices.insert(name);
+                }
+                Ok(())
+            }
         }
     }
 
@@ -400,10 +419,14 @@ impl<'e> Attributes<'e> {
         };
         let mut xattrs = Vec::new();
         for (name, value) in &entry.xattrs {
-            if name.starts_with("trusted.overlay") || name.starts_with("user.overlay") {
+            if name.starts_with("trusted.overlay") {
                 return Err(UnpackError::Format(format!(
                     "the archive contains the extended attribute {name}, which is not allowed, because it would control overlayfs"
                 )));
+            }
+            // Builders without root leave these behind. Only an overlay that is mounted with `userxattr` reads them.
+            if name.starts_with("user.overlay.") {
+                continue;
             }
             if name.starts_with("user.") || name == "security.capability" {
                 xattrs.push((name.as_str(), value.as_slice()));
