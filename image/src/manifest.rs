@@ -1,9 +1,11 @@
 //! Parses the manifests and indexes of images, and selects an image for a platform. A manifest lists the layers of one
 //! image, and an index lists the images of one name for several platforms.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::digest::is_digest;
+use crate::digest::{digest_of, is_digest};
 use crate::platform::Platform;
 
 /// Media type of an image manifest in the format of Docker, which every registry and client supports.
@@ -18,6 +20,8 @@ pub(super) const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json";
 /// Maximum number of layers in a manifest, or of images in an index.
 const PARTS_MAX: usize = 10_000;
+/// Maximum number of indexes above a stored manifest. A pull reads no more documents than this.
+const DEPTH_MAX: usize = 32;
 
 /// Refers to a config, a layer or a manifest by its digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,44 +146,85 @@ impl ManifestDocument {
     }
 }
 
-/// Selects the image for a platform from the entries of an index. Signatures, attestations and other artifacts are
-/// ignored.
+/// Returns the entries of an index that may lead to the image for a platform. Signatures, attestations and other
+/// artifacts are ignored.
 ///
-/// If the platform can run several of the images, the one with the best [`Platform::rank`] is selected.
-pub(crate) fn choose<'a>(manifests: &'a [Descriptor], wanted: &Platform) -> Option<&'a Descriptor> {
-    images(manifests)
-        .filter_map(|(descriptor, platform)| Some((wanted.rank(platform)?, descriptor)))
-        // Of equal candidates this takes the first one, as Docker does.
-        .min_by_key(|(rank, _)| *rank)
-        .map(|(_, descriptor)| descriptor)
+/// The entry with the best [`Platform::rank`] is the first, and entries that name no platform are the last.
+pub(crate) fn candidates<'a>(manifests: &'a [Descriptor], wanted: &Platform) -> Vec<&'a Descriptor> {
+    let mut ranked: Vec<_> = images(manifests)
+        .filter_map(|entry| Some((wanted.rank(entry.platform.as_ref()?)?, entry)))
+        .collect();
+    // Equal candidates keep their order, so the first one is taken, as in Docker.
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let unnamed = images(manifests).filter(|entry| entry.platform.is_none());
+    ranked
+        .into_iter()
+        .map(|(_, entry)| entry)
+        .chain(unnamed)
+        .collect()
 }
 
-fn images(manifests: &[Descriptor]) -> impl Iterator<Item = (&Descriptor, &Platform)> {
+fn images(manifests: &[Descriptor]) -> impl Iterator<Item = &Descriptor> {
+    let unknown = |p: &Platform| p.os == "unknown" || p.architecture == "unknown";
     manifests
         .iter()
-        .filter(|d| d.artifact_type.is_none())
+        .filter(|d| !d.artifact_type.as_deref().is_some_and(is_artifact))
         .filter(|d| {
             let annotations = d.annotations.as_ref();
             !annotations.is_some_and(|a| a.contains_key("vnd.docker.reference.type"))
         })
-        .filter_map(|d| Some((d, d.platform.as_ref()?)))
-        .filter(|(_, p)| p.os != "unknown" && p.architecture != "unknown")
+        .filter(move |d| !d.platform.as_ref().is_some_and(unknown))
 }
 
-/// Returns the platforms for which an index has an image.
+/// Whether a media type belongs to an artifact and not to an image. Some builders give each image the type of its config.
+pub(crate) fn is_artifact(media_type: &str) -> bool {
+    !matches!(
+        media_type,
+        "" | "application/vnd.oci.image.config.v1+json" | "application/vnd.docker.container.image.v1+json"
+    )
+}
+
+/// Returns the platforms that the entries of an index name.
+pub(crate) fn platforms(manifests: &[Descriptor]) -> Vec<Platform> {
+    images(manifests)
+        .filter_map(|entry| entry.platform.clone())
+        .collect()
+}
+
+/// Returns all platforms for which an index has an image. The list is empty if an entry does not name its platform.
 pub(crate) fn platforms_of(manifests: &[Descriptor]) -> Vec<Platform> {
-    images(manifests).map(|(_, platform)| platform.clone()).collect()
+    let all: Option<_> = images(manifests).map(|entry| entry.platform.clone()).collect();
+    all.unwrap_or_default()
 }
 
-/// Returns the platforms in an index as text for an error message.
-pub(crate) fn platforms(manifests: &[Descriptor]) -> String {
-    let mut all: Vec<String> = images(manifests).map(|(_, p)| p.to_string()).collect();
-    all.dedup();
-    if all.is_empty() {
-        "none".into()
-    } else {
-        all.join(", ")
+/// Returns the documents that lead from `digest` to the image `id`: the indexes, and last its manifest. They prove that
+/// the digest means this image. `read` returns the document with a digest.
+pub(crate) fn path_to_image(
+    read: &dyn Fn(&str) -> Option<Vec<u8>>,
+    digest: &str,
+    id: &str,
+) -> Option<Vec<Vec<u8>>> {
+    let (mut path, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut open = vec![(digest.to_owned(), 0)];
+    while let Some((digest, depth)) = open.pop() {
+        if depth > DEPTH_MAX || !seen.insert(digest.clone()) {
+            continue;
+        }
+        let Some(text) = read(&digest).filter(|text| digest_of(text) == digest) else {
+            continue;
+        };
+        let document = ManifestDocument::read(&text);
+        path.truncate(depth);
+        path.push(text);
+        match document {
+            Ok(ManifestDocument::Manifest { config, .. }) if config.digest == id => return Some(path),
+            Ok(ManifestDocument::Index(parts)) => {
+                open.extend(parts.into_iter().rev().map(|part| (part.digest, depth + 1)))
+            }
+            Ok(ManifestDocument::Manifest { .. }) | Err(_) => {}
+        }
     }
+    None
 }
 
 #[cfg(test)]
@@ -228,10 +273,14 @@ mod tests {
             ("linux/riscv64", None),
             ("unknown/unknown", None),
         ] {
-            let chosen = choose(&manifests, &wanted.parse().unwrap());
+            let chosen = candidates(&manifests, &wanted.parse().unwrap()).first().copied();
             assert_eq!(chosen, place.map(|p| &manifests[p]), "{wanted}");
         }
-        assert!(platforms(&manifests).ends_with("linux/arm64/v8, windows/amd64"));
+        assert_eq!(
+            platforms(&manifests).len(),
+            all.len() - 1,
+            "unknown is no platform"
+        );
         assert!("a/b/c/d".parse::<Platform>().is_err() && "li nux/x".parse::<Platform>().is_err());
     }
 

@@ -4,10 +4,12 @@ mod auth;
 mod error;
 mod file;
 mod http;
+mod proxy;
 mod pull;
 mod push;
 mod search;
 mod settings;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +29,7 @@ use crate::digest::{digest_of, is_digest};
 use crate::manifest::{self, ManifestDocument};
 use crate::platform::Platform;
 use crate::reference::Reference;
-use crate::store::parse;
+use crate::store::{ImageStore, parse};
 use http::{Http, RegistryRequest, RegistrySession, document};
 use pull::fetch_config;
 
@@ -116,6 +118,19 @@ struct FoundManifest {
     document: ManifestDocument,
 }
 
+impl FoundManifest {
+    /// Returns the document with this digest if the store has it.
+    fn stored(store: &ImageStore, digest: &str) -> Option<Self> {
+        let text = is_digest(digest).then(|| store.manifest(digest))??;
+        let document = ManifestDocument::read(&text).ok()?;
+        (digest_of(&text) == digest).then(|| Self {
+            text,
+            digest: digest.to_owned(),
+            document,
+        })
+    }
+}
+
 impl Registries {
     /// Creates the client for registries with the given settings.
     pub fn new(settings: RegistrySettings) -> Self {
@@ -156,7 +171,7 @@ impl Registries {
         credentials: Option<&RegistryLogin>,
     ) -> Result<RegistryImage, RegistryError> {
         let (session, repository) = (self.session(reference, credentials), reference.repository());
-        let found = fetch_manifest(&session, repository, wanted(reference), &|_, _| {}).await?;
+        let found = fetch_manifest(&session, repository, wanted(reference), None, &|_, _| {}).await?;
         let platforms = match &found.document {
             ManifestDocument::Index(manifests) => manifest::platforms_of(manifests),
             ManifestDocument::Manifest { config, .. } => {
@@ -216,10 +231,14 @@ fn next_page(link: &str) -> Option<String> {
 }
 
 /// Fetches the manifest or index for a tag or digest from the first host of the registry that has it.
+///
+/// With a `store`, the host is first asked only for the digest, and a stored document with this digest is used. Docker
+/// Hub does not count this request against its limit.
 async fn fetch_manifest(
     session: &RegistrySession,
     repository: &str,
     wanted: &str,
+    store: Option<&ImageStore>,
     waits: http::OnBusy<'_>,
 ) -> Result<FoundManifest, RegistryError> {
     let scope = format!("repository:{repository}:pull");
@@ -231,6 +250,28 @@ async fn fetch_manifest(
             ..RegistryRequest::get(&path, &scope)
         };
         let found = async {
+            if let Some(store) = store {
+                let head = RegistryRequest {
+                    method: reqwest::Method::HEAD,
+                    accept: manifest::ACCEPTED,
+                    ..RegistryRequest::get(&path, &scope)
+                };
+                match session.ask(&endpoint, &head, waits).await {
+                    Ok(answer) => {
+                        let digest = answer
+                            .headers()
+                            .get("docker-content-digest")
+                            .and_then(|d| d.to_str().ok());
+                        let digest = digest.filter(|digest| !is_digest(wanted) || *digest == wanted);
+                        if let Some(found) = digest.and_then(|digest| FoundManifest::stored(store, digest)) {
+                            return Ok(found);
+                        }
+                    }
+                    Err(error) if error.is_outage() => return Err(error),
+                    // Only the response to a GET says what is wrong.
+                    Err(_) => {}
+                }
+            }
             let answer = session.ask(&endpoint, &ask, waits).await?;
             let (host, is_page) = (endpoint.host.clone(), http::is_web_page(answer.headers()));
             if is_page {

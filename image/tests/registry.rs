@@ -1,5 +1,9 @@
 //! Pulls and pushes with a small registry that simulates the failures of real ones.
 
+#[path = "registry/certificates.rs"]
+mod certificates;
+#[path = "registry/habits.rs"]
+mod habits;
 #[path = "registry/server.rs"]
 mod server;
 

@@ -11,12 +11,17 @@ use serde::de::DeserializeOwned;
 
 use super::load::LoadError;
 use crate::digest::{Sha256, is_digest};
+use crate::manifest::is_artifact;
 use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::StoreError;
 
 /// Maximum depth of nested image indexes in an archive. Builders use one index below `index.json`.
 const DEPTH_MAX: usize = 3;
+
+/// Annotation in `index.json` with the names `NAME@DIGEST` of an image, separated by commas. The archive has other
+/// manifests than the registry, so it also contains the documents of the registry, which prove these names.
+pub(super) const PINNED_NAMES: &str = "rswarm.image.pinned-names";
 
 /// An image of the archive that was selected for loading.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +38,8 @@ pub(super) struct ChosenImage {
     /// Digests of the image manifest and of the indexes that contain it. A name such as `name@sha256:…` contains one of
     /// these digests.
     pub(super) digests: Vec<String>,
+    /// Names with the digest of a registry that the archive claims for the image.
+    pub(super) pinned: Vec<Reference>,
 }
 
 /// Returns the content of a JSON file in the archive by its name; `None` if the archive has no such file.
@@ -118,6 +125,7 @@ pub(super) fn choose(documents: Documents<'_>, wanted: &Platform) -> Result<Vec<
                 Some(same) => {
                     same.names.extend(choice.names);
                     same.digests.extend(choice.digests);
+                    same.pinned.extend(choice.pinned);
                     same.bare_tag = same.bare_tag.take().or(choice.bare_tag);
                 }
                 None => chosen.push(choice),
@@ -129,6 +137,8 @@ pub(super) fn choose(documents: Documents<'_>, wanted: &Platform) -> Result<Vec<
         choice.names.dedup();
         choice.digests.sort();
         choice.digests.dedup();
+        choice.pinned.sort();
+        choice.pinned.dedup();
         if !choice.names.is_empty() {
             choice.bare_tag = None;
         }
@@ -178,6 +188,7 @@ fn from_saved(
                 names,
                 bare_tag: None,
                 digests: Vec::new(),
+                pinned: Vec::new(),
             }),
         };
         Ok((title, vec![candidate]))
@@ -204,6 +215,12 @@ fn from_index(
         for choice in found.iter_mut().filter_map(|c| c.choice.as_mut()) {
             choice.names.extend(name.clone());
             choice.bare_tag.clone_from(&short);
+            let pinned = note(PINNED_NAMES).unwrap_or_default();
+            choice.pinned.extend(
+                pinned
+                    .split(',')
+                    .filter_map(|name| name.parse::<Reference>().ok()),
+            );
             if name.is_none() {
                 let hex = choice.config.trim_start_matches("blobs/sha256/");
                 let same = saved.iter().filter(|s| s.config.contains(hex));
@@ -290,6 +307,7 @@ fn images(
                     names: Vec::new(),
                     bare_tag: None,
                     digests,
+                    pinned: Vec::new(),
                 }),
             });
             Ok(())
@@ -298,14 +316,6 @@ fn images(
             "{path} in the archive is neither an index nor a manifest"
         ))),
     }
-}
-
-/// Whether a media type belongs to an artifact and not to an image.
-fn is_artifact(media_type: &str) -> bool {
-    !matches!(
-        media_type,
-        "" | "application/vnd.oci.image.config.v1+json" | "application/vnd.docker.container.image.v1+json"
-    )
 }
 
 /// Returns the platform that an image config names. Missing values are taken from the platform of this host.
@@ -338,7 +348,7 @@ fn parse<T: DeserializeOwned>(text: &[u8], name: &str) -> Result<T, LoadError> {
         .map_err(|e| LoadError::Format(format!("{name} of the archive cannot be read: {e}")))
 }
 
-fn blob(digest: &str) -> Result<String, LoadError> {
+pub(super) fn blob(digest: &str) -> Result<String, LoadError> {
     if !is_digest(digest) {
         let short: String = digest.chars().take(80).collect();
         return Err(LoadError::Format(format!(

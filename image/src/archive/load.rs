@@ -1,5 +1,6 @@
 //! Loads image archives into the store: either all images of an archive or none.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
 
@@ -8,9 +9,10 @@ use super::files::ArchiveFiles;
 use crate::build::WrongChange;
 use crate::layer::UnpackError;
 use crate::layer::compress;
+use crate::manifest::path_to_image;
 use crate::platform::Platform;
 use crate::reference::Reference;
-use crate::store::{ImageStore, StoreError, parse};
+use crate::store::{ImageStore, StoreError, id_of, parse};
 
 /// Why an image archive was not loaded or imported.
 #[derive(Debug, thiserror::Error)]
@@ -108,7 +110,7 @@ impl ImageStore {
         progress: &mut dyn FnMut(&str),
     ) -> Result<Vec<LoadedImage>, LoadError> {
         let scratch = self.scratch()?;
-        let plain = compress::open(source).map_err(LoadError::Read)?;
+        let plain = compress::open_archive(source).map_err(LoadError::Read)?;
         let files = ArchiveFiles::read(plain, &scratch.path)?;
         let images = contents::choose(&|name| files.document(name), platform)?;
         let mut job = self.layer_job();
@@ -132,12 +134,20 @@ impl ImageStore {
                 let plain = compress::open(io::BufReader::new(file)).map_err(LoadError::Read)?;
                 job.add(plain, diff_id)?;
             }
-            ready.push((config, image));
+            let proofs = proofs(&files, &image.pinned, &id_of(&config))?;
+            ready.push((config, image, proofs));
         }
         // The names come last, so that an invalid second image leaves no name of the first.
         let mut loaded = Vec::new();
-        for (config, image) in ready {
-            let ChosenImage { names, digests, .. } = image;
+        for (config, image, proofs) in ready {
+            let ChosenImage {
+                mut names,
+                digests,
+                pinned,
+                ..
+            } = image;
+            names.extend(pinned);
+            self.keep_manifests(proofs.iter().map(Vec::as_slice))?;
             let id = self.add_image_with_digests(&config, &names, &digests)?;
             loaded.push(LoadedImage {
                 id,
@@ -163,4 +173,19 @@ impl ImageStore {
         self.size_of_layers(&parse(config)?.rootfs.diff_ids);
         Ok(id)
     }
+}
+
+/// Returns the documents of the archive which prove that each name with a digest means the image `id`.
+fn proofs(files: &ArchiveFiles, pinned: &[Reference], id: &str) -> Result<Vec<Vec<u8>>, LoadError> {
+    let read = |digest: &str| files.document(&contents::blob(digest).ok()?).ok()?;
+    let mut all = BTreeSet::new();
+    for name in pinned {
+        let path = name.digest().and_then(|digest| path_to_image(&read, digest, id));
+        all.extend(path.ok_or_else(|| {
+            LoadError::Format(format!(
+                "E_DIGEST: the archive gives an image the name {name}, but has no such manifest for it: the archive is damaged or was changed"
+            ))
+        })?);
+    }
+    Ok(all.into_iter().collect())
 }

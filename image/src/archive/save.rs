@@ -9,6 +9,7 @@ use std::io::{self, Read, Write};
 
 use serde_json::{Value, json};
 
+use super::contents::PINNED_NAMES;
 use crate::config::ConfigDocument;
 use crate::digest::digest_of;
 use crate::layer::compress;
@@ -51,6 +52,8 @@ struct SavedImage {
     config: Vec<u8>,
     document: ConfigDocument,
     names: BTreeSet<Reference>,
+    /// Names of the form `NAME@DIGEST`, each with the documents that lead from its digest to the image.
+    pinned: BTreeMap<String, Vec<Vec<u8>>>,
 }
 
 impl ImageStore {
@@ -87,7 +90,9 @@ impl ImageStore {
         ] {
             add(&mut archive, name, text.len() as u64, text.as_bytes())?;
         }
-        for text in manifests.iter().chain(images.values().map(|i| &i.config)) {
+        let proofs = images.values().flat_map(|image| image.pinned.values().flatten());
+        let manifests: BTreeSet<&Vec<u8>> = manifests.iter().chain(proofs).collect();
+        for text in manifests.into_iter().chain(images.values().map(|i| &i.config)) {
             add(
                 &mut archive,
                 &blob(&digest_of(text)),
@@ -144,11 +149,13 @@ impl ImageStore {
                         config,
                         document,
                         names: BTreeSet::new(),
+                        pinned: BTreeMap::new(),
                     };
                     images.insert(id.clone(), saved);
                 }
                 if let Some(saved) = images.get_mut(&id) {
                     saved.names.extend(name);
+                    saved.pinned.extend(self.pinned(text, &id));
                 }
             }
         }
@@ -180,6 +187,16 @@ impl ImageStore {
         let known = self.references();
         let name = wanted.filter(|w| w.digest().is_none() && known.get(&w.to_string()) == Some(&id));
         Ok(vec![(id, name)])
+    }
+
+    /// Returns `NAME@DIGEST` and the documents of the registry if `text` names the image `id` by such a digest.
+    fn pinned(&self, text: &str, id: &str) -> Option<(String, Vec<Vec<u8>>)> {
+        let name: Reference = text.parse().ok()?;
+        let digest = name.digest()?;
+        Some((
+            format!("{}@{digest}", name.name()),
+            self.documents_of(digest, id)?,
+        ))
     }
 
     /// Returns a reader for the uncompressed tar archive of a layer.
@@ -233,15 +250,19 @@ fn documents(images: &BTreeMap<String, SavedImage>, sizes: &BTreeMap<String, u64
         if let Some(variant) = &image.document.variant {
             entry["platform"]["variant"] = json!(variant);
         }
+        if !image.pinned.is_empty() {
+            let names: Vec<&str> = image.pinned.keys().map(String::as_str).collect();
+            entry["annotations"][PINNED_NAMES] = json!(names.join(","));
+        }
         if image.names.is_empty() {
             entries.push(entry.clone());
         }
         for name in &image.names {
             let tag = name.tag().unwrap_or_default();
-            entry["annotations"] = json!({
-                "io.containerd.image.name": format!("{}/{}:{tag}", name.registry(), name.repository()),
-                "org.opencontainers.image.ref.name": tag,
-            });
+            let notes = &mut entry["annotations"];
+            notes["io.containerd.image.name"] =
+                json!(format!("{}/{}:{tag}", name.registry(), name.repository()));
+            notes["org.opencontainers.image.ref.name"] = json!(tag);
             entries.push(entry.clone());
         }
         manifests.push(manifest);

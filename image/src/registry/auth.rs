@@ -137,7 +137,11 @@ impl TokenReply {
     /// when the lifetime of the token starts.
     pub(super) fn grant(self, asked: Instant) -> Option<Authorization> {
         let token = self.token.filter(|t| !t.is_empty()).or(self.access_token)?;
-        let life = self.expires_in.map_or(TOKEN_LIFE, Duration::from_secs);
+        // Some servers write 0 if they name no lifetime.
+        let life = self
+            .expires_in
+            .filter(|seconds| *seconds > 0)
+            .map_or(TOKEN_LIFE, Duration::from_secs);
         let margin = TOKEN_MARGIN.min(life / 2);
         Some(Authorization {
             until: asked.checked_add(life - margin),
@@ -200,6 +204,10 @@ mod tests {
         assert_eq!(
             good_for(r#"{"token":"a","expires_in":4}"#),
             Duration::from_secs(2)
+        );
+        assert_eq!(
+            good_for(r#"{"token":"a","expires_in":0}"#),
+            Duration::from_secs(50)
         );
         assert!(reply(r#"{"token":""}"#).is_none());
         assert_eq!(

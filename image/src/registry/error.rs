@@ -18,13 +18,13 @@ pub enum RegistryError {
         /// Why the connection failed.
         cause: String,
     },
-    /// The certificate of the registry is signed by an unknown authority.
-    #[error(
-        "the certificate of the registry {host} cannot be verified: put the certificate of its authority into /etc/rswarm/certs.d/{host}/ca.crt"
-    )]
+    /// The certificate of the registry is not trusted, or not valid.
+    #[error("the certificate of the registry {host} cannot be verified: {advice}")]
     Certificate {
         /// The registry, as `host[:port]`.
         host: String,
+        /// What the operator can do.
+        advice: String,
         /// The error of the TLS connection.
         #[source]
         source: reqwest::Error,
@@ -140,12 +140,14 @@ pub enum RegistryError {
         address: String,
     },
     /// The registry is busy, and the wait that it asks for is too long.
-    #[error("{host} is busy or limits the number of requests: it asks for a wait of {} s; try again later, or log in for a higher limit", .wait.as_secs())]
+    #[error("{host} is busy or limits the number of requests{}: try again {}, or log in for a higher limit", detail(.message), .wait.map_or("later".to_owned(), |wait| format!("in {} s", wait.as_secs())))]
     Busy {
         /// The host that was asked.
         host: String,
-        /// The wait that the registry asks for.
-        wait: Duration,
+        /// The wait that the registry asks for, if it names one.
+        wait: Option<Duration>,
+        /// The error message of the registry. May be empty.
+        message: String,
     },
     /// The registry did not answer in time.
     #[error("{host} did not answer the request for {what} within {} s: try again later", .limit.as_secs())]
@@ -241,6 +243,17 @@ impl RegistryError {
             | Self::Status { .. }
             | Self::Broken { .. } => true,
         }
+    }
+
+    /// Whether the host is down or busy, so that other requests to it would fail too.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable { .. }
+                | Self::Busy { .. }
+                | Self::Silent { .. }
+                | Self::Status { status: 500.., .. }
+        )
     }
 
     /// Whether the registry said that the image does not exist. A repeated pull fails again then.

@@ -28,10 +28,14 @@ impl Registries {
             if !url.has_host() {
                 return Err(failed(&"the address has no host"));
             }
-            let client = self.http.client(&authority(&url)).map_err(|e| failed(&e))?;
+            let host = authority(&url);
+            let client = self.http.client(&host, &host).map_err(|e| failed(&e))?;
             let asked = tokio::time::timeout(SILENCE_LIMIT, client.get(url.clone()).send()).await;
             let silent = || failed(&"the server does not answer");
-            let mut answer = asked.map_err(|_| silent())?.map_err(|e| failed(&e))?;
+            let mut answer = asked.map_err(|_| silent())?.map_err(|e| {
+                self.http.forget_client(&host);
+                failed(&e)
+            })?;
             let status = answer.status();
             if status.is_redirection() {
                 let target = answer.headers().get(LOCATION).and_then(|l| l.to_str().ok());

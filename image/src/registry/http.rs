@@ -1,11 +1,9 @@
-//! Sends HTTP requests to registries. This includes TLS, logins, redirects, and repeated attempts when a registry is
+//! Sends HTTP requests to registries. This includes logins, redirects, and repeated attempts when a registry is
 //! busy or fails.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
-use std::fs;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
@@ -14,14 +12,13 @@ use reqwest::header::{
     RANGE, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use reqwest::{Body, Method, Response, StatusCode, Url};
-use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Deserialize;
 
 use super::auth::{Authorization, Challenge, RegistryLogin, TokenReply};
 use super::error::RegistryError;
+use super::proxy::proxy_for;
 use super::settings::{RegistryHost, RegistrySettings, is_loopback};
+use super::tls::{self, CertificateFiles};
 
 /// Maximum time to connect to a registry.
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
@@ -31,6 +28,11 @@ pub(super) const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 pub(super) const REDIRECTS_MAX: usize = 10;
 /// Maximum total time that one request waits because the registry is busy.
 const BUSY_LIMIT: Duration = Duration::from_secs(300);
+/// Maximum total time that one request waits after the status 429 without `Retry-After`. Such a limit may last for hours,
+/// as that of Docker Hub does.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(3);
+/// Maximum number of HTTP clients that are kept. Redirects may lead to any number of hosts.
+const CLIENTS_MAX: usize = 64;
 /// Maximum number of repeated requests after an error of the server (HTTP status 500, 502 or 504).
 const TRIES_MAX: u32 = 4;
 /// Maximum number of repeated attempts to connect. The number is low, because a user waits, and the usual cause is a
@@ -51,7 +53,8 @@ pub(super) type OnBusy<'a> = &'a (dyn Fn(&str, Duration) + Send + Sync);
 #[derive(Debug, Default)]
 pub(super) struct Http {
     settings: RegistrySettings,
-    clients: Mutex<BTreeMap<String, reqwest::Client>>,
+    /// The client for each host and registry, with the files from which it was made.
+    clients: Mutex<BTreeMap<(String, String), (CertificateFiles, reqwest::Client)>>,
     /// Whether each host uses HTTP without TLS, as a test request has shown.
     plain: Mutex<BTreeMap<String, bool>>,
 }
@@ -68,23 +71,53 @@ impl Http {
         &self.settings
     }
 
-    /// Returns the HTTP client for a host. Each host has its own client, because it may have its own certificates.
-    pub(super) fn client(&self, host: &str) -> Result<reqwest::Client, RegistryError> {
-        if let Some(client) = self.clients.lock().get(host) {
+    /// Returns the HTTP client for a host, with the certificates that are in its folders now. `registry` is the host that
+    /// sent the client there. Its certificates count too, as in Docker, so that its token server needs no copy of them.
+    pub(super) fn client(&self, host: &str, registry: &str) -> Result<reqwest::Client, RegistryError> {
+        let mut hosts = vec![registry, host];
+        hosts.dedup();
+        let files = CertificateFiles::read(&self.settings.certificates, &hosts)?;
+        let key = (host.to_owned(), registry.to_owned());
+        if let Some((known, client)) = self.clients.lock().get(&key)
+            && *known == files
+        {
             return Ok(client.clone());
         }
-        let mut builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls(&self.settings, host)?)
+        let client = resolver::http_client()
+            .tls_backend_preconfigured(files.config()?)
+            .proxy(reqwest::Proxy::custom(proxy_for))
             .redirect(reqwest::redirect::Policy::none())
             .referer(false)
             .connect_timeout(CONNECT_LIMIT)
-            .user_agent(concat!("rswarm/", env!("CARGO_PKG_VERSION")));
-        if is_loopback(host) {
-            builder = builder.no_proxy();
+            .user_agent(concat!("rswarm/", env!("CARGO_PKG_VERSION")))
+            .build()
+            .map_err(|source| no_answer(host, &source))?;
+        let mut clients = self.clients.lock();
+        if clients.len() >= CLIENTS_MAX {
+            clients.clear();
         }
-        let client = builder.build().map_err(|source| no_answer(host, &source))?;
-        self.clients.lock().insert(host.to_owned(), client.clone());
+        clients.insert(key, (files, client.clone()));
         Ok(client)
+    }
+
+    /// Lets the next request to a host read the certificates of the system again, which the operator may install after
+    /// an error.
+    pub(super) fn forget_client(&self, host: &str) {
+        self.clients.lock().retain(|(known, _), _| known != host);
+    }
+
+    /// Returns the error for a request that got no response.
+    fn connection_error(&self, host: &str, source: reqwest::Error) -> RegistryError {
+        let host = host.to_owned();
+        match tls_error(&source) {
+            Some(rustls::Error::InvalidCertificate(why)) => {
+                self.forget_client(&host);
+                let advice = tls::advice(&host, why);
+                RegistryError::Certificate { host, advice, source }
+            }
+            Some(rustls::Error::InvalidMessage(_)) => RegistryError::PlainHttp { host },
+            Some(_) | None => no_answer(&host, &source),
+        }
     }
 
     /// Returns whether a host is used with `http` or `https`. If the settings allow both, a test request decides.
@@ -96,95 +129,41 @@ impl Http {
         let plain = match known {
             Some(plain) => plain,
             None => {
-                let host = &endpoint.host;
-                let asked = self.client(host)?.get(format!("https://{host}/v2/")).send().await;
-                let plain = match asked {
-                    Ok(_) => false,
-                    Err(error) if error.is_connect() && speaks_no_tls(&error) => true,
-                    Err(source) => return Err(connection_error(host, source)),
-                };
-                self.plain.lock().insert(host.clone(), plain);
+                let plain = self.is_plain(&endpoint.host).await?;
+                self.plain.lock().insert(endpoint.host.clone(), plain);
                 plain
             }
         };
         Ok(if plain { "http" } else { "https" })
     }
-}
 
-/// Creates the TLS config for a host. It trusts the certificates of the system and those in the certificate folders for
-/// this host.
-fn tls(settings: &RegistrySettings, host: &str) -> Result<rustls::ClientConfig, RegistryError> {
-    static SYSTEM: OnceLock<RootCertStore> = OnceLock::new();
-    let mut roots = SYSTEM
-        .get_or_init(|| {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            roots
-        })
-        .clone();
-    let mut own = None;
-    for folder in &settings.certificates {
-        let Ok(files) = fs::read_dir(folder.join(host)) else {
-            continue;
+    async fn is_plain(&self, host: &str) -> Result<bool, RegistryError> {
+        let client = self.client(host, host)?;
+        let ask = |scheme: &str| {
+            client
+                .get(format!("{scheme}://{host}/v2/"))
+                .timeout(SILENCE_LIMIT)
+                .send()
         };
-        for path in files.flatten().map(|f| f.path()) {
-            let wrong = |problem: String| RegistryError::CertificateFile {
-                path: path.display().to_string(),
-                problem,
-            };
-            match path.extension().and_then(|e| e.to_str()) {
-                Some("crt") => {
-                    for certificate in certificates(&path)? {
-                        roots.add(certificate).map_err(|e| wrong(e.to_string()))?;
-                    }
-                }
-                Some("cert") => {
-                    let key = path.with_extension("key");
-                    let key = PrivateKeyDer::from_pem_file(&key)
-                        .map_err(|e| wrong(format!("the key file {} cannot be read: {e}", key.display())))?;
-                    own = Some((certificates(&path)?, key, path.clone()));
-                }
-                Some(_) | None => {}
-            }
+        let error = match ask("https").await {
+            Ok(_) => return Ok(false),
+            Err(error) if error.is_connect() && speaks_no_tls(&error) => return Ok(true),
+            Err(error) => error,
+        };
+        // Without a port in the name, HTTP has a port of its own. A redirect from there leads back to TLS.
+        let has_port = host
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if !has_port
+            && tls_error(&error).is_none()
+            && ask("http")
+                .await
+                .is_ok_and(|answer| !answer.status().is_redirection())
+        {
+            return Ok(true);
         }
+        Err(self.connection_error(host, error))
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|e| RegistryError::CertificateFile {
-            path: "TLS".into(),
-            problem: e.to_string(),
-        })?
-        .with_root_certificates(roots);
-    match own {
-        None => Ok(builder.with_no_client_auth()),
-        Some((chain, key, path)) => {
-            builder
-                .with_client_auth_cert(chain, key)
-                .map_err(|e| RegistryError::CertificateFile {
-                    path: path.display().to_string(),
-                    problem: e.to_string(),
-                })
-        }
-    }
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RegistryError> {
-    let wrong = |problem: String| RegistryError::CertificateFile {
-        path: path.display().to_string(),
-        problem,
-    };
-    let all: Vec<_> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|e| {
-            wrong(format!(
-                "the file does not contain certificates in PEM format: {e}"
-            ))
-        })?;
-    if all.is_empty() {
-        return Err(wrong("the file contains no certificate".into()));
-    }
-    Ok(all)
 }
 
 /// Returns the errors that caused an error. The original cause is the last one.
@@ -220,21 +199,16 @@ fn speaks_no_tls(error: &reqwest::Error) -> bool {
     }
 }
 
-fn connection_error(host: &str, source: reqwest::Error) -> RegistryError {
-    let host = host.to_owned();
-    match tls_error(&source) {
-        Some(rustls::Error::InvalidCertificate(_)) => RegistryError::Certificate { host, source },
-        Some(rustls::Error::InvalidMessage(_)) => RegistryError::PlainHttp { host },
-        Some(_) | None => no_answer(&host, &source),
-    }
-}
-
 /// Returns the error for a host that cannot be reached. The message has only the original cause, because the errors
 /// above it describe parts of the HTTP client.
 fn no_answer(host: &str, error: &reqwest::Error) -> RegistryError {
     let cause = reasons(error)
         .last()
         .map_or_else(|| error.to_string(), ToString::to_string);
+    let cause = match error.url().and_then(proxy_for) {
+        Some(proxy) => format!("through the proxy {}: {cause}", authority(&proxy)),
+        None => cause,
+    };
     RegistryError::Unreachable {
         host: host.to_owned(),
         cause,
@@ -283,8 +257,10 @@ pub(super) struct RegistrySession {
     /// Name of the registry, as image names contain it.
     pub(super) registry: String,
     credentials: Option<RegistryLogin>,
-    /// Tokens and other logins that are valid now, by host and permission.
+    /// Tokens and other logins that are valid now, by origin (scheme, host and port) and permission.
     grants: Mutex<BTreeMap<(String, String), Authorization>>,
+    /// Mirrors that were down or busy. The session does not ask them again.
+    failed_mirrors: Mutex<BTreeSet<String>>,
 }
 
 impl RegistrySession {
@@ -294,12 +270,15 @@ impl RegistrySession {
             registry: registry.to_owned(),
             credentials,
             grants: Mutex::default(),
+            failed_mirrors: Mutex::default(),
         }
     }
 
     /// Returns the hosts that serve images of this registry: first its mirrors, then the registry itself.
     pub(super) fn endpoints(&self) -> Vec<RegistryHost> {
-        self.http.settings().endpoints(&self.registry)
+        let mut all = self.http.settings().endpoints(&self.registry);
+        all.retain(|endpoint| !endpoint.is_mirror || !self.failed_mirrors.lock().contains(&endpoint.host));
+        all
     }
 
     /// Returns the host of the registry itself.
@@ -308,8 +287,25 @@ impl RegistrySession {
     }
 
     /// Sends a request to a host, and repeats it after a login or a failure. Returns the response if its status is 2xx
-    /// or expected.
+    /// or expected. A mirror gets one attempt, because the next host can answer at once.
     pub(super) async fn ask(
+        &self,
+        endpoint: &RegistryHost,
+        ask: &RegistryRequest<'_>,
+        waits: OnBusy<'_>,
+    ) -> Result<Response, RegistryError> {
+        let answer = self.repeat(endpoint, ask, waits).await;
+        if let Err(error) = &answer
+            && endpoint.is_mirror
+            && error.is_outage()
+        {
+            tracing::warn!(mirror = %endpoint.host, %error, "a mirror does not work: the next host is asked");
+            self.failed_mirrors.lock().insert(endpoint.host.clone());
+        }
+        answer
+    }
+
+    async fn repeat(
         &self,
         endpoint: &RegistryHost,
         ask: &RegistryRequest<'_>,
@@ -324,14 +320,13 @@ impl RegistrySession {
         };
         let base = Url::parse(&base).map_err(|e| wrong(e.to_string()))?;
         let url = base.join(ask.path).map_err(|e| wrong(e.to_string()))?;
-        let (mut tries, mut renewed, mut waited) = (0, false, Duration::ZERO);
+        let (mut tries, mut waited) = (0, Duration::ZERO);
+        let mut renewed = BTreeSet::new();
+        let is_last_host = !endpoint.is_mirror;
         loop {
-            let key = (host.clone(), ask.scope.to_owned());
-            let grant = self.grants.lock().get(&key).cloned();
-            let grant = grant.filter(|g| g.is_good(Instant::now()));
-            let answer = match self.follow(host, &base, &url, ask, grant.as_ref()).await {
+            let answer = match self.follow(host, &url, ask).await {
                 Ok(answer) => answer,
-                Err(RegistryError::Unreachable { .. }) if tries < CONNECTIONS_MAX => {
+                Err(RegistryError::Unreachable { .. }) if is_last_host && tries < CONNECTIONS_MAX => {
                     tokio::time::sleep(TRY_PAUSE * 2u32.pow(tries)).await;
                     tries += 1;
                     continue;
@@ -342,25 +337,42 @@ impl RegistrySession {
             if status.is_success() || ask.expected.contains(&status) {
                 return Ok(answer);
             }
+            let key = grant_key(answer.url(), ask.scope);
             match status {
-                StatusCode::UNAUTHORIZED if !renewed => {
+                StatusCode::UNAUTHORIZED if renewed.len() <= REDIRECTS_MAX && !renewed.contains(&key) => {
+                    // The login belongs to the registry. A mirror or the target of a redirect is another host.
+                    let is_registry = !endpoint.is_mirror && answer.url().origin() == base.origin();
+                    let credentials = self.credentials.as_ref().filter(|_| is_registry);
                     let challenge = Challenge::read(
                         (answer.headers().get_all(WWW_AUTHENTICATE).iter()).filter_map(|h| h.to_str().ok()),
                     );
-                    match self.answer_challenge(endpoint, challenge, ask.scope).await? {
-                        Some(grant) => self.grants.lock().insert(key, grant),
+                    match self
+                        .answer_challenge(host, answer.url(), challenge, credentials, ask.scope)
+                        .await?
+                    {
+                        Some(grant) => self.grants.lock().insert(key.clone(), grant),
                         None => return Err(self.refusal(endpoint, ask, answer).await),
                     };
-                    renewed = true;
+                    renewed.insert(key);
                 }
                 StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
-                    let wait = retry_after(answer.headers(), SystemTime::now())
-                        .unwrap_or(Duration::from_secs(1) * 2u32.pow(tries.min(6)));
+                    let asked = retry_after(answer.headers(), SystemTime::now());
+                    let wait = asked.unwrap_or(Duration::from_secs(1) * 2u32.pow(tries.min(6)));
+                    // A wait of zero must not repeat the request without end.
+                    let wait = wait.max(TRY_PAUSE);
+                    let is_rate_limit = asked.is_none() && status == StatusCode::TOO_MANY_REQUESTS;
+                    let limit = if is_rate_limit {
+                        RATE_LIMIT_WAIT
+                    } else {
+                        BUSY_LIMIT
+                    };
                     tries += 1;
-                    if waited + wait > BUSY_LIMIT {
+                    if !is_last_host || waited.saturating_add(wait) > limit {
+                        let text = document(host, "an error", answer).await.unwrap_or_default();
                         return Err(RegistryError::Busy {
                             host: host.clone(),
-                            wait,
+                            wait: asked,
+                            message: ErrorReply::read(&text).message,
                         });
                     }
                     waited += wait;
@@ -368,7 +380,7 @@ impl RegistrySession {
                     tokio::time::sleep(wait).await;
                 }
                 StatusCode::INTERNAL_SERVER_ERROR | StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT
-                    if tries < TRIES_MAX =>
+                    if is_last_host && tries < TRIES_MAX =>
                 {
                     tokio::time::sleep(TRY_PAUSE * 2u32.pow(tries)).await;
                     tries += 1;
@@ -382,22 +394,19 @@ impl RegistrySession {
     async fn follow(
         &self,
         host: &str,
-        base: &Url,
         first: &Url,
         ask: &RegistryRequest<'_>,
-        grant: Option<&Authorization>,
     ) -> Result<Response, RegistryError> {
         let mut url = first.clone();
         for _ in 0..=REDIRECTS_MAX {
-            let client = self.http.client(&authority(&url))?;
+            let client = self.http.client(&authority(&url), host)?;
             let mut request = client
                 .request(ask.method.clone(), url.clone())
                 .header(ACCEPT, ask.accept);
-            // Other hosts, such as the object store behind a registry, must not see the login. They would answer
-            // with status 400.
-            if url.origin() == base.origin()
-                && let Some(grant) = grant
-            {
+            // Each host sees only its own token. The object store behind a registry would answer another one with
+            // status 400.
+            let grant = self.grants.lock().get(&grant_key(&url, ask.scope)).cloned();
+            if let Some(grant) = grant.filter(|grant| grant.is_good(Instant::now())) {
                 let mut value =
                     HeaderValue::from_str(&grant.header).map_err(|_| RegistryError::Malformed {
                         host: host.to_owned(),
@@ -421,6 +430,9 @@ impl RegistrySession {
                     .header(CONTENT_TYPE, upload.media_type)
                     .header(CONTENT_LENGTH, upload.length)
                     .body(body);
+            } else if ask.method == Method::POST {
+                // Google's registry refuses a POST without a length.
+                request = request.header(CONTENT_LENGTH, 0);
             }
             let sent = request.send();
             // An upload has no time limit. Its body has its own limit for silence.
@@ -432,14 +444,11 @@ impl RegistrySession {
                     Err(_) => return Err(silent(&authority(&url), ask.path)),
                 }
             };
-            let answer = answer.map_err(|e| connection_error(&authority(&url), e))?;
+            let answer = answer.map_err(|e| self.http.connection_error(&authority(&url), e))?;
             if !answer.status().is_redirection() || ask.expected.contains(&answer.status()) {
                 return Ok(answer);
             }
-            let next = (answer.headers().get(LOCATION))
-                .and_then(|l| l.to_str().ok())
-                .and_then(|l| url.join(l).ok());
-            match next {
+            match redirect_target(&answer) {
                 Some(next) if next.scheme() == url.scheme() || next.scheme() == "https" => url = next,
                 Some(next) => {
                     return Err(RegistryError::Redirects {
@@ -456,15 +465,15 @@ impl RegistrySession {
         })
     }
 
-    /// Returns the login that the registry asks for with `challenge`. `None` if the user has no suitable login.
+    /// Returns the login that the server at `asking` asks for with `challenge`. `None` if the user has no suitable login.
     async fn answer_challenge(
         &self,
-        endpoint: &RegistryHost,
+        registry: &str,
+        asking: &Url,
         challenge: Option<Challenge>,
+        credentials: Option<&RegistryLogin>,
         scope: &str,
     ) -> Result<Option<Authorization>, RegistryError> {
-        // The login belongs to the registry. A mirror is another host.
-        let credentials = self.credentials.as_ref().filter(|_| !endpoint.is_mirror);
         let (realm, service, asked_scope) = match (challenge, credentials) {
             (_, Some(RegistryLogin::Bearer(token))) => return Ok(Some(Authorization::bearer(token))),
             (Some(Challenge::Basic), Some(RegistryLogin::Password { username, password })) => {
@@ -481,9 +490,9 @@ impl RegistrySession {
             (Some(Challenge::Basic) | None, _) => return Ok(None),
         };
         let host = authority(&realm);
-        if realm.scheme() != "https" && !is_loopback(&host) && self.http.scheme(endpoint).await? == "https" {
+        if realm.scheme() != "https" && !is_loopback(&host) && asking.scheme() == "https" {
             return Err(RegistryError::Redirects {
-                host: endpoint.host.clone(),
+                host: registry.to_owned(),
                 address: shown(&realm),
             });
         }
@@ -495,43 +504,25 @@ impl RegistrySession {
                 scopes.push(own);
             }
         }
-        let client = self.http.client(&host)?;
         let asked = Instant::now();
-        let request = if let Some(RegistryLogin::Identity(token)) = credentials {
-            let form = url_encoded(&[
+        let mut url = realm;
+        let form = if let Some(RegistryLogin::Identity(token)) = credentials {
+            Some(url_encoded(&[
                 ("grant_type", "refresh_token"),
                 ("client_id", "rswarm"),
                 ("service", &service),
                 ("scope", &scopes.join(" ")),
                 ("refresh_token", token),
-            ]);
-            client
-                .post(realm.clone())
-                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-                .body(form)
+            ]))
         } else {
-            let mut url = realm.clone();
-            {
-                let mut query = url.query_pairs_mut();
-                if !service.is_empty() {
-                    query.append_pair("service", &service);
-                }
-                scopes.iter().for_each(|s| {
-                    query.append_pair("scope", s);
-                });
+            let mut query = url.query_pairs_mut();
+            if !service.is_empty() {
+                query.append_pair("service", &service);
             }
-            let request = client.get(url);
-            match credentials {
-                Some(RegistryLogin::Password { username, password }) => {
-                    request.header(AUTHORIZATION, Authorization::basic(username, password).header)
-                }
-                Some(RegistryLogin::Identity(_) | RegistryLogin::Bearer(_)) | None => request,
-            }
+            query.extend_pairs(scopes.iter().map(|scope| ("scope", scope)));
+            None
         };
-        let answer = tokio::time::timeout(SILENCE_LIMIT, request.send()).await;
-        let answer = answer
-            .map_err(|_| silent(&host, "a token"))?
-            .map_err(|e| connection_error(&host, e))?;
+        let answer = self.ask_token_server(registry, url, form, credentials).await?;
         match answer.status() {
             status if status.is_success() => {}
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST
@@ -561,6 +552,49 @@ impl RegistrySession {
             host,
             what: "a token".into(),
             problem: "the response contains no token".into(),
+        })
+    }
+
+    /// Requests a token, with a POST if there is a `form`, and follows redirects. Only the server that the registry named
+    /// gets the login.
+    async fn ask_token_server(
+        &self,
+        registry: &str,
+        first: Url,
+        form: Option<String>,
+        credentials: Option<&RegistryLogin>,
+    ) -> Result<Response, RegistryError> {
+        let mut url = first.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            let host = authority(&url);
+            let client = self.http.client(&host, registry)?;
+            let is_named = url.origin() == first.origin();
+            let request = match (&form, credentials) {
+                (Some(form), _) if is_named => client
+                    .post(url.clone())
+                    .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+                    .body(form.clone()),
+                (None, Some(RegistryLogin::Password { username, password })) if is_named => client
+                    .get(url.clone())
+                    .header(AUTHORIZATION, Authorization::basic(username, password).header),
+                _ => client.get(url.clone()),
+            };
+            let answer = tokio::time::timeout(SILENCE_LIMIT, request.send()).await;
+            let answer = answer
+                .map_err(|_| silent(&host, "a token"))?
+                .map_err(|e| self.http.connection_error(&host, e))?;
+            let Some(next) = redirect_target(&answer) else {
+                return Ok(answer);
+            };
+            let loses_tls = next.scheme() != url.scheme() && next.scheme() != "https";
+            url = next;
+            if loses_tls {
+                break;
+            }
+        }
+        Err(RegistryError::Redirects {
+            host: authority(&first),
+            address: shown(&url),
         })
     }
 
@@ -666,6 +700,20 @@ impl ErrorReply {
                 .collect(),
         })
     }
+}
+
+/// Returns the key under which a session keeps the token for an address.
+fn grant_key(url: &Url, scope: &str) -> (String, String) {
+    (url.origin().ascii_serialization(), scope.to_owned())
+}
+
+/// Returns the address to which a response redirects, if it does.
+fn redirect_target(answer: &Response) -> Option<Url> {
+    let location = answer
+        .headers()
+        .get(LOCATION)
+        .filter(|_| answer.status().is_redirection())?;
+    answer.url().join(location.to_str().ok()?).ok()
 }
 
 /// Returns `host[:port]` of an address.

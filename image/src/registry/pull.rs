@@ -12,12 +12,12 @@ use tokio::time::timeout;
 use super::http::{OnBusy, RegistryRequest, RegistrySession, SILENCE_LIMIT, document, range_start};
 use super::settings::RegistryHost;
 use super::{
-    LAYERS_AT_ONCE, LayerProgress, OnProgress, Progress, Registries, RegistryError, RegistryLogin,
-    busy_words, fetch_manifest,
+    FoundManifest, LAYERS_AT_ONCE, LayerProgress, OnProgress, Progress, Registries, RegistryError,
+    RegistryLogin, busy_words, fetch_manifest,
 };
 use crate::config::ConfigDocument;
 use crate::digest::digest_of;
-use crate::manifest::{Descriptor, ManifestDocument, choose, platforms};
+use crate::manifest::{Descriptor, ManifestDocument, candidates, platforms};
 use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::packed::{ArrivalError, ArrivingLayer, PackedLayer, Packing};
@@ -29,6 +29,8 @@ const PIECES_QUEUED: usize = 64;
 const BREAKS_MAX: u32 = 6;
 /// Pause after the first failed attempt to receive a layer. The pause doubles each time.
 const BREAK_PAUSE: Duration = Duration::from_millis(250);
+/// Maximum number of manifests and indexes in which a pull looks for the image of a platform.
+const DOCUMENTS_MAX: usize = 32;
 /// Number of bytes after which a pull reports the progress of a layer again.
 const TELL_EVERY: u64 = 512 << 10;
 
@@ -98,29 +100,10 @@ impl Registries {
         let repository = reference.repository();
         let words = progress.clone();
         let waits = move |host: &str, wait: Duration| words(Progress::Status(busy_words(host, wait)));
-        let found = fetch_manifest(&session, repository, super::wanted(reference), &waits).await?;
+        let earlier = store.lookup(&reference.to_string()).is_ok().then_some(store);
+        let found = fetch_manifest(&session, repository, super::wanted(reference), earlier, &waits).await?;
+        let digest = found.digest.clone();
         let platform = request.platform.clone().unwrap_or_else(Platform::host);
-        let unsuitable = |there: String| RegistryError::Platform {
-            reference: reference.to_string(),
-            wanted: platform.to_string(),
-            there,
-        };
-        let mut documents = vec![found.text];
-        let (config, layers) = match found.document {
-            ManifestDocument::Manifest { config, layers, .. } => (config, layers),
-            ManifestDocument::Index(manifests) => {
-                let chosen =
-                    choose(&manifests, &platform).ok_or_else(|| unsuitable(platforms(&manifests)))?;
-                let inner = fetch_manifest(&session, repository, &chosen.digest, &waits).await?;
-                let ManifestDocument::Manifest { config, layers, .. } = inner.document else {
-                    return Err(unsuitable(
-                        "unknown, because the image has an index inside its index".into(),
-                    ));
-                };
-                documents.push(inner.text);
-                (config, layers)
-            }
-        };
         let pull = RunningPull {
             registries: self,
             session: &session,
@@ -130,13 +113,12 @@ impl Registries {
             progress,
             waits: &waits,
         };
-        let config = fetch_config(&session, repository, &config, &waits).await?;
+        let ImageDocuments {
+            documents,
+            config,
+            layers,
+        } = pull.find_image(found, reference, &platform).await?;
         let known = parse(&config)?;
-        if (!known.architecture.is_empty() && known.architecture != platform.architecture)
-            || (!known.os.is_empty() && known.os != platform.os)
-        {
-            return Err(unsuitable(format!("{}/{}", known.os, known.architecture)));
-        }
         // This protects the layers from removal until the image has its name.
         let held = store.hold_layers_of(&config)?;
         pull.layers(&known, &layers).await?;
@@ -144,7 +126,7 @@ impl Registries {
             store.clone(),
             reference.digest().is_none().then(|| reference.clone()),
         );
-        let (short, digest) = (reference.name(), found.digest);
+        let short = reference.name();
         let keep = move || -> Result<PulledImage, StoreError> {
             let id = id_of(&config);
             let before = name.as_ref().map_or_else(|| id.clone(), ToString::to_string);
@@ -176,6 +158,14 @@ struct RunningPull<'a> {
     peers: Option<&'a dyn LayerPeers>,
     progress: &'a OnProgress,
     waits: OnBusy<'a>,
+}
+
+/// The documents of the image that a pull has chosen.
+struct ImageDocuments {
+    /// The indexes that lead to the image, and its manifest.
+    documents: Vec<Vec<u8>>,
+    config: Vec<u8>,
+    layers: Vec<Descriptor>,
 }
 
 /// How one attempt to receive a layer ended.
@@ -251,6 +241,60 @@ impl RunningPull<'_> {
             digest: digest.to_owned(),
             state,
         });
+    }
+
+    /// Finds the image for a platform, starting at the document that its name means. An index may list other indexes,
+    /// and images whose platform only their config tells.
+    async fn find_image(
+        &self,
+        mut found: FoundManifest,
+        reference: &Reference,
+        platform: &Platform,
+    ) -> Result<ImageDocuments, RegistryError> {
+        let (mut documents, mut there) = (Vec::new(), Vec::new());
+        // Digests that are still to try, each with the number of indexes above it. The best is the last.
+        let mut open: Vec<(String, usize)> = Vec::new();
+        for _ in 0..DOCUMENTS_MAX {
+            documents.push(found.text);
+            match found.document {
+                ManifestDocument::Index(entries) => {
+                    there.extend(platforms(&entries).iter().map(ToString::to_string));
+                    let best = candidates(&entries, platform).into_iter().take(DOCUMENTS_MAX);
+                    open.extend(best.rev().map(|entry| (entry.digest.clone(), documents.len())));
+                }
+                ManifestDocument::Manifest { config, layers, .. } => {
+                    let config = fetch_config(self.session, self.repository, &config, self.waits).await?;
+                    let known = parse(&config)?;
+                    let fits = |own: &str, wanted: &str| own.is_empty() || own == wanted;
+                    if fits(&known.architecture, &platform.architecture) && fits(&known.os, &platform.os) {
+                        return Ok(ImageDocuments {
+                            documents,
+                            config,
+                            layers,
+                        });
+                    }
+                    there.push(format!("{}/{}", known.os, known.architecture));
+                }
+            }
+            let Some((digest, depth)) = open.pop() else {
+                break;
+            };
+            documents.truncate(depth);
+            found = match FoundManifest::stored(self.store, &digest) {
+                Some(stored) => stored,
+                None => fetch_manifest(self.session, self.repository, &digest, None, self.waits).await?,
+            };
+        }
+        there.dedup();
+        Err(RegistryError::Platform {
+            reference: reference.to_string(),
+            wanted: platform.to_string(),
+            there: if there.is_empty() {
+                "none".into()
+            } else {
+                there.join(", ")
+            },
+        })
     }
 
     /// Fetches the layers that the store does not have yet, several at the same time.

@@ -12,8 +12,10 @@ use crate::reference::{is_host, is_registry};
 
 /// The host that searches the registry `docker.io`. Its images are on a different host.
 const HUB_INDEX: &str = "index.docker.io";
-/// Maximum number of names that are read from one list of a registry.
-const NAMES_MAX: usize = 100_000;
+/// Maximum number of pages of one list. Some registries send only 100 names in a page.
+const PAGES_MAX: usize = 2_000;
+/// Maximum size in bytes of all pages of one list, which is enough for 200,000 long tags.
+const LIST_MAX: usize = 16 << 20;
 
 /// A repository that a search found.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -148,23 +150,35 @@ pub(super) async fn names(
         tags: Option<Vec<String>>,
     }
     let mut path = first.to_owned();
-    let mut all = Vec::new();
-    loop {
+    let (mut all, mut bytes) = (Vec::new(), 0);
+    for _ in 0..PAGES_MAX {
         let answer = session
             .ask(endpoint, &RegistryRequest::get(&path, scope), &|_, _| {})
             .await?;
         let link = answer.headers().get(LINK).and_then(|l| l.to_str().ok());
         let next = link.and_then(next_page);
         let text = document(&endpoint.host, what, answer).await?;
+        bytes += text.len();
+        if bytes > LIST_MAX {
+            break;
+        }
         let page: Page = serde_json::from_slice(&text).map_err(|e| malformed(endpoint, what, &e))?;
         let page = page.tags.unwrap_or_default();
         let is_last = page.is_empty();
         all.extend(page);
         match next {
-            Some(next) if !is_last && all.len() < NAMES_MAX => path = next,
+            Some(next) if !is_last => path = next,
             Some(_) | None => return Ok(all),
         }
     }
+    Err(RegistryError::Malformed {
+        host: endpoint.host.clone(),
+        what: what.into(),
+        problem: format!(
+            "the list does not end within {PAGES_MAX} pages and {} MiB: give the full name of an image",
+            LIST_MAX >> 20
+        ),
+    })
 }
 
 fn malformed(endpoint: &RegistryHost, what: &str, error: &serde_json::Error) -> RegistryError {

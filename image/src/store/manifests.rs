@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use super::{ImageStore, StoreError, at, hex};
 use crate::digest::digest_of;
-use crate::manifest::ManifestDocument;
+use crate::manifest::{ManifestDocument, path_to_image};
 use crate::reference::Reference;
 
 impl ImageStore {
@@ -92,35 +92,31 @@ impl ImageStore {
             .filter(|(_, i)| *i == id)
             .filter_map(|(name, _)| Some(name.split_once('@')?.1.to_owned()))
             .collect();
-        digests.iter().find_map(|digest| self.manifest_within(digest, id))
+        digests
+            .iter()
+            .find_map(|digest| self.documents_of(digest, id)?.pop())
     }
 
-    /// Returns the manifest of the image `id`. `digest` is the digest of this manifest, or of an index that contains
-    /// it.
-    fn manifest_within(&self, digest: &str, id: &str) -> Option<Vec<u8>> {
-        let text = self.manifest(digest)?;
-        match ManifestDocument::read(&text).ok()? {
-            ManifestDocument::Manifest { config, .. } => (config.digest == id).then_some(text),
-            ManifestDocument::Index(parts) => parts.iter().find_map(|part| {
-                let inner = self.manifest(&part.digest)?;
-                match ManifestDocument::read(&inner).ok()? {
-                    ManifestDocument::Manifest { config, .. } => (config.digest == id).then_some(inner),
-                    ManifestDocument::Index(_) => None,
-                }
-            }),
-        }
+    /// Returns the stored indexes and the manifest that lead from `digest` to the image `id`.
+    pub(crate) fn documents_of(&self, digest: &str, id: &str) -> Option<Vec<Vec<u8>>> {
+        path_to_image(&|digest| self.manifest(digest), digest, id)
     }
 
     /// Removes the manifests to which no image name refers. `names` are all names in the store.
     pub(crate) fn sweep_manifests<'a>(&self, names: impl Iterator<Item = &'a String>) {
         let mut wanted = BTreeSet::new();
-        for digest in names.filter_map(|n| Some(n.split_once('@')?.1)) {
-            wanted.insert(hex(digest).to_owned());
+        let mut open: Vec<String> = names
+            .filter_map(|n| Some(n.split_once('@')?.1.to_owned()))
+            .collect();
+        while let Some(digest) = open.pop() {
+            if !wanted.insert(hex(&digest).to_owned()) {
+                continue;
+            }
             let inner = self
-                .manifest(digest)
+                .manifest(&digest)
                 .and_then(|text| ManifestDocument::read(&text).ok());
             if let Some(ManifestDocument::Index(parts)) = inner {
-                wanted.extend(parts.iter().map(|p| hex(&p.digest).to_owned()));
+                open.extend(parts.into_iter().map(|part| part.digest));
             }
         }
         let folder = self.inner.root.join("manifests");

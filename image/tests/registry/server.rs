@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     BreakAfter(usize),
     /// Another status with additional headers.
     Status(u16, Vec<(&'static str, String)>),
+    /// Another status with an error of this code.
+    Refusal(u16, &'static str),
     /// A body of the correct length with wrong bytes.
     WrongBytes,
     /// A web page with status 200, as some proxies send it.
@@ -44,6 +46,8 @@ pub(crate) enum Gate {
     Basic,
     /// The same login for requesting a token, which is valid for one scope.
     Token,
+    /// A token that everybody gets, from a server that redirects and names the lifetime 0.
+    PublicToken,
 }
 
 #[derive(Default)]
@@ -77,7 +81,11 @@ struct Request {
 
 impl Server {
     pub(crate) fn start(gate: Gate) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        Self::start_at("127.0.0.1:0", gate)
+    }
+
+    pub(crate) fn start_at(address: &str, gate: Gate) -> Self {
+        let listener = TcpListener::bind(address).expect("a port");
         let server = Self {
             address: listener.local_addr().expect("an address"),
             content: Arc::default(),
@@ -230,16 +238,35 @@ fn answer(
             send(stream, 401, &vec![], b"{}", false)
         };
     }
+    if request.path == "/old-token" {
+        return send(
+            stream,
+            307,
+            &vec![("Location", "/public-token".into())],
+            b"",
+            false,
+        );
+    }
+    if request.path == "/public-token" {
+        return send(
+            stream,
+            200,
+            &vec![],
+            br#"{"token":"good-for-all","expires_in":0}"#,
+            false,
+        );
+    }
     let let_in = match gate {
         Gate::Open => true,
         Gate::Basic => authorization.as_deref() == Some(basic),
-        Gate::Token => authorization
+        Gate::Token | Gate::PublicToken => authorization
             .as_ref()
             .is_some_and(|a| a.starts_with("Bearer good-")),
     };
     if !let_in {
         let challenge = match gate {
             Gate::Token => format!("Bearer realm=\"http://{address}/token\",service=\"test\""),
+            Gate::PublicToken => format!("Bearer realm=\"http://{address}/old-token\""),
             Gate::Open | Gate::Basic => "Basic realm=\"test\"".to_owned(),
         };
         let text = br#"{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}"#;
@@ -265,6 +292,7 @@ fn answer(
         None => {}
         Some(Fault::BreakAfter(n)) => broken = Some(n),
         Some(Fault::Status(code, more)) => (status, headers, body) = (code, more, b"{}".to_vec()),
+        Some(Fault::Refusal(code, name)) => (status, headers, body) = (code, vec![], error(name)),
         Some(Fault::WrongBytes) => body.iter_mut().for_each(|b| *b ^= 0x55),
         Some(Fault::Page) => {
             headers = vec![("Content-Type", "text/html".into())];
@@ -303,9 +331,15 @@ fn answer(
     send(stream, status, &headers, &body, request.method == "HEAD")
 }
 
+fn error(code: &str) -> Vec<u8> {
+    format!(r#"{{"errors":[{{"code":"{code}","message":"as told"}}]}}"#).into_bytes()
+}
+
 fn respond(all: &mut Content, request: &Request) -> (u16, Headers, Vec<u8>) {
-    let error =
-        |code: &str| format!(r#"{{"errors":[{{"code":"{code}","message":"as told"}}]}}"#).into_bytes();
+    // Like Google's registry.
+    if request.method == "POST" && !request.headers.contains_key("content-length") {
+        return (411, vec![], vec![]);
+    }
     if request.path == "/v1/search" && !all.searches.is_empty() {
         return (200, vec![], all.searches.clone().into_bytes());
     }
@@ -334,7 +368,14 @@ fn respond(all: &mut Content, request: &Request) -> (u16, Headers, Vec<u8>) {
             return (201, vec![], vec![]);
         }
         return match all.manifests.get(&key) {
-            Some((kind, text)) => (200, vec![("Content-Type", kind.clone())], text.clone()),
+            Some((kind, text)) => (
+                200,
+                vec![
+                    ("Content-Type", kind.clone()),
+                    ("Docker-Content-Digest", digest(text)),
+                ],
+                text.clone(),
+            ),
             None if all
                 .manifests
                 .keys()
@@ -366,6 +407,14 @@ fn respond(all: &mut Content, request: &Request) -> (u16, Headers, Vec<u8>) {
             Some(bytes) => (200, vec![], bytes.clone()),
             None => (404, vec![], error("BLOB_UNKNOWN")),
         };
+    }
+    if path == "endless/tags/list" {
+        let next = vec![("Link", format!("</v2/{path}>; rel=\"next\""))];
+        return (
+            200,
+            next,
+            format!(r#"{{"tags":["{}"]}}"#, "a".repeat(1 << 20)).into_bytes(),
+        );
     }
     if path.ends_with("/tags/list") {
         return (200, vec![], br#"{"name":"x","tags":["1","2"]}"#.to_vec());

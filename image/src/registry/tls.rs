@@ -1,0 +1,208 @@
+//! Decides which certificates a connection to a registry trusts, and which one it shows.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
+
+use super::error::RegistryError;
+
+/// The content of the certificate folders for some hosts.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct CertificateFiles {
+    /// Certificates of the files `*.crt`, each with its file.
+    trusted: Vec<(PathBuf, CertificateDer<'static>)>,
+    /// The client certificate: its file, its chain and its key.
+    own: Option<(PathBuf, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+}
+
+impl CertificateFiles {
+    /// Reads the subfolders of `hosts` in each of the folders. The last client certificate counts.
+    pub(super) fn read(folders: &[PathBuf], hosts: &[&str]) -> Result<Self, RegistryError> {
+        let mut all = Self::default();
+        for folder in hosts
+            .iter()
+            .flat_map(|host| folders.iter().map(move |f| f.join(host)))
+        {
+            let mut paths: Vec<PathBuf> = match fs::read_dir(&folder) {
+                Ok(files) => files.flatten().map(|file| file.path()).collect(),
+                Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                    continue;
+                }
+                Err(e) => return Err(wrong(&folder, format!("the folder cannot be read: {e}"))),
+            };
+            paths.sort();
+            for path in paths {
+                match path.extension().and_then(|e| e.to_str()) {
+                    Some("crt") => {
+                        let found = certificates(&path)?;
+                        all.trusted.extend(found.into_iter().map(|c| (path.clone(), c)));
+                    }
+                    Some("cert") => {
+                        let key = path.with_extension("key");
+                        let key = PrivateKeyDer::from_pem_file(&key).map_err(|e| {
+                            wrong(
+                                &path,
+                                format!("the key file {} cannot be read: {e}", key.display()),
+                            )
+                        })?;
+                        all.own = Some((path.clone(), certificates(&path)?, key));
+                    }
+                    Some(_) | None => {}
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Creates a TLS config that trusts these certificates and those of the system.
+    pub(super) fn config(&self) -> Result<rustls::ClientConfig, RegistryError> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut verifier = RegistryVerifier {
+            roots: RootCertStore::empty(),
+            trusted: rustls_native_certs::load_native_certs().certs,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        verifier
+            .roots
+            .add_parsable_certificates(verifier.trusted.iter().cloned());
+        for (path, certificate) in &self.trusted {
+            verifier
+                .roots
+                .add(certificate.clone())
+                .map_err(|e| wrong(path, e.to_string()))?;
+            verifier.trusted.push(certificate.clone());
+        }
+        let builder = rustls::ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports the default versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        match &self.own {
+            None => Ok(builder.with_no_client_auth()),
+            Some((path, chain, key)) => builder
+                .with_client_auth_cert(chain.clone(), key.clone_key())
+                .map_err(|e| wrong(path, e.to_string())),
+        }
+    }
+}
+
+fn wrong(path: &Path, problem: String) -> RegistryError {
+    RegistryError::CertificateFile {
+        path: path.display().to_string(),
+        problem,
+    }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RegistryError> {
+    let all: Vec<_> = CertificateDer::pem_file_iter(path)
+        .and_then(Iterator::collect)
+        .map_err(|e| {
+            wrong(
+                path,
+                format!("the file does not contain certificates in PEM format: {e}"),
+            )
+        })?;
+    if all.is_empty() {
+        return Err(wrong(path, "the file contains no certificate".into()));
+    }
+    Ok(all)
+}
+
+/// Returns what the operator can do about the refused certificate of a host.
+pub(super) fn advice(host: &str, error: &CertificateError) -> String {
+    use CertificateError as E;
+    let place = format!("put the certificate of its authority into /etc/rswarm/certs.d/{host}/ca.crt");
+    match error {
+        E::Expired | E::ExpiredContext { .. } | E::NotValidYet | E::NotValidYetContext { .. } => {
+            "it has expired or is not valid yet: renew it, or correct the clock of this host".into()
+        }
+        E::NotValidForName | E::NotValidForNameContext { .. } => {
+            "it is for another name: the registry needs a certificate with this name in subjectAltName".into()
+        }
+        _ if rustls_native_certs::load_native_certs().certs.is_empty() => format!(
+            "this host has no root certificates: install the package ca-certificates; for a private registry, {place}"
+        ),
+        _ => place,
+    }
+}
+
+/// Verifies a server as Go does: its certificate comes from a trusted authority, or is itself a trusted certificate.
+///
+/// `openssl req -x509` marks a self-signed certificate as an authority, and rustls alone refuses that for a server.
+#[derive(Debug)]
+struct RegistryVerifier {
+    roots: RootCertStore,
+    /// The complete certificates of `roots`.
+    trusted: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for RegistryVerifier {
+    fn verify_server_cert(
+        &self,
+        server: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let parsed = ParsedCertificate::try_from(server)?;
+        if self.trusted.iter().any(|trusted| trusted[..] == server[..]) {
+            check_dates(server, now)?;
+        } else {
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
+        }
+        verify_server_name(&parsed, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        server: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, server, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        server: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, server, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn check_dates(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+    let (_, parsed) =
+        x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if now < parsed.validity().not_before.timestamp() {
+        Err(CertificateError::NotValidYet)
+    } else if now > parsed.validity().not_after.timestamp() {
+        Err(CertificateError::Expired)
+    } else {
+        Ok(())
+    }
+}
