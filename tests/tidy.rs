@@ -279,6 +279,22 @@ fn every_invariant_is_registered() {
     fail_with(&problems);
 }
 
+/// Cargo does not look for tests beside an `all.rs`, so a file that it does not name would never run.
+#[test]
+fn every_file_of_tests_is_in_its_program() {
+    let (sources, mut problems) = (sources(), Vec::new());
+    for (program, modules) in sources.iter().filter(|(p, _)| p.ends_with("tests/all.rs")) {
+        let folder = program.trim_end_matches("all.rs");
+        let names = (sources.iter()).filter_map(|(p, _)| p.strip_prefix(folder)?.strip_suffix(".rs"));
+        for name in names.filter(|name| !name.contains('/') && !["all", "lib"].contains(name)) {
+            if !modules.contains(&format!("mod {name};")) {
+                problems.push(format!("{program}: add `mod {name};`"));
+            }
+        }
+    }
+    fail_with(&problems);
+}
+
 /// Prints files with more than 600 lines. This is only a recommendation, so the test never fails.
 #[test]
 fn long_files_are_printed() {

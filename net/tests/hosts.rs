@@ -4,8 +4,7 @@
     reason = "a test stops where something is not as it should be"
 )]
 
-#[path = "hosts/bed.rs"]
-mod bed;
+use crate::bed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};

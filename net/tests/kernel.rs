@@ -1,15 +1,12 @@
 //! The dataplane against the real kernel: real namespaces, links, tables and connections. Needs root.
 
-#[path = "../../rswarm/tests/common/begins.rs"]
-mod begins;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use begins::begins;
+use crate::begins::begins;
 use net::{
     Dataplane, DataplaneConfig, Encryption, Endpoint, EndpointAddress, EndpointConfig, Protocol, Steering,
     Wanted, Zone,

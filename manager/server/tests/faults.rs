@@ -15,21 +15,19 @@
     reason = "a test stops at the first unexpected result, and checks processes regularly"
 )]
 
-mod faults {
-    pub(crate) mod clients;
-    pub(crate) mod lines;
-    mod poor;
-    pub(crate) mod site;
-}
+mod clients;
+mod lines;
+mod poor;
+mod site;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use faults::clients::{self, Seen};
-use faults::lines::{Grid, SITES};
-use faults::site::Site;
+use clients::Seen;
+use lines::{Grid, SITES};
+use site::Site;
 
 /// Shortest time with faults for each seed, unless the environment sets another one.
 const SECONDS: u64 = 30;
@@ -161,7 +159,7 @@ fn live(seed: u64, seconds: u64, faults: &[Fault]) -> Result<String, String> {
     for site in &sites {
         site.start();
     }
-    faults::site::form(&sites, &runtime)?;
+    site::form(&sites, &runtime)?;
     let seen = Arc::new(Seen::default());
     let over = Arc::new(AtomicBool::new(false));
     let sockets: Vec<_> = sites.iter().map(|s| s.socket()).collect();

@@ -1,7 +1,7 @@
 //! Tests of the images that nodes report to the leader, and of the lookup of image names, over a real socket.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first unexpected result")]
 
-mod common;
+use crate::common;
 
 use manager_server::{Manager, ManagerConfig};
 use model::spec::ImageId;

@@ -1,7 +1,7 @@
 //! Tests of a complete manager over a real socket. The agent only pretends to run containers.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first unexpected result")]
 
-mod common;
+use crate::common;
 
 use std::collections::BTreeMap;
 use std::path::Path;

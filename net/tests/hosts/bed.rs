@@ -1,16 +1,13 @@
 //! A bed for tests: hosts in a local network, each with a dataplane, and clients and servers in them.
 #![allow(dead_code, reason = "each test takes what it needs")]
 
-#[path = "../../../rswarm/tests/common/begins.rs"]
-mod begins;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use begins::begins;
+use crate::begins::begins;
 use net::{
     Dataplane, DataplaneConfig, Encryption, Endpoint, EndpointAddress, EndpointConfig, Overlay, Protocol,
     Remote, Steering, TestLan, Wanted, inside,

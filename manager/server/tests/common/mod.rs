@@ -1,4 +1,5 @@
 //! Serves a manager without its gateway, for tests.
+#![allow(clippy::unwrap_used, reason = "a test stops at the first unexpected result")]
 
 use std::path::Path;
 

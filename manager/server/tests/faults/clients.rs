@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use crate::Dice;
+use super::Dice;
 
 /// Number of clients that write, and of clients that read.
 const CLIENTS: u64 = 3;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
-use crate::Dice;
+use super::Dice;
 
 /// Number of managers.
 pub(crate) const SITES: usize = 3;

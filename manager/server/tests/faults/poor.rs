@@ -8,10 +8,10 @@ use proto::control::{CreateRequest, Spec, spec};
 use proto::dispatch::{AssignmentsRequest, HeartbeatRequest};
 use tokio::runtime::Runtime;
 
+use super::Dice;
 use super::clients;
 use super::lines::{Grid, SITES};
 use super::site::{self, Site};
-use crate::Dice;
 
 /// Bytes per second of a line with 1 Mbit/s.
 const NARROW: u64 = 125_000;

@@ -1,0 +1,14 @@
+//! The tests of the dataplane as one program, because each program must be linked.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a test stops at the first unexpected result, and checks the kernel regularly"
+)]
+
+#[path = "hosts/bed.rs"]
+mod bed;
+#[path = "../../rswarm/tests/common/begins.rs"]
+mod begins;
+mod encrypted;
+mod hosts;
+mod kernel;

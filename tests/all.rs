@@ -1,0 +1,9 @@
+//! The simulation and the rules of the source as one program, because each program must be linked.
+
+mod error_reference;
+mod imports;
+mod planted;
+mod scenario;
+mod seeds;
+mod tidy;
+mod traps;
