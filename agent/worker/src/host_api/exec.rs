@@ -394,8 +394,21 @@ async fn feed(
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn an_open_stream_of_an_ended_process_is_given_up_after_the_silence() {
+        let (_end, ended) = watch::channel(true);
+        let (_words, stream) = tokio::io::duplex(16);
+        let (sender, _receiver) = mpsc::channel(QUEUE);
+        let began = tokio::time::Instant::now();
+        let pumping = pump(Some(Box::new(stream)), sender, false, ended, |_| {
+            w::ExecOutput::default()
+        });
+        tokio::time::timeout(SILENCE * 2, pumping).await.expect("an end");
+        assert_eq!(began.elapsed(), SILENCE);
+    }
+
     /// The test uses many streams, because a single stream could pass by chance.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_last_output_arrives_even_after_the_host_stood_still() {
         let (_end, ended) = watch::channel(true);
         let mut all = Vec::new();
@@ -415,7 +428,7 @@ mod tests {
         for (words, _) in &mut all {
             words.write_all(b"last").await.expect("room");
         }
-        std::thread::sleep(SILENCE + Duration::from_millis(100));
+        tokio::time::advance(SILENCE * 2).await;
         for (_words, receiver) in &mut all {
             let said = receiver
                 .recv()

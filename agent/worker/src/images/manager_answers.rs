@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     /// A build on such a host would otherwise wait for every base image.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_host_without_a_cluster_asks_nobody() {
         let folder = tempfile::tempdir().unwrap();
         let session = CurrentSession::new(Keychain::new(folder.path()));
