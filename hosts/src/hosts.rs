@@ -238,15 +238,6 @@ fn sweep_killed_runs() {
 mod tests {
     use super::*;
 
-    /// Whether the tests run as root; prints a note otherwise.
-    fn root() -> bool {
-        let root = rustix::process::geteuid().is_root();
-        if !root {
-            println!("skipped: needs root");
-        }
-        root
-    }
-
     /// Returns the leftovers of the hosts of a process.
     fn left_of(pid: u32) -> Vec<String> {
         let prefix = format!("{PREFIX}{pid}-");
@@ -265,9 +256,7 @@ mod tests {
 
     #[test]
     fn a_failed_start_is_reported_and_leftovers_of_killed_runs_are_removed() {
-        if !root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let mut dead = std::process::Command::new("/bin/true").spawn().unwrap();
         let pid = dead.id();
         dead.wait().unwrap();
@@ -289,9 +278,7 @@ mod tests {
 
     #[test]
     fn the_search_finds_processes_by_their_network_namespace() {
-        if !root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = std::env::temp_dir().join(format!("rswarm-findme-{}", std::process::id()));
         let mut wire = TestLan::make(&dir.join("net")).unwrap();
         wire.add(1).unwrap();

@@ -114,11 +114,8 @@ mod tests {
     use super::*;
 
     /// Runs a program in a root folder that contains only its required files; returns its output.
-    fn run_with_required_files(program: &Path, argument: &str) -> Option<String> {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: chroot needs root");
-            return None;
-        }
+    fn run_with_required_files(program: &Path, argument: &str) -> String {
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let root = std::env::temp_dir().join(format!("rswarm-program-{}", std::process::id()));
         let Program { content, needs } = Program::read(program).unwrap();
         fs::create_dir_all(&root).unwrap();
@@ -150,7 +147,7 @@ mod tests {
             "{} needs {needs:?}: {output:?}",
             program.display()
         );
-        Some(String::from_utf8_lossy(&output.stdout).into_owned())
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     #[test]
@@ -158,16 +155,13 @@ mod tests {
         let own = std::env::current_exe().unwrap();
         let whole = fs::metadata(&own).unwrap().len();
         assert!(u64::try_from(Program::read(&own).unwrap().content.len()).unwrap() < whole);
-        if let Some(output) = run_with_required_files(&own, "--list") {
-            assert!(
-                output.contains("a_program_runs_with_only_its_required_files"),
-                "{output}"
-            );
-        }
+        let output = run_with_required_files(&own, "--list");
+        assert!(
+            output.contains("a_program_runs_with_only_its_required_files"),
+            "{output}"
+        );
         // An installed program, which has a dynamic loader on most machines.
-        let Some(output) = run_with_required_files(Path::new("/usr/bin/env"), "--version") else {
-            return;
-        };
+        let output = run_with_required_files(Path::new("/usr/bin/env"), "--version");
         assert!(output.contains("env"), "{output}");
     }
 

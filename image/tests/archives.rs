@@ -15,9 +15,7 @@ const FOLDER: tar::EntryType = tar::EntryType::Directory;
 
 fn is_root() -> bool {
     let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("skipped: layers keep owners, which needs root");
-    }
+    assert!(root, "this test needs root");
     root
 }
 
@@ -475,18 +473,15 @@ fn sparse_files_of_every_format_keep_their_content_and_their_holes() {
 struct Mounted(PathBuf);
 
 impl Mounted {
-    fn new(dir: &tempfile::TempDir, kind: &str, options: &str) -> Option<Self> {
+    fn new(dir: &tempfile::TempDir, kind: &str, options: &str) -> Self {
         let path = dir.path().join("mounted");
         fs::create_dir(&path).expect("a folder");
         let done = Command::new("mount")
             .args(["-t", kind, "-o", options, kind])
             .arg(&path)
             .status();
-        let mounted = done.is_ok_and(|s| s.success());
-        if !mounted {
-            println!("skipped: {kind} cannot be mounted here");
-        }
-        mounted.then_some(Self(path))
+        assert!(done.is_ok_and(|s| s.success()), "{kind} cannot be mounted here");
+        Self(path)
     }
 }
 
@@ -502,9 +497,7 @@ fn a_disk_without_extended_attributes_accepts_files_with_capabilities() {
         return;
     }
     let dir = tempfile::tempdir().expect("a folder");
-    let Some(disk) = Mounted::new(&dir, "ramfs", "mode=755") else {
-        return;
-    };
+    let disk = Mounted::new(&dir, "ramfs", "mode=755");
     let store = ImageStore::open(&disk.0.join("store")).expect("a store");
     let mut builder = tar::Builder::new(Vec::new());
     let value = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
@@ -527,9 +520,7 @@ fn a_load_on_a_full_disk_names_the_cause_and_leaves_nothing() {
         return;
     }
     let dir = tempfile::tempdir().expect("a folder");
-    let Some(disk) = Mounted::new(&dir, "tmpfs", "size=4m") else {
-        return;
-    };
+    let disk = Mounted::new(&dir, "tmpfs", "size=4m");
     let store = ImageStore::open(&disk.0.join("store")).expect("a store");
     let noise: Vec<u8> = (0..3_000_000u32)
         .map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()[3])

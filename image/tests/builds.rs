@@ -87,10 +87,7 @@ impl BuildHost for Fake {
 impl Bed {
     /// None if the test cannot run here.
     fn new() -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: layers keep owners, which needs root");
-            return None;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().expect("a folder");
         let store = ImageStore::open(&dir.path().join("store")).expect("a store");
         fs::create_dir(dir.path().join("context")).expect("a folder");
@@ -448,9 +445,7 @@ fn commands_reach_the_ssh_agents_that_the_user_offers() {
 #[test]
 fn files_of_a_repository_are_added() {
     let Some(bed) = Bed::new() else { return };
-    let Some(server) = GitServer::start(bed.dir.path()) else {
-        return println!("skipped: there is no git");
-    };
+    let server = GitServer::start(bed.dir.path()).expect("this test needs git");
     let (address, first) = (format!("{}/shop", server.address), server.first.as_str());
     let built = bed.build(&format!(
         "FROM scratch\nADD {address} /all\nADD {address}#v1:web /old/"

@@ -56,9 +56,7 @@ fn config_of(layer: &[u8]) -> String {
 
 fn is_root() -> bool {
     let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("skipped: layers keep owners, which needs root");
-    }
+    assert!(root, "this test needs root");
     root
 }
 

@@ -24,9 +24,7 @@ const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
 fn is_root() -> bool {
     let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("skipped: layers keep owners, which needs root");
-    }
+    assert!(root, "this test needs root");
     root
 }
 

@@ -57,9 +57,7 @@ fn saved(layers: &[&[u8]], extra: &str, tag: &str) -> (String, Vec<u8>) {
 
 fn is_root() -> bool {
     let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("skipped: layers keep owners, which needs root");
-    }
+    assert!(root, "this test needs root");
     root
 }
 

@@ -195,10 +195,7 @@ mod tests {
 
     #[test]
     fn the_elements_of_an_earlier_version_survive_in_the_new_table() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: a table needs root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("namespace");
         sys::make_namespace(&path).unwrap();

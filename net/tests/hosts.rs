@@ -111,25 +111,9 @@ fn containers_reach_their_networks_on_other_hosts_and_see_the_real_clients() {
     bed.end();
 }
 
-/// The reason why the two directions of a connection may use different CPUs on this machine, if there is one.
-fn carried_apart() -> Option<String> {
-    let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let mut numbers = kernel.split('.').map_while(|part| part.parse::<u32>().ok());
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let cpus = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
-    match version {
-        (..6, _) | (6, ..6) => Some(format!("kernel {kernel} has no place for the program (6.6 has)")),
-        _ if !cpus.contains(['-', ',']) => Some("there is one CPU".into()),
-        _ => None,
-    }
-}
-
+/// Needs Linux 6.6 and two CPUs.
 #[test]
 fn both_directions_of_a_connection_use_the_same_flow_between_hosts() {
-    if let Some(why) = carried_apart() {
-        println!("skipped: {why}");
-        return;
-    }
     let Some(bed) = Bed::new(2) else { return };
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
@@ -701,7 +685,7 @@ fn a_port_published_on_one_address_is_open_only_there() {
     });
     match route.unwrap() {
         Ok(status) if status.success() => assert!(ask(&client, inner, PUBLISHED).is_err(), "by {inner}"),
-        other => println!("skipped: no route to {inner} can be added ({other:?})"),
+        other => panic!("no route to {inner} can be added ({other:?})"),
     }
     let mut open = wanted(1, 1, &[(1, 2, 1)]);
     open.ports = [((Protocol::Tcp, PUBLISHED), vec![(ip(2), PORT)])].into();
@@ -1127,9 +1111,8 @@ fn a_connection_leaves_the_dataplane_without_a_mark() {
         wanted.vips = [(ip(100), (1, remote))].into();
         bed.apply(host, &wanted);
     }
-    // Without ip(8) this part is skipped.
-    let there = ip_says(&bed.lan.namespace(1), "rule add fwmark 1 prohibit");
-    for n in 0..if there.is_some() { 20 } else { 0 } {
+    ip_says(&bed.lan.namespace(1), "rule add fwmark 1 prohibit");
+    for n in 0..20 {
         // Nobody repeats a lost datagram, so the first one must arrive.
         let answer = ask_udp(&a, ip(100), PORT).ok();
         assert_eq!(answer, Some(format!("there {}", ip(2))), "flow {n}");
@@ -1183,20 +1166,12 @@ fn give(namespace: &Path, address: IpAddr) -> bool {
     ip_says(namespace, &line).is_some()
 }
 
-/// Runs ip(8) in a namespace, and returns its output. Nothing if the program does not exist.
+/// Runs ip(8) in a namespace, and returns its output.
 fn ip_says(namespace: &Path, line: &str) -> Option<String> {
     let run = || std::process::Command::new("ip").args(line.split(' ')).output();
-    match inside(namespace, run).unwrap() {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            println!("skipped: there is no ip(8)");
-            None
-        }
-        said => {
-            let said = said.unwrap();
-            assert!(said.status.success(), "{line}: {said:?}");
-            Some(String::from_utf8(said.stdout).unwrap())
-        }
-    }
+    let said = inside(namespace, run).unwrap().expect("this test needs ip(8)");
+    assert!(said.status.success(), "{line}: {said:?}");
+    Some(String::from_utf8(said.stdout).unwrap())
 }
 
 /// Reads an IPv6 setting of a namespace.

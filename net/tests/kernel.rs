@@ -93,10 +93,7 @@ struct Bed {
 
 impl Bed {
     async fn new(name: &'static str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: the dataplane's kernel tests need root");
-            return None;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         // The test harness names each thread after its test.
         begins(std::thread::current().name().unwrap_or(name));
         let dir = tempfile::tempdir().expect("a folder");
@@ -380,10 +377,7 @@ async fn the_configured_cpus_carry_the_packets() {
         });
         mask.map(|m| m.trim().chars().any(|c| !matches!(c, '0' | ',')))
     };
-    let Ok(spread) = steered(&bed) else {
-        println!("skipped: this kernel has no net.core.rps_default_mask");
-        return;
-    };
+    let spread = steered(&bed).expect("this test needs net.core.rps_default_mask");
     let online = std::fs::read_to_string("/sys/devices/system/cpu/online").expect("the CPUs");
     let many = online.contains(['-', ',']);
     assert_eq!(spread, many, "all CPUs carry packets, if there are several");
@@ -445,10 +439,7 @@ async fn a_dataplane_is_adopted_after_a_restart_and_removed_completely() {
 
 #[test]
 fn links_of_a_test_lan_lose_packets_in_one_direction_in_both_or_completely() {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: needs root");
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
     let dir = tempfile::tempdir().expect("a folder");
     let mut lan = net::TestLan::make(dir.path()).expect("a network");
     for host in 1..=3 {

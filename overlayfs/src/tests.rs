@@ -15,10 +15,7 @@ fn read(tree: &OwnedFd, name: &str) -> String {
 /// Mounts the maximum number of layers of an image, in folders with long and unusual names.
 #[test]
 fn every_kernel_shows_the_same_files() {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: mounts need root");
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
     let dir = tempfile::tempdir().unwrap();
     let odd = dir.path().join("a,b:c d\\e");
     let layers: Vec<PathBuf> = (0..128)

@@ -1,11 +1,14 @@
 //! Three hosts, each in a network namespace: what runs on any of them is reached from the one manager.
 //!
-//! Needs root, busybox and `ip`. One cluster serves all tests, in their order; it leaves nothing behind.
+//! Needs root, busybox and `ip`. The steps share one cluster and build on each other, so they are one test. It
+//! leaves nothing behind.
 
 #[path = "common/begins.rs"]
 mod begins;
 #[path = "common/check.rs"]
 mod check;
+#[path = "common/needs.rs"]
+mod needs;
 #[path = "common/wait.rs"]
 mod wait;
 
@@ -16,7 +19,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Output, Stdio};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use begins::begins;
@@ -30,15 +33,12 @@ use wait::{PATIENCE, until};
 const HOSTS: usize = 3;
 
 fn main() -> ExitCode {
-    let mut args = Arguments::from_args();
-    args.test_threads = Some(1);
-    let tools = ["/bin/busybox", "/sbin/ip", "/usr/bin/nsenter"].map(Path::new);
-    if !rustix::process::geteuid().is_root() || !tools.iter().all(|t| t.exists()) {
-        println!(
-            "skipped: the tests of several hosts need root, /bin/busybox (Debian: busybox-static), /sbin/ip (iproute2) and nsenter (util-linux)"
-        );
-        return ExitCode::SUCCESS;
-    }
+    let trial = Trial::test("tasks on every host are reached from the manager", steps);
+    let can_run = needs::has_root_and(&["/sbin/ip", "/usr/bin/nsenter"]);
+    libtest_mimic::run(&Arguments::from_args(), vec![trial.with_ignored_flag(!can_run)]).exit_code()
+}
+
+fn steps() -> Result<(), Failed> {
     type Test = fn(&mut Cluster) -> Result<(), Failed>;
     let all: &[(&'static str, Test)] = &[
         ("the cluster stands", |c| c.deploy()),
@@ -52,33 +52,15 @@ fn main() -> ExitCode {
         ("following outlives a node and picks it up again", follow),
         ("a dead node costs one warning and no wait", dead_node),
     ];
-    // Whether it was started, and what came of it.
-    let cluster = Arc::new(Mutex::new((false, None::<Cluster>)));
-    let trials = all.iter().map(|(name, test)| {
-        let cluster = cluster.clone();
-        Trial::test(*name, move || {
-            begins(name);
-            let mut cluster = cluster.lock().map_err(|_| "an earlier test failed")?;
-            if !std::mem::replace(&mut cluster.0, true) {
-                cluster.1 = Some(Cluster::start()?);
-            }
-            let cluster = cluster
-                .1
-                .as_mut()
-                .ok_or("there is no cluster, see the first test")?;
-            test(cluster).inspect_err(|_| cluster.show_logs())
-        })
-    });
-    let conclusion = libtest_mimic::run(&args, trials.collect());
-    let left = match cluster.lock().map(|mut c| c.1.take()) {
-        Ok(Some(cluster)) => cluster.end(),
-        Ok(None) | Err(_) => Ok(()),
-    };
-    if let Err(failed) = left {
-        eprintln!("left behind: {failed:?}");
-        return ExitCode::FAILURE;
+    let mut cluster = Cluster::start()?;
+    for (name, step) in all {
+        begins(name);
+        if let Err(failed) = step(&mut cluster) {
+            cluster.show_logs();
+            return Err(format!("{name}: {}", failed.message().unwrap_or_default()).into());
+        }
     }
-    conclusion.exit_code()
+    cluster.end()
 }
 
 fn ip(line: &str) -> Result<(), Failed> {

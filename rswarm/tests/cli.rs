@@ -184,10 +184,7 @@ fn stack_config_prints_the_long_form() {
 #[test]
 fn the_binary_is_static() {
     let out = Command::new("ldd").arg(env!("CARGO_BIN_EXE_rswarm")).output();
-    let Ok(out) = out else {
-        println!("skipped: there is no ldd here");
-        return;
-    };
+    let out = out.expect("this test needs ldd");
     let text = format!(
         "{}{}",
         String::from_utf8_lossy(&out.stdout),

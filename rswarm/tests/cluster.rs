@@ -38,6 +38,8 @@ mod losses;
 mod many;
 #[path = "cluster/members.rs"]
 mod members;
+#[path = "common/needs.rs"]
+mod needs;
 #[path = "cluster/network.rs"]
 mod network;
 #[path = "cluster/order.rs"]
@@ -57,7 +59,6 @@ mod strain;
 #[path = "cluster/volumes.rs"]
 mod volumes;
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -65,7 +66,7 @@ use bed::{Bed, Outcome};
 use begins::begins;
 use libtest_mimic::{Arguments, Trial};
 
-/// Scenarios at the same time: they wait for time-outs more than for the machine.
+/// Scenarios at the same time under `cargo test`: they wait for time-outs more than for the machine.
 const TOGETHER: usize = 3;
 
 /// What a scenario begins with.
@@ -405,57 +406,17 @@ const ALL: &[(&str, Start, Scenario)] = &[
     ),
 ];
 
-/// Scenarios that `.ci/all` runs and a plain `cargo test` leaves out: each kind has others that are in every run.
+/// Scenarios that take more than a minute. Only `.ci/all` runs them.
 const BEFORE_A_RELEASE: &[&str] = &[
+    "a daemon dies anywhere while a cluster forms",
+    // Its images take minutes to build.
     "entries of the guestbook outlive updates and hosts",
-    "writes go on while leaders die",
-    "a daemon dies anywhere while it gets tasks",
-    "a manager dies anywhere while it gives tasks",
-    "tokens let in whom they should",
-    "a worker is lost right after the leader",
-    "the leader's host and a worker are lost together",
-    "the leader is cut off",
-    "a follower is cut off, and links are lost one way",
-    "the leader's disk is slow",
-    "paused managers answer nothing stale",
-    "short losses are no losses",
-    "a node is removed",
-    "every daemon restarts at once",
-    "with no manager at all, what runs goes on",
-    "a leader that was never heard of is followed",
-    "one of two managers is lost",
-    "a wiped manager joins again",
-    "the authority is replaced",
-    "certificates of many nodes are replaced under writes",
-    "members change while lines fail",
-    "a network is used up, and grows",
-    "tasks churn while packets are lost",
-    "tasks are told of their clients in the connection",
-    "hosts keep their own ports",
-    "rollouts are steered",
-    "nodes are chosen by what they are, and say why not",
-    "busy hosts are spared",
-    "what fits nowhere else waits for a deadline",
-    "packets of networks are lost, and nothing else",
-    "health is apart from readiness",
-    "what is never ready stops nothing",
-    "a schedule outlives its leader",
-    "one container is run",
-    "the machine is busy",
-    "managers hear each other badly",
-    "one manager of three goes on alone when told to",
-    "without a manager a host restarts what failed",
-    "every manager's disk is slow",
-    "a host is away while all changes",
 ];
 
 fn main() -> ExitCode {
     let mut args = Arguments::from_args();
     args.test_threads = args.test_threads.or(Some(TOGETHER));
-    if !rustix::process::geteuid().is_root() || !Path::new("/bin/busybox").exists() {
-        println!("skipped: the tests of a cluster need root and /bin/busybox (Debian: busybox-static)");
-        return ExitCode::SUCCESS;
-    }
+    let can_run = needs::has_root_and(&[]);
     let trials = ALL.iter().map(|(name, start, scenario)| {
         let trial = Trial::test(*name, move || {
             begins(name);
@@ -475,7 +436,7 @@ fn main() -> ExitCode {
             let ended = bed.end();
             outcome.and(ended)
         });
-        trial.with_ignored_flag(BEFORE_A_RELEASE.contains(name))
+        trial.with_ignored_flag(!can_run || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }

@@ -51,10 +51,16 @@ fn main() -> ExitCode {
     let (kernels, busybox) = match tools(&folder) {
         Ok(found) => found,
         Err(missing) => {
-            println!("skipped: guests need {missing}; `.ci/guest` brings it");
+            eprintln!("guests need {missing}; `.ci/guest` brings it");
             // There it has been run, so that what is missing is a fault.
             let ci = std::env::var_os("CI").is_some_and(|v| v == "true");
-            return if ci { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+            if ci {
+                return ExitCode::FAILURE;
+            }
+            let skipped = trials(None)
+                .into_iter()
+                .map(|trial| trial.with_ignored_flag(true));
+            return libtest_mimic::run(&args, skipped.collect()).exit_code();
         }
     };
     if args.list {

@@ -24,6 +24,8 @@ mod git_server;
 mod host_network;
 #[path = "host/name_lookups.rs"]
 mod name_lookups;
+#[path = "common/needs.rs"]
+mod needs;
 #[path = "host/proxy.rs"]
 mod proxy;
 #[path = "host/repository.rs"]
@@ -48,7 +50,7 @@ use std::time::{Duration, Instant};
 use begins::begins;
 use check::{contains, equal};
 use clients::Needs;
-use libtest_mimic::{Arguments, Completion, Failed, Trial};
+use libtest_mimic::{Arguments, Failed, Trial};
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 use serde_json::Value;
 use wait::until;
@@ -59,10 +61,7 @@ const PORT: u16 = 18_181;
 fn main() -> ExitCode {
     let mut args = Arguments::from_args();
     args.test_threads = args.test_threads.or(Some(apart::TOGETHER));
-    if !rustix::process::geteuid().is_root() || !Path::new("/bin/busybox").exists() {
-        println!("skipped: the tests of a whole host need root and /bin/busybox (Debian: busybox-static)");
-        return ExitCode::SUCCESS;
-    }
+    let can_run = needs::has_root_and(&[]);
     // The longest are first: the others run beside them.
     let with_programs: [(&str, Test, Needs); 5] = [
         (
@@ -135,19 +134,23 @@ fn main() -> ExitCode {
         .map(|(name, test, needs)| (name, test, Some(needs)))
         .chain(others.iter().map(|(name, test)| (*name, *test, None)));
     let trials = all.map(|(name, test, needs)| {
-        let trial = Trial::ignorable_test(name, move || {
+        let trial = Trial::test(name, move || {
             if apart::is_apart() {
-                with_host(test)?;
-            } else if let Some(Err(advice)) = needs.map(Needs::check) {
-                return Ok(Completion::ignored_with(format!("skipped: {advice}")));
-            } else {
-                begins(name);
-                apart::run(name)?;
+                return with_host(test);
             }
-            Ok(Completion::Completed)
+            begins(name);
+            apart::run(name)
         });
+        // A test that is asked for by its exact name runs in any case, so its process does not try every program again.
+        let advice = needs
+            .filter(|_| !args.exact)
+            .and_then(|needs| needs.check().err());
+        if let Some(advice) = advice {
+            eprintln!("\"{name}\" is skipped: {advice}");
+        }
         // These take long: `.ci/all` runs them.
-        trial.with_ignored_flag(name.starts_with("a thousand") || name.starts_with("a slow start"))
+        let is_long = name.starts_with("a thousand") || name.starts_with("a slow start");
+        trial.with_ignored_flag(!can_run || advice.is_some() || is_long)
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }

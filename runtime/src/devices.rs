@@ -309,14 +309,10 @@ mod tests {
     fn the_kernel_applies_the_program() {
         use crate::sys::bpf;
         use std::os::fd::AsFd;
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().expect("a folder");
         let flags = rustix::mount::MountFlags::empty();
-        if rustix::mount::mount("none", dir.path(), "cgroup2", flags, None).is_err() {
-            return;
-        }
+        rustix::mount::mount("none", dir.path(), "cgroup2", flags, None).expect("this test needs cgroup v2");
         let group = dir.path().join(format!("devices-{}", std::process::id()));
         let try_it = || -> std::io::Result<String> {
             fs::create_dir(&group)?;

@@ -10,6 +10,8 @@ mod bundle;
 mod clients;
 #[path = "kernel/differences.rs"]
 mod differences;
+#[path = "../../rswarm/tests/common/needs.rs"]
+mod needs;
 #[path = "kernel/new_limits.rs"]
 mod new_limits;
 #[path = "kernel/oci.rs"]
@@ -49,10 +51,6 @@ fn main() -> ExitCode {
     let mut args = Arguments::from_args();
     // The tests compare exact resource counts of this process, so they run one after the other.
     args.test_threads = Some(1);
-    if !rustix::process::geteuid().is_root() || !Path::new("/bin/busybox").exists() {
-        println!("skipped: the runtime's kernel tests need root and /bin/busybox (Debian: busybox-static)");
-        return ExitCode::SUCCESS;
-    }
     libtest_mimic::run(&args, trials()).exit_code()
 }
 
@@ -128,6 +126,7 @@ fn trials() -> Vec<Trial> {
         differences::TESTS,
         oci::TESTS,
     ];
+    let can_run = needs::has_root_and(&[]);
     all.iter()
         .chain(more.into_iter().flatten())
         .map(|(name, test)| {
@@ -136,7 +135,9 @@ fn trials() -> Vec<Trial> {
                 test(Host::new()?)
             });
             // This test takes longer than all others together: `.ci/all` runs it.
-            trial.with_ignored_flag(name.starts_with("a thousand"))
+            let is_long = name.starts_with("a thousand");
+            let is_impossible = name.starts_with("32-bit") && !runs_old_programs();
+            trial.with_ignored_flag(!can_run || is_long || is_impossible)
         })
         .collect()
 }
@@ -1031,7 +1032,6 @@ fn set_user_id(host: Host) -> Result<(), Failed> {
 }
 
 /// An i386 program that prints a line and exits with the error of keyctl(2): ELF header, program header, code.
-#[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
 const OLD_PROGRAM: &[u8] = &[
     0x7f, 0x45, 0x4c, 0x46, 0x01, 0x01, 0x01, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00,
@@ -1054,21 +1054,16 @@ const OLD_PROGRAM: &[u8] = &[
     b'3', b'2', b' ', b'b', b'i', b't', b's', b'\n',
 ];
 
-#[cfg(not(target_arch = "x86_64"))]
-fn old_programs(_: Host) -> Result<(), Failed> {
-    Ok(())
+/// Whether this kernel runs programs for i386. Only such kernels have this setting.
+fn runs_old_programs() -> bool {
+    Path::new("/proc/sys/abi/vsyscall32").exists()
 }
 
-#[cfg(target_arch = "x86_64")]
 fn old_programs(host: Host) -> Result<(), Failed> {
     use std::os::unix::fs::PermissionsExt;
     let program = host.dir.path().join("layer/bin/old");
     fs::write(&program, OLD_PROGRAM)?;
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
-    if std::process::Command::new(&program).output().is_err() {
-        println!("skipped: this kernel runs no 32-bit programs");
-        return Ok(());
-    }
     let refused = rustix::io::Errno::PERM.raw_os_error();
     equal(
         host.run(host.container("a", &["/bin/old"]))?,

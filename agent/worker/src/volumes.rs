@@ -374,10 +374,7 @@ mod tests {
     /// In this test, the data folder is a symbolic link to another disk.
     #[test]
     fn the_files_of_a_mounted_folder_stay_when_the_volume_is_removed() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: mounts need root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         fs::create_dir_all(at("disk")).unwrap();

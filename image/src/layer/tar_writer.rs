@@ -227,10 +227,7 @@ mod tests {
 
     #[test]
     fn a_folder_always_gives_the_same_tar_and_its_unpacking_gives_the_folder() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: layers keep owners, which needs root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().expect("a folder");
         let one = dir.path().join("one");
         let long = "ü".repeat(80);

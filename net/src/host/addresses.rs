@@ -135,10 +135,7 @@ mod tests {
     /// The second host of the network has a route to the containers of the first.
     #[test]
     fn only_the_host_itself_reaches_the_addresses_of_its_containers() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: routes need root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().unwrap();
         let mut lan = TestLan::make(&dir.path().join("lan")).unwrap();
         (1..=2).for_each(|host| lan.add(host).unwrap());

@@ -199,10 +199,7 @@ mod tests {
 
     #[test]
     fn published_ports_pass_the_hosts_firewall_also_after_a_reload() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: a firewall needs root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().unwrap();
         let mut lan = TestLan::make(&dir.path().join("lan")).unwrap();
         lan.add(1).unwrap();

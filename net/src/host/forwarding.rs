@@ -121,10 +121,7 @@ mod tests {
     /// The second host tries to reach a network behind the third host through the first, which runs a dataplane.
     #[test]
     fn a_host_that_was_no_router_does_not_become_one() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: routes need root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().unwrap();
         let mut lan = TestLan::make(&dir.path().join("lan")).unwrap();
         (1..=3).for_each(|host| lan.add(host).unwrap());

@@ -256,10 +256,7 @@ mod tests {
 
     #[test]
     fn an_interface_that_something_else_deletes_meanwhile_is_deleted() {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: an interface needs root");
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("namespace");
         sys::make_namespace(&path).unwrap();

@@ -1,5 +1,4 @@
 //! A bed for tests: hosts in a local network, each with a dataplane, and clients and servers in them.
-#![allow(dead_code, reason = "each test takes what it needs")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -119,10 +118,7 @@ impl Bed {
 
     /// Makes a host with a dataplane for each MTU, and one more with an MTU of 1500 and without a dataplane.
     pub(crate) fn sized(sizes: &[u32]) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            println!("skipped: the dataplane's kernel tests need root");
-            return None;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         // The test harness names each thread after its test.
         begins(std::thread::current().name().unwrap_or("a test"));
         let dir = tempfile::tempdir().unwrap();

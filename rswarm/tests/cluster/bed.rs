@@ -14,6 +14,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// How many times its bound something may take before a scenario fails. Bounds are for machines with time to spare, and scenarios
 /// run beside each other on any; benches measure the promises.
 const BUSY: u32 = 5;
+/// Shortest pause between two looks.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+/// Longest pause between two looks. Each look starts the program, so a long wait would otherwise take half a CPU.
+const PAUSE_MAX: Duration = Duration::from_millis(150);
 /// What daemons log.
 const LOG: &str = "info,openraft=error";
 
@@ -94,7 +98,7 @@ pub(crate) fn until(
             Err(now) if began.elapsed() > limit => {
                 return fail(format!("{what}: not after {limit:?}; it is so: {now}"));
             }
-            Err(_) => std::thread::sleep(Duration::from_millis(25)),
+            Err(_) => std::thread::sleep((began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
 }

@@ -64,12 +64,10 @@ fn shows(bed: &Bed, host: u8, version: &str, entries: &[String]) -> Outcome {
 /// database is drained; another host is lost, then the one with the database for a while: every entry is there.
 pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
     if !Path::new(IMAGES).exists() {
-        println!("skipped: there is no {IMAGES}: `.ci/guestbook` makes it");
-        return Ok(());
+        return fail(format!("there is no {IMAGES}: `.ci/guestbook` makes it"));
     }
     let Some(registry) = Registry::start(bed)? else {
-        println!("skipped: docker-registry is not installed");
-        return Ok(());
+        return fail("docker-registry is not installed: `bash tests/run` installs it");
     };
     registry.trusted(bed)?;
     bed.form(1, 2)?;

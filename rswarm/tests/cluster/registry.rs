@@ -55,9 +55,7 @@ impl Registry {
                 address,
                 log,
             })),
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
-                Ok(None)
-            }
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(e) => fail(format!(
                 "start docker-registry (Debian's package of that name): {e}"
             )),
@@ -151,8 +149,7 @@ impl Registry {
 /// services still scale, and what is there can be deployed.
 pub(crate) fn services_run_from_a_registry(bed: &Bed) -> Outcome {
     let Some(mut registry) = Registry::start(bed)? else {
-        println!("skipped: docker-registry is not installed");
-        return Ok(());
+        return fail("docker-registry is not installed: `bash tests/run` installs it");
     };
     let address = registry.address.clone();
     registry.trusted(bed)?;

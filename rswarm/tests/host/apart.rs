@@ -9,9 +9,9 @@ pub(crate) const TOGETHER: usize = 3;
 /// The environment variable of a process that runs one test.
 const SINGLE: &str = "RSWARM_SINGLE_TEST";
 
-/// Whether this process runs one test, apart from the others.
+/// Whether this process runs one test, apart from the others. cargo-nextest starts every test so.
 pub(crate) fn is_apart() -> bool {
-    std::env::var_os(SINGLE).is_some()
+    std::env::var_os(SINGLE).is_some() || std::env::var_os("NEXTEST").is_some()
 }
 
 /// Runs one test in a process of its own, and waits for its end.

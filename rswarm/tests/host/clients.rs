@@ -39,7 +39,7 @@ impl Needs {
     }
 }
 
-/// Python, which also finds the packages that `.ci/run` brings.
+/// Python, which also finds the packages that `tests/run` brings.
 pub(super) fn python() -> Command {
     let mut command = Command::new("python3");
     command.env(

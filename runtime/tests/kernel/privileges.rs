@@ -146,8 +146,7 @@ fn devices(host: Host) -> Result<(), Failed> {
     // A device that containers do not have by default, and that every program may open.
     let known = ["/dev/fuse", "/dev/loop-control", "/dev/net/tun"];
     let Some(device) = known.into_iter().find(|path| Path::new(path).exists()) else {
-        println!("skipped: this host has none of {known:?}");
-        return Ok(());
+        return Err(format!("this test needs one of {known:?}").into());
     };
     let number = std::os::unix::fs::MetadataExt::rdev(&fs::metadata(device)?);
     let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));

@@ -331,18 +331,16 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a small file system. Returns none, and prints the reason, if this process may not mount.
-    fn mount(bytes: u64) -> Option<Self> {
+    /// Mounts a small file system.
+    fn mount(bytes: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let options = std::ffi::CString::new(format!("size={bytes}")).unwrap();
         let flags = rustix::mount::MountFlags::NOSUID;
-        if let Err(e) = rustix::mount::mount("rswarm-test", dir.path(), "tmpfs", flags, options.as_c_str()) {
-            eprintln!("skipped: a test of a full disk mounts a tmpfs, and that needs root: {e}");
-            return None;
-        }
+        rustix::mount::mount("rswarm-test", dir.path(), "tmpfs", flags, options.as_c_str())
+            .expect("this test needs root");
         let root = std::fs::File::open(dir.path());
         rustix::mount::unmount(dir.path(), rustix::mount::UnmountFlags::DETACH).unwrap();
-        Some(Self { root: root.unwrap() })
+        Self { root: root.unwrap() }
     }
 
     fn path(&self) -> PathBuf {
@@ -387,9 +385,7 @@ fn copy_folder(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn m19_a_log_on_a_full_disk_acknowledges_nothing_and_continues_when_there_is_space() {
-    let Some(small) = SmallDisk::mount(17 * 1024 * 1024) else {
-        return;
-    };
+    let small = SmallDisk::mount(17 * 1024 * 1024);
     std::fs::create_dir(small.raft()).unwrap();
     let (mut log, _) = reopen(&small.raft()).unwrap();
     small.fill();
@@ -438,9 +434,7 @@ async fn m19_a_log_on_a_full_disk_acknowledges_nothing_and_continues_when_there_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn m19_a_manager_on_a_full_disk_reports_that_at_once_and_can_be_stopped() {
-    let Some(small) = SmallDisk::mount(25 * 1024 * 1024) else {
-        return;
-    };
+    let small = SmallDisk::mount(25 * 1024 * 1024);
     let keys = KeyRing::create(&small.raft(), None).unwrap();
     let log = Log::bootstrap(&small.raft(), 5, no_connections(), keys, model::NodeId(1), "")
         .await

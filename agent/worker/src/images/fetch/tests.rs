@@ -302,9 +302,7 @@ fn same(a: &Node, b: &Node, reference: &str) {
 
 fn is_root() -> bool {
     let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("skipped: layers keep owners, which needs root");
-    }
+    assert!(root, "this test needs root");
     root
 }
 
