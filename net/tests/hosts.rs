@@ -825,6 +825,31 @@ fn udp_flows_follow_a_change_of_their_published_port() {
     bed.end();
 }
 
+#[test]
+fn datagrams_of_containers_reach_no_port_for_the_traffic_between_hosts() {
+    let Some(bed) = Bed::new(1) else { return };
+    let a = bed.attach(1, "a", 2);
+    // Without other hosts the ports are free, so the test can listen there.
+    let mut alone = wanted(1, 1, &[(1, 2, 1)]);
+    alone.overlay = net::Overlay::default();
+    bed.apply(1, &alone);
+    for host in [TestLan::address(1).into(), bed.planes[0].host_address()] {
+        let listen = || [4789, 4790, 4791].map(|port| UdpSocket::bind((host, port)).unwrap());
+        let [vxlan, wireguard, ordinary] = inside(&bed.lan.namespace(1), listen).unwrap();
+        let from = inside(&a, || UdpSocket::bind("0.0.0.0:0").unwrap()).unwrap();
+        for to in [&vxlan, &wireguard, &ordinary] {
+            from.send_to(b"hello", to.local_addr().unwrap()).unwrap();
+        }
+        ordinary.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        ordinary.recv(&mut [0; 8]).expect("an ordinary port is open");
+        for closed in [vxlan, wireguard] {
+            closed.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+            assert!(closed.recv(&mut [0; 8]).is_err(), "{:?}", closed.local_addr());
+        }
+    }
+    bed.end();
+}
+
 /// Containers reach hosts, but neither the ports for traffic between hosts nor link-local services of the host.
 #[test]
 fn containers_do_not_reach_services_that_are_only_for_hosts() {

@@ -545,22 +545,22 @@ fn filter_way_out(b: &mut Batch, family: Family, uplink: &str, host: IpAddr) {
         ]
         .concat(),
     );
-    if family == Family::V4 {
-        protect_link_local(b, uplink, host);
-    }
-    // Containers cannot pretend to be hosts.
+    // Containers cannot pretend to be hosts. These rules stand before each rule that accepts a destination.
     for port in [VXLAN_PORT, WIREGUARD_PORT] {
         b.rule(
             FORWARDED,
             &[&leaves[..], &is_for_udp_port(port), &[Expression::Drop]].concat(),
         );
     }
-    // Packets from other hosts do not leave here.
+    // Packets from other hosts do not leave here, and do not reach this host.
     for path in OverlayPath::ALL {
         b.rule(
             FORWARDED,
             &[&leaves[..], &comes_over(path), &[Expression::Drop]].concat(),
         );
+    }
+    if family == Family::V4 {
+        protect_link_local(b, uplink, host);
     }
     b.rule(FORWARDED, &[&leaves[..], &[Expression::Accept]].concat());
 }
