@@ -172,14 +172,23 @@ struct ConnectRequestJson {
 
 /// Converts the body of `POST /networks/{id}/connect`, by which a container joins a network.
 ///
+/// `MacAddress` has no effect here, as in Docker up to API 1.53. Clients such as Watchtower send the endpoint of an inspection.
+///
 /// # Errors
 /// [`SpecError`] if the JSON does not fit, or if it contains a setting that rswarm does not have.
 pub(crate) fn endpoint(network: &str, body: &Value) -> Result<WantedEndpoint, SpecError> {
-    let endpoint = wanted(network, decode::<ConnectRequestJson>(body)?.endpoint_config)?;
-    refuse(
-        !endpoint.mac.is_empty(),
-        "a MacAddress for a later network",
-        "set it when you create the container",
-    )?;
-    Ok(endpoint)
+    wanted(network, decode::<ConnectRequestJson>(body)?.endpoint_config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_endpoint_of_an_inspection_can_be_connected_again() {
+        let inspected = json!({"EndpointConfig": {
+            "IPAMConfig": null, "Aliases": ["app"], "MacAddress": "02:42:ac:11:00:02", "IPAddress": "172.17.0.2", "GwPriority": 0,
+        }});
+        assert_eq!(endpoint("bridge", &inspected).unwrap().network.aliases, ["app"]);
+    }
 }
