@@ -123,6 +123,10 @@ fn main() -> ExitCode {
             host_network::chosen_addresses,
         ),
         (
+            "a fixed address is kept for its container",
+            host_network::fixed_address,
+        ),
+        (
             "a reverse proxy learns its routes from the reading socket",
             proxy::follows_services,
         ),

@@ -34,3 +34,17 @@ pub(super) fn chosen_addresses(host: &mut Host) -> Result<(), Failed> {
     contains(&host.code(&taken, 125)?, "already in use")?;
     host.types("network rm lab").map(drop)
 }
+
+/// A container that starts earlier gets another address, even if it had the fixed one before.
+pub(super) fn fixed_address(host: &mut Host) -> Result<(), Failed> {
+    host.types("network create --driver bridge --subnet 10.77.0.0/24 lab")?;
+    host.types("run -d --name early --network lab web:v1 sleep 1d")?;
+    host.types("stop -t 0 early")?;
+    host.types("create --name owner --network lab --ip 10.77.0.2 web:v1 sleep 1d")?;
+    host.types("start early")?;
+    host.types("run -d --name new --network lab web:v1 sleep 1d")?;
+    host.types("start owner")?;
+    contains(&host.types("exec owner cat /etc/hosts")?, "10.77.0.2\t")?;
+    host.types("rm -f early new owner")?;
+    host.types("network rm lab").map(drop)
+}

@@ -293,7 +293,9 @@ async fn enter_network(
         }
         Place::Own(networks) => {
             let last = entry.live.lock().addresses.clone();
-            let last: Vec<IpAddr> = last.iter().filter_map(|a| a.parse().ok()).collect();
+            let mut last: Vec<IpAddr> = last.iter().filter_map(|a| a.parse().ok()).collect();
+            let fixed = host.fixed_addresses_of_others(&entry.id);
+            last.retain(|address| !fixed.contains(address));
             let addresses = join(host, entry, &networks, &last).await?;
             host.report_membership(entry, "connect", &addresses);
             let ports = choose_ports(host, &config).await?;
@@ -325,7 +327,8 @@ pub(super) async fn join(
 ) -> Result<Vec<HostAddress>, ContainerError> {
     let of_host = host_networks(host, wanted);
     let names = names(entry, &entry.config());
-    let mut addresses = host.networks.join(&entry.id, &of_host, &names, last)?;
+    let fixed = host.fixed_addresses_of_others(&entry.id);
+    let mut addresses = host.networks.join(&entry.id, &of_host, &names, last, &fixed)?;
     if of_host.len() < wanted.len() {
         let is_elsewhere = |n: &&NetworkAttachment| !of_host.iter().any(|h| h.name == n.name);
         let of_cluster: Vec<_> = wanted.iter().filter(is_elsewhere).cloned().collect();
@@ -409,9 +412,13 @@ pub(super) async fn restore_network(host: &HostContainers, entry: &Entry) -> Res
     let last: Vec<IpAddr> = live.addresses.iter().filter_map(|a| a.parse().ok()).collect();
     // The addresses in networks of the cluster follow when the assignments are loaded.
     let of_host = host_networks(host, &networks);
-    let addresses = host
-        .networks
-        .join(&entry.id, &of_host, &names(entry, &config), &last)?;
+    let addresses = host.networks.join(
+        &entry.id,
+        &of_host,
+        &names(entry, &config),
+        &last,
+        &BTreeSet::new(),
+    )?;
     let ports = live.ports.into_iter().filter_map(|p| p.try_into().ok()).collect();
     register(host, entry, addresses, ports).await.map(drop)
 }

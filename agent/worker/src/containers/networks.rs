@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::host as w;
 
+use super::HostContainers;
 use super::error::ContainerError;
 use super::files;
 use crate::clock::now;
@@ -223,13 +224,15 @@ impl HostNetworks {
     }
 
     /// Reserves the addresses of a container that is about to start, in all its networks. `names` are its names in each of them, in
-    /// addition to the aliases. `last` are its addresses of the last run, which it gets again if they are free.
+    /// addition to the aliases. `last` are its addresses of the last run, which it gets again if they are free. `fixed` are
+    /// the addresses that other containers ask for: they are never chosen for this one, even while their owners do not run.
     pub(crate) fn join(
         &self,
         container: &str,
         wanted: &[NetworkAttachment],
         names: &[String],
         last: &[IpAddr],
+        fixed: &BTreeSet<IpAddr>,
     ) -> Result<Vec<HostAddress>, ContainerError> {
         let mut state = self.state.lock();
         state.members.remove(container);
@@ -251,10 +254,10 @@ impl HostNetworks {
                         .copied()
                         .find(|a| known.is_for_containers(a) && !taken.contains(a))
                 };
-                let address = asked.or_else(again).or_else(|| known.choose(&taken));
+                let address = asked.or_else(again).or_else(|| known.choose(&(&taken | fixed)));
                 let address = address.ok_or_else(|| {
                     ContainerError::Conflict(format!(
-                        "network {}: all addresses of {subnet} are in use",
+                        "network {}: all addresses of {subnet} are in use, or are fixed addresses of other containers",
                         network.spec.name
                     ))
                 })?;
@@ -305,6 +308,19 @@ impl HostNetworks {
                 self.file.display()
             ))
         })
+    }
+}
+
+impl HostContainers {
+    /// The addresses that the users chose for all containers except this one.
+    pub(super) fn fixed_addresses_of_others(&self, container: &str) -> BTreeSet<IpAddr> {
+        let mut fixed = BTreeSet::new();
+        for other in self.list().iter().filter(|other| other.id != container) {
+            let config = other.config();
+            let asked = config.networks.iter().flat_map(|n| [&n.address, &n.address6]);
+            fixed.extend(asked.filter_map(|address| address.parse::<IpAddr>().ok()));
+        }
+        fixed
     }
 }
 
