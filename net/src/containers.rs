@@ -197,6 +197,49 @@ impl Containers {
         })
     }
 
+    /// Sets the MTU of both ends of an attached container's link.
+    pub(crate) fn set_mtu(&mut self, id: &str, mtu: u32) -> Result<(), NetError> {
+        let set = |links: &mut Socket, name: &str| {
+            let index = index_of(links, name)?;
+            link::set_mtu(links, index, mtu).map_err(failed_to(format!("give the link {name} the MTU {mtu}")))
+        };
+        let namespace =
+            File::open(self.folder.join(id)).map_err(failed_to("open the container's namespace"))?;
+        set(&mut self.links, &link_name(id))?;
+        self.within(&namespace, || {
+            set(
+                &mut Socket::route().map_err(failed_to("open a netlink socket"))?,
+                "eth0",
+            )
+        })
+    }
+
+    /// Makes `held` the namespace of a detached container again, if the container's link still leads there.
+    pub(crate) fn reclaim(&mut self, id: &str, held: &File) -> Result<(), NetError> {
+        let path = self.folder.join(id);
+        if namespace::exists(&path) {
+            return Ok(());
+        }
+        let ends = |links: &mut Socket, name: &str| -> std::io::Result<Option<(u32, u32)>> {
+            let Some(index) = link::index(links, name)? else {
+                return Ok(None);
+            };
+            Ok(link::peer(links, index)?.map(|peer| (index, peer)))
+        };
+        let outer =
+            ends(&mut self.links, &link_name(id)).map_err(failed_to("look for the container's link"))?;
+        let Some((outer, inner)) = outer else {
+            return Ok(());
+        };
+        self.within(held, || {
+            let found = Socket::route().and_then(|mut links| ends(&mut links, "eth0"));
+            if found.map_err(failed_to("look for the link eth0"))? == Some((inner, outer)) {
+                sys::keep_namespace(&path).map_err(failed_to("keep the container's namespace"))?;
+            }
+            Ok(())
+        })
+    }
+
     /// Removes the network namespace of a container. Succeeds if the namespace does not exist.
     pub(crate) fn detach(&mut self, id: &str) -> Result<(), NetError> {
         // The kernel removes the link together with the namespace, in the background. To remove it here would cost 20 ms.

@@ -100,6 +100,25 @@ impl Dataplane {
         Ok(path)
     }
 
+    /// Sets the MTU of an attached container's link.
+    ///
+    /// # Errors
+    /// [`NetError`] with the step that failed.
+    pub async fn set_mtu(&self, id: String, mtu: u32) -> Result<(), NetError> {
+        let set = move |containers: &mut Containers| containers.set_mtu(&id, mtu);
+        self.containers.run(set).await
+    }
+
+    /// Gives a detached container its earlier namespace back, which other processes have kept alive. The next
+    /// [`Dataplane::attach`] then connects these processes too. Does nothing if `held` is another namespace.
+    ///
+    /// # Errors
+    /// [`NetError`] with the step that failed.
+    pub async fn reclaim(&self, id: String, held: fs::File) -> Result<(), NetError> {
+        let reclaim = move |containers: &mut Containers| containers.reclaim(&id, &held);
+        self.containers.run(reclaim).await
+    }
+
     /// Gives an attached container routes to the new subnets of its networks.
     ///
     /// # Errors

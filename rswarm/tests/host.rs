@@ -126,6 +126,11 @@ fn main() -> ExitCode {
             "a fixed address is kept for its container",
             host_network::fixed_address,
         ),
+        ("a network of a host has the chosen MTU", host_network::chosen_mtu),
+        (
+            "a shared network outlives a restart of its owner",
+            host_network::shared_network,
+        ),
         (
             "a reverse proxy learns its routes from the reading socket",
             proxy::follows_services,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ipnet::{IpNet, Ipv4Net};
 use model::TaskId;
 use model::object::Network;
-use model::spec::{PortSpec, Protocol};
+use model::spec::{NetworkSpec, PortSpec, Protocol};
 
 use crate::host_addresses::{HostSubnet, overlaps};
 use crate::network::{LocalAddress, WantedNetwork, publish};
@@ -17,6 +17,10 @@ use crate::network::{LocalAddress, WantedNetwork, publish};
 pub const FIRST_NUMBER: u32 = 1 << 24;
 /// The host ports from which a free one is chosen, if a container asks for any port. Docker uses the same ones.
 const ANY_PORT: std::ops::RangeInclusive<u16> = 32_768..=60_999;
+/// Name of the network option with the size of the largest packet.
+const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+/// The MTUs that a network can have. The link of a container may also carry IPv6, which needs 1280 bytes.
+const MTUS: std::ops::RangeInclusive<u32> = 1280..=65_535;
 
 /// The subnets of networks without a chosen subnet, in this order. They are those of Docker.
 fn pools() -> impl Iterator<Item = Ipv4Net> {
@@ -94,6 +98,36 @@ pub struct HostContainer {
     pub ports: Vec<PortSpec>,
     /// Whether the container has its own name servers for names outside of its networks.
     pub has_own_resolvers: bool,
+}
+
+impl HostContainer {
+    /// The smallest MTU that a network of this host asks for. A container has one link for all its networks.
+    pub fn mtu(&self) -> Option<u32> {
+        let networks = self.addresses.iter().map(|a| &a.network);
+        let of_host = networks.filter(|network| network.vni >= FIRST_NUMBER);
+        of_host
+            .filter_map(|network| chosen_mtu(&network.spec).ok()?)
+            .min()
+    }
+}
+
+/// The MTU that the options of a network of this host ask for. The value 0 asks for none, as in Docker.
+///
+/// # Errors
+/// A sentence about a value that no link can have.
+pub fn chosen_mtu(spec: &NetworkSpec) -> Result<Option<u32>, String> {
+    let Some(text) = spec.options.get(MTU_OPTION) else {
+        return Ok(None);
+    };
+    match text.parse() {
+        Ok(0) => Ok(None),
+        Ok(mtu) if MTUS.contains(&mtu) => Ok(Some(mtu)),
+        Ok(_) | Err(_) => Err(format!(
+            "{MTU_OPTION}={text:.50} is not valid: choose a number of bytes from {} to {}",
+            MTUS.start(),
+            MTUS.end()
+        )),
+    }
 }
 
 /// An address of a container, and its DNS names in the network of this address.
@@ -192,7 +226,7 @@ mod tests {
 
     use model::NetworkId;
     use model::object::Meta;
-    use model::spec::{NetworkSpec, PublishMode};
+    use model::spec::PublishMode;
 
     use super::*;
 

@@ -158,6 +158,12 @@ fn attributes_of(socket: &mut Socket, index: u32) -> io::Result<Vec<u8>> {
     Ok(socket.dump(request)?.iter().find_map(read).unwrap_or_default())
 }
 
+/// The index of the other end of a veth pair, in the namespace of that end.
+pub(crate) fn peer(socket: &mut Socket, index: u32) -> io::Result<Option<u32>> {
+    let peer = find(&attributes_of(socket, index)?, libc::IFLA_LINK);
+    Ok(peer.and_then(|peer| Some(u32::from_ne_bytes(peer.try_into().ok()?))))
+}
+
 /// The MTU of an interface.
 pub(crate) fn mtu(socket: &mut Socket, index: u32) -> io::Result<Option<u32>> {
     let mtu = find(&attributes_of(socket, index)?, libc::IFLA_MTU);

@@ -7,6 +7,7 @@ use libtest_mimic::Failed;
 
 use crate::Host;
 use crate::check::{contains, equal};
+use crate::wait::until;
 
 /// Containers get addresses of the range, and reach a program of the host at the gateway.
 pub(super) fn chosen_addresses(host: &mut Host) -> Result<(), Failed> {
@@ -47,4 +48,26 @@ pub(super) fn fixed_address(host: &mut Host) -> Result<(), Failed> {
     contains(&host.types("exec owner cat /etc/hosts")?, "10.77.0.2\t")?;
     host.types("rm -f early new owner")?;
     host.types("network rm lab").map(drop)
+}
+
+pub(super) fn chosen_mtu(host: &mut Host) -> Result<(), Failed> {
+    let create = "network create --driver bridge -o com.docker.network.driver.mtu";
+    let wrong = format!("{create}=small lab");
+    host.refused(&wrong.split(' ').collect::<Vec<_>>(), &["from 1280 to 65535"])?;
+    host.types(&format!("{create}=1400 lab"))?;
+    let mtu = host.types("run --rm --network lab web:v1 cat /sys/class/net/eth0/mtu")?;
+    equal(mtu.as_str(), "1400\n")?;
+    host.types("network rm lab").map(drop)
+}
+
+/// A container in the network of another one is reached again when that one has restarted.
+pub(super) fn shared_network(host: &mut Host) -> Result<(), Failed> {
+    host.types("run -d --name vpn web:v1 sleep 1d")?;
+    host.types("run -d --name app --network container:vpn web:v1 httpd -f -h /www")?;
+    host.types("restart -t 0 vpn")?;
+    until(
+        "the application answers at the address of the other container",
+        || Ok(host.types("run --rm web:v1 wget -qO- http://vpn/").is_ok()),
+    )?;
+    host.types("rm -f app vpn").map(drop)
 }

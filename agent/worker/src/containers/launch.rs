@@ -305,6 +305,7 @@ async fn enter_network(
             };
             host.write(&entry.id, NETWORK, &live.encode_to_vec())?;
             *entry.live.lock() = live;
+            host.return_to_shared_namespace(entry).await?;
             let path = attach(host, entry, addresses.clone(), ports).await?;
             return Ok((NetworkNamespace::Path(path), addresses));
         }

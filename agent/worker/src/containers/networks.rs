@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use agent_core::host_addresses::{AddressError, HostSubnet, check_choices, overlaps};
-use agent_core::host_network::{FIRST_NUMBER, HostAddress, choose_subnet, gateways};
+use agent_core::host_network::{FIRST_NUMBER, HostAddress, choose_subnet, chosen_mtu, gateways};
 use ipnet::{IpNet, Ipv4Net};
 use model::object::{Meta, Network};
 use model::spec::{NetworkAttachment, NetworkSpec};
@@ -14,11 +14,13 @@ use model::{NetworkId, Timestamp};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::host as w;
+use runtime::ContainerState;
 
-use super::HostContainers;
 use super::error::ContainerError;
 use super::files;
+use super::{Entry, HostContainers};
 use crate::clock::now;
+use crate::error_chain::chain;
 use crate::network::TaskNetwork;
 
 /// The network of containers that name no other one.
@@ -112,6 +114,7 @@ impl HostNetworks {
         let invalid = |why: String| ContainerError::Invalid(format!("network {}: {why}", spec.name));
         model::spec::check_name("network", &spec.name).map_err(|e| invalid(e.to_string()))?;
         spec.check_host_options().map_err(invalid)?;
+        chosen_mtu(&spec).map_err(invalid)?;
         let mut state = self.state.lock();
         let is_taken = RESERVED.contains(&spec.name.as_str())
             || state.networks.values().any(|n| n.spec.name == spec.name);
@@ -321,6 +324,23 @@ impl HostContainers {
             fixed.extend(asked.filter_map(|address| address.parse::<IpAddr>().ok()));
         }
         fixed
+    }
+
+    /// Lets a container that is about to start continue in the network namespace of its last run, if other containers still run there
+    /// (`--network container:NAME`). In a new namespace it would leave them without a network.
+    pub(super) async fn return_to_shared_namespace(&self, entry: &Entry) -> Result<(), ContainerError> {
+        for other in self.list() {
+            let config = other.config();
+            let owner = config.network_mode.strip_prefix("container:");
+            if owner.is_some_and(|owner| self.find(owner).is_ok_and(|owner| owner.id == entry.id))
+                && let Some(ContainerState::Running { pid }) =
+                    self.tasks.runtime.inspect(&other.id).map(|info| info.state)
+            {
+                let reclaimed = self.networks.plane.reclaim_namespace(entry.number(), pid).await;
+                reclaimed.map_err(|e| ContainerError::Internal(chain(e)))?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -338,10 +338,23 @@ impl TaskNetwork {
             ..host_endpoint(&container, upstream)
         };
         let path = self.plane.attach(config).await?;
+        if let Some(mtu) = container.mtu() {
+            self.plane.set_mtu(container.id.to_string(), mtu).await?;
+        }
         self.change(|inputs| {
             inputs.host_containers.insert(container.id, container);
         });
         Ok(path)
+    }
+
+    /// Lets a container that belongs to no service start in the namespace of its last run, if the process `pid` is still there.
+    pub(crate) async fn reclaim_namespace(&self, id: TaskId, pid: u32) -> Result<(), NetError> {
+        // The process may have ended a moment ago.
+        let Ok(held) = std::fs::File::open(format!("/proc/{pid}/ns/net")) else {
+            return Ok(());
+        };
+        self.inputs.lock().host_namespaces.insert(id);
+        self.plane.reclaim(id.to_string(), held).await
     }
 
     /// Removes the network namespace of a container that belongs to no service.
