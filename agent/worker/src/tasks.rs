@@ -8,6 +8,7 @@ mod context;
 mod devices;
 mod disconnect_guard;
 mod host_facts;
+mod host_resolver_copies;
 mod host_shutdown;
 pub(crate) mod probes;
 mod resolvers;

@@ -13,7 +13,7 @@ use runtime::FileMount;
 
 use super::container_config;
 use super::host_facts::HostFacts;
-use super::resolvers;
+use super::{host_resolver_copies, resolvers};
 
 /// Lines of `/etc/hosts` that map the host name of the task to its addresses in its first network. With a domain name,
 /// the complete name comes first, because programs such as `hostname -f` print the first one.
@@ -142,9 +142,8 @@ pub(super) fn files(
     let mut resolvers = resolvers::file(&spec.dns, &facts.resolvers);
     if task.spec.host_network {
         // A task in the network of the host resolves names as the host does. Its own lines come first.
-        let of_node = |path| std::fs::read_to_string(path).unwrap_or_default();
-        resolvers = of_node("/etc/resolv.conf");
-        hosts.push_str(&of_node("/etc/hosts"));
+        resolvers = host_resolver_copies::content();
+        hosts.push_str(&std::fs::read_to_string("/etc/hosts").unwrap_or_default());
     }
     for (target, content) in [
         ("/etc/hosts", hosts),

@@ -13,9 +13,11 @@ use tokio_util::task::TaskTracker;
 use super::assignment_cache::AssignmentCache;
 use super::attachments::Attachments;
 use super::host_facts::HostFacts;
+use super::host_resolver_copies;
 use super::probes::HealthReport;
 use super::resolvers::Resolvers;
 use super::status_queue::StatusQueue;
+use crate::blocking::blocking;
 use crate::events::EventLog;
 use crate::images::Images;
 use crate::log_delivery::LogDelivery;
@@ -25,6 +27,9 @@ use crate::volumes::Volumes;
 
 /// Interval at which the agent reads the name servers of the host again.
 const RESOLVERS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
+/// After a change of the host's name servers, the agent updates containers in this many intervals. A container that was created
+/// before the change may start after it.
+const RESOLVER_UPDATES: u32 = 15;
 /// Maximum number of containers in the same stage of their start at the same time. With more containers, they would
 /// only wait for each other in the kernel.
 const STARTS_MAX: usize = 8;
@@ -96,11 +101,21 @@ impl TaskContext {
     /// Reads the name servers of the host at regular intervals, because they may appear or change after the start of
     /// the daemon. Runs as long as the agent.
     pub(crate) async fn follow_resolvers(&self) {
+        let (mut copied, mut updates_left) = (String::new(), 0);
         loop {
             tokio::time::sleep(RESOLVERS_EVERY).await;
             let found = Resolvers::of_host();
             self.network.set_upstream(found.servers.clone());
             *self.host.resolvers.lock() = found;
+            let content = host_resolver_copies::content();
+            if content != copied {
+                (copied, updates_left) = (content.clone(), RESOLVER_UPDATES);
+            }
+            if updates_left > 0 {
+                updates_left -= 1;
+                let runtime = self.runtime.clone();
+                let _ = blocking(move || host_resolver_copies::update_all(&runtime, &content)).await;
+            }
         }
     }
 }

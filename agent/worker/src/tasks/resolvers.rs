@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use model::spec::{DnsConfig, NAME_SERVER};
 
 /// The file with the settings for name resolution of the host.
-const HOST: &str = "/etc/resolv.conf";
+pub(super) const HOST: &str = "/etc/resolv.conf";
 /// Maximum number of name servers. The C library has the same limit.
 const SERVERS_MAX: usize = 3;
 /// Maximum number of options; resolv.conf(5) lists about 15.
