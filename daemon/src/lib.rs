@@ -30,6 +30,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use settings::Settings;
 
+pub use agent_worker::run_name_stand_in;
+
 /// Reason why the daemon did not start, or why it ended, in one line.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -323,6 +325,8 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         let limit = u32::try_from(Agent::STOP_LIMIT.as_micros()).unwrap_or(u32::MAX);
         let _ = sd_notify::notify(&[sd_notify::NotifyState::ExtendTimeoutUsec(limit)]);
         last_agent.stop_containers().await;
+    } else {
+        last_agent.hand_over_names().await;
     }
     // Clients that watch never close their streams, so the daemon closes them.
     server.abort();

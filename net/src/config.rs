@@ -32,6 +32,11 @@ impl DataplaneConfig {
         self.state_dir.join("wireguard")
     }
 
+    /// The folder in which processes that answer DNS queries for an ended daemon note their containers.
+    pub(crate) fn name_claims(&self) -> PathBuf {
+        self.state_dir.join("names")
+    }
+
     /// The folder with the files of the containers' namespaces. Each file has the ID of its container as its name.
     pub(crate) fn container_namespaces(&self) -> PathBuf {
         self.state_dir.join("netns")

@@ -175,7 +175,10 @@ impl Containers {
             inside::set_up(&addresses, outer, program)?;
             let port = name_server_port(is_new, endpoint.frees_dns_port)
                 .map_err(failed_to("leave port 53 to the container"))?;
-            dns::Sockets::open(port).map_err(failed_to(format!("listen on {}:{port}", dns::ADDRESS.ip())))
+            let mut sockets = dns::Sockets::open(port)
+                .map_err(failed_to(format!("listen on {}:{port}", dns::ADDRESS.ip())))?;
+            sockets.is_in_use = !is_new;
+            Ok(sockets)
         })
     }
 

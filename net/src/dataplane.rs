@@ -96,8 +96,23 @@ impl Dataplane {
         let attach = move |containers: &mut Containers| containers.attach(&endpoint);
         let (path, sockets) = self.containers.run(attach).await?;
         let own = (!upstream.is_empty()).then(|| dns::Upstream::from_inside(upstream, path.clone()));
+        if sockets.is_in_use {
+            dns::stand_in::relieve(&self.config, &id);
+        }
         self.names.serve(id, sockets, own);
         Ok(path)
+    }
+
+    /// Starts a process that answers the DNS queries of the attached containers until the next daemon attaches or detaches them. Call
+    /// this before the daemon ends. The `main` function of the program must call `run_name_stand_in`.
+    ///
+    /// # Errors
+    /// [`NetError`] if the process does not start.
+    pub async fn hand_over_names(&self) -> Result<(), NetError> {
+        let started = dns::stand_in::hand_over(&self.names, &self.config).await;
+        started.map_err(failed_to(
+            "start the process that answers DNS queries until the next daemon runs",
+        ))
     }
 
     /// Sets the MTU of an attached container's link.
@@ -134,6 +149,7 @@ impl Dataplane {
     /// [`NetError`] if the namespace cannot be removed.
     pub async fn detach(&self, id: &str) -> Result<(), NetError> {
         self.names.forget(id);
+        dns::stand_in::relieve(&self.config, id);
         let id = id.to_owned();
         let detach = move |containers: &mut Containers| containers.detach(&id);
         self.containers.run(detach).await
@@ -277,6 +293,7 @@ impl Dataplane {
     pub async fn destroy(&self) -> Result<(), NetError> {
         for id in self.attached() {
             self.names.forget(&id);
+            dns::stand_in::relieve(&self.config, &id);
         }
         let cleared = self.containers.run(Containers::clear).await;
         cleared.and(self.worker.run(DataplaneWorker::remove).await)

@@ -3,5 +3,6 @@
 mod answer;
 mod negative_cache;
 mod server;
+pub(crate) mod stand_in;
 
 pub(crate) use server::{ADDRESS, Server, Sockets, Upstream};

@@ -54,6 +54,7 @@ pub use apply::Applied;
 pub use config::DataplaneConfig;
 pub use containers::{EndpointAddress, EndpointConfig, default_mac};
 pub use dataplane::Dataplane;
+pub use dns::stand_in::run_name_stand_in;
 pub use error::NetError;
 pub use host::firewall::BlockingFirewall;
 pub use namespace::inside;

@@ -66,6 +66,7 @@ enum Command {
 fn main() -> ExitCode {
     runtime::run_hidden();
     runtime::tune_memory();
+    daemon::run_name_stand_in();
     cli::answer_completion(Cli::command);
     let words = cli::oci::expand_link(std::env::args_os().collect());
     let cli = match cli::parse::<Cli>(words) {

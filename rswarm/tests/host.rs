@@ -132,6 +132,10 @@ fn main() -> ExitCode {
             host_network::shared_network,
         ),
         (
+            "names are answered while the daemon restarts",
+            host_network::names_without_daemon,
+        ),
+        (
             "a reverse proxy learns its routes from the reading socket",
             proxy::follows_services,
         ),

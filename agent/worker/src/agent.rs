@@ -333,6 +333,11 @@ impl Agent {
         );
     }
 
+    /// Lets containers resolve names until the next daemon runs. Call this after [`Agent::run`] has returned.
+    pub async fn hand_over_names(&self) {
+        self.parts.network.tasks.hand_over_names().await;
+    }
+
     /// Keeps the network of this host up to date while the host is in no cluster. Never returns.
     pub async fn run_alone(&self) {
         let Parts { network, tasks, .. } = &*self.parts;

@@ -51,6 +51,6 @@ pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use error_chain::chain;
 pub use host_api::HostService;
 pub use images::ImagesService;
-pub use net::{Encryption, Steering};
+pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;
 pub use tasks::check_devices;

@@ -14,9 +14,10 @@ use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use parking_lot::Mutex;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::answer::{Verdict, decide};
 use super::negative_cache::NegativeCache;
@@ -46,11 +47,19 @@ const DATAGRAM_PLAIN: u16 = 512;
 const SILENT: Duration = Duration::from_secs(10);
 /// Maximum number of upstream servers that are asked, as in other resolvers.
 const UPSTREAM_MAX: usize = 3;
+/// Longest time for which the queries of a container from an earlier daemon wait until its names are known.
+const ZONE_LIMIT: Duration = Duration::from_secs(10);
+/// Time in which a socket that gets no more queries answers those that it has already received.
+const DRAIN: Duration = Duration::from_millis(50);
+/// Longest wait of such a socket for answers of upstream servers. The clients of later answers ask again.
+const DRAIN_FORWARDS: Duration = Duration::from_secs(1);
 
 /// The sockets of the name server in the network namespace of one container.
 pub(crate) struct Sockets {
     udp: std::net::UdpSocket,
     tcp: std::net::TcpListener,
+    /// Whether the container may already send queries. They then wait until the zone contains the container.
+    pub(crate) is_in_use: bool,
 }
 
 impl Sockets {
@@ -71,6 +80,7 @@ impl Sockets {
         Ok(Self {
             udp: udp.into(),
             tcp: tcp.into(),
+            is_in_use: false,
         })
     }
 }
@@ -82,6 +92,42 @@ enum Request {
     Serve(String, Sockets, Option<Upstream>),
     /// Stops answering the queries of a container.
     Forget(String),
+    /// Leaves new queries of a container to another process, and answers the received ones. Drops the sender at the end.
+    Retire(String, oneshot::Sender<()>),
+}
+
+/// A container that the name server serves, with the facts that another process needs to serve it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Served {
+    pub(super) id: String,
+    /// The port of the sockets.
+    pub(super) port: u16,
+    /// The upstream servers of the container, if it has its own.
+    pub(super) upstream: Vec<SocketAddr>,
+}
+
+/// The tasks that serve one container. They end when this value is dropped.
+struct Serving {
+    tasks: tokio::task::JoinSet<()>,
+    udp: Option<Arc<UdpSocket>>,
+    forwards: Arc<Semaphore>,
+}
+
+impl Serving {
+    async fn retire(mut self) {
+        // The kernel gives a connected socket no datagrams of other senders, so they go to the other socket at this port.
+        if let Some(udp) = &self.udp
+            && let Ok(own) = udp.local_addr()
+        {
+            let _ = udp.connect(own).await;
+        }
+        tokio::time::sleep(DRAIN).await;
+        self.tasks.abort_all();
+        let all = self
+            .forwards
+            .acquire_many(u32::try_from(FORWARDS_MAX).unwrap_or(u32::MAX));
+        let _ = tokio::time::timeout(DRAIN_FORWARDS, all).await;
+    }
 }
 
 /// The name server of one dataplane.
@@ -89,12 +135,14 @@ enum Request {
 pub(crate) struct Server {
     shared: Arc<Shared>,
     requests: mpsc::UnboundedSender<Request>,
+    served: Mutex<BTreeMap<String, Served>>,
 }
 
 /// The data that the name server uses for all containers.
 #[derive(Debug, Default)]
 struct Shared {
     zone: ArcSwap<Zone>,
+    zone_changes: watch::Sender<()>,
     upstream: ArcSwap<Upstream>,
     /// Number of queries so far. It chooses the first address of each answer.
     turn: AtomicUsize,
@@ -124,24 +172,37 @@ impl Server {
             .build()?;
         std::thread::Builder::new().name("names".into()).spawn(move || {
             runtime.block_on(async move {
-                let mut serving: BTreeMap<String, Vec<tokio::task::AbortHandle>> = BTreeMap::new();
+                let mut serving: BTreeMap<String, Serving> = BTreeMap::new();
                 while let Some(request) = queue.recv().await {
-                    let (Request::Serve(id, ..) | Request::Forget(id)) = &request;
-                    for task in serving.remove(id).unwrap_or_default() {
-                        task.abort();
-                    }
-                    if let Request::Serve(id, sockets, own) = request {
-                        let container = Container {
-                            id: id.clone(),
-                            own: own.map(Arc::new),
-                            shared: all.clone(),
-                        };
-                        serving.insert(id, serve(sockets, &container));
+                    match request {
+                        Request::Serve(id, sockets, own) => {
+                            let container = Container {
+                                id: id.clone(),
+                                own: own.map(Arc::new),
+                                shared: all.clone(),
+                            };
+                            if let Some(old) = serving.insert(id, serve(sockets, &container)) {
+                                tokio::spawn(old.retire());
+                            }
+                        }
+                        Request::Forget(id) => drop(serving.remove(&id)),
+                        Request::Retire(id, done) => {
+                            if let Some(old) = serving.remove(&id) {
+                                tokio::spawn(async move {
+                                    old.retire().await;
+                                    drop(done);
+                                });
+                            }
+                        }
                     }
                 }
             });
         })?;
-        Ok(Self { shared, requests })
+        Ok(Self {
+            shared,
+            requests,
+            served: Mutex::default(),
+        })
     }
 
     /// Replaces the upstream servers of the host. If the list has not changed, the cached answers are kept.
@@ -153,16 +214,50 @@ impl Server {
 
     pub(crate) fn set_zone(&self, zone: Zone) {
         self.shared.zone.store(Arc::new(zone));
+        self.shared.zone_changes.send_replace(());
+    }
+
+    pub(super) fn zone(&self) -> Zone {
+        Zone::clone(&self.shared.zone.load())
+    }
+
+    pub(super) fn upstream(&self) -> Vec<SocketAddr> {
+        self.shared.upstream.load().servers.clone()
+    }
+
+    pub(super) fn served(&self) -> Vec<Served> {
+        self.served.lock().values().cloned().collect()
+    }
+
+    /// Leaves these containers to another process that listens at the same port. Returns when the received queries are answered.
+    pub(super) async fn retire(&self, ids: Vec<String>) {
+        let mut all = Vec::new();
+        for id in ids {
+            let (done, retired) = oneshot::channel();
+            self.served.lock().remove(&id);
+            let _ = self.requests.send(Request::Retire(id, done));
+            all.push(retired);
+        }
+        for retired in all {
+            let _ = retired.await;
+        }
     }
 
     /// Starts to answer the queries of a container. `own` contains the upstream servers of the container, if it has its
     /// own.
     pub(crate) fn serve(&self, id: String, sockets: Sockets, own: Option<Upstream>) {
+        let served = Served {
+            id: id.clone(),
+            port: sockets.udp.local_addr().map_or(ADDRESS.port(), |at| at.port()),
+            upstream: own.as_ref().map(|own| own.servers.clone()).unwrap_or_default(),
+        };
+        self.served.lock().insert(id.clone(), served);
         let _ = self.requests.send(Request::Serve(id, sockets, own));
     }
 
     /// Stops answering the queries of a container.
     pub(crate) fn forget(&self, id: &str) {
+        self.served.lock().remove(id);
         let _ = self.requests.send(Request::Forget(id.to_owned()));
     }
 }
@@ -180,19 +275,42 @@ impl Container {
     fn upstream(&self) -> Arc<Upstream> {
         (self.own.clone()).unwrap_or_else(|| self.shared.upstream.load_full())
     }
+
+    /// Waits until the zone contains the container. Earlier queries would get an error.
+    async fn wait_for_zone(&self) {
+        let mut changes = self.shared.zone_changes.subscribe();
+        let is_known = |(): &()| self.shared.zone.load().containers.contains_key(&self.id);
+        let _ = tokio::time::timeout(ZONE_LIMIT, changes.wait_for(is_known)).await;
+    }
 }
 
-fn serve(sockets: Sockets, container: &Container) -> Vec<tokio::task::AbortHandle> {
+fn serve(sockets: Sockets, container: &Container) -> Serving {
     let forwards = Arc::new(Semaphore::new(FORWARDS_MAX));
-    let mut tasks = Vec::new();
-    if let Ok(udp) = UdpSocket::from_std(sockets.udp) {
-        let (container, forwards) = (container.clone(), forwards.clone());
-        tasks.push(tokio::spawn(serve_udp(Arc::new(udp), container, forwards)).abort_handle());
-    }
-    if let Ok(tcp) = TcpListener::from_std(sockets.tcp) {
-        tasks.push(tokio::spawn(serve_tcp(tcp, container.clone(), forwards)).abort_handle());
-    }
-    tasks
+    let udp = UdpSocket::from_std(sockets.udp).ok().map(Arc::new);
+    let tcp = TcpListener::from_std(sockets.tcp).ok();
+    let mut serving = Serving {
+        tasks: tokio::task::JoinSet::new(),
+        udp: udp.clone(),
+        forwards: forwards.clone(),
+    };
+    let (container, is_in_use) = (container.clone(), sockets.is_in_use);
+    serving.tasks.spawn(async move {
+        if is_in_use {
+            container.wait_for_zone().await;
+        }
+        let by_udp = async {
+            if let Some(udp) = udp {
+                serve_udp(udp, container.clone(), forwards.clone()).await;
+            }
+        };
+        let by_tcp = async {
+            if let Some(tcp) = tcp {
+                serve_tcp(tcp, container.clone(), forwards.clone()).await;
+            }
+        };
+        tokio::join!(by_udp, by_tcp);
+    });
+    serving
 }
 
 /// Answers the questions that come by UDP.

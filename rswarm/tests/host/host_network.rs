@@ -1,13 +1,14 @@
 //! A network of one host has the addresses that its user chose, and its gateway leads to the host.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 
 use libtest_mimic::Failed;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Host;
 use crate::check::{contains, equal};
-use crate::wait::until;
+use crate::wait::{PATIENCE, until};
 
 /// Containers get addresses of the range, and reach a program of the host at the gateway.
 pub(super) fn chosen_addresses(host: &mut Host) -> Result<(), Failed> {
@@ -70,4 +71,44 @@ pub(super) fn shared_network(host: &mut Host) -> Result<(), Failed> {
         || Ok(host.types("run --rm web:v1 wget -qO- http://vpn/").is_ok()),
     )?;
     host.types("rm -f app vpn").map(drop)
+}
+
+/// Names are answered while no daemon runs, and by the next daemon alone when it runs.
+pub(super) fn names_without_daemon(host: &mut Host) -> Result<(), Failed> {
+    host.types("run -d --name db web:v1 sleep 1d")?;
+    let namespace = std::fs::read_dir(host.path("data/agent/net/netns"))?.next();
+    let namespace = namespace.ok_or("the container has no namespace")??.path();
+    let claims = host.path("data/agent/net/names");
+    let is_answered = || -> Result<bool, Failed> {
+        let ask = || {
+            let socket = UdpSocket::bind("127.0.0.1:0")?;
+            socket.connect("127.0.0.11:53")?;
+            socket.set_read_timeout(Some(PATIENCE))?;
+            socket.send(b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x02db\0\0\x01\0\x01")?;
+            let mut answer = [0; 512];
+            // The eighth byte is the number of records.
+            socket.recv(&mut answer).map(|_| answer[7] == 1)
+        };
+        Ok(net::inside(&namespace, ask)??)
+    };
+    for _ in 0..2 {
+        let mut daemon = host.daemon.take().ok_or("no daemon")?;
+        kill_process(Pid::from_child(&daemon), Signal::TERM)?;
+        daemon.wait()?;
+        equal(("without a daemon", is_answered()?), ("without a daemon", true))?;
+        host.boot()?;
+        until("the stand-in is relieved", || {
+            equal(is_answered()?, true)?;
+            Ok(std::fs::read_dir(&claims)?.next().is_none())
+        })?;
+    }
+    let claims = claims.display().to_string();
+    until("the stand-in has ended", || {
+        let mut lines = std::fs::read_dir("/proc")?
+            .flatten()
+            .map(|process| std::fs::read_to_string(process.path().join("cmdline")));
+        Ok(!lines.any(|line| line.is_ok_and(|line| line.contains(&claims))))
+    })?;
+    equal(is_answered()?, true)?;
+    host.types("rm -f db").map(drop)
 }

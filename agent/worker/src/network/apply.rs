@@ -120,6 +120,16 @@ impl TaskNetwork {
         self.plane.set_upstream(servers);
     }
 
+    /// Leaves the DNS queries of the running containers to a process that outlives this daemon.
+    pub(crate) async fn hand_over_names(&self) {
+        if let Err(error) = self.plane.hand_over_names().await {
+            tracing::warn!(
+                "containers cannot resolve names until the daemon runs again: {}",
+                chain(&error)
+            );
+        }
+    }
+
     /// The address at which every container of this host can reach the host.
     pub(crate) fn host_address(&self) -> IpAddr {
         self.plane.host_address()

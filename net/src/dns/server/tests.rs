@@ -127,7 +127,11 @@ impl Container {
         let at = tcp.local_addr().unwrap();
         server_udp.set_nonblocking(true).unwrap();
         tcp.set_nonblocking(true).unwrap();
-        let sockets = Sockets { udp: server_udp, tcp };
+        let sockets = Sockets {
+            udp: server_udp,
+            tcp,
+            is_in_use: false,
+        };
         server.serve(id.to_owned(), sockets, None);
         Self { udp, tcp: at }
     }
