@@ -50,6 +50,9 @@ pub struct Wanted {
     pub proxied: BTreeMap<u16, Vec<(IpAddr, u16)>>,
     /// The published ports that are open on only one address of the host.
     pub bound: BTreeMap<(Protocol, u16), IpAddr>,
+    /// The keys of `ports` that are not open on the host, each with the address and port of the host that lead there. So one port can
+    /// have other backends at each address.
+    pub inner_ports: BTreeMap<(Protocol, u16), SocketAddr>,
     /// The published ports that are open only at the IPv4 addresses of the host.
     pub only_ipv4: BTreeSet<(Protocol, u16)>,
     /// Backends on this host that may get clients of published ports from other hosts. A backend that takes no new

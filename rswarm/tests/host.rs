@@ -136,6 +136,10 @@ fn main() -> ExitCode {
             host_network::names_without_daemon,
         ),
         (
+            "one port leads to another container at each address",
+            host_network::one_port_at_two_addresses,
+        ),
+        (
             "a reverse proxy learns its routes from the reading socket",
             proxy::follows_services,
         ),

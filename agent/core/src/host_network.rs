@@ -2,7 +2,7 @@
 //! network of the host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::{IpNet, Ipv4Net};
@@ -17,6 +17,8 @@ use crate::network::{LocalAddress, WantedNetwork, publish};
 pub const FIRST_NUMBER: u32 = 1 << 24;
 /// The host ports from which a free one is chosen, if a container asks for any port. Docker uses the same ones.
 const ANY_PORT: std::ops::RangeInclusive<u16> = 32_768..=60_999;
+/// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
+const INNER_PORTS: u16 = 1 << 15;
 /// Name of the network option with the size of the largest packet.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// The MTUs that a network can have. The link of a container may also carry IPv6, which needs 1280 bytes.
@@ -44,8 +46,7 @@ pub fn choose_subnet(taken: &[IpNet]) -> Option<IpNet> {
 pub struct TakenPorts(BTreeMap<(Protocol, u16), Vec<Option<IpAddr>>>);
 
 impl TakenPorts {
-    /// Adds a port that is in use at an address. `None` means all addresses. A published port takes all addresses, because a host publishes
-    /// each port only once.
+    /// Adds a port that is in use at an address. `None` means all addresses.
     pub fn add(&mut self, protocol: Protocol, port: u16, address: Option<IpAddr>) {
         self.0.entry((protocol, port)).or_default().push(address);
     }
@@ -176,6 +177,7 @@ fn add_subnets(net: &mut WantedNetwork, network: &Network) {
 
 /// Adds containers that belong to no service to the network that this host needs.
 pub fn add_host_containers<'a>(net: &mut WantedNetwork, containers: impl Iterator<Item = &'a HostContainer>) {
+    let mut at_one_address = Vec::new();
     for container in containers {
         let (mut networks, mut is_internal) = (Vec::new(), true);
         for HostAddress {
@@ -215,9 +217,45 @@ pub fn add_host_containers<'a>(net: &mut WantedNetwork, containers: impl Iterato
             let open = || container.addresses.iter().filter(|a| !a.network.spec.internal);
             let first = |is: fn(&IpAddr) -> bool| open().map(|a| a.address).find(is);
             let behind = first(IpAddr::is_ipv4).into_iter().chain(first(IpAddr::is_ipv6));
-            publish(net, port, behind.map(|address| (address, port.target)));
+            let behind = behind.map(|address| (address, port.target));
+            match own_address(port) {
+                Some(address) => {
+                    let behind = behind
+                        .filter(|(to, _)| to.is_ipv4() == address.is_ipv4())
+                        .collect();
+                    at_one_address.push((port.protocol, SocketAddr::new(address, port.published), behind));
+                }
+                None => publish(net, port, behind),
+            }
         }
     }
+    // These ports come last, because they take numbers that no other port has.
+    for (protocol, outer, behind) in at_one_address {
+        if let Some(inner) = free_inner_port(net, protocol, outer) {
+            net.ports.insert((protocol, inner), behind);
+            net.inner_ports.insert((protocol, inner), outer);
+        }
+    }
+}
+
+/// The only address of the host that a port of a container takes. Other containers can have the port at other addresses. A port with the
+/// PROXY protocol takes all addresses, because the proxy knows it by its number alone.
+pub fn own_address(port: &PortSpec) -> Option<IpAddr> {
+    let address: IpAddr = port.host_ip.parse().ok()?;
+    (!address.is_unspecified() && !port.proxy).then_some(address)
+}
+
+/// Chooses the number that stands for a port at one address. The search begins at a number that depends only on `outer`, so that other
+/// ports rarely change the result.
+fn free_inner_port(net: &WantedNetwork, protocol: Protocol, outer: SocketAddr) -> Option<u16> {
+    let address = match outer.ip() {
+        IpAddr::V4(address) => address.to_ipv6_mapped(),
+        IpAddr::V6(address) => address,
+    };
+    let mix = |sum: u16, part: u16| sum.wrapping_mul(40_503).wrapping_add(part);
+    let first = mix(address.segments().into_iter().fold(0, mix), outer.port());
+    let mut all = (0..INNER_PORTS).map(|step| first.wrapping_add(step) | INNER_PORTS);
+    all.find(|port| !net.ports.contains_key(&(protocol, *port)))
 }
 
 #[cfg(test)]

@@ -28,6 +28,9 @@ pub struct WantedNetwork {
     pub proxied: BTreeMap<(Protocol, u16), Vec<(IpAddr, u16)>>,
     /// Published ports that are open on only one address of the host → this address.
     pub bound: BTreeMap<(Protocol, u16), IpAddr>,
+    /// Keys of `ports` that are only used inside the host → the address and port at which clients reach them. So one port can lead to
+    /// another container at each address of the host.
+    pub inner_ports: BTreeMap<(Protocol, u16), SocketAddr>,
     /// Published ports that are open at all IPv4 addresses of the host, and at no other.
     pub only_ipv4: BTreeSet<(Protocol, u16)>,
     /// Addresses and ports of this host's tasks to which other hosts may send the connections of a published port.

@@ -98,7 +98,6 @@ impl HostPorts {
         &mut self,
         forwarded: &BTreeSet<PublishedPort>,
     ) -> io::Result<Vec<(Protocol, ListeningSocket)>> {
-        let held: BTreeSet<PublishedPort> = self.held.keys().map(|(port, _)| *port).collect();
         let mut all = self.sockets()?;
         let now = Instant::now();
         let ports: BTreeSet<u16> = all.iter().map(|(_, (_, port, _))| *port).collect();
@@ -106,11 +105,14 @@ impl HostPorts {
         for port in ports.range(self.client_ports.clone()) {
             self.since.entry(*port).or_insert(now);
         }
-        all.retain(|(protocol, (_, port, _))| {
+        all.retain(|(protocol, (address, port, _))| {
             let published = (*protocol, *port);
             let since = self.since.get(port);
             let stays = since.is_none_or(|since| now - *since >= STAYS_AFTER);
-            stays && !held.contains(&published) && !forwarded.contains(&published)
+            let is_held = [None, Some(*address)]
+                .iter()
+                .any(|at| self.held.contains_key(&(published, *at)));
+            stays && !is_held && !forwarded.contains(&published)
         });
         Ok(all)
     }
@@ -238,7 +240,10 @@ fn bind(((protocol, port), address): HeldPort) -> rustix::io::Result<OwnedFd> {
 
 /// Returns a published port with the address on which the port is open, or `None` for all addresses.
 fn with_address(wanted: &Wanted, port: PublishedPort) -> HeldPort {
-    (port, wanted.bound.get(&port).copied())
+    match wanted.inner_ports.get(&port) {
+        Some(outer) => ((port.0, outer.port()), Some(outer.ip())),
+        None => (port, wanted.bound.get(&port).copied()),
+    }
 }
 
 /// Whether the host forwards connections to an address if their port is published. It does so for all its addresses except
@@ -254,7 +259,7 @@ fn used_ports(wanted: &Wanted, listening: &[(Protocol, ListeningSocket)]) -> BTr
     };
     let ports = listening.iter().filter_map(|(protocol, (address, port, _))| {
         let port = (*protocol, *port);
-        let is_published = wanted.ports.contains_key(&port);
+        let is_published = wanted.ports.contains_key(&port) && !wanted.inner_ports.contains_key(&port);
         (is_published && overlaps(wanted.bound.get(&port), *address)).then_some(port)
     });
     ports.collect()

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::expressions::{
     BEFORE_TRACKING, Refusal, TCP, after_address, comes_from, destination, destination_port, filter_hook,
-    has_protocol, interface_name, is, is_for_udp_port, is_in, is_not, is_not_in, leaves_by, meta, nat_hook,
-    protocol, redirect_to, refuse, source,
+    has_protocol, interface_name, is, is_for_udp_port, is_in, is_not, is_not_in, leaves_by, load, look_up,
+    meta, nat_hook, protocol, redirect_to, refuse, source,
 };
-use super::sets::{self, HOST_BOUND, HOST_GUARDED, HOST_PEERS, HOST_PORTS};
+use super::sets::{self, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS};
 use crate::family::{Family, octets};
 use crate::overlay_path::{OverlayPath, VXLAN_PORT, WIREGUARD_PORT};
 use crate::sys::nft::{Batch, Expression, R1, W0, W1};
@@ -58,13 +58,26 @@ pub(crate) fn host_rules(table: &str, uplink: &str, dataplane: IpAddr) -> Batch 
     for chain in [DESTINATION, OWN_DESTINATION] {
         let is_for_host = is_for_host(family);
         let published = [protocol(W0), destination_port(W1), is_in(HOST_PORTS, W0)];
-        let bound = [
+        let address_and_port = [
             destination(family, W0),
             protocol(after_address),
             destination_port(after_address + 1),
-            is_in(HOST_BOUND, W0),
+        ];
+        let bound = [&address_and_port[..], &[is_in(HOST_BOUND, W0)]].concat();
+        let to_inner_port = [
+            look_up(HOST_INNER, W0, after_address),
+            load(&octets(dataplane), W0),
+            Expression::DestinationNat {
+                family,
+                address: W0,
+                port: Some(after_address),
+            },
         ];
         let redirect = redirect_to(dataplane);
+        b.rule(
+            chain,
+            &[&is_for_host[..], &address_and_port, &to_inner_port].concat(),
+        );
         b.rule(chain, &[&is_for_host[..], &published, &redirect].concat());
         b.rule(chain, &[&is_for_host[..], &bound, &redirect].concat());
     }

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::sets::{
-    ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_PEERS, HOST_PORTS, INTERNAL, MEMBERS, NETS,
-    OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements, VIPS, address_of, host_sets,
-    port_key, port_of, port_word, ranges, word,
+    ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS, INTERNAL,
+    MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements, VIPS, address_of,
+    host_sets, port_key, port_of, port_word, ranges, word,
 };
 use super::slots;
 use crate::family::{Family, octets};
@@ -115,8 +115,13 @@ pub(crate) fn wanted_host_elements(
     let both = Family::ALL.iter();
     let sets = both.flat_map(|family| host_sets(*family).iter().map(|(name, _)| (*family, *name)));
     let mut all: Elements = sets.map(|set| (set, BTreeMap::new())).collect();
+    for ((protocol, inner), outer) in &wanted.inner_ports {
+        let key = [octets(outer.ip()), port_key(*protocol, outer.port())].concat();
+        let map = all.entry((Family::of(outer.ip()), HOST_INNER)).or_default();
+        map.insert(key, Some(port_word(*inner).to_vec()));
+    }
     let mut put = |set: Set, key: Vec<u8>| all.entry(set).or_default().insert(key, None);
-    let ports = wanted.ports.iter();
+    let ports = (wanted.ports.iter()).filter(|(port, _)| !wanted.inner_ports.contains_key(port));
     for (port, backends) in ports.filter(|(port, _)| !left_to_programs.contains(port)) {
         let key = port_key(port.0, port.1);
         match wanted.bound.get(port) {
@@ -216,6 +221,7 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
         published: of.published.difference(&other.published).copied().collect(),
         proxied: of.proxied.clone(),
         bound: BTreeMap::new(),
+        inner_ports: BTreeMap::new(),
         only_ipv4: BTreeSet::new(),
         encrypts: false,
         guarded: BTreeSet::new(),
@@ -331,12 +337,16 @@ pub(crate) fn forwarded_ports(host_sets: &Elements) -> BTreeSet<PublishedPort> {
 pub(crate) fn changed_udp_ports(changes: &Changes) -> BTreeSet<(Family, u16)> {
     let mut ports = BTreeSet::new();
     for ((family, set), (removed, added)) in changes {
-        if ![HOST_PORTS, HOST_BOUND].contains(set) {
+        if ![HOST_PORTS, HOST_BOUND, HOST_INNER].contains(set) {
             continue;
         }
-        for (key, _) in removed.iter().chain(added) {
+        for (key, inner) in removed.iter().chain(added) {
             if let Some((Protocol::Udp, port)) = port_of(key) {
                 ports.insert((*family, port));
+                // The dataplane answers the flows from this port.
+                if let Some([high, low, ..]) = inner.as_deref() {
+                    ports.insert((*family, u16::from_be_bytes([*high, *low])));
+                }
             }
         }
     }

@@ -70,22 +70,30 @@ pub(crate) const SETS: &[(&str, Layout, Option<Layout>)] = &[
 pub(crate) const HOST_PORTS: &str = "ports";
 /// Published ports that are open on one address of the host.
 pub(crate) const HOST_BOUND: &str = "bound";
+/// A map: published ports that are open on one address of the host, each with its port in the dataplane.
+pub(crate) const HOST_INNER: &str = "inner";
 /// Ports of hosts that containers must not reach.
 pub(crate) const HOST_GUARDED: &str = "guarded";
 /// The addresses of the other hosts of the cluster.
 pub(crate) const HOST_PEERS: &str = "hosts";
 
-/// The sets of the host's table of a family: the name and the layout of a key. No set in this table is a map. Hosts
+/// The sets of the host's table of a family: the name and the layout of a key. Only [`HOST_INNER`] is a map. Hosts
 /// reach each other over IPv4, so only the IPv4 table has a set of other hosts.
 pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, Layout)] {
     match family {
         Family::V4 => &[
             (HOST_PORTS, (0, 8)),
             (HOST_BOUND, (1, 8)),
+            (HOST_INNER, (1, 8)),
             (HOST_GUARDED, (0, 4)),
             (HOST_PEERS, (1, 0)),
         ],
-        Family::V6 => &[(HOST_PORTS, (0, 8)), (HOST_BOUND, (1, 8)), (HOST_GUARDED, (0, 4))],
+        Family::V6 => &[
+            (HOST_PORTS, (0, 8)),
+            (HOST_BOUND, (1, 8)),
+            (HOST_INNER, (1, 8)),
+            (HOST_GUARDED, (0, 4)),
+        ],
     }
 }
 
@@ -108,7 +116,8 @@ pub(crate) fn shapes(family: Family) -> Vec<Shape> {
 /// The sets of the host's table of a family.
 pub(crate) fn host_shapes(family: Family) -> Vec<Shape> {
     let sets = host_sets(family).iter();
-    sets.map(|(set, key)| (*set, bytes(*key, family), None)).collect()
+    sets.map(|(set, key)| (*set, bytes(*key, family), (*set == HOST_INNER).then_some(4)))
+        .collect()
 }
 
 /// Declares the sets of a table.

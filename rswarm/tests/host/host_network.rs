@@ -1,7 +1,7 @@
 //! A network of one host has the addresses that its user chose, and its gateway leads to the host.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 
 use libtest_mimic::Failed;
 use rustix::process::{Pid, Signal, kill_process};
@@ -76,9 +76,9 @@ pub(super) fn shared_network(host: &mut Host) -> Result<(), Failed> {
 /// Names are answered while no daemon runs, and by the next daemon alone when it runs.
 pub(super) fn names_without_daemon(host: &mut Host) -> Result<(), Failed> {
     host.types("run -d --name db web:v1 sleep 1d")?;
-    let namespace = std::fs::read_dir(host.path("data/agent/net/netns"))?.next();
+    let namespace = std::fs::read_dir(host.path("data/net/netns"))?.next();
     let namespace = namespace.ok_or("the container has no namespace")??.path();
-    let claims = host.path("data/agent/net/names");
+    let claims = host.path("data/net/names");
     let is_answered = || -> Result<bool, Failed> {
         let ask = || {
             let socket = UdpSocket::bind("127.0.0.1:0")?;
@@ -111,4 +111,32 @@ pub(super) fn names_without_daemon(host: &mut Host) -> Result<(), Failed> {
     })?;
     equal(is_answered()?, true)?;
     host.types("rm -f db").map(drop)
+}
+
+pub(super) fn one_port_at_two_addresses(host: &mut Host) -> Result<(), Failed> {
+    let sites = [("one", "127.0.0.1:18289"), ("two", "127.0.0.2:18289")];
+    for (name, at) in sites {
+        host.types(&format!(
+            "run -d --name {name} --hostname site-{name} -p {at}:80 web:v1 httpd -f -h /etc"
+        ))?;
+    }
+    for taken in ["127.0.0.2:18289:80", "18289:80"] {
+        contains(
+            &host.code(&["run", "--rm", "-p", taken, "web:v1", "true"], 125)?,
+            "already allocated",
+        )?;
+    }
+    let page = |at: &str| -> std::io::Result<String> {
+        let mut server = TcpStream::connect(at)?;
+        server.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
+        std::io::read_to_string(server)
+    };
+    for (name, at) in sites {
+        until("the site answers", || Ok(page(at).is_ok()))?;
+        contains(&page(at)?, &format!("site-{name}"))?;
+        equal(page("127.0.0.3:18289").is_err(), true)?;
+        host.types(&format!("rm -f {name}"))?;
+        equal(page(at).is_err(), true)?;
+    }
+    Ok(())
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use agent_core::host_network::{HostAddress, HostContainer, parse_mac};
+use agent_core::host_network::{HostAddress, HostContainer, own_address, parse_mac};
 use image::Image;
 use model::assignment::AssignmentSet;
 use model::object::Task;
@@ -479,7 +479,7 @@ async fn choose_ports(
             port.published = taken
                 .choose(port.protocol)
                 .ok_or_else(|| ContainerError::Conflict("all ports for any port are in use".into()))?;
-        } else if let Some(free) = range.find(|free| taken.is_free(port.protocol, *free, address)) {
+        } else if let Some(free) = range.find(|free| taken.is_free(port.protocol, *free, own_address(port))) {
             port.published = free;
         } else {
             let address = if port.host_ip.is_empty() {
@@ -492,7 +492,7 @@ async fn choose_ports(
                 port.published
             )));
         }
-        taken.add(port.protocol, port.published, None);
+        taken.add(port.protocol, port.published, own_address(port));
     }
     Ok(ports)
 }

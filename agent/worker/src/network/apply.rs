@@ -402,9 +402,14 @@ impl TaskNetwork {
             taken.add(protocol, listener.port, listener.address);
         }
         let wanted = self.inputs.lock().wanted(self.node());
-        let own = wanted.node_ports.iter().map(|port| (Protocol::Tcp, *port));
-        for (protocol, port) in own.chain(wanted.ports.into_keys()) {
-            taken.add(protocol, port, None);
+        for port in &wanted.node_ports {
+            taken.add(Protocol::Tcp, *port, None);
+        }
+        for place @ (protocol, port) in wanted.ports.keys() {
+            match wanted.inner_ports.get(place) {
+                Some(outer) => taken.add(*protocol, outer.port(), Some(outer.ip())),
+                None => taken.add(*protocol, *port, wanted.bound.get(place).copied()),
+            }
         }
         taken
     }

@@ -86,6 +86,9 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
         bound: (net.bound.into_iter())
             .filter_map(|((p, port), address)| Some(((protocol(p)?, port), address)))
             .collect(),
+        inner_ports: (net.inner_ports.into_iter())
+            .filter_map(|((p, port), outer)| Some(((protocol(p)?, port), outer)))
+            .collect(),
         only_ipv4: (net.only_ipv4.into_iter())
             .filter_map(|(p, port)| Some((protocol(p)?, port)))
             .collect(),

@@ -175,10 +175,10 @@ impl<'a> Rule<'a> {
         let address = if self.family == "ip" { 4 } else { 16 };
         let size = |of: &Type| if *of == Type::Address { address } else { 4 };
         let values = self.take(from, types.iter().map(size).sum());
-        let mut texts = Vec::new();
+        let (mut texts, is_whole) = (Vec::new(), values.len() == 1);
         for (value, of) in values.into_iter().zip(types.iter().cycle()) {
             if let Some(lookup) = &value.lookup {
-                self.sets[lookup.set].value = types.to_vec();
+                self.sets[lookup.set].value = if is_whole { types.to_vec() } else { vec![*of] };
             }
             if types == [Type::Address] && value.kind == Type::Mark {
                 self.note(&format!("the {} contains the IPv4 address of a host", value.text));
