@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use ipnet::{IpNet, Ipv4Net};
 use model::TaskId;
+use model::assignment::AssignmentSet;
 use model::object::Network;
+use model::spec::ATTACHMENT_LABEL;
 use model::spec::{NetworkSpec, PortSpec, Protocol};
 
 use crate::host_addresses::{HostSubnet, overlaps};
@@ -238,6 +240,27 @@ pub fn add_host_containers<'a>(net: &mut WantedNetwork, containers: impl Iterato
     }
 }
 
+/// Lets containers resolve the names of each network of the cluster to which a task of `set` connects them. A restarted daemon knows these
+/// tasks at once, and the addresses of the containers only later.
+pub fn add_names_of_attachments(net: &mut WantedNetwork, set: &AssignmentSet) {
+    for task in set.tasks.values().filter(|task| task.desired.is_live()) {
+        let container = task.spec.container.labels.get(ATTACHMENT_LABEL);
+        if let Some(container) = container.and_then(|id| container_number(id))
+            && let Some((networks, is_internal)) = net.dns_clients.get(&task.id).cloned()
+            && let Some((known, stays_inside)) = net.dns_clients.get_mut(&container)
+        {
+            let new: Vec<u32> = networks.into_iter().filter(|n| !known.contains(n)).collect();
+            known.extend(new);
+            *stays_inside &= is_internal;
+        }
+    }
+}
+
+/// The number by which the network and the volumes of the host know the container with this ID.
+pub fn container_number(id: &str) -> Option<TaskId> {
+    u128::from_str_radix(id.get(..32)?, 16).ok().map(TaskId)
+}
+
 /// The only address of the host that a port of a container takes. Other containers can have the port at other addresses. A port with the
 /// PROXY protocol takes all addresses, because the proxy knows it by its number alone.
 pub fn own_address(port: &PortSpec) -> Option<IpAddr> {
@@ -376,6 +399,29 @@ mod tests {
             [((Protocol::Tcp, 5000), vec![])].into(),
             "nobody reaches it"
         );
+    }
+
+    #[test]
+    fn a_container_resolves_the_names_of_its_attachment_before_it_has_the_address() {
+        let mut spec = model::spec::TaskSpec::default();
+        (spec.container.labels).insert(ATTACHMENT_LABEL.into(), format!("{:032x}{:032x}", 1, 9));
+        let task = model::object::Task {
+            id: TaskId(2),
+            spec: Arc::new(spec),
+            desired: model::task_state::DesiredState::Running,
+            ..Default::default()
+        };
+        let set = AssignmentSet {
+            tasks: [(task.id, Arc::new(task))].into(),
+            ..AssignmentSet::default()
+        };
+        let mut net = WantedNetwork::default();
+        net.dns_clients
+            .extend([(TaskId(1), (vec![], true)), (TaskId(2), (vec![7], false))]);
+        for _ in 0..2 {
+            add_names_of_attachments(&mut net, &set);
+            assert_eq!(net.dns_clients[&TaskId(1)], (vec![7], false));
+        }
     }
 
     #[test]

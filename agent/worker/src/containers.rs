@@ -142,8 +142,7 @@ impl Entry {
 
     /// The number by which the network and the volumes of the host know the container.
     fn number(&self) -> TaskId {
-        let digits = self.id.get(..32).unwrap_or_default();
-        TaskId(u128::from_str_radix(digits, 16).unwrap_or(0))
+        agent_core::host_network::container_number(&self.id).unwrap_or(TaskId(0))
     }
 
     /// Asks the worker for a change, and waits until it is carried out. A stop returns when the signal was sent.

@@ -111,7 +111,7 @@ impl NetworkSpec {
             .unwrap_or_default()
     }
 
-    /// Checks the options of a network of one host. Those that only name or size Docker's own devices are accepted and have no effect.
+    /// Checks the options of a network of one host. Those that only name Docker's own devices are accepted and have no effect.
     ///
     /// # Errors
     /// A sentence about an option that would make the network less protected than its user believes.

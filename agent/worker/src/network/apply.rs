@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers};
+use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers, add_names_of_attachments};
 use agent_core::network::{
     WantedNetwork, has_name_server, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
 };
@@ -92,6 +92,7 @@ impl Inputs {
         let node = node.unwrap_or(NodeId(0));
         let mut wanted = wanted_network(&self.set, node, &self.attached, &self.serving);
         add_host_containers(&mut wanted, self.host_containers.values());
+        add_names_of_attachments(&mut wanted, &self.set);
         // Programs that were written for Docker expect the host at 172.17.0.1, whichever network they are in.
         wanted.gateways.clone_from(&self.host_gateways);
         wanted
