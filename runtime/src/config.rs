@@ -96,6 +96,9 @@ pub struct ContainerConfig {
     /// Whether the container has the host name of the host, and can change it if it may.
     #[serde(default)]
     pub uts_of_host: bool,
+    /// Whether the container is in the cgroup namespace of the host. Otherwise its own cgroup is the root for it.
+    #[serde(default)]
+    pub cgroups_of_host: bool,
     /// Size of /dev/shm in bytes. 0 means 64 MiB.
     #[serde(default)]
     pub shm_bytes: u64,
@@ -175,6 +178,14 @@ pub enum MountSource {
         recursive: bool,
         /// Whether file systems that the container mounts below the path also appear on the host.
         both_ways: bool,
+    },
+    /// A file or folder inside a folder of the host that containers may change, such as a volume. The mount fails if the path or a
+    /// link in it leads out of this folder.
+    Beneath {
+        /// Absolute path of the folder on the host.
+        folder: PathBuf,
+        /// Relative path in the folder.
+        path: String,
     },
     /// A file or folder from the layers of another image or build stage. Changes by the container are lost.
     Layers {

@@ -123,6 +123,15 @@ pub enum ContainerState {
     Exited(ExitStatus),
 }
 
+fn state_in(dir: &Path, running: Option<&RunningProcesses>) -> ContainerState {
+    match (state_dir::read::<ExitStatus>(dir, EXIT), running) {
+        (Some(exit), _) => ContainerState::Exited(exit),
+        (None, None) => ContainerState::Created,
+        // Until the shim has recorded the end, an ended process counts as running. `wait` soon knows more.
+        (None, Some(r)) => ContainerState::Running { pid: r.valid_pid() },
+    }
+}
+
 impl Runtime {
     /// Creates the container runtime of this host, with its folder and the parent cgroups of all containers.
     ///
@@ -235,12 +244,7 @@ impl Runtime {
         let dir = self.dir(id);
         let identity = self.inner.identities.read(&dir)?;
         let running = self.inner.processes.read(&dir);
-        let state = match (state_dir::read::<ExitStatus>(&dir, EXIT), &running) {
-            (Some(exit), _) => ContainerState::Exited(exit),
-            (None, None) => ContainerState::Created,
-            // Until the shim has recorded the end, an ended process counts as running. `wait` soon knows more.
-            (None, Some(r)) => ContainerState::Running { pid: r.valid_pid() },
-        };
+        let state = state_in(&dir, running.as_deref());
         Some(ContainerInfo {
             id: identity.id.clone(),
             argv: identity.argv.clone(),
@@ -279,6 +283,22 @@ impl Runtime {
             of.join(EXIT).exists() || !of.exists() || record(&of) != run.get()
         };
         logs::read(dir, query, ended)
+    }
+
+    /// Returns the state of a container, even if [`Self::inspect`] cannot read its record. A container that does not exist has never run.
+    pub fn state(&self, id: &str) -> ContainerState {
+        let dir = self.dir(id);
+        state_in(&dir, self.inner.processes.read(&dir).as_deref())
+    }
+
+    /// Whether a container has a folder on this host. Unlike [`Self::inspect`], this does not depend on a readable record.
+    pub fn has_folder(&self, id: &str) -> bool {
+        self.dir(id).try_exists().unwrap_or(true)
+    }
+
+    /// Returns the path of the record that [`Self::inspect`] needs.
+    pub fn identity_path(&self, id: &str) -> PathBuf {
+        self.dir(id).join(IDENTITY)
     }
 
     /// Returns the path of the present log file of a container.

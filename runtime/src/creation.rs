@@ -119,9 +119,11 @@ impl Runtime {
             problem,
         })?;
         let dir = self.dir(&id);
-        let Some(old) = state_dir::read::<ContainerIdentity>(&dir, IDENTITY) else {
+        // A power cut may have emptied this record. The config has all that a new one needs.
+        let old = state_dir::read::<ContainerIdentity>(&dir, IDENTITY);
+        if old.is_none() && !state_dir::changes_folder(&dir).exists() {
             return Err(CreateError::Unknown { id });
-        };
+        }
         if let Some(processes) = state_dir::running(&dir) {
             let exit = state_dir::read::<ExitStatus>(&dir, EXIT);
             let runs = |pid, start| state_dir::alive(pid, start);
@@ -132,12 +134,12 @@ impl Runtime {
             }
             let exit = exit.unwrap_or_else(|| {
                 // The shim was killed, or the host was restarted, and nobody has asked for the exit status yet.
-                cgroup::remove(&old.cgroups);
+                cgroup::remove(old.as_ref().map_or(&plan.cgroups, |old| &old.cgroups));
                 ExitStatus::lost()
             });
             self.last_runs().insert(id.clone(), LastRun { processes, exit });
         }
-        self.write_folder(&config, plan, Some(old))?;
+        self.write_folder(&config, plan, old)?;
         // In this order, the container never looks like a running one in between.
         for file in [RUNNING, EXIT] {
             match fs::remove_file(dir.join(file)) {

@@ -57,7 +57,10 @@ pub(crate) fn run(
 fn prepare(plan: &LaunchPlan, given: GivenMounts) -> Result<(), String> {
     cgroup::enter(&plan.cgroups)?;
     // This comes after the process entered its cgroups, so that they are the root of the namespace.
-    sys::unshare(libc::CLONE_NEWCGROUP).map_err(|e| format!("cannot create the cgroup namespace: {e}"))?;
+    if !plan.cgroups_of_host {
+        sys::unshare(libc::CLONE_NEWCGROUP)
+            .map_err(|e| format!("cannot create the cgroup namespace: {e}"))?;
+    }
     if let Some(hostname) = &plan.hostname {
         rustix::system::sethostname(hostname.as_bytes())
             .map_err(|e| format!("cannot set the host name: {e}"))?;

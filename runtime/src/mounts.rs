@@ -58,6 +58,26 @@ pub(crate) fn clone_tree(dir: BorrowedFd<'_>, path: &str, recursive: bool) -> io
     Ok(rustix::mount::open_tree(dir, path, flags)?)
 }
 
+/// Copies the mounts at a path inside a folder. The kernel resolves the path once, and refuses each step out of the folder, so a
+/// container that changes the folder at the same time cannot redirect the mount.
+pub(crate) fn clone_beneath(folder: &Path, path: &str) -> Result<OwnedFd, String> {
+    let what = format!("open the subpath {path} in {}", folder.display());
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let top = rustix::fs::open(folder, flags | OFlags::DIRECTORY, Mode::empty()).map_err(at(&what))?;
+    let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    let found = match rustix::fs::openat2(&top, path, flags, Mode::empty(), inside) {
+        Err(rustix::io::Errno::XDEV) => {
+            return Err(at(&what)("it leads out of the volume: name a path inside it"));
+        }
+        found => found.map_err(at(&what))?,
+    };
+    let whole = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_RECURSIVE
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    rustix::mount::open_tree(&found, "", whole).map_err(at(&what))
+}
+
 /// Opens a program file through its own read-only mount. A container can reach the program file of a host process
 /// through /proc/PID/exe, and the read-only mount stops it from writing to the file (CVE-2019-5736).
 pub(crate) fn read_only_view(file: &Path) -> io::Result<OwnedFd> {

@@ -33,6 +33,9 @@ pub(crate) struct LaunchPlan {
     /// Host name of the container's own namespace. `None`: the container uses that of the host.
     pub(crate) hostname: Option<String>,
     pub(crate) domainname: String,
+    /// Whether the container stays in the cgroup namespace of the host.
+    #[serde(default)]
+    pub(crate) cgroups_of_host: bool,
     pub(crate) pid: JoinPlan,
     pub(crate) ipc: JoinPlan,
     pub(crate) sysctls: Vec<(String, String)>,
@@ -217,6 +220,7 @@ pub(crate) fn plan(
         process: process(config, facts, found)?,
         hostname: (!config.uts_of_host).then(|| config.hostname.clone()),
         domainname: config.domainname.clone(),
+        cgroups_of_host: config.cgroups_of_host,
         pid: found.pid,
         ipc: found.ipc,
         sysctls: sysctls(config)?,
@@ -365,7 +369,7 @@ fn environment(config: &ContainerConfig) -> Vec<String> {
 
 /// Sorts mounts so that a folder is mounted before the paths inside it. Otherwise the mount of the folder would hide
 /// them.
-fn in_order(mounts: &[MountConfig]) -> Vec<MountConfig> {
+pub(crate) fn in_order(mounts: &[MountConfig]) -> Vec<MountConfig> {
     let mut mounts = mounts.to_vec();
     mounts.sort_by_key(|m| Path::new(&m.target).components().count());
     for mount in &mut mounts {

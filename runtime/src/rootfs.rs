@@ -19,7 +19,9 @@ use serde_json::json;
 use crate::config::{FileMount, MountConfig, MountSource};
 use crate::hooks;
 use crate::layered_mount::LayeredMount;
-use crate::mounts::{Step, at, attach, clone_tree, detach, file_system, folder_fd, open, reopen, resolve};
+use crate::mounts::{
+    Step, at, attach, clone_beneath, clone_tree, detach, file_system, folder_fd, open, reopen, resolve,
+};
 use crate::plan::RootfsPlan;
 use crate::state_dir;
 use crate::sys;
@@ -229,7 +231,20 @@ fn mounted_list(root: BorrowedFd<'_>) -> Step {
     rustix::fs::symlinkat("/proc/mounts", &folder, "mtab").map_err(at("create /etc/mtab"))
 }
 
-fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option<OwnedFd>) -> Step {
+/// Mounts a copy of the mounts at the host path `source` into the container.
+fn bind(root: BorrowedFd<'_>, mount: &MountConfig, tree: &OwnedFd, source: &str, recursive: bool) -> Step {
+    let target_path = mount.target.as_str();
+    if mount.read_only {
+        sys::mount_read_only(tree.as_fd(), recursive).map_err(at(format!("make {target_path} read-only")))?;
+    }
+    let stat = rustix::fs::fstat(tree).map_err(at(format!("read the attributes of {source}")))?;
+    let is_file = FileType::from_raw_mode(stat.st_mode) != FileType::Directory;
+    let target = resolve(root, target_path, is_file)?;
+    attach(tree.as_fd(), target.as_fd(), "").map_err(at(format!("mount {source} at {target_path}")))
+}
+
+/// Adds a mount to the root file system of a container. `following` is its source if that is open already.
+pub(crate) fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option<OwnedFd>) -> Step {
     let target_path = mount.target.as_str();
     match &mount.source {
         MountSource::Bind { path, recursive } | MountSource::Propagated { path, recursive, .. } => {
@@ -239,15 +254,9 @@ fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option<OwnedFd>) 
                 None => clone_tree(rustix::fs::CWD, &source, *recursive)
                     .map_err(at(format!("open the host path {source}")))?,
             };
-            if mount.read_only {
-                sys::mount_read_only(tree.as_fd(), *recursive)
-                    .map_err(at(format!("make {target_path} read-only")))?;
-            }
-            let stat = rustix::fs::fstat(&tree).map_err(at(format!("read the attributes of {source}")))?;
-            let is_file = FileType::from_raw_mode(stat.st_mode) != FileType::Directory;
-            let target = resolve(root, target_path, is_file)?;
-            attach(tree.as_fd(), target.as_fd(), "").map_err(at(format!("mount {source} at {target_path}")))
+            bind(root, mount, &tree, &source, *recursive)
         }
+        MountSource::Beneath { folder, path } => bind(root, mount, &clone_beneath(folder, path)?, path, true),
         MountSource::Layers {
             layers,
             path,

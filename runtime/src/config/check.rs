@@ -64,6 +64,16 @@ impl ContainerConfig {
                 self.layers.len()
             ));
         }
+        for mount in &self.mounts {
+            if let super::MountSource::Beneath { path, .. } = &mount.source
+                && std::path::Path::new(path).is_absolute()
+            {
+                return Err(format!(
+                    "the subpath {path} of the mount at {} must be a relative path inside the volume",
+                    mount.target
+                ));
+            }
+        }
         if self.mounts.len() + self.files.len() > MOUNTS_MAX {
             return Err(format!(
                 "the container has more than {MOUNTS_MAX} mounts: use fewer volumes, configs and secrets"

@@ -4,6 +4,7 @@
 //! every path relative to a descriptor. No path is looked up twice, so the container cannot redirect the copy by
 //! replacing a folder with a link between two steps.
 
+mod mounted_view;
 mod pack;
 mod placement;
 mod tree;

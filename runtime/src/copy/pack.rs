@@ -31,6 +31,8 @@ const CAPABILITY: &str = "security.capability";
 #[derive(Debug)]
 pub struct OpenSource {
     fd: OwnedFd,
+    /// The root folder. The mounts of a container that does not run exist only while this is open.
+    _root: OwnedFd,
     stat: Stat,
     /// Whether the source is a file, a folder, or only the content of a folder.
     pub shape: Shape,
@@ -54,7 +56,13 @@ struct Packer<W: Write> {
 }
 
 impl OpenSource {
-    pub(super) fn new(fd: OwnedFd, stat: Stat, shape: Shape, name: String) -> Result<Self, CopyError> {
+    pub(super) fn new(
+        root: OwnedFd,
+        fd: OwnedFd,
+        stat: Stat,
+        shape: Shape,
+        name: String,
+    ) -> Result<Self, CopyError> {
         if is_kernel_file(fd.as_fd()) {
             return Err(CopyError::Path {
                 path: shown(name.as_bytes()),
@@ -63,6 +71,7 @@ impl OpenSource {
         }
         Ok(Self {
             fd,
+            _root: root,
             stat,
             shape,
             name,

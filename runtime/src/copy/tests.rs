@@ -364,3 +364,19 @@ fn a_destination_swapped_for_a_link_does_not_leak_files() {
     );
     assert_eq!(fs::read_dir(dir.path().join("outside")).unwrap().count(), 1);
 }
+
+#[test]
+fn a_link_out_of_the_destination_is_followed_inside_a_container_and_never_on_the_host() {
+    let dir = stage();
+    let root = dir.path().join("container");
+    fs::create_dir(root.join("uploads")).unwrap();
+    symlink("/uploads", root.join("d/absolute")).unwrap();
+    symlink("../uploads", root.join("d/relative")).unwrap();
+    let (host, path) = local(&root.join("d")).unwrap();
+    for (name, landed) in [("absolute/a", "uploads/a"), ("relative/new/b", "uploads/new/b")] {
+        let tar = tar_of(&[(name, Kind::Regular, "", "text")]);
+        assert!(unpack(tar.as_slice(), &host.folder(&path).unwrap(), plain()).is_err());
+        unpack(tar.as_slice(), &tree(&root).folder("/d").unwrap(), plain()).unwrap();
+        assert_eq!(fs::read_to_string(root.join(landed)).unwrap(), "text");
+    }
+}

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::pack::OpenSource;
 use super::placement::{Destination, Placement, Shape, choose_placement};
-use super::unpack::UnpackTarget;
+use super::unpack::{ContainerRoot, UnpackTarget};
 use super::{CopyError, NAME_MAX, io, shown};
 use crate::container::FilesInUse;
 
@@ -167,7 +167,8 @@ impl RootFolder {
             contents: folder && typed.contents,
         };
         let name = if shape.contents { "." } else { typed.name() };
-        OpenSource::new(fd, stat, shape, name.into())
+        let root = self.root.try_clone().map_err(io("open the root folder"))?;
+        OpenSource::new(root, fd, stat, shape, name.into())
     }
 
     /// Opens the folder into which a copy is written, and decides the name of the copy there. `path` is the destination
@@ -194,21 +195,21 @@ impl RootFolder {
             }
         };
         let how = choose_placement(source, kind, typed.slash)?;
-        let (folder, rename) = match (how, there) {
-            (Placement::Into, Some(fd)) => (fd, None),
-            (Placement::Contents, Some(fd)) => (fd, Some(OsString::new())),
+        let (folder, at, rename) = match (how, there) {
+            (Placement::Into, Some(fd)) => (fd, typed.path.as_str(), None),
+            (Placement::Contents, Some(fd)) => (fd, typed.path.as_str(), Some(OsString::new())),
             (Placement::As, _) | (Placement::Into | Placement::Contents, None) => {
                 let above = typed.path.rsplit_once('/').map_or("", |(above, _)| above);
-                let above = self.open(above, OFlags::DIRECTORY).map_err(|e| match e {
+                let fd = self.open(above, OFlags::DIRECTORY).map_err(|e| match e {
                     Errno::NOENT => CopyError::Missing {
                         path: format!("the parent folder of {}", shown(path.as_bytes())),
                     },
                     e => refused(path, e),
                 })?;
-                (above, Some(OsString::from_vec(typed.name().into())))
+                (fd, above, Some(OsString::from_vec(typed.name().into())))
             }
         };
-        self.into(folder, rename, path)
+        self.into(folder, at, rename)
     }
 
     /// Opens the destination folder for an archive whose files keep their names.
@@ -220,24 +221,32 @@ impl RootFolder {
         let fd = self
             .open(&typed.path, OFlags::DIRECTORY)
             .map_err(|e| refused(path, e))?;
-        self.into(fd, None, path)
+        self.into(fd, &typed.path, None)
     }
 
-    fn into(&self, folder: OwnedFd, rename: Option<OsString>, path: &str) -> Result<UnpackTarget, CopyError> {
+    fn into(&self, folder: OwnedFd, path: &str, rename: Option<OsString>) -> Result<UnpackTarget, CopyError> {
         let what = || format!("open the folder {}", shown(path.as_bytes()));
         let same = |a: BorrowedFd<'_>, b: BorrowedFd<'_>| -> rustix::io::Result<bool> {
             let (a, b) = (rustix::fs::fstat(a)?, rustix::fs::fstat(b)?);
             Ok((a.st_dev, a.st_ino) == (b.st_dev, b.st_ino))
         };
         let whole = same(folder.as_fd(), self.root.as_fd()).map_err(io(what()))?;
-        // Below the root of a container, a link may lead anywhere inside it. Below another folder, links must stay
-        // in that folder.
+        // In a container, a link may lead anywhere inside it. On the host, links must stay in the destination folder.
         let resolve = if whole {
             IN_ROOT
         } else {
             ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS
         };
-        Ok(UnpackTarget::new(folder, resolve, rename))
+        let container = if self.resolve == IN_ROOT && !whole {
+            Some(ContainerRoot {
+                root: self.root.try_clone().map_err(io(what()))?,
+                resolve: IN_ROOT,
+                destination: path.into(),
+            })
+        } else {
+            None
+        };
+        Ok(UnpackTarget::new(folder, resolve, rename, container))
     }
 }
 

@@ -60,14 +60,30 @@ pub struct UnpackTarget {
     /// Name that replaces the first part of each path in the archive. An empty name removes the first part, and `None`
     /// keeps the path.
     rename: Option<OsString>,
+    container: Option<ContainerRoot>,
+}
+
+/// The root of the container that has the destination folder. Links that leave this folder are followed from here.
+#[derive(Debug)]
+pub(super) struct ContainerRoot {
+    pub(super) root: OwnedFd,
+    pub(super) resolve: ResolveFlags,
+    /// Path of the destination folder from the root.
+    pub(super) destination: PathBuf,
 }
 
 impl UnpackTarget {
-    pub(super) fn new(folder: OwnedFd, resolve: ResolveFlags, rename: Option<OsString>) -> Self {
+    pub(super) fn new(
+        folder: OwnedFd,
+        resolve: ResolveFlags,
+        rename: Option<OsString>,
+        container: Option<ContainerRoot>,
+    ) -> Self {
         Self {
             folder,
             resolve,
             rename,
+            container,
         }
     }
 
@@ -113,13 +129,19 @@ impl UnpackTarget {
         } else {
             path
         };
-        rustix::fs::openat2(
-            &self.folder,
-            path,
-            flags | OFlags::CLOEXEC,
-            Mode::empty(),
-            self.resolve,
-        )
+        let flags = flags | OFlags::CLOEXEC;
+        let found = rustix::fs::openat2(&self.folder, path, flags, Mode::empty(), self.resolve);
+        match (found, &self.container) {
+            (
+                Err(Errno::XDEV),
+                Some(ContainerRoot {
+                    root,
+                    resolve,
+                    destination,
+                }),
+            ) => rustix::fs::openat2(root, destination.join(path), flags, Mode::empty(), *resolve),
+            (found, _) => found,
+        }
     }
 
     /// Opens the folder that contains a file of the archive. Missing folders are created.
@@ -158,7 +180,7 @@ fn refused(path: &Path, error: Errno) -> CopyError {
         Errno::XDEV => "a link at the destination leads out of the destination folder",
         Errno::LOOP => "a link at the destination is circular or leads to files of another process",
         Errno::NOTDIR => "a part of the path exists and is not a folder",
-        Errno::NOENT => "the destination changed during the copy",
+        Errno::NOENT => "a link at the destination has no target, or the destination changed during the copy",
         error => {
             return CopyError::Io {
                 what: format!("write {path}"),

@@ -8,7 +8,9 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, Mode, OFlags};
 
+use super::mounted_view::MountedView;
 use super::{CopyError, CopyOptions, FileOwner, RootFolder, local, unpack};
+use crate::config::MountConfig;
 use crate::container::{ContainerState, Runtime};
 use crate::rootfs;
 use crate::state_dir::{self, ContainerIdentity, IDENTITY};
@@ -27,24 +29,59 @@ impl Runtime {
     /// # Errors
     /// [`CopyError::Container`] if the container does not exist or its files were removed.
     pub fn tree(&self, id: &str, write: bool) -> Result<RootFolder, CopyError> {
+        self.mounted_tree(id, write, &[], false)
+    }
+
+    /// Opens the files of a running container, with all its mounts. `None` if the container does not run.
+    ///
+    /// # Errors
+    /// [`CopyError::Container`] if the container does not exist, or ends at this moment.
+    pub fn running_tree(&self, id: &str) -> Result<Option<RootFolder>, CopyError> {
+        let failed = |problem: String| CopyError::Container {
+            id: id.into(),
+            problem,
+        };
+        let none = || failed("no such container exists".into());
+        let state = self.inspect(id).ok_or_else(none)?.state;
+        let (ContainerState::Running { .. }, Some(running)) = (state, state_dir::running(&self.dir(id)))
+        else {
+            return Ok(None);
+        };
+        let path = format!("/proc/{}/root", running.pid);
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let root = rustix::fs::open(path, flags, Mode::empty());
+        // Checked after opening: if another process had received the process id by then, this check would
+        // notice it.
+        if !state_dir::alive(running.pid, running.pid_start) {
+            return Err(failed("the container has just ended: try again".into()));
+        }
+        Ok(Some(RootFolder::new(
+            root.map_err(|e| failed(e.to_string()))?,
+            None,
+        )))
+    }
+
+    /// Like [`Self::tree`], but a container that does not run gets these mounts for the time of the copy. Its file systems in memory
+    /// are empty and read-only. Keep the returned value until a copy into the container has ended.
+    ///
+    /// # Errors
+    /// [`CopyError::Container`] if the container does not exist, its files were removed, or a mount fails.
+    pub fn mounted_tree(
+        &self,
+        id: &str,
+        write: bool,
+        mounts: &[MountConfig],
+        is_root_read_only: bool,
+    ) -> Result<RootFolder, CopyError> {
+        if let Some(tree) = self.running_tree(id)? {
+            return Ok(tree);
+        }
         let failed = |problem: String| CopyError::Container {
             id: id.into(),
             problem,
         };
         let dir = self.dir(id);
         let none = || failed("no such container exists".into());
-        let state = self.inspect(id).ok_or_else(none)?.state;
-        if let (ContainerState::Running { .. }, Some(running)) = (state, state_dir::running(&dir)) {
-            let path = format!("/proc/{}/root", running.pid);
-            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-            let root = rustix::fs::open(path, flags, Mode::empty());
-            // Checked after opening: if another process had received the process id by then, this check would
-            // notice it.
-            if !state_dir::alive(running.pid, running.pid_start) {
-                return Err(failed("the container has just ended: try again".into()));
-            }
-            return Ok(RootFolder::new(root.map_err(|e| failed(e.to_string()))?, None));
-        }
         let identity: ContainerIdentity = state_dir::read(&dir, IDENTITY).ok_or_else(none)?;
         if !state_dir::changes_folder(&dir).exists() {
             return Err(failed(
@@ -62,8 +99,19 @@ impl Runtime {
         let busy = || failed("its files are in use, by another copy or by its start: try again later".into());
         let reserve = || Ok::<_, CopyError>((self.use_files(id).ok_or_else(busy)?, lock(&dir)?));
         let held = write.then(reserve).transpose()?;
-        let root = rootfs::view(&identity.layers, &dir, write);
-        Ok(RootFolder::new(root.map_err(|e| failed(e.to_string()))?, held))
+        let root = if mounts.is_empty() && !is_root_read_only {
+            rootfs::view(&identity.layers, &dir, write).map_err(|e| e.to_string())
+        } else {
+            let view = MountedView {
+                dir: &dir,
+                layers: &identity.layers,
+                mounts,
+                write,
+                is_root_read_only,
+            };
+            view.open()
+        };
+        Ok(RootFolder::new(root.map_err(failed)?, held))
     }
 }
 
