@@ -58,9 +58,16 @@ struct SecurityJson {
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: SecurityJson = host_config(body)?;
-    // Containers share the user namespace of the host, and each one has its own view of the cgroups.
+    // Containers share the user namespace of the host.
     choice("UsernsMode", &json.userns_mode, &[("host", ())])?;
-    choice("CgroupnsMode", &json.cgroupns_mode, &[("private", ())])?;
+    choice(
+        "CgroupnsMode",
+        &json.cgroupns_mode,
+        &[("private", ()), ("host", ())],
+    )?;
+    parts.options.cgroupns = Some(json.cgroupns_mode)
+        .filter(|mode| mode == "host")
+        .unwrap_or_default();
     choice("Isolation", &json.isolation, &[("default", ())])?;
     // The module for devices reads what `nvidia` means.
     let runtimes = ["rswarm", "runc", "io.containerd.runc.v2", super::devices::NVIDIA].map(|name| (name, ()));
@@ -173,11 +180,16 @@ pub(super) fn shown(parts: &Parts) -> Value {
         "" => "private",
         mode => mode,
     };
+    let cgroupns = if options.cgroupns.is_empty() {
+        "private"
+    } else {
+        &options.cgroupns
+    };
     json!({
         "Privileged": options.privileged, "CapAdd": container.cap_add, "CapDrop": container.cap_drop,
         "SecurityOpt": security_options(parts), "MaskedPaths": masked, "ReadonlyPaths": read_only,
         "ReadonlyRootfs": container.read_only, "GroupAdd": container.groups, "Sysctls": container.sysctls, "Init": container.init,
-        "IpcMode": ipc, "PidMode": options.pid, "UTSMode": options.uts, "UsernsMode": "", "CgroupnsMode": "private",
+        "IpcMode": ipc, "PidMode": options.pid, "UTSMode": options.uts, "UsernsMode": "", "CgroupnsMode": cgroupns,
         "Runtime": "runc", "Isolation": "",
     })
 }

@@ -48,6 +48,9 @@ pub(super) struct IsolationFlags {
     /// Use the hostname of the host: host [default: own hostname]
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAMESPACE")]
     uts: String,
+    /// Show the container all cgroups of the host: host or private [default: private]
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAMESPACE")]
+    cgroupns: String,
     /// Create the cgroup of the container below this one [default: chosen by the host]
     #[arg(long, default_value = "", hide_default_value = true, value_name = "PATH")]
     cgroup_parent: String,
@@ -82,6 +85,7 @@ impl IsolationFlags {
         options.pid = namespace("pid", &self.pid, &[], true)?;
         options.ipc = namespace("ipc", &self.ipc, &["private", "shareable"], true)?;
         options.uts = namespace("uts", &self.uts, &[], false)?;
+        options.cgroupns = namespace("cgroupns", &self.cgroupns, &["private"], false)?;
         options.cgroup_parent.clone_from(&self.cgroup_parent);
         Ok(())
     }

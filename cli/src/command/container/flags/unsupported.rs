@@ -22,7 +22,7 @@ const REAL_TIME: &str = "rswarm does not limit real-time processes";
 /// The options that may stand without a value.
 const SWITCHES: [&str; 2] = ["disable-content-trust", "use-api-socket"];
 
-const ALL: [Unsupported; 10] = [
+const ALL: [Unsupported; 9] = [
     refused("cpu-rt-period", &["0"], REAL_TIME),
     refused("cpu-rt-runtime", &["0"], REAL_TIME),
     refused(
@@ -50,11 +50,6 @@ const ALL: [Unsupported; 10] = [
         "userns",
         &["host"],
         "the user IDs of a container are always those of its host",
-    ),
-    refused(
-        "cgroupns",
-        &["private"],
-        "a container always sees its own cgroup only",
     ),
     refused(
         "use-api-socket",

@@ -24,7 +24,7 @@ fn settings_that_rswarm_does_not_have_are_refused_by_name() {
             "invalid CDI device name 0",
         ),
         (json!({"MemorySwappiness": 101}), "range is 0-100"),
-        (json!({"CgroupnsMode": "host"}), "CgroupnsMode"),
+        (json!({"CgroupnsMode": "shared"}), "CgroupnsMode"),
         (json!({"Runtime": "runsc"}), "Runtime"),
         (json!({"IpcMode": "none"}), "IpcMode"),
         (json!({"PidMode": "container:"}), "PidMode"),
