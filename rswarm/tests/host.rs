@@ -30,6 +30,8 @@ mod needs;
 mod proxy;
 #[path = "host/repository.rs"]
 mod repository;
+#[path = "host/safe_data.rs"]
+mod safe_data;
 #[path = "host/ssh_agent.rs"]
 mod ssh_agent;
 #[path = "common/wait.rs"]
@@ -117,6 +119,23 @@ fn main() -> ExitCode {
             bollard_client::manages,
         ),
         ("a name lookup loads no library", name_lookups::load_no_library),
+        (
+            "damaged records are named and delete nothing",
+            safe_data::damaged_records,
+        ),
+        ("a subpath stays in its volume", safe_data::subpaths),
+        (
+            "copies see the mounts of a container in every state",
+            safe_data::copies,
+        ),
+        (
+            "a stop sends the signal of a task, and a wait ends before a restart",
+            containers::stops_and_waits,
+        ),
+        (
+            "a container shares the cgroup namespace of its host",
+            containers::cgroup_namespace,
+        ),
         ("a console attaches over a web socket", web_socket::attaches),
         (
             "a network of a host has the chosen addresses",

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::spec::{RestartCondition, RestartPolicy};
+use model::object::Task;
+use model::spec::{OnDisconnect, RestartCondition, RestartPolicy};
+use model::task_state::DesiredState;
 
 /// A host restarts its ended tasks after this time without contact to a manager. Most elections of a leader are over
 /// much sooner. Then the managers decide about restarts, because they can also choose another host.
@@ -14,6 +16,14 @@ pub const OFFLINE_AFTER: Duration = Duration::from_secs(10);
 const DELAY_MIN: Duration = Duration::from_secs(1);
 /// Maximum number of restarts in the stored history of a task.
 const ATTEMPTS_MAX: usize = 100;
+
+/// Whether an agent that starts without a manager takes over a task whose program has ended, so that it can restart it. A task that
+/// must never run twice waits for a manager, because its replacement may run already.
+pub fn is_resumed_after_its_end(task: &Task) -> bool {
+    task.desired == DesiredState::Running
+        && !task.status.state.is_terminal()
+        && task.spec.on_disconnect == OnDisconnect::Keep
+}
 
 /// The restarts of one task by its own host, without a manager. Times are of the clock since the host's start.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -82,11 +92,47 @@ impl OfflineRestarts {
 
 #[cfg(test)]
 mod tests {
-    use model::spec::OnDisconnect;
-    use model::task_state::DesiredState;
-
     use super::*;
     use crate::step::{LocalTask, Seen, Step, next_step, restart_at};
+
+    #[test]
+    fn a_returning_host_takes_over_only_ended_tasks_that_are_wanted_and_may_run_twice() {
+        use model::task_state::TaskState;
+        let once = OnDisconnect::StopAfter(Duration::from_secs(30));
+        for (desired, state, on_disconnect, wanted) in [
+            (
+                DesiredState::Running,
+                TaskState::Running,
+                OnDisconnect::Keep,
+                true,
+            ),
+            (
+                DesiredState::Shutdown,
+                TaskState::Running,
+                OnDisconnect::Keep,
+                false,
+            ),
+            (
+                DesiredState::Running,
+                TaskState::Complete,
+                OnDisconnect::Keep,
+                false,
+            ),
+            (DesiredState::Running, TaskState::Running, once, false),
+        ] {
+            let mut task = Task {
+                desired,
+                ..Task::default()
+            };
+            task.status.state = state;
+            std::sync::Arc::make_mut(&mut task.spec).on_disconnect = on_disconnect;
+            assert_eq!(
+                is_resumed_after_its_end(&task),
+                wanted,
+                "{desired:?} {state:?} {on_disconnect:?}"
+            );
+        }
+    }
 
     fn ended(code: i32) -> LocalTask {
         LocalTask {

@@ -173,6 +173,7 @@ impl Agent {
             keychain.clone(),
         ));
         let volumes = Arc::new(Volumes::new(data("volumes")));
+        volumes.report_damage();
         let contact = Arc::new(ManagerContact::open(data("contact")));
         let statuses = Arc::new(StatusQueue::default());
         let events = EventLog::open(data("events"));

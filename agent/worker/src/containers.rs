@@ -17,6 +17,7 @@ mod links;
 mod networks;
 mod options;
 mod random_name;
+mod stored;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use agent_core::single::{Exit, Found, Input, Phase, Record, Refusal};
 use model::TaskId;
+use model::spec::ContainerSpec;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::host as w;
@@ -34,9 +36,12 @@ use runtime::{ContainerState, ExitStatus};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::clock::now;
+use crate::container_labels::is_host_container;
 use crate::events::EventLog;
+use crate::records::{self, DamagedRecord};
 use crate::tasks::probes::HealthReport;
-use crate::tasks::{RunningTasks, TaskContext};
+use crate::tasks::{RunningTasks, TaskContext, container_config};
+use stored::StoredContainer;
 
 pub(crate) use change::resources;
 pub(crate) use create::check_memory;
@@ -45,6 +50,8 @@ pub(crate) use networks::{HostNetworks, message as network_message};
 
 /// Maximum number of requests that wait for one container.
 const REQUESTS_MAX: usize = 64;
+/// Stands for a grace period without an end.
+const NO_LIMIT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// File with the configuration of a container: the message `ContainerConfig`.
 const CONFIG: &str = "config";
 /// File with the record of a container, in JSON.
@@ -79,6 +86,8 @@ pub(crate) struct Entry {
     /// The labels of its image.
     image_labels: BTreeMap<String, String>,
     config: Mutex<Arc<w::ContainerConfig>>,
+    /// Why the stored configuration cannot be read. Such a container neither starts nor changes.
+    damage: Option<DamagedRecord>,
     record: watch::Sender<Record>,
     health: watch::Sender<HealthReport>,
     live: Mutex<LiveNetwork>,
@@ -122,9 +131,47 @@ pub(crate) struct StopOptions {
     pub(crate) grace: Option<Duration>,
 }
 
+impl StopOptions {
+    /// Reads the options of a request.
+    pub(crate) fn of_request(request: &w::StopContainer) -> Result<Self, ContainerError> {
+        let text = &request.signal;
+        let signal = model::signal::parse(text);
+        if signal.is_none() && !text.is_empty() {
+            return Err(ContainerError::Invalid(format!("Invalid signal: {text:.50}")));
+        }
+        // A negative number means no limit.
+        let grace = (request.timeout_s).map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs));
+        Ok(Self { signal, grace })
+    }
+
+    /// The signal and the grace period for a stop: those of the request, or else those of the container.
+    pub(crate) fn or_those_of(self, spec: &ContainerSpec, image: Option<&image::Image>) -> (i32, Duration) {
+        let signal = self
+            .signal
+            .unwrap_or_else(|| container_config::stop_signal(spec, image));
+        let grace = self.grace.unwrap_or_else(|| spec.stop_grace_or_default());
+        (signal, grace.min(NO_LIMIT))
+    }
+}
+
 impl Entry {
     pub(crate) fn config(&self) -> Arc<w::ContainerConfig> {
         self.config.lock().clone()
+    }
+
+    /// Why the stored configuration cannot be read.
+    pub(crate) fn damage(&self) -> Option<&DamagedRecord> {
+        self.damage.as_ref()
+    }
+
+    /// Refuses a request that needs the whole configuration, if that is damaged.
+    fn check_config(&self, verb: &str) -> Result<(), ContainerError> {
+        self.damage().map_or(Ok(()), |damage| {
+            Err(ContainerError::Internal(format!(
+                "cannot {verb} container {}: {damage}: restore the file and restart the daemon, or create the container again",
+                self.config().name
+            )))
+        })
     }
 
     pub(crate) fn record(&self) -> Record {
@@ -150,6 +197,10 @@ impl Entry {
     /// # Errors
     /// The state of the container does not allow the change, or the program could not start.
     pub(crate) async fn ask(&self, input: Input, stop: StopOptions) -> Result<Handled, ContainerError> {
+        // A restart would stop the program for good.
+        if matches!(input, Input::Start | Input::Restart) {
+            self.check_config("start")?;
+        }
         let gone = || ContainerError::NoContainer {
             name: self.config().name.clone(),
         };
@@ -224,17 +275,19 @@ impl HostContainers {
         let mut all = Vec::new();
         for folder in folders {
             let id = folder.file_name().to_string_lossy().into_owned();
-            let Some((config, record, live)) = host.stored(&id) else {
-                // A crash during the creation leaves a folder without a configuration.
-                let _ = std::fs::remove_dir_all(folder.path());
+            if !is_host_container(&id) {
+                continue;
+            }
+            let Some(stored) = host.stored(&id) else {
+                let _ = records::remove_folder(&folder.path());
                 let _ = host.tasks.runtime.remove(&id).await;
                 continue;
             };
             let created_ms = host.tasks.runtime.inspect(&id).map_or(0, |info| info.created_ms);
-            let (entry, requests) = host.new_entry(id, config, record, live, created_ms);
+            let (entry, requests) = host.new_entry(id, stored, created_ms);
             host.all.lock().insert(entry.id.clone(), entry.clone());
             tokio::spawn(worker::run(host.clone(), entry.clone(), requests));
-            let found = host.found(&entry);
+            let found = host.found(&entry.id);
             if found == Found::Running {
                 host.restore_network(&entry).await;
             }
@@ -264,23 +317,19 @@ impl HostContainers {
         host
     }
 
-    fn stored(&self, id: &str) -> Option<(w::ContainerConfig, Record, LiveNetwork)> {
-        let read = |name: &str| std::fs::read(self.folder.join(id).join(name)).ok();
-        let config = w::ContainerConfig::decode(read(CONFIG)?.as_slice()).ok()?;
-        let record = read(RECORD).and_then(|text| serde_json::from_slice(&text).ok());
-        let live = read(NETWORK).and_then(|bytes| LiveNetwork::decode(bytes.as_slice()).ok());
-        Some((config, record.unwrap_or_default(), live.unwrap_or_default()))
-    }
-
     /// Makes the entry of a container, and the queue of requests for its worker.
     fn new_entry(
         &self,
         id: String,
-        config: w::ContainerConfig,
-        record: Record,
-        live: LiveNetwork,
+        stored: StoredContainer,
         created_ms: u64,
     ) -> (Arc<Entry>, mpsc::Receiver<Request>) {
+        let StoredContainer {
+            config,
+            record,
+            live,
+            damage,
+        } = stored;
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let image = self.tasks.images.store.image(&config.image_id).ok();
         let entry = Arc::new(Entry {
@@ -290,6 +339,7 @@ impl HostContainers {
                 .and_then(|image| image.config.labels.clone())
                 .unwrap_or_default(),
             config: Mutex::new(Arc::new(config)),
+            damage,
             record: watch::Sender::new(record),
             health: watch::Sender::default(),
             live: Mutex::new(live),
@@ -302,14 +352,15 @@ impl HostContainers {
     }
 
     /// The program of a container, as this daemon finds it.
-    fn found(&self, entry: &Entry) -> Found {
+    fn found(&self, id: &str) -> Found {
         let at_ms = now().0;
-        match self.tasks.runtime.inspect(&entry.id).map(|info| info.state) {
-            Some(ContainerState::Running { pid: 0 }) => Found::Lost { at_ms },
-            Some(ContainerState::Running { .. }) => Found::Running,
-            Some(ContainerState::Exited(ExitStatus { code: None, .. })) => Found::Lost { at_ms },
-            Some(ContainerState::Exited(status)) => Found::Ended(exit_of(&status)),
-            Some(ContainerState::Created) | None => Found::Nothing,
+        match self.tasks.runtime.state(id) {
+            ContainerState::Running { pid: 0 } | ContainerState::Exited(ExitStatus { code: None, .. }) => {
+                Found::Lost { at_ms }
+            }
+            ContainerState::Running { .. } => Found::Running,
+            ContainerState::Exited(status) => Found::Ended(exit_of(&status)),
+            ContainerState::Created => Found::Nothing,
         }
     }
 
@@ -336,9 +387,10 @@ impl HostContainers {
         Turn { entry, .. }: &Turn<'_>,
         change: impl FnOnce(&mut w::ContainerConfig),
     ) -> Result<(), ContainerError> {
+        entry.check_config("change")?;
         let mut changed = (*entry.config()).clone();
         change(&mut changed);
-        self.write(&entry.id, CONFIG, &changed.encode_to_vec())?;
+        self.write(&entry.id, CONFIG, &changed)?;
         *entry.config.lock() = Arc::new(changed);
         Ok(())
     }
@@ -364,10 +416,14 @@ impl HostContainers {
         Ok(())
     }
 
-    fn write(&self, id: &str, name: &str, content: &[u8]) -> Result<(), ContainerError> {
+    fn write(&self, id: &str, name: &str, message: &impl Message) -> Result<(), ContainerError> {
         let path = self.folder.join(id).join(name);
-        files::write(&path, content)
-            .map_err(|e| ContainerError::Internal(format!("cannot write {}: {e}", path.display())))
+        records::write_message(&path, message).map_err(|e| not_written(&path, &e))
+    }
+
+    fn write_state(&self, id: &str, record: &Record) -> Result<(), ContainerError> {
+        let path = self.folder.join(id).join(RECORD);
+        records::write_json(&path, record).map_err(|e| not_written(&path, &e))
     }
 
     /// Stops all containers side by side, because the host shuts down. Their records stay as they are, so that they start again with the
@@ -388,6 +444,10 @@ impl HostContainers {
         }
         stops.join_all().await;
     }
+}
+
+fn not_written(path: &std::path::Path, error: &std::io::Error) -> ContainerError {
+    ContainerError::Internal(format!("cannot write {}: {error}", path.display()))
 }
 
 /// How a program ended. If its exit code is lost, the shim was killed.

@@ -544,10 +544,10 @@ impl Host for HostService {
         &self,
         request: Request<w::ContainerRequest>,
     ) -> Result<Response<w::Container>, Status> {
-        let found = self.find(&request.into_inner().container)?;
-        let container = match self.containers.get(&found.id) {
-            Some(entry) => self.containers.summary(&entry),
-            None => task_containers::describe(self, found),
+        let reference = request.into_inner().container;
+        let container = match self.containers.find(&reference) {
+            Ok(entry) => self.containers.summary(&entry),
+            Err(_) => task_containers::describe(self, self.find(&reference)?),
         };
         Ok(Response::new(container))
     }

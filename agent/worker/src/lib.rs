@@ -14,6 +14,7 @@ mod error_chain;
 mod hardware;
 mod mount_table;
 mod random;
+mod records;
 mod watching;
 
 // Names and connections that several parts share.

@@ -12,6 +12,7 @@ use runtime::boot_id;
 use tokio::sync::watch;
 
 use crate::clock::boottime;
+use crate::records;
 
 /// Shortest time between two writes of the file with the last contact. The time that a restarted agent reads can be too
 /// early by this much.
@@ -44,7 +45,11 @@ impl ManagerContact {
     /// Begins without a session. Reads the last contact of an earlier agent from the file, unless the host was
     /// restarted in the meantime.
     pub(crate) fn open(path: PathBuf) -> Self {
-        let known = std::fs::read_to_string(&path).ok().and_then(|text| {
+        let known = records::read_note(&path).unwrap_or_else(|damage| {
+            tracing::warn!(%damage, "the time without a manager is counted from now");
+            None
+        });
+        let known = known.and_then(|text| {
             let (boot, ms) = text.trim().split_once(' ')?;
             (boot == boot_id()).then(|| ms.parse().ok().map(Timestamp))?
         });
@@ -68,7 +73,7 @@ impl ManagerContact {
         if times.last.since(times.in_file) >= WRITE_EVERY {
             times.in_file = times.last;
             // Without the file, a restarted agent counts from its own start. Tasks need no more than that.
-            let written = std::fs::write(&self.path, format!("{} {}\n", boot_id(), times.last.0));
+            let written = records::write_note(&self.path, &format!("{} {}\n", boot_id(), times.last.0));
             let failed_before = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
             if let Err(error) = written
                 && !failed_before

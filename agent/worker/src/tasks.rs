@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_core::assignments::serving_tasks;
+use agent_core::offline_restart::is_resumed_after_its_end;
 use model::TaskId;
 use model::assignment::AssignmentSet;
 use model::task_state::DesiredState;
@@ -55,7 +56,7 @@ impl Drop for Tasks {
     }
 }
 
-/// The tasks that an earlier agent left running.
+/// The tasks that an earlier agent left running, also those that have ended since.
 pub(crate) struct RunningTasks {
     /// The last assignments of the earlier agent.
     pub(crate) set: AssignmentSet,
@@ -66,11 +67,31 @@ pub(crate) struct RunningTasks {
 
 impl RunningTasks {
     pub(crate) fn find(context: &TaskContext) -> Self {
-        let running: BTreeSet<TaskId> = (context.runtime.list().iter())
-            .filter(|c| matches!(c.state, ContainerState::Running { .. }))
-            .filter_map(|c| c.id.parse().ok())
-            .collect();
-        let set = context.cache.load().unwrap_or_default();
+        let (mut running, mut ended) = (BTreeSet::<TaskId>::new(), BTreeSet::<TaskId>::new());
+        for container in context.runtime.list() {
+            match container.state {
+                // After a restart of the host, a program has no process.
+                ContainerState::Running { pid: 0 } | ContainerState::Exited(_) => {
+                    ended.extend(container.id.parse::<TaskId>().ok())
+                }
+                ContainerState::Running { .. } => running.extend(container.id.parse::<TaskId>().ok()),
+                ContainerState::Created => {}
+            }
+        }
+        let stored = context.cache.load().unwrap_or_default();
+        ended.retain(|id| {
+            stored
+                .set
+                .tasks
+                .get(id)
+                .is_some_and(|task| is_resumed_after_its_end(task))
+        });
+        let is_needed = stored.is_of_this_boot || !ended.is_empty();
+        let set = if is_needed {
+            stored.set
+        } else {
+            AssignmentSet::default()
+        };
         // A running task without an assignment shows that the file is old. Then nothing is resumed.
         let is_current = running.iter().all(|id| set.tasks.contains_key(id));
         let mut tasks = if is_current { running } else { BTreeSet::new() };
@@ -78,9 +99,10 @@ impl RunningTasks {
         let attachments = set
             .tasks
             .values()
-            .filter(|t| is_attachment(t) && t.desired.is_live());
+            .filter(|t| stored.is_of_this_boot && is_attachment(t) && t.desired.is_live());
         tasks.extend(attachments.map(|t| t.id));
         let serving = serving_tasks(&set, &tasks);
+        tasks.extend(ended.into_iter().filter(|_| is_current));
         Self { set, tasks, serving }
     }
 }
@@ -92,7 +114,7 @@ fn has_same_files(old: &AssignmentSet, new: &AssignmentSet) -> bool {
 
 impl Tasks {
     /// Supervises the running tasks of an earlier agent, by the stored assignments, until a manager sends new
-    /// assignments. Starts and removes no container.
+    /// assignments. Begins no new task, but restarts ended ones if no manager answers.
     pub(crate) async fn resume(context: Arc<TaskContext>) -> Self {
         crash::point("agent.before_resume");
         let RunningTasks {

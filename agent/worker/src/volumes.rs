@@ -7,8 +7,8 @@ mod plugin;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -18,7 +18,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::plugin::Plugin;
+use crate::blocking::in_place;
 use crate::mount_table::{self, MountLocation};
+use crate::records::{self, DamagedRecord, Stored};
+
+/// The file with the description of a volume, in its folder.
+const RECORD: &str = "volume.json";
+/// The label by which lists show why the description of a volume cannot be read.
+const DAMAGE_LABEL: &str = "rswarm.damaged";
 
 /// The stored description of a volume: the file `volume.json` in its folder.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -120,33 +127,70 @@ impl Volumes {
         self.root.join(name).join("_data")
     }
 
+    /// Reads the description of a volume.
+    pub(crate) fn read(&self, name: &str) -> Stored<VolumeRecord> {
+        if model::spec::check_name("volume", name).is_err() {
+            return Ok(None);
+        }
+        records::read_json(&self.root.join(name).join(RECORD))
+    }
+
+    /// Describes a volume. One with a damaged description exists too: it has only its name, and a label that names the damage.
     pub(crate) fn get(&self, name: &str) -> Option<VolumeRecord> {
-        serde_json::from_slice(&fs::read(self.root.join(name).join("volume.json")).ok()?).ok()
+        self.read(name).unwrap_or_else(|damage| {
+            Some(VolumeRecord {
+                name: name.to_owned(),
+                labels: BTreeMap::from([(DAMAGE_LABEL.to_owned(), damage.to_string())]),
+                ..VolumeRecord::default()
+            })
+        })
+    }
+
+    /// Logs each volume whose description is damaged.
+    pub(crate) fn report_damage(&self) {
+        for volume in self.list() {
+            if let Some(damage) = self.read(&volume.name).err() {
+                tracing::error!(
+                    volume = volume.name,
+                    "no container can start with a volume: {}",
+                    advice(&damage)
+                );
+            }
+        }
     }
 
     pub(crate) fn list(&self) -> Vec<VolumeRecord> {
         let Ok(entries) = fs::read_dir(&self.root) else {
             return Vec::new();
         };
-        let mut all: Vec<_> = entries
-            .flatten()
-            .filter_map(|e| self.get(&e.file_name().to_string_lossy()))
-            .collect();
+        let names = entries.flatten().map(|entry| entry.file_name());
+        let mut all: Vec<_> = in_place(|| {
+            names
+                .filter_map(|name| self.get(&name.to_string_lossy()))
+                .collect()
+        });
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
 
     /// Creates a volume, unless it exists already.
+    ///
+    /// # Errors
+    /// The volume cannot be written, or its description is damaged.
     pub(crate) fn ensure(&self, record: &VolumeRecord) -> io::Result<()> {
-        if self.get(&record.name).is_some() {
+        let exists = || match self.read(&record.name) {
+            Ok(found) => Ok(found.is_some()),
+            Err(damage) => Err(io::Error::other(advice(&damage))),
+        };
+        if exists()? {
             return Ok(());
         }
         self.alone(&record.name, || {
             // Tasks of one service start at the same time.
-            if self.get(&record.name).is_some() {
+            if exists()? {
                 return Ok(());
             }
-            fs::create_dir_all(self.path(&record.name))?;
+            records::create_folder(&self.path(&record.name))?;
             fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))?;
             self.remember(record)
         })
@@ -168,17 +212,7 @@ impl Volumes {
     }
 
     fn remember(&self, record: &VolumeRecord) -> io::Result<()> {
-        let folder = self.root.join(&record.name);
-        let aside = folder.join(".volume.json");
-        // The options may contain the password of a file server.
-        let _ = fs::remove_file(&aside);
-        let mut file = fs::File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&aside)?;
-        file.write_all(&serde_json::to_vec(record)?)?;
-        fs::rename(aside, folder.join("volume.json"))
+        records::write_json(&self.root.join(&record.name).join(RECORD), record)
     }
 
     /// Removes a volume and its files. Files on a mounted file server or in a mounted folder remain there, unless a
@@ -235,7 +269,7 @@ impl Volumes {
         let name = &wanted.name;
         let users = self.users_of(name);
         let mut users = users.lock();
-        let Some(mut record) = self.get(name) else {
+        let Some(mut record) = self.read(name).map_err(|damage| advice(&damage))? else {
             return Err("the volume was removed while the task was starting".into());
         };
         // A service without driver and options uses the volume as it is.
@@ -345,6 +379,13 @@ impl Volumes {
     }
 }
 
+/// Says what to do about the damaged description of a volume.
+fn advice(damage: &DamagedRecord) -> String {
+    format!(
+        "{damage}: restore this file, or delete it and run `rswarm volume create` with the options that the volume had. The files of the volume stay"
+    )
+}
+
 fn is_empty(folder: &Path) -> bool {
     fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
 }
@@ -369,6 +410,28 @@ mod tests {
             });
         }
         assert_eq!(volumes.list().len(), 200);
+    }
+
+    #[test]
+    fn a_volume_with_a_damaged_description_is_listed_but_neither_created_again_nor_mounted() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        let record = VolumeRecord {
+            name: "data".into(),
+            ..VolumeRecord::default()
+        };
+        volumes.ensure(&record).unwrap();
+        let file = dir.path().join("data").join(RECORD);
+        fs::write(&file, "").unwrap();
+        assert!(volumes.ensure(&record).unwrap_err().to_string().contains(RECORD));
+        assert!(
+            volumes
+                .mount(&record, TaskId(1), &|_| false)
+                .unwrap_err()
+                .contains(RECORD)
+        );
+        assert!(volumes.list()[0].labels[DAMAGE_LABEL].contains(RECORD));
+        assert_eq!(fs::read(&file).unwrap(), b"");
     }
 
     /// In this test, the data folder is a symbolic link to another disk.

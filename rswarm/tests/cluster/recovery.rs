@@ -134,6 +134,17 @@ pub(crate) fn restarted_without_a_manager(bed: &Bed) -> Outcome {
         let now = bed.containers(2, "web")?;
         Ok(is((now.len(), now != before), (1, true)))
     })?;
+    // The program ends while no daemon runs, as in a power cut.
+    let second = bed.containers(2, "web")?;
+    bed.host(2).kill();
+    let pid = second.values().next().ok_or("web does not run")?;
+    let pid = rustix::process::Pid::from_raw(i32::try_from(*pid)?).ok_or("no process")?;
+    rustix::process::kill_process(pid, rustix::process::Signal::KILL)?;
+    bed.host(2).start()?;
+    until("the host that returns starts it", PATIENCE, || {
+        let now = bed.containers(2, "web")?;
+        Ok(is((now.len(), now != second), (1, true)))
+    })?;
     let restarted = bed.containers(2, "web")?;
     bed.host(1).start()?;
     bed.settled(1, 1)?;

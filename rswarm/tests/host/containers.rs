@@ -263,3 +263,34 @@ pub(super) fn cluster_network(host: &mut Host) -> Result<(), Failed> {
         Ok(host.run(&["network", "rm", "back"])?.status.success())
     })
 }
+
+pub(super) fn stops_and_waits(host: &mut Host) -> Result<(), Failed> {
+    let script = "trap 'echo USR1; exit' USR1; echo ready; while :; do sleep 0.1; done";
+    host.types(&format!("service create -q --name db --update-monitor 0s --stop-signal USR1 --restart-condition none web:v1 sh -c \"{script}\""))?;
+    until("the program awaits its signal", || {
+        Ok(host.types("logs db.1")?.contains("ready"))
+    })?;
+    host.types("stop db.1")?;
+    contains(&host.types("logs db.1")?, "USR1")?;
+
+    host.types("run -d --name again --restart always web:v1 sh -c 'exit 3'")?;
+    let mut waiting = host
+        .command(&["wait", "again"])
+        .stdout(std::process::Stdio::null())
+        .spawn()?;
+    let ended = until("the wait ends", || Ok(waiting.try_wait()?.is_some()));
+    host.types("rm -f again")?;
+    waiting.wait()?;
+    ended
+}
+
+pub(super) fn cgroup_namespace(host: &mut Host) -> Result<(), Failed> {
+    let own = std::fs::read_link("/proc/self/ns/cgroup")?.display().to_string();
+    for (mode, is_shared) in [("host", true), ("private", false)] {
+        let seen = host.types(&format!(
+            "run --rm --cgroupns {mode} web:v1 busybox readlink /proc/self/ns/cgroup"
+        ))?;
+        equal((mode, seen.trim() == own), (mode, is_shared))?;
+    }
+    Ok(())
+}

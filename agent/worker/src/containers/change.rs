@@ -9,7 +9,6 @@ use agent_core::single::{Input, Phase};
 use model::object::{Network, Task};
 use model::spec::{ContainerSpec, PortSpec};
 use model::{NetworkId, TaskId};
-use prost::Message;
 use proto::host as w;
 use runtime::Resources;
 
@@ -35,6 +34,15 @@ impl HostContainers {
     /// The task that belongs to a container, if a manager assigned it to this host.
     pub(crate) fn task(&self, container: &str) -> Option<Arc<Task>> {
         let set = self.tasks.cache.current()?;
+        set.tasks.get(&container.parse().ok()?).cloned()
+    }
+
+    /// Like [`Self::task`], but asks the stored assignments while no manager has sent any.
+    pub(crate) fn last_known_task(&self, container: &str) -> Option<Arc<Task>> {
+        let cache = &self.tasks.cache;
+        let set = cache
+            .current()
+            .or_else(|| cache.load().map(|stored| Arc::new(stored.set)))?;
         set.tasks.get(&container.parse().ok()?).cloned()
     }
 
@@ -205,7 +213,7 @@ impl HostContainers {
             addresses: addresses.iter().map(|a| a.address.to_string()).collect(),
             ports: live.ports.clone(),
         };
-        self.write(&entry.id, NETWORK, &changed.encode_to_vec())?;
+        self.write(&entry.id, NETWORK, &changed)?;
         *entry.live.lock() = changed;
         let ports: Vec<PortSpec> = live.ports.into_iter().filter_map(|p| p.try_into().ok()).collect();
         launch::attach(self, entry, addresses, ports).await.map(drop)

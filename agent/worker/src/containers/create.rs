@@ -6,15 +6,16 @@ use std::sync::Arc;
 use agent_core::single::{Phase, Record, RestartPolicy};
 use image::StoreError;
 use parking_lot::MutexGuard;
-use prost::Message;
 use proto::host as w;
 
 use super::{
-    CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, RECORD, launch, options, random_name, worker,
+    CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, StoredContainer, launch, options,
+    random_name, worker,
 };
 use crate::clock::now;
 use crate::container_labels::ID_DIGITS;
 use crate::error_chain::chain;
+use crate::records;
 
 /// Number of random names that are tried before a number is added.
 const NAME_TRIES: usize = 8;
@@ -45,7 +46,7 @@ pub(super) fn check_is_free(all: &All<'_>, name: &str) -> Result<(), ContainerEr
 }
 
 /// Random bytes as a number.
-fn random() -> Result<u128, ContainerError> {
+pub(super) fn random() -> Result<u128, ContainerError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
         .map_err(|e| ContainerError::Internal(format!("the kernel gives no random numbers: {e}")))?;
@@ -173,7 +174,13 @@ impl HostContainers {
                 check_name(&config.name)?;
                 check_is_free(&all, &config.name)?;
             }
-            (entry, requests) = self.new_entry(id, config, record, LiveNetwork::default(), now().0);
+            let stored = StoredContainer {
+                config,
+                record,
+                live: LiveNetwork::default(),
+                damage: None,
+            };
+            (entry, requests) = self.new_entry(id, stored, now().0);
             all.insert(entry.id.clone(), entry.clone());
             // Other clients find the container from now on, but their changes wait until it has its files.
             entry.turn.try_lock()
@@ -185,7 +192,7 @@ impl HostContainers {
         } else {
             self.all.lock().remove(&entry.id);
             entry.record.send_modify(|record| record.phase = Phase::Removing);
-            let _ = std::fs::remove_dir_all(self.folder.join(&entry.id));
+            let _ = records::remove_folder(&self.folder.join(&entry.id));
             let _ = self.tasks.runtime.remove(&entry.id).await;
         }
         drop(turn);
@@ -217,12 +224,11 @@ impl HostContainers {
         launch::place(&entry.config())?;
         launch::create(self, entry).await?;
         let folder = self.folder.join(&entry.id);
-        std::fs::create_dir_all(&folder)
+        records::create_folder(&folder)
             .map_err(|e| ContainerError::Internal(format!("cannot create {}: {e}", folder.display())))?;
-        let record = serde_json::to_vec(&entry.record()).unwrap_or_default();
-        self.write(&entry.id, RECORD, &record)?;
+        self.write_state(&entry.id, &entry.record())?;
         // The configuration comes last: a folder without it is the rest of an interrupted creation.
-        self.write(&entry.id, CONFIG, &entry.config().encode_to_vec())?;
+        self.write(&entry.id, CONFIG, &*entry.config())?;
         Ok(options::warnings(&entry.config(), &self.tasks.runtime))
     }
 }

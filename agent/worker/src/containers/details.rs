@@ -267,11 +267,21 @@ impl HostContainers {
             });
         };
         let shared = self.mounts(&task, &image).into_iter().filter_map(|mount| {
+            let own = task
+                .spec
+                .container
+                .mounts
+                .iter()
+                .find(|own| own.target == mount.target);
+            let subpath = match own.map(|own| &own.kind) {
+                Some(MountKind::Volume { subpath, .. }) => subpath.clone(),
+                _ => String::new(),
+            };
             let kind = match mount.kind.as_str() {
                 "volume" => MountKind::Volume {
                     name: mount.name,
                     no_copy: true,
-                    subpath: String::new(),
+                    subpath,
                     driver: String::new(),
                     options: BTreeMap::new(),
                     labels: BTreeMap::new(),

@@ -1,32 +1,128 @@
-//! Writes small files so that a crash leaves either the old or the new content, and removes them.
+//! Opens the files of a container for a copy. A container that does not run gets its volumes and folders for that time.
 
-use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::sync::Arc;
 
-/// Replaces a file, and returns when the new content is on the disk. Only root can read the file.
-pub(crate) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    let aside = path.with_extension("new");
-    let mut file = fs::File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&aside)?;
-    file.write_all(content)?;
-    file.sync_data()?;
-    fs::rename(&aside, path)?;
-    match path.parent() {
-        Some(folder) => fs::File::open(folder)?.sync_all(),
-        None => Ok(()),
+use model::object::Task;
+use model::{ServiceId, TaskId};
+use runtime::copy::{CopyError, RootFolder};
+use runtime::{ContainerState, MountConfig};
+
+use super::HostContainers;
+use super::create::random;
+use crate::error_chain::chain;
+use crate::tasks::{HostFacts, TaskContext, container_config};
+
+/// The volumes that are mounted for a copy. Dropping this value unmounts those that no container uses.
+pub(crate) struct LentVolumes {
+    context: Arc<TaskContext>,
+    /// The copy is a user of its own, so that its end takes no volume from the container if that starts meanwhile.
+    user: TaskId,
+    names: Vec<String>,
+}
+
+impl Drop for LentVolumes {
+    fn drop(&mut self) {
+        let (context, user, names) = (self.context.clone(), self.user, std::mem::take(&mut self.names));
+        tokio::task::spawn_blocking(move || {
+            for name in names {
+                context
+                    .volumes
+                    .release(&name, user, &|at| context.is_mounted_elsewhere("", at));
+            }
+        });
     }
 }
 
-/// Removes a folder with its files. A missing folder is no error, so an interrupted removal can be repeated.
-pub(super) fn remove_folder(path: &Path) -> Result<(), String> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
-        Ok(()) | Err(_) => Ok(()),
+impl HostContainers {
+    /// Opens the files of a container as its program sees them, also of one that belongs to a task. May block.
+    ///
+    /// # Errors
+    /// The files are gone, or a mount is unknown or fails. A copy without this mount would read or write the wrong files.
+    pub(crate) fn open_files(
+        &self,
+        id: &str,
+        write: bool,
+    ) -> Result<(RootFolder, Option<LentVolumes>), CopyError> {
+        let runtime = &self.tasks.runtime;
+        if let Some(tree) = runtime.running_tree(id)? {
+            return Ok((tree, None));
+        }
+        let failed = |problem: String| CopyError::Container {
+            id: id.into(),
+            problem,
+        };
+        let task = self.described(id).map_err(failed)?;
+        let (mounts, lent) = self.lend_mounts(id, &task, write).map_err(failed)?;
+        let tree = runtime.mounted_tree(id, write, &mounts, task.spec.container.read_only)?;
+        Ok((tree, Some(lent)))
+    }
+
+    fn described(&self, id: &str) -> Result<Arc<Task>, String> {
+        let Some(entry) = self.get(id) else {
+            let unknown =
+                "its mounts are unknown, because no manager has sent its task to this node: try again later";
+            return self.last_known_task(id).ok_or_else(|| unknown.into());
+        };
+        match entry.damage() {
+            Some(damage) => Err(format!(
+                "its mounts are unknown, because {damage}: `rswarm export` writes its files without the mounts"
+            )),
+            None => entry.as_task(&[]).map_err(|e| e.to_string()),
+        }
+    }
+
+    fn lend_mounts(
+        &self,
+        id: &str,
+        task: &Task,
+        write: bool,
+    ) -> Result<(Vec<MountConfig>, LentVolumes), String> {
+        let context = &self.tasks;
+        let image = context
+            .images
+            .store
+            .resolve(&task.spec.container.image)
+            .map_err(chain)?;
+        let is_of_service = task.service != ServiceId::NIL;
+        let facts = HostFacts {
+            has_templates: is_of_service,
+            ..context.facts()
+        };
+        let is_new = context
+            .runtime
+            .inspect(id)
+            .is_some_and(|info| info.state == ContainerState::Created);
+        let mut lent = LentVolumes {
+            context: context.clone(),
+            user: TaskId(random().map_err(|e| e.to_string())?),
+            names: Vec::new(),
+        };
+        for wanted in container_config::volumes_of(task, &image, &facts)? {
+            let name = &wanted.record.name;
+            let failed = |why: String| format!("volume {name}: {why}");
+            let stored = context
+                .volumes
+                .get(name)
+                .ok_or_else(|| failed("it was removed".into()))?;
+            // An ended task must not bring back the options that its service had earlier.
+            let record = if is_of_service { &stored } else { &wanted.record };
+            let mounted = context
+                .volumes
+                .mount(record, lent.user, &|at| context.is_mounted_elsewhere("", at));
+            mounted.map_err(failed)?;
+            lent.names.push(name.clone());
+            // The start fills only an empty volume, so the files of the image must arrive before those of the copy.
+            if wanted.is_filled && (write || is_new) {
+                let fill = |folder: &std::path::Path| {
+                    context
+                        .runtime
+                        .copy_folder(id, &wanted.target, folder)
+                        .map_err(chain)
+                };
+                context.volumes.fill(name, fill).map_err(failed)?;
+            }
+        }
+        let mounts = container_config::mount_configs(task, &image, &context.volumes, &facts)?;
+        Ok((mounts, lent))
     }
 }

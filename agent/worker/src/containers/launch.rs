@@ -15,7 +15,6 @@ use image::Image;
 use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::{ContainerSpec, NetworkAttachment, PortSpec, PublishMode, TaskSpec};
-use prost::Message;
 use proto::host as w;
 use runtime::{ContainerConfig, ContainerState, NetworkNamespace, StartError, Started};
 
@@ -245,6 +244,7 @@ pub(super) async fn launch(
             error: other.to_string(),
         },
     };
+    entry.check_config("start").map_err(failed)?;
     let (namespace, addresses) = enter_network(host, entry).await.map_err(failed)?;
     let task = entry.as_task(&addresses).map_err(failed)?;
     let task = options::share_hostname(host, &entry.config(), task);
@@ -303,7 +303,7 @@ async fn enter_network(
                 addresses: addresses.iter().map(|a| a.address.to_string()).collect(),
                 ports: ports.iter().map(Into::into).collect(),
             };
-            host.write(&entry.id, NETWORK, &live.encode_to_vec())?;
+            host.write(&entry.id, NETWORK, &live)?;
             *entry.live.lock() = live;
             host.return_to_shared_namespace(entry).await?;
             let path = attach(host, entry, addresses.clone(), ports).await?;
@@ -503,13 +503,7 @@ pub(super) fn stop_options(host: &HostContainers, entry: &Entry, asked: StopOpti
     let image = host.tasks.images.store.resolve(&config.image_id).ok();
     let spec = config.task.clone().unwrap_or_default();
     let spec = TaskSpec::try_from(spec).unwrap_or_default().container;
-    let signal = asked
-        .signal
-        .unwrap_or_else(|| container_config::stop_signal(&spec, image.as_ref()));
-    (
-        signal,
-        asked.grace.unwrap_or_else(|| spec.stop_grace_or_default()),
-    )
+    asked.or_those_of(&spec, image.as_ref())
 }
 
 impl HostContainers {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use agent_core::host_addresses::{AddressError, HostSubnet, check_choices, overlaps};
@@ -12,16 +12,15 @@ use model::object::{Meta, Network};
 use model::spec::{NetworkAttachment, NetworkSpec};
 use model::{NetworkId, Timestamp};
 use parking_lot::Mutex;
-use prost::Message;
 use proto::host as w;
 use runtime::ContainerState;
 
 use super::error::ContainerError;
-use super::files;
 use super::{Entry, HostContainers};
 use crate::clock::now;
 use crate::error_chain::chain;
 use crate::network::TaskNetwork;
+use crate::records::{self, DamagedRecord};
 
 /// The network of containers that name no other one.
 pub(crate) const DEFAULT_NETWORK: &str = "bridge";
@@ -79,17 +78,16 @@ fn routes() -> Vec<IpNet> {
 impl HostNetworks {
     /// Reads the networks of this host, and creates the default one if it is missing.
     pub(crate) fn open(file: PathBuf, plane: Arc<TaskNetwork>) -> Self {
-        let stored = std::fs::read(&file).unwrap_or_default();
-        let stored = w::ListHostNetworksReply::decode(stored.as_slice()).unwrap_or_else(|error| {
-            tracing::error!(%error, path = %file.display(), "cannot read the file with the networks of this host: they must be created again");
-            w::ListHostNetworksReply::default()
+        let networks = read(&file).unwrap_or_else(|damage| {
+            let kept = records::set_aside(&file).unwrap_or_else(|_| file.clone());
+            tracing::error!(%damage, kept = %kept.display(), "the networks of this host are unknown: restore the file and restart the daemon, or create them again");
+            Vec::new()
         });
-        let networks = stored.networks.into_iter().filter_map(restored);
         let all = Self {
             file,
             plane,
             state: Mutex::new(State {
-                networks: networks.map(|n| (n.id, Arc::new(n))).collect(),
+                networks: networks.into_iter().map(|n| (n.id, Arc::new(n))).collect(),
                 members: BTreeMap::new(),
             }),
         };
@@ -304,8 +302,8 @@ impl HostNetworks {
 
     fn store(&self, state: &State) -> Result<(), ContainerError> {
         let networks = state.networks.values().map(|n| message(n)).collect();
-        let stored = w::ListHostNetworksReply { networks }.encode_to_vec();
-        files::write(&self.file, &stored).map_err(|e| {
+        let stored = w::ListHostNetworksReply { networks };
+        records::write_message(&self.file, &stored).map_err(|e| {
             ContainerError::Internal(format!(
                 "cannot write the networks of this host to {}: {e}",
                 self.file.display()
@@ -378,6 +376,13 @@ pub(crate) fn message(network: &Network) -> w::HostNetwork {
         number: network.vni,
         members: Vec::new(),
     }
+}
+
+/// Reads the file with the networks of this host.
+fn read(file: &Path) -> Result<Vec<Network>, DamagedRecord> {
+    let stored: w::ListHostNetworksReply = records::read_message(file)?.unwrap_or_default();
+    let networks: Option<_> = stored.networks.into_iter().map(restored).collect();
+    networks.ok_or_else(|| DamagedRecord::new(file, "a network in it is not valid"))
 }
 
 /// Reads a stored network. `None` if a part of it is not valid.

@@ -47,6 +47,7 @@ pub(super) fn apply(
     }));
     made.device_rules = options.device_rules;
     made.uts_of_host = options.uts == "host";
+    made.cgroups_of_host = options.cgroupns == "host";
     made.shm_bytes = options.shm_bytes;
     made.seccomp = match options.seccomp.as_str() {
         "" => SeccompConfig::Default,

@@ -11,15 +11,12 @@ use runtime::StopError;
 use tokio::sync::mpsc;
 
 use super::health::HealthWatch;
-use super::{
-    ContainerError, Entry, Handled, HostContainers, RECORD, Request, StopOptions, exit_of, files, launch,
-};
+use super::{ContainerError, Entry, Handled, HostContainers, Request, StopOptions, exit_of, launch};
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
 use crate::error_chain::chain;
+use crate::records;
 
-/// Stands for a grace period without an end.
-const NO_LIMIT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Longest wait of a removal until the container has left the networks of the cluster.
 const DETACH_LIMIT: Duration = Duration::from_secs(5);
 
@@ -89,9 +86,8 @@ impl Worker {
             let decision =
                 next(&entry.record(), &input, boottime()).map_err(|why| entry.refused(verb, why))?;
             changed.get_or_insert(decision.changed);
-            let record = serde_json::to_vec(&decision.record).unwrap_or_default();
             // On a full disk the container must still be stopped, so the step goes on.
-            if let Err(error) = self.host.write(&self.entry.id, RECORD, &record) {
+            if let Err(error) = self.host.write_state(&self.entry.id, &decision.record) {
                 tracing::warn!(%error, container = self.entry.id, "the state of a container is lost when the daemon restarts");
             }
             self.entry.record.send_replace(decision.record);
@@ -196,7 +192,7 @@ impl Worker {
         let (signal, grace) = launch::stop_options(&host, &entry, self.stop);
         self.emit(Event::Kill { signal });
         tokio::spawn(async move {
-            let stopped = host.tasks.runtime.stop(&entry.id, signal, grace.min(NO_LIMIT));
+            let stopped = host.tasks.runtime.stop(&entry.id, signal, grace);
             if let Err(error) = stopped.await {
                 tracing::error!(%error, container = entry.id, "cannot stop a container");
             }
@@ -225,7 +221,7 @@ impl Worker {
                     host.tasks.remove_own_volumes(&entry.number().to_string()).await;
                 }
                 // The record goes last: after a crash, it tells the next daemon to complete the removal.
-                blocking(move || files::remove_folder(&folder))
+                blocking(move || records::remove_folder(&folder))
                     .await
                     .and_then(|done| done)
             }

@@ -4,9 +4,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use model::spec::{ContainerSpec, Mount, MountKind};
+use model::spec::{ContainerSpec, MountKind};
 use proto::host as w;
-use runtime::ContainerState;
 use runtime::copy::{CopyError, CopyOptions, FileOwner, Shape, unpack};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,25 +27,24 @@ const PADDING_MAX: u64 = 1 << 20;
 /// The error for a copy into a read-only root file system, as clients of Docker know it.
 const READ_ONLY: &str = "container rootfs is marked read-only";
 
-/// Whether a copy to a path of a stopped container would change files that its program can only read. A volume stays
-/// writable: if it is empty, it gets the files at its path when the container starts.
-fn is_read_only(spec: &ContainerSpec, path: &str) -> bool {
+/// Why a copy to `path` met a read-only file system.
+fn why_read_only(spec: &ContainerSpec, path: &str) -> &'static str {
     let path = Path::new("/").join(path);
-    let is_in_volume = |mount: &Mount| {
-        matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && path.starts_with(&mount.target)
-    };
-    spec.read_only && !spec.mounts.iter().any(is_in_volume)
+    let above = spec.mounts.iter().filter(|mount| path.starts_with(&mount.target));
+    match above.max_by_key(|mount| mount.target.len()) {
+        Some(mount) if matches!(mount.kind, MountKind::Tmpfs(_)) && !mount.read_only => {
+            "the destination is a file system in memory, which exists only while the container runs: start the container first"
+        }
+        None if spec.read_only => READ_ONLY,
+        Some(_) | None => "mounted volume is marked read-only",
+    }
 }
 
 /// The error for a failed copy into a container.
-fn refused_write(error: &CopyError, is_root_read_only: bool) -> Status {
+fn refused_write(error: &CopyError, why_read_only: &str) -> Status {
     match error {
         CopyError::Io { source, .. } if source.kind() == ErrorKind::ReadOnlyFilesystem => {
-            Status::invalid_argument(if is_root_read_only {
-                READ_ONLY
-            } else {
-                "mounted volume is marked read-only"
-            })
+            Status::invalid_argument(why_read_only)
         }
         other => refused(other),
     }
@@ -70,15 +68,17 @@ pub(super) async fn from(
 ) -> Result<Response<Events<w::CopyOutput>>, Status> {
     let place = admit(&host.copies, 1, "copies")?;
     let (runtime, id) = (host.runtime.clone(), host.find(&r.container)?.id);
+    let containers = host.containers.clone();
     let open = move || {
         if !r.export {
-            return runtime.tree(&id, false)?.source(&r.path, r.follow);
+            let (tree, volumes) = containers.open_files(&id, false)?;
+            return Ok((tree.source(&r.path, r.follow)?, volumes));
         }
         let mut all = runtime.own_files(&id)?.source("/.", false)?;
         all.name.clear();
-        Ok(all)
+        Ok::<_, CopyError>((all, None))
     };
-    let source = blocking(open).await.map_err(broken)?.map_err(|e| refused(&e))?;
+    let (source, volumes) = blocking(open).await.map_err(broken)?.map_err(|e| refused(&e))?;
     let (sender, receiver) = mpsc::channel(QUEUE);
     let first = w::CopySource {
         name: source.name.clone(),
@@ -103,7 +103,7 @@ pub(super) async fn from(
                 source,
             })
         });
-        drop(place);
+        drop((place, volumes));
         if let Err(error) = packed {
             // This fails if the client is gone or takes no messages. Then nobody waits for the error.
             let _ = sender.try_send(Err(refused(&error)));
@@ -130,12 +130,9 @@ pub(super) async fn to(
         Status::invalid_argument("the first message of the request must contain the target of the copy")
     })?;
     let place = admit(&host.copies, 1, "copies")?;
-    let (runtime, info) = (host.runtime.clone(), host.find(&start.container)?);
+    let (containers, info) = (host.containers.clone(), host.find(&start.container)?);
     let (id, spec) = (info.id.clone(), host.containers.spec(&info.id));
-    // In a running container, the kernel knows which folders are writable.
-    if !matches!(info.state, ContainerState::Running { .. }) && is_read_only(&spec, &start.path) {
-        return Err(Status::invalid_argument(READ_ONLY));
-    }
+    let read_only = why_read_only(&spec, &start.path);
     let mut data = ChunkReader::new(first.data, input, |m: w::CopyInput| m.data);
     let user = if start.user_owner {
         spec.user
@@ -154,7 +151,7 @@ pub(super) async fn to(
     };
     let outcome = blocking(move || {
         let _place = place;
-        let tree = runtime.tree(&id, true)?;
+        let (tree, _volumes) = containers.open_files(&id, true)?;
         if !user.is_empty() {
             let (uid, gid) = tree.owner(&user)?;
             options.owner = FileOwner::Is(uid, gid);
@@ -174,45 +171,9 @@ pub(super) async fn to(
         Ok::<_, CopyError>(outcome)
     });
     let outcome = outcome.await.map_err(broken)?;
-    let outcome = outcome.map_err(|e| refused_write(&e, spec.read_only))?;
+    let outcome = outcome.map_err(|e| refused_write(&e, read_only))?;
     Ok(w::CopyToReply {
         bytes: outcome.bytes,
         devices_left_out: outcome.devices_left_out,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_read_only_container_takes_files_only_for_its_volumes() {
-        let volume = Mount {
-            kind: MountKind::Volume {
-                name: "data".into(),
-                no_copy: false,
-                subpath: String::new(),
-                driver: String::new(),
-                options: std::collections::BTreeMap::new(),
-                labels: std::collections::BTreeMap::new(),
-            },
-            target: "/data".into(),
-            read_only: false,
-        };
-        let mut spec = ContainerSpec {
-            read_only: true,
-            mounts: vec![volume],
-            ..ContainerSpec::default()
-        };
-        for (path, wanted) in [
-            ("/data/a", false),
-            ("data", false),
-            ("/database", true),
-            ("/", true),
-        ] {
-            assert_eq!(is_read_only(&spec, path), wanted, "{path}");
-        }
-        spec.read_only = false;
-        assert!(!is_read_only(&spec, "/"));
-    }
 }

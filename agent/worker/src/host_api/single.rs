@@ -45,14 +45,6 @@ fn signal(text: &str) -> Result<Option<i32>, Status> {
         .ok_or_else(|| Status::invalid_argument(format!("Invalid signal: {text:.50}")))
 }
 
-fn stop_options(request: &w::StopContainer) -> Result<StopOptions, Status> {
-    Ok(StopOptions {
-        signal: signal(&request.signal)?,
-        // A negative number means no limit.
-        grace: (request.timeout_s).map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs)),
-    })
-}
-
 pub(super) async fn change(
     host: &HostService,
     r: w::ChangeContainerRequest,
@@ -68,12 +60,14 @@ pub(super) async fn change(
     let changed = match change {
         Change::Start(_) => entry.ask(Input::Start, none).await?.changed,
         Change::Stop(options) => {
-            let handled = entry.ask(Input::Stop, stop_options(&options)?).await?;
+            let handled = entry.ask(Input::Stop, StopOptions::of_request(&options)?).await?;
             wait_for_end(&entry, handled.run).await;
             handled.changed
         }
         Change::Restart(options) => {
-            let handled = entry.ask(Input::Restart, stop_options(&options)?).await?;
+            let handled = entry
+                .ask(Input::Restart, StopOptions::of_request(&options)?)
+                .await?;
             wait_for_restart(&entry, handled.run).await?;
             true
         }
@@ -203,7 +197,8 @@ async fn outcome(
 ) -> w::WaitContainerReply {
     let error = match until {
         Until::NotRunning => {
-            let is_over = |r: &Record| !r.phase.has_program() && r.phase != Phase::Restarting;
+            // As in Docker, an end counts also if a restart follows it.
+            let is_over = |r: &Record| r.ends > ends || !r.phase.is_listed();
             let _ = entry.follow().wait_for(is_over).await;
             String::new()
         }

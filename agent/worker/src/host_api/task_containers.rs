@@ -12,6 +12,7 @@ use tonic::{Response, Status};
 
 use super::{Events, HostService};
 use crate::container_labels::SERVICE_LABEL;
+use crate::containers::StopOptions;
 use crate::error_chain::chain;
 use crate::exposed_ports::add_exposed;
 
@@ -50,10 +51,11 @@ pub(super) async fn change(
     match change {
         Change::Stop(options) | Change::Restart(options) => {
             if is_running {
-                let seconds = u64::try_from(options.timeout_s.unwrap_or(10)).unwrap_or(u64::MAX);
-                let stopped = host
-                    .runtime
-                    .stop(&info.id, libc::SIGTERM, Duration::from_secs(seconds));
+                let task = host.containers.last_known_task(&info.id).unwrap_or_default();
+                let spec = &task.spec.container;
+                let image = host.images.store.resolve(&spec.image).ok();
+                let (signal, grace) = StopOptions::of_request(&options)?.or_those_of(spec, image.as_ref());
+                let stopped = host.runtime.stop(&info.id, signal, grace);
                 stopped.await.map_err(|e| Status::internal(chain(e)))?;
             }
         }

@@ -136,9 +136,39 @@ fn remove_one(host: &HostService, name: &String, force: bool) -> Result<(), Stat
         return Ok(());
     }
     check_unused(host, std::slice::from_ref(name))?;
+    if !force {
+        check_known(host, name)?;
+    }
     let removed = host.volumes.remove(name, force);
     removed.map_err(|e| Status::internal(format!("cannot remove the volume {name}: {e}")))?;
     report(host, "destroy", name);
+    Ok(())
+}
+
+/// Refuses a removal while a damaged record hides what the volume is, or whether a container has it.
+fn check_known(host: &HostService, name: &str) -> Result<(), Status> {
+    let refused = |why: String| {
+        Status::failed_precondition(format!(
+            "cannot remove the volume {name}: {why}: `rswarm volume rm --force` removes it all the same"
+        ))
+    };
+    host.volumes
+        .read(name)
+        .map_err(|damage| refused(damage.to_string()))?;
+    // The kernel knows the mounts of a running container.
+    for entry in host
+        .containers
+        .list()
+        .iter()
+        .filter(|e| !e.record().phase.has_program())
+    {
+        if let Some(damage) = entry.damage() {
+            return Err(refused(format!(
+                "container {} may use it, and {damage}",
+                entry.config().name
+            )));
+        }
+    }
     Ok(())
 }
 

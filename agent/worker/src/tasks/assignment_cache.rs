@@ -1,26 +1,30 @@
 //! A file with the last assignments of this node. An agent that starts without contact to a manager reads it, to
 //! restore DNS names and to restart tasks. The file contains no secrets, because secrets must stay in memory.
 
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::assignment::{AssignmentDiff, AssignmentSet};
 use parking_lot::Mutex;
-use prost::Message;
 use proto::dispatch::AssignmentsMessage;
 use runtime::boot_id;
 use tokio::sync::watch;
 
 use crate::blocking::blocking;
+use crate::records::{self, DamagedRecord, Stored};
 
 /// Shortest time between two writes of the file. In a busy cluster, the assignments change all the time.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
-/// Maximum size of the file, in bytes. Larger assignments are not stored, so a restarted agent gets them only from a
-/// manager.
-const SIZE_MAX: usize = 64 << 20;
+
+/// The assignments that an earlier agent has stored.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct StoredAssignments {
+    pub(crate) set: AssignmentSet,
+    /// Whether the host was not restarted since.
+    pub(crate) is_of_this_boot: bool,
+}
 
 /// The file with the last assignments, and the assignments to write to it next.
 pub(crate) struct AssignmentCache {
@@ -49,13 +53,12 @@ impl AssignmentCache {
         self.newest.send_replace(Some(set));
     }
 
-    /// Reads the assignments of an earlier agent. `None` after a restart of the host, because then none of its
-    /// containers is running.
-    pub(super) fn load(&self) -> Option<AssignmentSet> {
+    /// Reads the assignments of an earlier agent.
+    pub(crate) fn load(&self) -> Option<StoredAssignments> {
         match read(&self.path) {
             Ok(set) => set,
             Err(error) => {
-                tracing::warn!(%error, path = %self.path.display(), "cannot read the file with the last assignments of this node: a manager will send them again");
+                tracing::warn!(%error, "cannot read the file with the last assignments of this node: a manager will send them again");
                 None
             }
         }
@@ -123,50 +126,18 @@ fn write(path: &Path, set: &AssignmentSet) -> io::Result<()> {
         update,
         ..AssignmentDiff::default()
     };
-    let bytes = AssignmentsMessage::from(&diff).encode_to_vec();
-    if bytes.len() > SIZE_MAX {
-        return Err(io::Error::other(format!(
-            "the assignments have {} bytes, and the limit is {SIZE_MAX}",
-            bytes.len()
-        )));
-    }
-    let aside = path.with_extension("new");
-    let mut file = std::fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&aside)?;
-    file.write_all(boot_id().as_bytes())?;
-    file.write_all(b"\n")?;
-    file.write_all(&bytes)?;
-    // The file needs no sync, because no container survives a power cut.
-    std::fs::rename(&aside, path)
+    records::write_titled(path, &boot_id(), &AssignmentsMessage::from(&diff))
 }
 
-fn read(path: &Path) -> io::Result<Option<AssignmentSet>> {
-    let length = match std::fs::metadata(path) {
-        Ok(known) => known.len(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    if length > SIZE_MAX as u64 + 256 {
-        return Err(io::Error::other(format!(
-            "the file has {length} bytes, and the limit is {SIZE_MAX}"
-        )));
-    }
-    let bytes = std::fs::read(path)?;
-    let Some(rest) = bytes.strip_prefix(boot_id().as_bytes()) else {
+fn read(path: &Path) -> Stored<StoredAssignments> {
+    let Some((boot, message)) = records::read_titled::<AssignmentsMessage>(path)? else {
         return Ok(None);
     };
-    let rest = rest
-        .strip_prefix(b"\n")
-        .ok_or_else(|| io::Error::other("the file is incomplete"))?;
-    let message = AssignmentsMessage::decode(rest).map_err(io::Error::other)?;
-    let diff: AssignmentDiff = message
-        .try_into()
-        .map_err(|e: proto::convert::WireError| io::Error::other(e.to_string()))?;
-    Ok(Some(diff.update))
+    let diff = AssignmentDiff::try_from(message).map_err(|e| DamagedRecord::new(path, e))?;
+    Ok(Some(StoredAssignments {
+        set: diff.update,
+        is_of_this_boot: boot == boot_id(),
+    }))
 }
 
 #[cfg(test)]
@@ -202,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_contains_no_secrets_and_counts_only_until_the_host_restarts() {
+    fn the_file_contains_no_secrets_and_tells_whether_the_host_restarted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("assigned");
         assert_eq!(read(&path).unwrap(), None, "none yet");
@@ -216,22 +187,28 @@ mod tests {
             secrets: Default::default(),
             ..set()
         };
-        assert_eq!(read(&path).unwrap(), Some(wanted));
+        let stored = |is_of_this_boot| {
+            Some(StoredAssignments {
+                set: wanted.clone(),
+                is_of_this_boot,
+            })
+        };
+        assert_eq!(read(&path).unwrap(), stored(true));
         let mut other = b"another-boot".to_vec();
         other.extend_from_slice(&bytes[12..]);
         std::fs::write(&path, other).unwrap();
-        assert_eq!(read(&path).unwrap(), None);
+        assert_eq!(read(&path).unwrap(), stored(false));
     }
 
     #[test]
-    fn an_incomplete_file_causes_no_panic() {
+    fn an_incomplete_file_is_never_taken_for_fewer_assignments() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("assigned");
         write(&path, &set()).unwrap();
         let bytes = std::fs::read(&path).unwrap();
         for length in 0..bytes.len() {
             std::fs::write(&path, &bytes[..length]).unwrap();
-            let _ = read(&path);
+            assert!(read(&path).is_err(), "{length} bytes");
         }
         let cache = AssignmentCache::new(path.clone());
         std::fs::write(&path, [boot_id().as_bytes(), b"\n\xff\xff"].concat()).unwrap();

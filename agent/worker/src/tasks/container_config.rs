@@ -183,10 +183,7 @@ pub(crate) fn container(
 ) -> Result<ContainerConfig, String> {
     let spec = &task.spec.container;
     let hostname = hostname(task, facts)?;
-    let mut mounts: Vec<MountConfig> = Vec::new();
-    for mount in mounts_of(task, image, facts) {
-        mounts.push(translate_mount(&mount, task, volumes, facts)?);
-    }
+    let mut mounts = mount_configs(task, image, volumes, facts)?;
     mounts.extend(devices::mounts(&task.granted)?);
     let mut labels = image.config.labels.clone().unwrap_or_default();
     // The agent finds its containers by these labels, so an image must not set them.
@@ -425,6 +422,23 @@ fn volume_use(mount: &Mount, task: &Task, facts: &HostFacts<'_>) -> Result<Optio
     }))
 }
 
+/// The mounts of a task for the runtime. Missing volumes are created.
+///
+/// # Errors
+/// One sentence that names the mount.
+pub(crate) fn mount_configs(
+    task: &Task,
+    image: &Image,
+    volumes: &Volumes,
+    facts: &HostFacts<'_>,
+) -> Result<Vec<MountConfig>, String> {
+    let mounts = mounts_of(task, image, facts);
+    mounts
+        .iter()
+        .map(|mount| translate_mount(mount, task, volumes, facts))
+        .collect()
+}
+
 fn translate_mount(
     mount: &Mount,
     task: &Task,
@@ -479,10 +493,16 @@ fn translate_mount(
             }
             volumes
                 .ensure(&wanted.record)
-                .map_err(|e| format!("cannot create the volume {name}: {e}"))?;
-            MountSource::Bind {
-                path: volumes.path(name).join(&wanted.subpath),
-                recursive: true,
+                .map_err(|e| format!("cannot use the volume {name}: {e}"))?;
+            match wanted.subpath.as_str() {
+                "" => MountSource::Bind {
+                    path: volumes.path(name),
+                    recursive: true,
+                },
+                _ => MountSource::Beneath {
+                    folder: volumes.path(name),
+                    path: wanted.subpath,
+                },
             }
         }
     };

@@ -23,7 +23,7 @@ pub(crate) const GRACE_MAX: Duration = Duration::from_secs(600);
 /// No manager is told: the tasks count as interrupted, and are started again when the host is back, unless the managers have
 /// replaced them by then.
 pub(crate) async fn stop_containers(context: &Arc<TaskContext>) {
-    let set = context.cache.load().unwrap_or_default();
+    let set = context.cache.load().unwrap_or_default().set;
     let mut stops = JoinSet::new();
     for container in context.runtime.list() {
         let is_running = matches!(container.state, ContainerState::Running { .. });

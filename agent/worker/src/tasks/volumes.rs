@@ -15,7 +15,7 @@ use crate::mount_table::{MountLocation, contains, mounts_of};
 
 impl TaskContext {
     /// Whether a running container other than `container` has a volume mounted.
-    fn is_mounted_elsewhere(&self, container: &str, volume: &MountLocation) -> bool {
+    pub(crate) fn is_mounted_elsewhere(&self, container: &str, volume: &MountLocation) -> bool {
         let others = self.runtime.list().into_iter().filter(|c| c.id != container);
         others
             .map(|c| mounts_of(&c))

@@ -14,7 +14,7 @@ use std::time::Duration;
 use agent_core::drain::{self, ConnectionDrain};
 use agent_core::health::Health;
 use agent_core::hooks::needs_post_start;
-use agent_core::offline_restart::OfflineRestarts;
+use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
 use agent_core::outbox::status_time;
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::step::{RETRY, restart_at};
@@ -245,6 +245,8 @@ impl Worker {
             }
             ContainerState::Exited(exit) => {
                 self.ended(Some(exit));
+                // The managers may have replaced the task while no agent ran, so they get their time to say so.
+                self.local.offline.ended_at = Some(boottime() + OFFLINE_AFTER);
                 self.local.released = over;
             }
         }
