@@ -39,6 +39,13 @@ pub struct LogLine {
     pub text: Vec<u8>,
 }
 
+impl LogLine {
+    /// Whether this is a piece of a long line, which the next line of the same stream continues.
+    pub fn is_continued(&self) -> bool {
+        self.text.len() >= LOG_LINE_MAX && !self.text.ends_with(b"\n")
+    }
+}
+
 /// Selects which lines of a log are read.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LogQuery {

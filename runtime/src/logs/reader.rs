@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::{LogLine, LogQuery, LogRecord, file_of, now_ns};
+use super::{LogLine, LogQuery, LogRecord, LogStream, file_of, now_ns};
 use crate::folder_changes::FolderChanges;
 
 /// Maximum number of log lines that wait for a slow reader.
@@ -121,14 +121,26 @@ impl LogReader {
         let Some(most) = self.tail.take() else {
             return self.read_on();
         };
-        let mut kept = VecDeque::new();
+        // The pieces of a long line have the same number. The other stream may write between them.
+        let mut kept: VecDeque<(usize, LogLine)> = VecDeque::new();
+        let (mut count, mut unfinished) = (0_usize, [None; 2]);
         loop {
             let batch = self.read_on();
-            kept.extend(batch.lines);
-            kept.drain(..kept.len().saturating_sub(most));
+            for line in batch.lines {
+                let of_stream = &mut unfinished[usize::from(line.stream == LogStream::Stderr)];
+                let number = of_stream.unwrap_or(count);
+                count = count.max(number + 1);
+                *of_stream = line.is_continued().then_some(number);
+                kept.push_back((number, line));
+            }
+            let first = count.saturating_sub(most);
+            while kept.front().is_some_and(|(number, _)| *number < first) {
+                kept.pop_front();
+            }
             if batch.then != Then::More {
+                let wanted = kept.into_iter().filter(|(number, _)| *number >= first);
                 return Batch {
-                    lines: kept.into(),
+                    lines: wanted.map(|(_, line)| line).collect(),
                     then: batch.then,
                 };
             }
@@ -207,7 +219,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use super::super::{LogStream, LogWriter, record};
+    use super::super::{LogWriter, record};
     use super::*;
     use crate::config::LogConfig;
 
@@ -303,6 +315,25 @@ mod tests {
         ] {
             let seen = tokio::time::timeout(Duration::from_secs(10), seen(query)).await;
             assert_eq!(seen.expect("the reader ends"), want, "{name}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_pieces_of_a_long_line_count_as_one_line() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let long = format!("{}\n", "x".repeat(40_000));
+        let mut writer = LogWriter::open(dir.path(), LogConfig::default());
+        writer.write(LogStream::Stdout, format!("a\nb\n{long}").as_bytes());
+        for (tail, want) in [(0, String::new()), (1, long.clone()), (2, format!("b\n{long}"))] {
+            let query = LogQuery {
+                tail: Some(tail),
+                ..LogQuery::default()
+            };
+            let (mut lines, mut seen) = (read(dir.path().to_owned(), query, || true), Vec::new());
+            while let Some(line) = lines.recv().await {
+                seen.extend(line.text);
+            }
+            assert!(seen == want.as_bytes(), "{tail} lines have {} bytes", seen.len());
         }
     }
 
