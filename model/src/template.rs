@@ -3,6 +3,7 @@
 
 mod go;
 mod limited;
+mod log_tag;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use gotmpl::{Value, tmap};
 
 pub use go::Template;
 use limited::{LimitedFunctions, LimitedTemplate};
+pub use log_tag::LogTagFacts;
 
 use crate::NodeId;
 use crate::object::{Node, SlotKey, Task};

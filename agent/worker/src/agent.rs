@@ -379,6 +379,7 @@ impl Agent {
             if let Err(error) = runtime.remove(&container.id).await {
                 tracing::warn!(%error, container = container.id, "cannot remove a container while the node leaves its cluster");
             }
+            tasks.logs.forget_if_removed(&container.id);
         }
         if containers.list().is_empty() {
             network.tasks.destroy().await?;

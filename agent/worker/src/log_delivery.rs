@@ -7,6 +7,8 @@ mod address;
 mod fluentd;
 mod gelf;
 mod journald;
+mod pieces;
+mod position;
 mod source;
 mod syslog;
 
@@ -16,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::spec::LogDriver;
+use model::spec::{LogDriver, LogReceiver};
 use parking_lot::Mutex;
 use runtime::{LogLine, LogQuery, Runtime};
 use tokio::task::AbortHandle;
@@ -26,6 +28,8 @@ use crate::random::random_share;
 use fluentd::Fluentd;
 use gelf::Gelf;
 use journald::Journald;
+use pieces::{LinePiece, LongLines};
+use position::LogPosition;
 use source::LogSource;
 use syslog::Syslog;
 
@@ -41,7 +45,7 @@ const POSITION_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct LogDelivery {
     runtime: Runtime,
     hostname: String,
-    /// Folder with a file for each container: the time of its last delivered line.
+    /// Folder with a file for each container: the position of its last delivered line.
     folder: PathBuf,
     running: Mutex<BTreeMap<String, AbortHandle>>,
 }
@@ -55,23 +59,30 @@ enum Receiver {
 }
 
 impl Receiver {
-    /// Prepares the driver of a container. `None` if its log only stays on this host.
-    fn new(driver: &LogDriver) -> Result<Option<Self>, String> {
-        Ok(Some(match driver.name.as_str() {
-            "journald" => Self::Journald(Journald::default()),
-            "syslog" => Self::Syslog(Syslog::new(&driver.options)?),
-            "gelf" => Self::Gelf(Gelf::new(&driver.options)?),
-            "fluentd" => Self::Fluentd(Fluentd::new(&driver.options)?),
-            _ => return Ok(None),
-        }))
+    fn new(receiver: LogReceiver) -> Self {
+        match receiver {
+            LogReceiver::Journald => Self::Journald(Journald::new()),
+            LogReceiver::Syslog {
+                address,
+                facility,
+                format,
+            } => Self::Syslog(Syslog::new(address, facility, format)),
+            LogReceiver::Gelf(address, compression) => Self::Gelf(Gelf::new(address, compression)),
+            LogReceiver::Fluentd(address) => Self::Fluentd(Fluentd::new(address)),
+        }
     }
 
-    async fn send(&mut self, source: &LogSource, line: &LogLine) -> io::Result<()> {
+    async fn send(
+        &mut self,
+        source: &LogSource,
+        line: &LogLine,
+        piece: Option<&LinePiece>,
+    ) -> io::Result<()> {
         match self {
-            Self::Journald(driver) => driver.send(source, line),
+            Self::Journald(driver) => driver.send(source, line, piece).await,
             Self::Syslog(driver) => driver.send(source, line).await,
             Self::Gelf(driver) => driver.send(source, line).await,
-            Self::Fluentd(driver) => driver.send(source, line).await,
+            Self::Fluentd(driver) => driver.send(source, line, piece).await,
         }
     }
 }
@@ -97,12 +108,32 @@ fn driver_of(label: &str) -> Option<LogDriver> {
 
 impl LogDelivery {
     pub(crate) fn new(runtime: Runtime, hostname: String, folder: PathBuf) -> Arc<Self> {
-        Arc::new(Self {
+        let delivery = Self {
             runtime,
             hostname,
             folder,
             running: Mutex::default(),
-        })
+        };
+        // An earlier daemon may have ended between the removal of a container and that of its position.
+        for file in std::fs::read_dir(&delivery.folder)
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            delivery.forget_if_removed(&file.file_name().to_string_lossy());
+        }
+        Arc::new(delivery)
+    }
+
+    /// Removes the position of a container if the container does not exist any more.
+    pub(crate) fn forget_if_removed(&self, container: &str) {
+        let log = self.runtime.log_path(container);
+        if log
+            .parent()
+            .is_some_and(|folder| matches!(folder.try_exists(), Ok(false)))
+        {
+            let _ = std::fs::remove_file(self.folder.join(container));
+        }
     }
 
     /// Begins to deliver the log of a container that has started, if its driver asks for that. Continues after the last delivered line.
@@ -117,8 +148,8 @@ impl LogDelivery {
         else {
             return;
         };
-        let receiver = match Receiver::new(&driver) {
-            Ok(Some(receiver)) => receiver,
+        let receiver = match driver.receiver() {
+            Ok(Some(receiver)) => Receiver::new(receiver),
             Ok(None) => return,
             Err(error) => {
                 tracing::error!(
@@ -145,13 +176,15 @@ impl LogDelivery {
     async fn run(&self, container: &str, mut receiver: Receiver, source: &LogSource) {
         let file = self.folder.join(container);
         let stored = std::fs::read_to_string(&file).unwrap_or_default();
+        let delivered = LogPosition::parse(&stored);
         let query = LogQuery {
-            since_ns: stored.trim().parse::<u64>().map_or(0, |last| last + 1),
+            since_ns: delivered.time_ns,
             follow: true,
             ..LogQuery::default()
         };
         let mut lines = self.runtime.logs(container, query);
-        let (mut position, mut unstored) = (0, 0);
+        let (mut position, mut unstored) = (LogPosition::default(), 0);
+        let mut long_lines = LongLines::default();
         loop {
             let line = match tokio::time::timeout(POSITION_PAUSE, lines.recv()).await {
                 Ok(Some(line)) => line,
@@ -164,34 +197,41 @@ impl LogDelivery {
                     continue;
                 }
             };
-            deliver(container, &mut receiver, source, &line).await;
-            (position, unstored) = (line.time_ns, unstored + 1);
+            let piece = long_lines.piece(&source.id, &line);
+            if !position.advance(&line, delivered) {
+                continue;
+            }
+            deliver(container, &mut receiver, source, &line, piece.as_ref()).await;
+            unstored += 1;
             if unstored >= POSITION_EVERY {
                 self.store(&file, position);
                 unstored = 0;
             }
         }
-        if self.runtime.inspect(container).is_some() {
+        if unstored > 0 {
             self.store(&file, position);
-        } else {
-            let _ = std::fs::remove_file(&file);
         }
+        self.forget_if_removed(container);
         self.running.lock().remove(container);
     }
 
-    /// Stores the time of the last delivered line. If this fails, a later daemon delivers some lines again.
-    fn store(&self, file: &std::path::Path, position: u64) {
-        if position > 0 {
-            let _ = std::fs::create_dir_all(&self.folder);
-            let _ = std::fs::write(file, position.to_string());
-        }
+    /// Stores the position of the last delivered line. If this fails, a later daemon delivers some lines again.
+    fn store(&self, file: &std::path::Path, position: LogPosition) {
+        let _ = std::fs::create_dir_all(&self.folder);
+        let _ = std::fs::write(file, position.to_string());
     }
 }
 
 /// Sends a line until the other system has it.
-async fn deliver(container: &str, receiver: &mut Receiver, source: &LogSource, line: &LogLine) {
+async fn deliver(
+    container: &str,
+    receiver: &mut Receiver,
+    source: &LogSource,
+    line: &LogLine,
+    piece: Option<&LinePiece>,
+) {
     let mut pause = PAUSE_FIRST;
-    while let Err(error) = receiver.send(source, line).await {
+    while let Err(error) = receiver.send(source, line, piece).await {
         if pause == PAUSE_FIRST {
             tracing::warn!(%error, container, "cannot deliver the log of a container, and will try again: its lines wait on this host");
         }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::template::LogTagFacts;
+
 /// The log drivers that send output to another system, with their own options. Those after `|` have no effect.
 const SENDERS: [(&str, &str); 4] = [
     ("journald", ""),
@@ -51,10 +53,10 @@ impl LogDriver {
         idle || WITHOUT_EFFECT.contains(&key)
     }
 
-    /// Checks that rswarm knows the driver and its options.
+    /// Checks that rswarm knows the driver and its options, and can send lines with them.
     ///
     /// # Errors
-    /// One sentence about the unknown name, with the valid ones.
+    /// One sentence about the unknown name or wrong value, with the valid ones.
     pub fn check(&self) -> Result<(), String> {
         let name = self.name.as_str();
         let own = self.sender_options();
@@ -68,8 +70,10 @@ impl LogDriver {
                 ));
             }
         }
-        if name == "gelf" && !self.options.contains_key("gelf-address") {
-            return Err("the log driver gelf needs the option gelf-address, such as udp://host:12201".into());
+        if self.receiver()?.is_some()
+            && let Some(tag) = self.options.get("tag")
+        {
+            LogTagFacts::default().expand(tag)?;
         }
         let is_known = |key: &&String| {
             let key = key.as_str();
@@ -105,7 +109,11 @@ mod tests {
     fn drivers_are_accepted_with_a_warning_or_refused() {
         let driver = |name: &str, option: &str| LogDriver {
             name: name.into(),
-            options: [(option.to_owned(), "1".to_owned())].into(),
+            options: [(
+                option.to_owned(),
+                if name == "gelf" { "udp://logs" } else { "1" }.to_owned(),
+            )]
+            .into(),
         };
         for (name, option, refused, warning) in [
             ("", "max-size", "", ""),

@@ -217,6 +217,7 @@ impl Worker {
         let folder = host.folder.join(&entry.id);
         let removed = match host.tasks.runtime.remove(&entry.id).await {
             Ok(()) => {
+                host.tasks.logs.forget_if_removed(&entry.id);
                 if volumes {
                     host.tasks.remove_own_volumes(&entry.number().to_string()).await;
                 }

@@ -1,34 +1,25 @@
 //! The log driver `gelf`: lines for Graylog and Logstash, as JSON in datagrams or over TCP.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
+use model::spec::{GelfCompression, LogAddress};
 use runtime::LogLine;
 use serde_json::{Map, Value, json};
 
-use super::address::{Address, Connection};
-use super::source::{LogSource, is_error, text};
+use super::address::Connection;
+use super::source::{LogSource, is_empty, is_error, text};
 
-/// The usual port of GELF.
-const PORT: u16 = 12_201;
 /// Maximum size of a piece of a message, in bytes. It fits into one packet of most networks.
 const PIECE: usize = 1420;
 /// Maximum number of pieces of a message.
 const PIECES_MAX: usize = 128;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Packing {
-    None,
-    Gzip,
-    Zlib,
-}
-
 /// Sends lines to a GELF server.
 pub(super) struct Gelf {
     connection: Connection,
-    packing: Packing,
+    packing: GelfCompression,
 }
 
 fn message(source: &LogSource, line: &LogLine) -> Value {
@@ -58,15 +49,15 @@ fn message(source: &LogSource, line: &LogLine) -> Value {
     Value::Object(message)
 }
 
-fn pack(bytes: &[u8], packing: Packing) -> io::Result<Vec<u8>> {
+fn pack(bytes: &[u8], packing: GelfCompression) -> io::Result<Vec<u8>> {
     match packing {
-        Packing::None => Ok(bytes.to_vec()),
-        Packing::Gzip => {
+        GelfCompression::None => Ok(bytes.to_vec()),
+        GelfCompression::Gzip => {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
             encoder.write_all(bytes)?;
             encoder.finish()
         }
-        Packing::Zlib => {
+        GelfCompression::Zlib => {
             let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
             encoder.write_all(bytes)?;
             encoder.finish()
@@ -87,32 +78,24 @@ fn pieces(message: &[u8], id: [u8; 8]) -> Vec<Vec<u8>> {
 }
 
 impl Gelf {
-    pub(super) fn new(options: &BTreeMap<String, String>) -> Result<Self, String> {
-        let option = |key: &str| options.get(key).map(String::as_str).filter(|v| !v.is_empty());
-        let address = option("gelf-address")
-            .ok_or("the log driver gelf needs the option gelf-address, such as udp://host:12201")?;
-        let connection = Connection::new(Address::parse(address, PORT)?);
-        let packing = match option("gelf-compression-type") {
-            // A stream has a zero byte after each message, which packed bytes may contain.
-            _ if connection.is_stream() => Packing::None,
-            None | Some("gzip") => Packing::Gzip,
-            Some("zlib") => Packing::Zlib,
-            Some("none") => Packing::None,
-            Some(other) => {
-                return Err(format!(
-                    "there is no GELF compression {other}: use gzip, zlib or none"
-                ));
-            }
-        };
-        Ok(Self { connection, packing })
+    pub(super) fn new(address: LogAddress, packing: GelfCompression) -> Self {
+        Self {
+            connection: Connection::new(address),
+            packing,
+        }
     }
 
     pub(super) async fn send(&mut self, source: &LogSource, line: &LogLine) -> io::Result<()> {
-        let text = message(source, line).to_string();
-        let packed = pack(text.as_bytes(), self.packing)?;
-        if self.connection.is_stream() {
-            return self.connection.send(&[&packed[..], &[0]].concat()).await;
+        if is_empty(line) {
+            return Ok(());
         }
+        self.connection.connect().await?;
+        let text = message(source, line).to_string();
+        // A stream has a zero byte after each message, which packed bytes may contain.
+        if self.connection.is_stream() {
+            return self.connection.send(&[text.as_bytes(), &[0]].concat()).await;
+        }
+        let packed = pack(text.as_bytes(), self.packing)?;
         let mut id = [0; 8];
         getrandom::fill(&mut id).map_err(io::Error::other)?;
         for piece in pieces(&packed, id) {
@@ -153,11 +136,5 @@ mod tests {
         assert_eq!(all[1][..12], [0x1e, 0x0f, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2]);
         let sum: usize = all.iter().map(|piece| piece.len() - 12).sum();
         assert_eq!(sum, PIECE + 1);
-        let options = |address: &str| BTreeMap::from([("gelf-address".to_owned(), address.to_owned())]);
-        assert!(Gelf::new(&BTreeMap::new()).is_err() && Gelf::new(&options("x")).is_err());
-        assert_eq!(
-            Gelf::new(&options("tcp://x")).map(|g| g.packing),
-            Ok(Packing::None)
-        );
     }
 }

@@ -1,19 +1,20 @@
 //! The log driver `journald`: lines go to the journal of this host, in its native protocol.
 
 use std::io;
-use std::os::unix::net::UnixDatagram;
 
+use model::spec::LogAddress;
 use runtime::LogLine;
 
+use super::address::Connection;
+use super::pieces::LinePiece;
 use super::source::{LogSource, is_error, text};
 
 /// The socket of systemd-journald.
 const SOCKET: &str = "/run/systemd/journal/socket";
 
 /// Sends lines to the journal.
-#[derive(Default)]
 pub(super) struct Journald {
-    socket: Option<UnixDatagram>,
+    connection: Connection,
 }
 
 /// Adds a field. A value with a newline is written with its length, as the protocol demands.
@@ -45,7 +46,7 @@ fn field_name(label: &str) -> String {
         .collect()
 }
 
-fn message(source: &LogSource, line: &LogLine) -> Vec<u8> {
+fn message(source: &LogSource, line: &LogLine, piece: Option<&LinePiece>) -> Vec<u8> {
     let mut message = Vec::new();
     // 3: error, 6: information (syslog(3)).
     field(&mut message, "PRIORITY", if is_error(line) { "3" } else { "6" });
@@ -61,6 +62,18 @@ fn message(source: &LogSource, line: &LogLine) -> Vec<u8> {
     ] {
         field(&mut message, name, value);
     }
+    if let Some(piece) = piece {
+        field(&mut message, "CONTAINER_PARTIAL_ID", &piece.id);
+        field(
+            &mut message,
+            "CONTAINER_PARTIAL_ORDINAL",
+            &piece.ordinal.to_string(),
+        );
+        field(&mut message, "CONTAINER_PARTIAL_LAST", &piece.is_last.to_string());
+        if !piece.is_last {
+            field(&mut message, "CONTAINER_PARTIAL_MESSAGE", "true");
+        }
+    }
     for (label, value) in &source.extra {
         let name = field_name(label);
         if !name.is_empty() {
@@ -71,25 +84,24 @@ fn message(source: &LogSource, line: &LogLine) -> Vec<u8> {
 }
 
 impl Journald {
-    pub(super) fn send(&mut self, source: &LogSource, line: &LogLine) -> io::Result<()> {
-        let socket = match &self.socket {
-            Some(socket) => socket,
-            None => {
-                let socket = UnixDatagram::unbound()?;
-                socket.connect(SOCKET)?;
-                // A journal that is busy must not hold a thread of the daemon. The line is sent again.
-                socket.set_nonblocking(true)?;
-                self.socket.insert(socket)
-            }
-        };
-        let sent = socket.send(&message(source, line));
-        if sent
-            .as_ref()
-            .is_err_and(|e| e.kind() != io::ErrorKind::WouldBlock)
-        {
-            self.socket = None;
+    pub(super) fn new() -> Self {
+        Self::at(SOCKET)
+    }
+
+    fn at(socket: &str) -> Self {
+        Self {
+            connection: Connection::new(LogAddress::Unix(socket.to_owned())),
         }
-        sent.map(drop)
+    }
+
+    /// Sends a line. Waits while the socket of the journal is full.
+    pub(super) async fn send(
+        &mut self,
+        source: &LogSource,
+        line: &LogLine,
+        piece: Option<&LinePiece>,
+    ) -> io::Result<()> {
+        self.connection.send(&message(source, line, piece)).await
     }
 }
 
@@ -103,7 +115,7 @@ mod tests {
     #[test]
     fn a_line_becomes_fields_of_the_journal() {
         let source = source(&[("labels", "tier")]);
-        let sent = message(&source, &line(LogStream::Stderr, "failed\n"));
+        let sent = message(&source, &line(LogStream::Stderr, "failed\n"), None);
         let sent = String::from_utf8(sent).expect("text");
         for field in [
             "PRIORITY=3\n",
@@ -118,5 +130,26 @@ mod tests {
         field(&mut several, "MESSAGE", "a\nb");
         assert_eq!(several, b"MESSAGE\n\x03\0\0\0\0\0\0\0a\nb\n");
         assert_eq!(field_name("_com.example/a-1"), "COM_EXAMPLE_A_1");
+    }
+
+    #[tokio::test]
+    async fn a_full_socket_of_the_journal_is_no_failure() {
+        const LINES: usize = 2_000;
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("socket");
+        let journal = tokio::net::UnixDatagram::bind(&path).expect("a socket");
+        let mut driver = Journald::at(&path.to_string_lossy());
+        let (source, line) = (source(&[]), line(LogStream::Stdout, "a\n"));
+        let send = async {
+            for _ in 0..LINES {
+                driver.send(&source, &line, None).await.expect("the driver waits");
+            }
+        };
+        let receive = async {
+            for _ in 0..LINES {
+                journal.recv(&mut [0; 1024]).await.expect("a message");
+            }
+        };
+        tokio::join!(send, receive);
     }
 }

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use model::template::LogTagFacts;
 use runtime::{ContainerInfo, LogLine, LogStream};
 
-use crate::container_labels::{IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, is_of_swarm};
+use crate::container_labels::{
+    IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, is_host_container, shown_id, without_own,
+};
 
 /// The container that wrote a line.
 pub(super) struct LogSource {
-    /// Full ID of the container.
+    /// Full ID of the container, as clients see it.
     pub(super) id: String,
     pub(super) name: String,
     pub(super) image: String,
@@ -28,6 +31,11 @@ pub(super) fn is_error(line: &LogLine) -> bool {
     line.stream == LogStream::Stderr
 }
 
+/// Whether a line has no text. Syslog and GELF have no messages for such lines.
+pub(super) fn is_empty(line: &LogLine) -> bool {
+    matches!(line.text[..], [] | [b'\n'])
+}
+
 /// The text of a line without its newline. Bytes that are no UTF-8 are replaced.
 pub(super) fn text(line: &LogLine) -> String {
     let bytes = line.text.strip_suffix(b"\n").unwrap_or(&line.text);
@@ -37,53 +45,38 @@ pub(super) fn text(line: &LogLine) -> String {
 impl LogSource {
     pub(super) fn new(info: &ContainerInfo, options: &BTreeMap<String, String>, hostname: &str) -> Self {
         let label = |key: &str| info.labels.get(key).cloned().unwrap_or_default();
+        let mut labels = without_own(info.labels.clone());
+        if is_host_container(&info.id) {
+            labels.remove(NAME_LABEL);
+        }
         let wanted = options.get("labels").map(String::as_str).unwrap_or_default();
         let extra = wanted
             .split(',')
-            .filter(|key| !key.is_empty() && !is_of_swarm(key));
-        let extra = extra.filter_map(|key| Some((key.to_owned(), info.labels.get(key)?.clone())));
-        let mut source = Self {
-            name: label(NAME_LABEL),
+            .filter_map(|key| Some((key.to_owned(), labels.get(key)?.clone())));
+        let extra = extra.collect();
+        let facts = LogTagFacts {
+            id: shown_id(&info.id),
+            name: info.labels.get(NAME_LABEL).unwrap_or(&info.id).clone(),
             image: label(IMAGE_LABEL),
             image_id: label(IMAGE_ID_LABEL),
             command: info.argv.join(" "),
-            created_ms: info.created_ms,
             hostname: hostname.to_owned(),
-            tag: String::new(),
-            extra: extra.collect(),
-            id: info.id.clone(),
+            labels,
         };
-        if source.name.is_empty() {
-            source.name.clone_from(&source.id);
+        let tag = options.get("tag").filter(|tag| !tag.is_empty());
+        let tag = tag.map_or("{{.ID}}", String::as_str);
+        Self {
+            // New specs with such a tag are refused. The lines of older containers are still delivered.
+            tag: facts.expand(tag).unwrap_or_else(|_| tag.to_owned()),
+            id: facts.id,
+            name: facts.name,
+            image: facts.image,
+            image_id: facts.image_id,
+            command: facts.command,
+            created_ms: info.created_ms,
+            hostname: facts.hostname,
+            extra,
         }
-        let tag = options.get("tag").map_or("{{.ID}}", String::as_str);
-        source.tag = source.expand(tag);
-        source
-    }
-
-    /// Replaces the template fields of a tag. Unknown ones stay as they are.
-    fn expand(&self, tag: &str) -> String {
-        let short = |id: &str| {
-            id.trim_start_matches("sha256:")
-                .chars()
-                .take(12)
-                .collect::<String>()
-        };
-        let mut text = tag.to_owned();
-        for (field, value) in [
-            ("ID", short(&self.id)),
-            ("FullID", self.id.clone()),
-            ("Name", self.name.clone()),
-            ("ImageID", short(&self.image_id)),
-            ("ImageFullID", self.image_id.clone()),
-            ("ImageName", self.image.clone()),
-            ("DaemonName", "rswarm".to_owned()),
-        ] {
-            for written in [format!("{{{{.{field}}}}}"), format!("{{{{ .{field} }}}}")] {
-                text = text.replace(&written, &value);
-            }
-        }
-        text
     }
 }
 
@@ -100,9 +93,10 @@ pub(super) mod tests {
             (IMAGE_LABEL, "web:v1"),
             (IMAGE_ID_LABEL, "sha256:0123456789abcdef"),
             ("tier", "front"),
+            ("com.docker.swarm.service.name", "web"),
         ];
         let info = ContainerInfo {
-            id: "0123456789abcdefghijklmno".into(),
+            id: "0123456789abcdef".into(),
             argv: vec!["httpd".into(), "-f".into()],
             labels: labels.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
             created_ms: 1_000,
@@ -132,6 +126,14 @@ pub(super) mod tests {
             ),
             (Some("{{.Other}}"), "{{.Other}}"),
             (Some("plain"), "plain"),
+            (
+                Some(r#"{{index .ContainerLabels "com.docker.swarm.service.name"}}"#),
+                "web",
+            ),
+            (
+                Some("{{upper .ContainerLabels.tier}}{{.ContainerLabels.none}}"),
+                "FRONT",
+            ),
         ] {
             let options: Vec<_> = tag.map(|tag| ("tag", tag)).into_iter().collect();
             assert_eq!(source(&options).tag, expected);

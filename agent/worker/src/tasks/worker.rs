@@ -600,6 +600,7 @@ impl Worker {
         if let Err(error) = self.context.runtime.remove(&name).await {
             tracing::error!(%error, task = name, "cannot remove the container of a task");
         }
+        self.context.logs.forget_if_removed(&name);
         self.context.events.task(&self.task, "destroy", None);
         self.context.remove_own_volumes(&name).await;
     }
