@@ -45,7 +45,7 @@ impl Contexts {
         let Some(path) = file() else {
             return Ok(Self::default());
         };
-        let text = match fs::read(&path) {
+        let text = match crate::settings_file::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(Fail::new(format!("cannot read {}: {error}", path.display()))),

@@ -73,7 +73,7 @@ impl DockerConfig {
     fn at(path: PathBuf) -> Result<Self, Fail> {
         let to_error =
             |problem: String| Fail::new(format!("read the logins in {}: {problem}", path.display()));
-        let content = match fs::read(&path) {
+        let content = match crate::settings_file::read(&path) {
             Ok(text) => {
                 let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
                 if text.trim_ascii().is_empty() {

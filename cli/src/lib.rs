@@ -21,6 +21,7 @@ mod progress;
 mod readiness;
 mod remote;
 mod render;
+mod settings_file;
 mod switches;
 mod template;
 mod terminal_text;

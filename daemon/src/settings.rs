@@ -1,5 +1,6 @@
 //! Settings of the daemon on this host, from `/etc/rswarm/rswarm.toml`.
 
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use agent_worker::{ContainerSettings, RegistrySettings};
@@ -9,6 +10,24 @@ use crate::DaemonError;
 
 /// Folders with certificates for registries. They have the same structure as in Docker.
 const CERTIFICATES: [&str; 2] = ["/etc/rswarm/certs.d", "/etc/docker/certs.d"];
+
+/// Maximum size of a file with settings or certificates, in bytes. Real ones have a few KiB, so a larger file was named by mistake.
+const FILE_MAX: u64 = 1 << 20;
+
+/// Reads a file with settings or certificates.
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?
+        .take(FILE_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_MAX {
+        return Err(io::Error::other(format!(
+            "the file has more than {} MiB: check that it is the right one",
+            FILE_MAX >> 20
+        )));
+    }
+    Ok(bytes)
+}
 
 /// Content of the settings file. Every setting has a default, and the file is optional.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
@@ -29,9 +48,9 @@ impl Settings {
                 path.display()
             ))
         };
-        let text = match std::fs::read_to_string(path) {
-            Ok(text) => text,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound && !asked_for => String::new(),
+        let text = match read_file(path) {
+            Ok(bytes) => String::from_utf8(bytes).map_err(|_| wrong("the file is not UTF-8 text".into()))?,
+            Err(e) if e.kind() == io::ErrorKind::NotFound && !asked_for => String::new(),
             Err(e) => return Err(wrong(e.to_string())),
         };
         Self::parse(&text).map_err(wrong)
@@ -66,5 +85,13 @@ mod tests {
         assert!(error.contains("line 2") && error.contains("plain_htp"), "{error}");
         let none = Path::new("/nonexistent/rswarm.toml");
         assert!(Settings::read(none, false).is_ok() && Settings::read(none, true).is_err());
+    }
+
+    #[test]
+    fn a_huge_file_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "#".repeat(2 << 20)).unwrap();
+        let error = Settings::read(file.path(), true).unwrap_err().to_string();
+        assert!(error.contains("more than 1 MiB"), "{error}");
     }
 }

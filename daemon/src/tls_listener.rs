@@ -1,6 +1,5 @@
 //! Servers of the daemon for other hosts: over TLS, and only for clients with a certificate if the operator has an authority for them.
 
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -54,7 +53,7 @@ impl TlsServer {
     }
 
     fn read(self, path: &Path) -> Result<Vec<u8>, DaemonError> {
-        fs::read(path).map_err(|error| match error.kind() {
+        crate::settings::read_file(path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => {
                 self.wrong(path, "the file is missing: put it there, or name another folder")
             }
