@@ -6,6 +6,7 @@ mod docker_api;
 pub mod doctor;
 mod kept_sockets;
 mod metrics;
+mod panics;
 mod settings;
 mod tls_listener;
 
@@ -31,6 +32,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use settings::Settings;
 
 pub use agent_worker::run_name_stand_in;
+pub use proto::release::set_commit;
 
 /// Reason why the daemon did not start, or why it ended, in one line.
 #[derive(Debug, thiserror::Error)]
@@ -187,9 +189,12 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         .with_max_level(tracing::Level::TRACE)
         .with_writer(std::io::stderr)
         .with_ansi(false)
+        // The logger would panic while it reports that it cannot write, for example on a full disk.
+        .log_internal_errors(false)
         .finish()
         .with(args.log)
         .init();
+    let _exit_on_panic = panics::ExitOnPanic::install();
     open_files();
     let settings = match &args.config_file {
         Some(file) => Settings::read(file, true),
@@ -252,7 +257,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         dataplane: args.dataplane,
         exe: std::env::current_exe()?,
         generic,
-        version: env!("CARGO_PKG_VERSION").into(),
+        version: proto::release::version(),
         level,
         encryption: match args.wireguard {
             Wireguard::Auto => Encryption::Auto,

@@ -71,7 +71,7 @@ pub(crate) async fn version(Extension(daemon): Extension<Daemon>) -> Result<Json
         "Platform": {"Name": format!("rswarm {}", info.engine_version)},
         "Version": DOCKER_VERSION, "ApiVersion": newest, "MinAPIVersion": oldest,
         "Os": "linux", "Arch": architecture(), "KernelVersion": kernel,
-        "GitCommit": "", "GoVersion": "", "BuildTime": "",
+        "GitCommit": proto::release::commit(), "GoVersion": "", "BuildTime": "",
         "Components": [{
             "Name": "Engine", "Version": DOCKER_VERSION,
             "Details": {"ApiVersion": newest, "MinAPIVersion": oldest, "Os": "linux", "Arch": architecture(), "KernelVersion": kernel},

@@ -10,6 +10,7 @@ mod disk_limits;
 pub mod identity;
 pub mod listener;
 pub mod own_address;
+pub mod release;
 pub mod status;
 
 #[allow(

@@ -23,7 +23,7 @@ const SOCKET: &str = "/run/rswarm/rswarm.sock";
 #[command(
     name = "rswarm",
     version,
-    after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command."
+    after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command."
 )]
 struct Cli {
     /// Socket of the daemon, or ssh://[USER@]HOST[:PORT] for the daemon of another host [default: that of the current context, or else
@@ -67,6 +67,7 @@ fn main() -> ExitCode {
     runtime::run_hidden();
     runtime::tune_memory();
     daemon::run_name_stand_in();
+    daemon::set_commit(env!("RSWARM_BUILT_FROM"));
     cli::answer_completion(Cli::command);
     let words = cli::oci::expand_link(std::env::args_os().collect());
     let cli = match cli::parse::<Cli>(words) {

@@ -444,7 +444,7 @@ async fn backup(
 ) -> Result<(), Fail> {
     let known = key_file.filter(|path| path.exists());
     let key = match known {
-        Some(path) => std::fs::read_to_string(path)
+        Some(path) => crate::settings_file::read_text(path)
             .map_err(file_error("read the key in", path))?
             .trim()
             .to_owned(),
@@ -497,7 +497,7 @@ async fn restore(
     advertise_addr: String,
 ) -> Result<(), Fail> {
     let key = match key_file {
-        Some(path) => std::fs::read_to_string(path).map_err(file_error("read the key in", path))?,
+        Some(path) => crate::settings_file::read_text(path).map_err(file_error("read the key in", path))?,
         None => {
             let mut line = String::new();
             std::io::stdin().read_line(&mut line)?;
@@ -587,9 +587,8 @@ async fn authority(
         return Ok(());
     }
     let read = |path: Option<std::path::PathBuf>| match path {
-        Some(path) => {
-            std::fs::read_to_string(&path).map_err(|e| Fail::new(format!("read {}: {e}", path.display())))
-        }
+        Some(path) => crate::settings_file::read_text(&path)
+            .map_err(|e| Fail::new(format!("read {}: {e}", path.display()))),
         None => Ok(String::new()),
     };
     let request = RotateAuthorityRequest {
@@ -707,7 +706,7 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
 }
 
 pub(crate) async fn version(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
-    let own = env!("CARGO_PKG_VERSION");
+    let own = proto::release::version();
     let server = match client.control().await {
         Ok(mut c) => Some(c.get_info(GetInfoRequest {}).await?.into_inner().engine_version),
         Err(_) => None,

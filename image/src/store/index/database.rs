@@ -135,7 +135,7 @@ fn read(folder: &Path) -> Option<(sled::Db, Notes)> {
     }
     let (sender, opened) = channel();
     let path = folder.to_owned();
-    // The thread is abandoned if sled hangs.
+    // The thread is abandoned if sled hangs. The daemon knows it by its name, and survives its panic.
     thread::Builder::new()
         .name("open-image-index".into())
         .spawn(move || {

@@ -82,7 +82,7 @@ impl ControlRpc {
         let config = self.manager.config();
         let keychain = self.manager.keychain();
         let mut info = wire::Info {
-            engine_version: env!("CARGO_PKG_VERSION").into(),
+            engine_version: proto::release::version(),
             hostname: config.hostname.clone(),
             data_dir: config.data_dir.display().to_string(),
             level_known: config.level.number(),
