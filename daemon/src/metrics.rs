@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use agent_worker::Agent;
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::serve::Listener;
 use manager_server::Manager;
 use prometheus_client::encoding::text::encode;
-use prometheus_client::metrics::info::Info;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -139,17 +140,30 @@ where
     }
 }
 
-async fn metrics(State(Parts { manager, agent }): State<Parts>) -> impl IntoResponse {
+/// The type of the answer, by which Prometheus chooses its parser. The text is valid in both formats, as long as its metrics are only
+/// counters, gauges and histograms.
+fn content_type(request: &HeaderMap) -> &'static str {
+    let accepted = request.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if accepted.is_some_and(|types| types.contains("application/openmetrics-text")) {
+        "application/openmetrics-text; version=1.0.0; charset=utf-8"
+    } else {
+        "text/plain; version=0.0.4; charset=utf-8"
+    }
+}
+
+async fn metrics(State(Parts { manager, agent }): State<Parts>, request: HeaderMap) -> impl IntoResponse {
     let mut registry = Registry::default();
-    let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-    registry.register("rswarm_build", "Version of rswarm", version);
+    let build = Family::<[(&str, String); 1], Gauge>::default();
+    build
+        .get_or_create(&[("version", proto::release::version())])
+        .set(1);
+    registry.register("rswarm_build_info", "Version of rswarm", build);
     manager.add_metrics(&mut registry);
     agent.add_metrics(&mut registry).await;
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode(&mut text, &registry);
-    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, text)
+    ([(header::CONTENT_TYPE, content_type(&request))], text)
 }
 
 async fn ready(State(Parts { manager, agent }): State<Parts>) -> (StatusCode, String) {

@@ -1,15 +1,20 @@
 //! The metrics of the containers and images of this host.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
+use model::TaskId;
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use runtime::{ContainerState, Runtime};
+use runtime::{ContainerState, Runtime, Stats};
 
 use crate::agent::Agent;
 use crate::blocking::blocking;
+use crate::container_labels::{NAME_LABEL, SERVICE_LABEL};
 
 /// Label of metrics that count containers by their state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -31,11 +36,74 @@ fn count(runtime: &Runtime) -> BTreeMap<&'static str, i64> {
     counts
 }
 
+/// Labels of the usage of a service. Each task has its own values, because a sum of counters would fall when a task ends.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByTask {
+    service: String,
+    task: String,
+}
+
+/// The usage of each task that runs on this host.
+fn usage(runtime: &Runtime) -> Vec<(ByTask, Stats)> {
+    let tasks = runtime
+        .list()
+        .into_iter()
+        .filter(|container| container.id.parse::<TaskId>().is_ok());
+    let measured = tasks.filter_map(|mut container| {
+        let labels = ByTask {
+            service: container.labels.remove(SERVICE_LABEL)?,
+            task: container.labels.remove(NAME_LABEL)?,
+        };
+        Some((labels, runtime.stats(&container.id)?))
+    });
+    measured.collect()
+}
+
+fn add_usage(registry: &mut Registry, tasks: &[(ByTask, Stats)]) {
+    let cpu = Family::<ByTask, Counter<f64, AtomicU64>>::default();
+    let [received, sent] = std::array::from_fn(|_| Family::<ByTask, Counter>::default());
+    let [memory, limit] = std::array::from_fn(|_| Family::<ByTask, Gauge>::default());
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    for (task, used) in tasks {
+        cpu.get_or_create(task)
+            .inc_by(Duration::from_nanos(used.cpu_ns).as_secs_f64());
+        received.get_or_create(task).inc_by(used.network.0);
+        sent.get_or_create(task).inc_by(used.network.1);
+        memory.get_or_create(task).set(signed(used.memory));
+        if used.memory_limit > 0 {
+            limit.get_or_create(task).set(signed(used.memory_limit));
+        }
+    }
+    registry.register("rswarm_service_cpu_seconds", "CPU time of a task", cpu);
+    registry.register(
+        "rswarm_service_network_received_bytes",
+        "Bytes that a task received",
+        received,
+    );
+    registry.register(
+        "rswarm_service_network_sent_bytes",
+        "Bytes that a task sent",
+        sent,
+    );
+    registry.register(
+        "rswarm_service_memory_bytes",
+        "Memory of a task, without file cache",
+        memory,
+    );
+    registry.register(
+        "rswarm_service_memory_limit_bytes",
+        "Memory limit of a task",
+        limit,
+    );
+}
+
 impl Agent {
     /// Adds the present metrics of this host.
     pub async fn add_metrics(&self, registry: &mut Registry) {
         let runtime = self.runtime().clone();
-        let counts = blocking(move || count(&runtime)).await.unwrap_or_default();
+        let read = blocking(move || (count(&runtime), usage(&runtime)));
+        let (counts, tasks) = read.await.unwrap_or_default();
+        add_usage(registry, &tasks);
         let metric = Family::<ByState, Gauge>::default();
         for (state, number) in counts {
             metric.get_or_create(&ByState { state }).set(number);

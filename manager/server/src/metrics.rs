@@ -1,5 +1,8 @@
 //! The metrics of a manager. The names that begin with `swarm_` are those of Docker's Swarm, so that existing dashboards work.
 
+pub(crate) mod restarts;
+mod services;
+
 use std::collections::BTreeMap;
 
 use manager_core::State;
@@ -47,7 +50,9 @@ impl Manager {
             let help = "Whether this manager leads the cluster";
             gauge(registry, name, help, u64::from(role.leader));
         }
-        add_state(registry, &log.read());
+        let state = log.read();
+        add_state(registry, &state);
+        services::add(registry, &state);
         for name in [
             "rswarm_raft_propose_duration_seconds",
             "swarm_raft_transaction_latency_seconds",

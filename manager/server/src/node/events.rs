@@ -30,7 +30,10 @@ impl Manager {
                     break;
                 };
                 match event {
-                    LogEvent::Applied(changes) => events(&changes).into_iter().for_each(&report),
+                    LogEvent::Applied(changes) => {
+                        crate::metrics::restarts::count(&changes);
+                        events(&changes).into_iter().for_each(&report);
+                    }
                     LogEvent::Replaced => {
                         let changes = changes_between(&known, &log.read());
                         events(&changes).into_iter().for_each(&report);

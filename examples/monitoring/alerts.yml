@@ -1,0 +1,69 @@
+# Alerts for one cluster, which Prometheus scrapes as the job "rswarm". Test them: promtool test rules alerts-test.yml
+groups:
+  - name: rswarm-services
+    rules:
+      # Every manager reports every service. A manager that is cut off reports an old state, so only the leader counts.
+      - record: service:rswarm_tasks_wanted:leader
+        expr: max by (service, stack) (rswarm_service_tasks_wanted and on (job, instance) rswarm_manager_leader == 1)
+      - record: service:rswarm_tasks_running:leader
+        expr: max by (service, stack) (rswarm_service_tasks_running and on (job, instance) rswarm_manager_leader == 1)
+      - record: service:rswarm_rollout_state:leader
+        expr: max by (service, stack, state) (rswarm_service_rollout_state and on (job, instance) rswarm_manager_leader == 1)
+      - alert: ServiceDown
+        expr: service:rswarm_tasks_running:leader == 0 and service:rswarm_tasks_wanted:leader > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Service {{ $labels.service }} is down"
+          description: "No task is ready. Run: rswarm service why {{ $labels.service }}"
+      - alert: ServiceLacksTasks
+        expr: (service:rswarm_tasks_running:leader > 0) < service:rswarm_tasks_wanted:leader
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Service {{ $labels.service }} lacks tasks"
+          description: "Fewer tasks are ready than wanted. Run: rswarm service why {{ $labels.service }}"
+      - alert: ServiceRestartsOften
+        expr: max by (service, stack) (increase(rswarm_service_restarts_total[15m])) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Service {{ $labels.service }} restarts often"
+          description: "Its tasks end again and again. Run: rswarm service ps {{ $labels.service }}"
+      - alert: RolloutPaused
+        expr: service:rswarm_rollout_state:leader{state=~"paused|rollback_paused"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rollout of {{ $labels.service }} is paused"
+          description: "Run: rswarm service ps {{ $labels.service }}"
+      - alert: TaskNearMemoryLimit
+        expr: rswarm_service_memory_bytes / rswarm_service_memory_limit_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A task of {{ $labels.service }} is near its memory limit"
+          description: "The kernel kills {{ $labels.task }} at the limit. Raise it with --limit-memory."
+  - name: rswarm-cluster
+    rules:
+      - alert: NoLeader
+        expr: absent(rswarm_manager_leader == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no leader"
+          description: "Tasks continue, but nothing replaces lost ones. Start the missing managers."
+      - alert: NodeDown
+        expr: max(rswarm_manager_nodes{state="down"} and on (job, instance) rswarm_manager_leader == 1) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes of the cluster are down"
+          description: "Run: rswarm node ls"
+      - alert: DaemonUnreachable
+        expr: up{job="rswarm"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The daemon at {{ $labels.instance }} does not answer"
+          description: "Run on that host: systemctl status rswarm"

@@ -1,0 +1,59 @@
+//! Counts the restarts of each service. The state keeps only the last tasks of a slot, so the count follows the changes of the log.
+
+use std::collections::BTreeMap;
+
+use manager_core::Changes;
+use model::ServiceId;
+use model::object::{Object, SlotKey, Task};
+use model::task_state::TaskState;
+use parking_lot::Mutex;
+
+/// The restarts of each existing service, since the start of this daemon.
+static SERVICES: Mutex<BTreeMap<ServiceId, ServiceRestarts>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+struct ServiceRestarts {
+    count: u64,
+    /// Slots whose task ended by itself and has no successor yet, each with the run of its job.
+    ended: BTreeMap<SlotKey, u64>,
+}
+
+fn ended_by_itself(task: &Task) -> bool {
+    matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    )
+}
+
+/// Counts the restarts in one log entry.
+pub(crate) fn count(changes: &Changes) {
+    let mut services = SERVICES.lock();
+    // One entry may have both the end of a task and its successor, in any order.
+    for change in &changes.items {
+        if let (Some(Object::Task(before)), Some(Object::Task(after))) = (&change.before, &change.after)
+            && before.is_live()
+            && ended_by_itself(after)
+        {
+            let restarts = services.entry(after.service).or_default();
+            restarts.ended.insert(after.slot, after.iteration);
+        }
+    }
+    for change in &changes.items {
+        match (&change.before, &change.after) {
+            (None, Some(Object::Task(new))) => {
+                if let Some(restarts) = services.get_mut(&new.service)
+                    && restarts.ended.remove(&new.slot) == Some(new.iteration)
+                {
+                    restarts.count += 1;
+                }
+            }
+            (Some(Object::Service(removed)), None) => drop(services.remove(&removed.id)),
+            _ => {}
+        }
+    }
+}
+
+/// The number of restarts of a service.
+pub(super) fn of(service: ServiceId) -> u64 {
+    SERVICES.lock().get(&service).map_or(0, |restarts| restarts.count)
+}
