@@ -32,12 +32,16 @@ mod joining;
 mod keys;
 #[path = "cluster/levels.rs"]
 mod levels;
+#[path = "cluster/log_drivers.rs"]
+mod log_drivers;
 #[path = "cluster/losses.rs"]
 mod losses;
 #[path = "cluster/many.rs"]
 mod many;
 #[path = "cluster/members.rs"]
 mod members;
+#[path = "cluster/monitoring.rs"]
+mod monitoring;
 #[path = "common/needs.rs"]
 mod needs;
 #[path = "cluster/network.rs"]
@@ -56,6 +60,8 @@ mod rolling;
 mod rollouts;
 #[path = "cluster/strain.rs"]
 mod strain;
+#[path = "cluster/traefik.rs"]
+mod traefik;
 #[path = "cluster/volumes.rs"]
 mod volumes;
 
@@ -102,6 +108,31 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a daemon dies anywhere while a cluster forms",
         Start::Hosts(2),
         crashes::a_cluster_forms_although_a_daemon_dies,
+    ),
+    (
+        "Prometheus alerts when a service is down",
+        Start::Cluster(1, 1),
+        monitoring::prometheus_alerts_when_a_service_is_down,
+    ),
+    (
+        "a panic of the agent ends the daemon",
+        Start::Cluster(1, 0),
+        monitoring::a_panic_of_the_agent_ends_the_daemon,
+    ),
+    (
+        "the version names the commit",
+        Start::Cluster(1, 0),
+        monitoring::the_version_names_the_commit,
+    ),
+    (
+        "receivers of logs get the fields of Docker",
+        Start::Cluster(1, 0),
+        log_drivers::receivers_get_the_fields_of_docker,
+    ),
+    (
+        traefik::SCENARIO,
+        Start::Cluster(1, 1),
+        traefik::an_update_loses_no_request,
     ),
     (
         "managers are promoted and demoted",
@@ -436,7 +467,8 @@ fn main() -> ExitCode {
             let ended = bed.end();
             outcome.and(ended)
         });
-        trial.with_ignored_flag(!can_run || BEFORE_A_RELEASE.contains(name))
+        let lacks_program = *name == traefik::SCENARIO && traefik::program().is_none();
+        trial.with_ignored_flag(!can_run || lacks_program || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }
