@@ -93,3 +93,17 @@ impl fmt::Display for Level {
         self.0.fmt(f)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_raised_with_each_level() {
+        assert_eq!(
+            env!("CARGO_PKG_VERSION_MINOR"),
+            Level::OURS.to_string(),
+            "operators tell releases apart by their version: set it to 0.LEVEL.0 in Cargo.toml"
+        );
+    }
+}
