@@ -22,7 +22,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         };
         // Another property checks preemptions.
         let makes_room = after.status.error.starts_with("preempted by ");
-        let moves = before.moving > 0 && service.spec.leaves_first(&after.spec);
+        let moves = after.moving > 0 && service.spec.leaves_first(&after.spec);
         if !makes_room
             && !moves
             && service.is_current(after)

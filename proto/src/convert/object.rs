@@ -25,7 +25,7 @@ impl From<m::Meta> for w::Meta {
     }
 }
 
-fn meta(x: Option<w::Meta>) -> m::Meta {
+pub(super) fn meta(x: Option<w::Meta>) -> m::Meta {
     let x = x.unwrap_or_default();
     m::Meta {
         version: x.version,

@@ -3,7 +3,7 @@
 use model::object as m;
 use model::spec::{NODE_VOLUMES_MAX, VolumeScope, check_name};
 
-use super::{WireError, need, parse};
+use super::{WireError, parse};
 use crate::types as w;
 
 impl From<&m::Volume> for w::Volume {
@@ -35,7 +35,7 @@ impl TryFrom<w::Volume> for m::Volume {
                 w::VolumeScope::Node => VolumeScope::Node,
             },
             role: v.role().into(),
-            meta: need(v.meta, "meta")?.into(),
+            meta: super::object::meta(v.meta),
             name: v.name,
             home: v.home.map(|node| parse(&node, "home")).transpose()?,
             epoch: v.epoch,
