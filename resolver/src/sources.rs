@@ -1,7 +1,7 @@
 //! Looks a name up in the file of hosts, and then at the name servers, as `hosts: files dns` does in glibc.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +20,10 @@ const WAIT_MIN: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Additional wait, so that the addresses of one IP version count if the server ignores the question for the other.
 const WAIT_MARGIN: Duration = Duration::from_millis(500);
+/// Time without an answer after which [`refusal`] checks whether a name server runs at all.
+const PROBE_AFTER: Duration = Duration::from_millis(50);
+/// A DNS question for the name servers of the root zone.
+const PROBE: &[u8] = &[0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
 
 /// Where names are looked up.
 pub(crate) struct NameSources {
@@ -74,6 +78,7 @@ impl NameSources {
         let servers = || config.name_servers().iter().take(SERVERS_MAX);
         for round in 0..rounds * servers().count() {
             let mut server = config.name_servers()[round % servers().count()].clone();
+            let address = SocketAddr::new(server.ip, self.port);
             server.connections.iter_mut().for_each(|c| c.port = self.port);
             let one =
                 ResolverConfig::from_parts(config.domain().cloned(), config.search().to_vec(), vec![server]);
@@ -81,8 +86,13 @@ impl NameSources {
                 .with_options(options.clone())
                 .build()
                 .map_err(io::Error::other)?;
-            let asked = resolver.lookup_ip(wanted.clone());
-            match tokio::time::timeout(options.timeout + WAIT_MARGIN, asked).await {
+            let asked =
+                tokio::time::timeout(options.timeout + WAIT_MARGIN, resolver.lookup_ip(wanted.clone()));
+            let answer = tokio::select! {
+                answer = asked => answer,
+                true = refusal(address) => continue,
+            };
+            match answer {
                 Ok(Ok(found)) => return Ok(found.iter().collect()),
                 Ok(Err(error)) if error.is_no_records_found() => return Ok(Vec::new()),
                 Ok(Err(_)) | Err(_) => {}
@@ -127,13 +137,35 @@ fn listed(hosts: &str, name: &str) -> Vec<IpAddr> {
     hosts.lines().filter_map(address).collect()
 }
 
+/// Whether the host of a name server reports that no server runs there. Hickory does not see this report, because its
+/// sockets are not connected, and would wait for the whole timeout.
+async fn refusal(server: SocketAddr) -> bool {
+    tokio::time::sleep(PROBE_AFTER).await;
+    let probe = async {
+        let socket = connected(server)?;
+        socket.set_nonblocking(true)?;
+        let socket = tokio::net::UdpSocket::from_std(socket)?;
+        socket.send(PROBE).await?;
+        socket.recv(&mut [0; 1]).await
+    };
+    probe
+        .await
+        .is_err_and(|e: io::Error| e.kind() == io::ErrorKind::ConnectionRefused)
+}
+
 /// Whether this host has a route to an address. This sends no packet.
 fn has_route(ip: IpAddr) -> bool {
-    let any: IpAddr = match ip {
-        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    connected(SocketAddr::new(ip, 9)).is_ok()
+}
+
+fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr = match to {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    UdpSocket::bind((any, 0)).is_ok_and(|socket| socket.connect((ip, 9)).is_ok())
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(to)?;
+    Ok(socket)
 }
 
 #[cfg(test)]
@@ -163,7 +195,7 @@ mod tests {
                     answer.add_answer(Record::from_rdata(query.name().clone(), 60, RData::A(A(own))));
                 }
                 answer.add_query(query);
-                socket.send_to(&answer.to_vec().unwrap(), from).unwrap();
+                let _ = socket.send_to(&answer.to_vec().unwrap(), from);
             }
         });
     }
@@ -188,12 +220,15 @@ mod tests {
         );
         let spare = format!("options timeout:1 attempts:5\n{silent}{two}");
         let dead = format!("options timeout:1 attempts:1\n{silent}");
+        // Without the report of the closed port, this would take longer than a lookup may below.
+        let closed = format!("options timeout:30\nnameserver 127.53.0.4\n{two}");
         let name = "my_db.corp.test";
         for (what, hosts, resolv_conf, name, want) in [
             ("a server", "", one, name, "127.53.0.1"),
             ("another server", "", two, name, "127.53.0.2"),
             ("a search domain", "", &search, "my_db", "127.53.0.1"),
             ("the first server is silent", "", &spare, name, "127.53.0.2"),
+            ("the first server does not run", "", &closed, name, "127.53.0.2"),
             ("all servers are silent", "", &dead, name, "no name server"),
             ("an unknown name", "", one, "web.corp.test", "has no address"),
             (
@@ -214,7 +249,9 @@ mod tests {
         ] {
             fs::write(&sources.hosts, hosts).unwrap();
             fs::write(&sources.resolv_conf, resolv_conf).unwrap();
-            let found = sources.lookup(name).await;
+            let found = tokio::time::timeout(Duration::from_secs(25), sources.lookup(name))
+                .await
+                .expect(what);
             let said = found.map_or_else(|e| e.to_string(), |all| all[0].to_string());
             assert!(said.contains(want), "{what}: {said}");
         }
