@@ -632,6 +632,7 @@ fn image_mounts(host: &mut Host) -> Result<(), Failed> {
         host.refused(&["create", "--mount", all, "--mount", mount, "web:v1"], &[why])?;
     }
     host.types("create --name part --mount type=image,src=web:v2,dst=/www,image-subpath=www web:v1 cat /www/index.html")?;
+    contains(&host.types("cp part:/www/index.html -")?, "v2")?;
     host.refused(&["rmi", "web:v2"], &["in use"])?;
     host.types("tag web:v1 web:v2")?;
     host.types("image prune --all --force")?;

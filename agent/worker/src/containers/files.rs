@@ -5,10 +5,11 @@ use std::sync::Arc;
 use model::object::Task;
 use model::{ServiceId, TaskId};
 use runtime::copy::{CopyError, RootFolder};
-use runtime::{ContainerState, MountConfig};
+use runtime::{ContainerConfig, ContainerState, MountConfig};
 
-use super::HostContainers;
 use super::create::random;
+use super::options::Moment;
+use super::{HostContainers, image_mounts};
 use crate::error_chain::chain;
 use crate::tasks::{HostFacts, TaskContext, container_config};
 
@@ -53,7 +54,15 @@ impl HostContainers {
         };
         let task = self.described(id).map_err(failed)?;
         let (mounts, lent) = self.lend_mounts(id, &task, write).map_err(failed)?;
-        let tree = runtime.mounted_tree(id, write, &mounts, task.spec.container.read_only)?;
+        let mut config = ContainerConfig {
+            mounts,
+            ..ContainerConfig::default()
+        };
+        if let Some(entry) = self.get(id) {
+            image_mounts::apply(self, &entry, &mut config, Moment::Start)
+                .map_err(|e| failed(e.to_string()))?;
+        }
+        let tree = runtime.mounted_tree(id, write, &config.mounts, task.spec.container.read_only)?;
         Ok((tree, Some(lent)))
     }
 
