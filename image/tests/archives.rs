@@ -13,10 +13,8 @@ use sha2::{Digest, Sha256};
 const FILE: tar::EntryType = tar::EntryType::Regular;
 const FOLDER: tar::EntryType = tar::EntryType::Directory;
 
-fn is_root() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    assert!(root, "this test needs root");
-    root
+fn need_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
 fn store() -> (tempfile::TempDir, ImageStore) {
@@ -161,9 +159,7 @@ fn count(dir: &tempfile::TempDir, folder: &str) -> usize {
 
 #[test]
 fn an_image_is_found_by_the_digest_of_its_manifest_and_of_its_index() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let mut layout = Layout::default();
     let manifest = layout.image("linux/amd64", &tar_of(&[(b"a", FILE, b"a", "")]));
@@ -184,9 +180,7 @@ fn an_image_is_found_by_the_digest_of_its_manifest_and_of_its_index() {
 
 #[test]
 fn each_host_gets_the_image_for_its_platform() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let layer = |text: &[u8]| tar_of(&[(b"a", FILE, text, "")]);
     let mut layout = Layout::default();
     let manifests: Vec<Value> = ["linux/arm64", "linux/amd64/v3", "linux/amd64", "linux/arm/v6"]
@@ -234,9 +228,7 @@ fn each_host_gets_the_image_for_its_platform() {
 
 #[test]
 fn an_archive_for_another_architecture_is_refused_unless_requested() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let mut layout = Layout::default();
     let image = layout.image("linux/arm64", &tar_of(&[(b"a", FILE, b"a", "")]));
@@ -250,9 +242,7 @@ fn an_archive_for_another_architecture_is_refused_unless_requested() {
 
 #[test]
 fn a_tag_without_a_repository_is_not_a_name() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     for (key, value, names, bare_tag) in [
         (REF_NAME, "1.36", &[][..], Some("1.36")),
         (REF_NAME, "V1-Final", &[], Some("V1-Final")),
@@ -277,9 +267,7 @@ fn a_tag_without_a_repository_is_not_a_name() {
 
 #[test]
 fn signatures_and_attestations_are_skipped() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let mut layout = Layout::default();
     let layer = tar_of(&[(b"a", FILE, b"a", "")]);
@@ -317,9 +305,7 @@ fn signatures_and_attestations_are_skipped() {
 
 #[test]
 fn names_may_have_any_bytes_and_absolute_names_stay_in_the_image() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let layer = tar_of(&[
         (b"/", FOLDER, b"", ""),
@@ -343,9 +329,7 @@ fn names_may_have_any_bytes_and_absolute_names_stay_in_the_image() {
 
 #[test]
 fn whiteouts_hide_files_of_lower_layers_only() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let opaque = |path: &Path| {
         let mut value = [0; 8];
         rustix::fs::lgetxattr(path, "trusted.overlay.opaque", &mut value).is_ok()
@@ -433,9 +417,7 @@ fn whiteouts_hide_files_of_lower_layers_only() {
 
 #[test]
 fn sparse_files_of_every_format_keep_their_content_and_their_holes() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("disk.img");
     let file = fs::File::create(&path).expect("a file");
@@ -493,9 +475,7 @@ impl Drop for Mounted {
 
 #[test]
 fn a_disk_without_extended_attributes_accepts_files_with_capabilities() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let dir = tempfile::tempdir().expect("a folder");
     let disk = Mounted::new(&dir, "ramfs", "mode=755");
     let store = ImageStore::open(&disk.0.join("store")).expect("a store");
@@ -516,9 +496,7 @@ fn a_disk_without_extended_attributes_accepts_files_with_capabilities() {
 
 #[test]
 fn a_load_on_a_full_disk_names_the_cause_and_leaves_nothing() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let dir = tempfile::tempdir().expect("a folder");
     let disk = Mounted::new(&dir, "tmpfs", "size=4m");
     let store = ImageStore::open(&disk.0.join("store")).expect("a store");
@@ -539,9 +517,7 @@ fn a_load_on_a_full_disk_names_the_cause_and_leaves_nothing() {
 
 #[test]
 fn a_load_that_fails_late_leaves_no_layer_and_no_name() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (dir, store) = store();
     let good = tar_of(&[(b"a", FILE, b"a", "")]);
     let bad = tar_of(&[(b"b", FILE, b"b", "")]);
@@ -612,9 +588,7 @@ fn the_error_tells_what_an_unsupported_file_is() {
 
 #[test]
 fn tars_that_two_programs_would_read_differently_are_refused() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (dir, store) = store();
     let pax = |records: &[u8], size: &[u8]| {
         let mut extension = tar::Header::new_ustar();
@@ -683,9 +657,7 @@ fn tars_that_two_programs_would_read_differently_are_refused() {
 
 #[test]
 fn a_saved_archive_loads_into_another_store_as_the_same_images() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let base = tar_of(&[(b"base", FILE, &[7; 100_000], "")]);
     let top = tar_of(&[(b"top", FILE, b"top", "")]);
@@ -725,9 +697,7 @@ fn a_saved_archive_loads_into_another_store_as_the_same_images() {
 
 #[test]
 fn an_imported_image_has_the_requested_changes_and_a_history() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let request = ImportRequest {
         reference: Some("rootfs:1".into()),
@@ -760,9 +730,7 @@ fn an_imported_image_has_the_requested_changes_and_a_history() {
 
 #[test]
 fn pruning_removes_images_without_a_name_and_frees_their_layers() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (dir, store) = store();
     let image = |text: &[u8]| saved(&tar_of(&[(b"a", FILE, text, "")]));
     let old = load(&store, &image(&[1; 1000])).remove(0).id;
@@ -799,9 +767,7 @@ fn pruning_removes_images_without_a_name_and_frees_their_layers() {
 
 #[test]
 fn layers_of_unusual_builders_are_unpacked() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let file = (&b"a"[..], FILE, &b"hi"[..], "");
     let mark = b"38 SCHILY.xattr.user.overlay.impure=y\n";
     let link = |name: &'static [u8], target| (name, tar::EntryType::Link, &b""[..], target);
@@ -833,9 +799,7 @@ fn layers_of_unusual_builders_are_unpacked() {
 #[test]
 fn archives_in_xz_and_bzip2_are_imported() {
     use base64::Engine;
-    if !is_root() {
-        return;
-    }
+    need_root();
     // Each is a tar with the file `a`.
     for packed in [
         "/Td6WFoAAATm1rRGAgAhAQwAAACPmEGc4Af/ADpdADCAM1AYaImC7aeAafrabh37Vt2UQ54+8kwGpJ1ipUzGTaqreU0GlzHZmgURzLZZUq5Si6W+mN8MlAAAAADCyAet9tWKdAABVoAQAAAAOth9+LHEZ/sCAAAAAARZWg==",

@@ -85,8 +85,7 @@ impl BuildHost for Fake {
 }
 
 impl Bed {
-    /// None if the test cannot run here.
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::tempdir().expect("a folder");
         let store = ImageStore::open(&dir.path().join("store")).expect("a store");
@@ -100,7 +99,7 @@ impl Bed {
             .file("conf/a.txt", "A")
             .file("conf/b.txt", "B")
             .file("conf/c.md", "C");
-        Some(bed)
+        bed
     }
 
     fn context(&self) -> PathBuf {
@@ -197,7 +196,7 @@ impl Built<'_> {
 
 #[test]
 fn files_go_where_docker_puts_them() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     bed.file("x/y/z", "Z").file("[odd]", "O");
     symlink("conf", bed.context().join("current")).expect("a link");
     symlink("conf/a.txt", bed.context().join("NEWEST")).expect("a link");
@@ -258,7 +257,7 @@ fn files_go_where_docker_puts_them() {
 
 #[test]
 fn owners_and_modes_are_applied_as_requested() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     bed.import("base", |root| {
         fs::create_dir(root.join("etc")).expect("a folder");
         fs::write(root.join("etc/passwd"), "root:x:0:0::/:\napp:x:7:8::/:\n").expect("users");
@@ -287,7 +286,7 @@ fn owners_and_modes_are_applied_as_requested() {
 
 #[test]
 fn a_new_target_folder_does_not_get_the_mode_of_the_source() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     fs::set_permissions(bed.context().join("conf"), fs::Permissions::from_mode(0o700)).expect("a mode");
     let built = bed
         .build("FROM scratch\nCOPY conf /a\nCOPY --chown=5 conf/ /b/\nCOPY --chmod=750 conf /c\nCOPY . /d");
@@ -304,7 +303,7 @@ fn a_new_target_folder_does_not_get_the_mode_of_the_source() {
 
 #[test]
 fn links_of_the_image_are_followed_inside_it() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let outside = bed.dir.path().join("outside");
     fs::create_dir(&outside).expect("a folder");
     bed.import("distro", |root| {
@@ -357,7 +356,7 @@ fn links_of_the_image_are_followed_inside_it() {
 
 #[test]
 fn archives_are_unpacked_by_add_only() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let inner = bed.dir.path().join("inner");
     fs::create_dir_all(inner.join("etc")).expect("folders");
     fs::write(inner.join("etc/x"), "X").expect("a file");
@@ -385,7 +384,7 @@ fn archives_are_unpacked_by_add_only() {
 
 #[test]
 fn a_step_runs_again_only_if_its_inputs_changed() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let text = "FROM scratch\nCOPY conf /conf\nRUN write /made one\nCOPY app /app\nRUN write /last two";
     let first = bed.build(text).id;
     assert_eq!(bed.runs(), 2);
@@ -421,7 +420,7 @@ fn a_step_runs_again_only_if_its_inputs_changed() {
 
 #[test]
 fn commands_reach_the_ssh_agents_that_the_user_offers() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let offer = |r: &mut BuildRequest| r.ssh_agents = ["default".to_owned(), "work".to_owned()].into();
     let agents = || bed.host.agents.lock().expect("agents").clone();
     let text =
@@ -444,7 +443,7 @@ fn commands_reach_the_ssh_agents_that_the_user_offers() {
 
 #[test]
 fn files_of_a_repository_are_added() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let server = GitServer::start(bed.dir.path()).expect("this test needs git");
     let (address, first) = (format!("{}/shop", server.address), server.first.as_str());
     let built = bed.build(&format!(
@@ -479,9 +478,7 @@ fn files_of_a_repository_are_added() {
 
 #[test]
 fn the_same_files_and_time_give_the_same_image_on_every_host() {
-    let (Some(one), Some(two)) = (Bed::new(), Bed::new()) else {
-        return;
-    };
+    let (one, two) = (Bed::new(), Bed::new());
     let text = "FROM scratch\nWORKDIR /srv\nCOPY conf/*.txt ./conf/\nCOPY <<a /b/c/\nx\na\nCMD [\"x\"]";
     for bed in [&one, &two] {
         // The folder itself keeps the time of its last change.
@@ -507,7 +504,7 @@ fn the_same_files_and_time_give_the_same_image_on_every_host() {
 
 #[test]
 fn an_image_is_as_old_as_its_newest_step() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let before = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .expect("after 1970");
@@ -527,7 +524,7 @@ fn an_image_is_as_old_as_its_newest_step() {
 
 #[test]
 fn a_pull_build_checks_the_registry_for_a_newer_base() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     bed.import("own:1", |root| fs::write(root.join("x"), "x").expect("a file"));
     let newest = |r: &mut BuildRequest| r.pull = true;
     bed.try_build("FROM own:1", newest)
@@ -547,9 +544,7 @@ fn a_pull_build_checks_the_registry_for_a_newer_base() {
 
 #[test]
 fn a_layer_built_here_is_packed_when_another_host_asks() {
-    let (Some(one), Some(two)) = (Bed::new(), Bed::new()) else {
-        return;
-    };
+    let (one, two) = (Bed::new(), Bed::new());
     one.build("FROM scratch\nCOPY conf /conf\nCOPY app /app\nRUN write /made one;delete /conf/a.txt");
     let image =
         one.build("FROM scratch\nCOPY conf /conf\nCOPY app /app\nRUN write /made one;delete /conf/a.txt");
@@ -578,7 +573,7 @@ fn a_layer_built_here_is_packed_when_another_host_asks() {
 
 #[test]
 fn the_error_of_a_failed_command_has_its_last_lines() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let text = "FROM scratch\nRUN write /a b\nRUN fail 7\nRUN write /c d";
     let got = bed
         .try_build(text, |r| r.tags = vec!["x:1".into()])
@@ -602,7 +597,7 @@ fn the_error_of_a_failed_command_has_its_last_lines() {
 
 #[test]
 fn stages_are_built_side_by_side_and_their_history_is_kept() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let built = bed.build(
         "FROM scratch AS a\nRUN write /a 1\nFROM scratch AS b\nRUN write /b 2\nFROM a\nENV X=1\nCOPY --from=b /b /b\nRUN --mount=from=b,target=/m write /c 3\nCMD [\"x\"]",
     );
@@ -623,7 +618,7 @@ fn stages_are_built_side_by_side_and_their_history_is_kept() {
 
 #[test]
 fn dockerignore_applies_also_to_a_client_that_sends_all_files() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     bed.file(".dockerignore", "*.env\nconf\n!conf/a.txt")
         .file("key.env", "secret")
         .file("Dockerfile", "FROM scratch\nCOPY . /all");
@@ -636,7 +631,7 @@ fn dockerignore_applies_also_to_a_client_that_sends_all_files() {
 
 #[test]
 fn onbuild_instructions_of_the_base_are_executed() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     bed.try_build(
         "FROM scratch\nONBUILD COPY app /from-base\nONBUILD RUN write /x y",
         |r| r.tags = vec!["on:build".into()],
@@ -648,7 +643,7 @@ fn onbuild_instructions_of_the_base_are_executed() {
 
 #[test]
 fn a_config_alone_is_an_image() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let built = bed.build("FROM scratch\nCMD [\"x\"]");
     assert_eq!(built.layers(), 1);
     let config = bed.store.resolve(&built.id).expect("the image").config;
@@ -657,7 +652,7 @@ fn a_config_alone_is_an_image() {
 
 #[test]
 fn pruning_forgets_steps_and_keeps_images() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let text = "FROM scratch AS a\nRUN write /a 1\nFROM scratch\nCOPY --from=a /a /b";
     let built = bed.build(text);
     let layers = || {
@@ -678,7 +673,7 @@ fn pruning_forgets_steps_and_keeps_images() {
 
 #[test]
 fn copied_folders_keep_their_times() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
     let folder = fs::File::open(bed.context().join("conf")).expect("a folder");
     folder.set_modified(time).expect("a time");
@@ -689,7 +684,7 @@ fn copied_folders_keep_their_times() {
 
 #[test]
 fn a_folder_without_a_time_is_unpacked() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let mut header = tar::Header::new_ustar();
     header.set_entry_type(tar::EntryType::Directory);
     header.set_path("conf").expect("a name");
@@ -709,7 +704,7 @@ fn a_folder_without_a_time_is_unpacked() {
 
 #[test]
 fn steps_outlive_the_image_they_were_made_for() {
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let text = "FROM scratch\nCOPY app /app\nRUN write /made x";
     let first = bed.build(text).id;
     bed.store.remove(&first, true, &|_| false).expect("removed");
@@ -787,7 +782,7 @@ fn build_from<'b>(bed: &'b Bed, files: &[ClientFile]) -> Result<(Built<'b>, Vec<
 #[test]
 fn only_changed_files_of_a_context_are_sent_again() {
     use Content::{Folder, Link, Text};
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let first = [
         ("a", Text("1"), 1),
         ("d", Folder, 2),
@@ -881,7 +876,7 @@ fn only_changed_files_of_a_context_are_sent_again() {
 #[test]
 fn a_context_cannot_access_files_outside_of_it() {
     use Content::{Link, Text};
-    let Some(bed) = Bed::new() else { return };
+    let bed = Bed::new();
     let outside = Path::new("/tmp").join(format!("context-outside-{}", std::process::id()));
     fs::create_dir_all(&outside).expect("a folder");
     fs::write(outside.join("victim"), "whole").expect("a file");

@@ -54,17 +54,13 @@ fn config_of(layer: &[u8]) -> String {
     )
 }
 
-fn is_root() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    assert!(root, "this test needs root");
-    root
+fn need_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
 #[test]
 fn a_saved_image_is_loaded_named_and_removed() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let layer = tar_of(&[
         ("bin/a", FILE, b"hello", ""),
@@ -104,9 +100,7 @@ fn a_saved_image_is_loaded_named_and_removed() {
 
 #[test]
 fn hostile_layers_are_refused_and_leave_nothing() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (dir, store) = store();
     let outside = dir.path().join("outside");
     fs::create_dir(&outside).expect("a folder");

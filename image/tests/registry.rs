@@ -22,10 +22,8 @@ use server::{Fault, Gate, Server, digest};
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-fn is_root() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    assert!(root, "this test needs root");
-    root
+fn need_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
 fn store() -> (tempfile::TempDir, ImageStore) {
@@ -142,9 +140,7 @@ fn words(error: &RegistryError) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_pulled_once_and_found_by_name_and_digest() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (server, (_dir, store)) = (Server::start(Gate::Open), store());
     let image = publish(&server, "amd64", 300_000);
     let name = server.name("shop/web:1");
@@ -202,9 +198,7 @@ async fn an_image_is_pulled_once_and_found_by_name_and_digest() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_transfer_is_resumed() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let server = Server::start(Gate::Open);
     let image = publish(&server, "amd64", 900_000);
     let (_dir, store) = store();
@@ -225,9 +219,7 @@ async fn an_interrupted_transfer_is_resumed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_pull_does_not_fetch_complete_layers_again() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let server = Server::start(Gate::Open);
     let image = publish(&server, "amd64", 900_000);
     let (dir, store) = store();
@@ -253,9 +245,7 @@ async fn a_repeated_pull_does_not_fetch_complete_layers_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logins_are_sent_only_to_the_registry() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     for gate in [Gate::Basic, Gate::Token] {
         let (server, elsewhere) = (Server::start(gate.clone()), Server::start(Gate::Open));
         let image = publish(&server, "amd64", 1_000);
@@ -308,9 +298,7 @@ async fn logins_are_sent_only_to_the_registry() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_waits_as_long_as_a_busy_registry_requests() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (server, (_dir, store)) = (Server::start(Gate::Open), store());
     publish(&server, "amd64", 1_000);
     server.fault(
@@ -330,9 +318,7 @@ async fn a_pull_waits_as_long_as_a_busy_registry_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_failure_has_its_own_message_and_leaves_nothing() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let server = Server::start(Gate::Open);
     let image = publish(&server, "amd64", 1_000);
     let bad = |text: &str| server.manifest("shop/bad", &digest(text.as_bytes())[7..15], MANIFEST, text);
@@ -406,9 +392,7 @@ async fn each_failure_has_its_own_message_and_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_image_for_this_platform_is_pulled_unless_another_is_requested() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let server = Server::start(Gate::Open);
     let other = publish(&server, "riscv64", 1_000);
     let (_dir, store) = store();
@@ -492,9 +476,7 @@ fn image_architecture() -> &'static str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_is_tried_first_and_may_lack_images() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (own, mirror) = (Server::start(Gate::Open), Server::start(Gate::Open));
     let image = publish(&own, "amd64", 1_000);
     publish(&mirror, "amd64", 1_000);
@@ -521,9 +503,7 @@ async fn a_mirror_is_tried_first_and_may_lack_images() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pushed_image_is_pulled_with_the_same_digest() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let server = Server::start(Gate::Token);
     let (_dir, store) = store();
     let tar = layer("bin/a", &noise(500_000));

@@ -55,10 +55,8 @@ fn saved(layers: &[&[u8]], extra: &str, tag: &str) -> (String, Vec<u8>) {
     (config, archive)
 }
 
-fn is_root() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    assert!(root, "this test needs root");
-    root
+fn need_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
 /// Returns incompressible bytes.
@@ -93,9 +91,7 @@ fn packed(store: &ImageStore, diff_id: &str) -> Vec<u8> {
 
 #[test]
 fn an_image_goes_from_store_to_store_and_stays_the_same() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let ((dir_a, a), (_dir_b, b), (_dir_c, c)) = (store(), store(), store());
     let (low, high) = (
         tar_of(&[("etc/low", &noise(700_000)), ("bin/x", b"old")]),
@@ -147,9 +143,7 @@ fn an_image_goes_from_store_to_store_and_stays_the_same() {
 
 #[test]
 fn wrong_layer_content_is_refused_and_leaves_nothing() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir_a, a) = store();
     let (layer, other) = (
         tar_of(&[("f", &noise(300_000))]),
@@ -200,9 +194,7 @@ fn wrong_layer_content_is_refused_and_leaves_nothing() {
 
 #[test]
 fn a_large_file_of_zeros_is_taken() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (dir, store) = store();
     const SIZE: u64 = 300 << 20;
     let mut header = tar::Header::new_gnu();
@@ -259,9 +251,7 @@ fn a_digest_cannot_be_used_as_a_path() {
 
 #[test]
 fn packed_layers_live_as_long_as_their_layers() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (dir, store) = store();
     let (shared, own) = (tar_of(&[("s", b"s")]), tar_of(&[("o", b"o")]));
     for (layers, tag) in [
@@ -299,9 +289,7 @@ fn packed_layers_live_as_long_as_their_layers() {
 
 #[test]
 fn a_name_with_a_digest_means_the_image_of_the_digest() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let (old, new) = (tar_of(&[("v", b"1")]), tar_of(&[("v", b"2")]));
     let mut ids = Vec::new();
@@ -338,9 +326,7 @@ fn a_name_with_a_digest_means_the_image_of_the_digest() {
 
 #[test]
 fn every_change_of_the_store_is_notified_and_counted() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (_dir, store) = store();
     let told = Arc::new(AtomicUsize::new(0));
     let counter = told.clone();
@@ -371,9 +357,7 @@ fn every_change_of_the_store_is_notified_and_counted() {
 
 #[test]
 fn old_unused_leftovers_of_transfers_are_removed() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let ((_dir_a, a), (dir_b, b)) = (store(), store());
     let (kept_layer, left) = (tar_of(&[("a", b"kept")]), tar_of(&[("a", b"left")]));
     let (_, archive) = saved(&[&kept_layer], "", "demo/kept:1");

@@ -99,7 +99,7 @@ fn hears(namespace: &Path) -> UdpSocket {
 
 #[test]
 fn packets_of_an_encrypted_network_never_leave_a_host_unencrypted() {
-    let Some(bed) = Bed::new(3) else { return };
+    let bed = Bed::new(3);
     // Host, container, network. The first two containers are in an encrypted network, the others are not.
     let all = [(1, 2, ENCRYPTED), (2, 3, ENCRYPTED), (1, 4, 1), (2, 5, 1)];
     let spaces: Vec<PathBuf> = (all.iter().zip(["a", "b", "c", "d"]))
@@ -155,7 +155,7 @@ fn packets_of_an_encrypted_network_never_leave_a_host_unencrypted() {
 
 #[test]
 fn unencrypted_packets_for_an_encrypted_network_are_dropped() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, ENCRYPTED), (2, 3, ENCRYPTED), (1, 4, 1), (2, 5, 1)];
     let spaces: Vec<PathBuf> = (all.iter().zip(["a", "b", "c", "d"]))
         .map(|((host, container, _), name)| bed.attach(*host, name, *container))
@@ -207,7 +207,7 @@ fn unencrypted_packets_for_an_encrypted_network_are_dropped() {
 
 #[test]
 fn a_host_without_a_known_key_gets_no_packets_and_a_new_key_works() {
-    let Some(mut bed) = Bed::new(2) else { return };
+    let mut bed = Bed::new(2);
     let all = [(1, 2, ENCRYPTED), (2, 3, ENCRYPTED)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     serve(&b, "the-secret");
@@ -277,7 +277,7 @@ fn a_host_without_a_known_key_gets_no_packets_and_a_new_key_works() {
 
 #[test]
 fn hosts_answer_probes_on_each_path_also_without_a_daemon() {
-    let Some(mut bed) = Bed::new(3) else { return };
+    let mut bed = Bed::new(3);
     let all = [(1, 2, ENCRYPTED), (2, 3, ENCRYPTED), (3, 4, 1)];
     apply(&bed, &all, &keys(&bed));
     let probe = |host: u8, encrypted, large| Probe {
@@ -330,7 +330,7 @@ fn within(limit: Duration, works: impl Fn() -> bool) {
 
 #[test]
 fn large_transfers_arrive_unchanged() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, ENCRYPTED), (2, 3, ENCRYPTED)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     apply(&bed, &all, &keys(&bed));

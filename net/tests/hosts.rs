@@ -22,7 +22,7 @@ use net::{
 
 #[test]
 fn containers_reach_their_networks_on_other_hosts_and_see_the_real_clients() {
-    let Some(mut bed) = Bed::new(3) else { return };
+    let mut bed = Bed::new(3);
     // Host, container, network.
     let all = [(1, 2, 1), (2, 3, 1), (2, 4, 2), (1, 5, 2)];
     let names = ["a", "b", "c", "d"];
@@ -114,7 +114,7 @@ fn containers_reach_their_networks_on_other_hosts_and_see_the_real_clients() {
 /// Needs Linux 6.6 and two CPUs.
 #[test]
 fn both_directions_of_a_connection_use_the_same_flow_between_hosts() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     serve(&b, "b");
@@ -134,7 +134,7 @@ fn both_directions_of_a_connection_use_the_same_flow_between_hosts() {
 
 #[test]
 fn large_packets_are_adapted_to_the_mtu_between_hosts() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     for host in 1..=2 {
@@ -161,7 +161,7 @@ fn large_packets_are_adapted_to_the_mtu_between_hosts() {
 
 #[test]
 fn a_path_with_a_smaller_mtu_than_its_ends_still_works() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     for (host, other) in [(1, 2), (2, 1)] {
@@ -180,7 +180,7 @@ fn large_answers_through_another_host_are_adapted_to_the_mtu() {
     const BYTES: usize = 8 << 20;
     // TCP tries smaller packets after it has lost a few large ones.
     const LIMIT: Duration = Duration::from_secs(20);
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(2, 3, 1)];
     let b = bed.attach(2, "b", 3);
     let listener = inside(&b, || TcpListener::bind(("::", PORT)).unwrap()).unwrap();
@@ -240,7 +240,7 @@ fn large_answers_through_another_host_are_adapted_to_the_mtu() {
 
 /// The MTU of an interface, from the output of ip(8).
 fn size_of(namespace: &Path, interface: &str) -> Option<u32> {
-    let said = ip_says(namespace, &format!("link show {interface}"))?;
+    let said = ip_says(namespace, &format!("link show {interface}"));
     let mut words = said.split_whitespace().skip_while(|word| *word != "mtu");
     words.nth(1)?.parse().ok()
 }
@@ -273,9 +273,7 @@ fn send_whole(from: &Path, to: &Path, address: IpAddr, bytes: usize) -> std::io:
 
 #[test]
 fn containers_use_the_mtu_of_the_network_between_hosts() {
-    let Some(bed) = Bed::sized(&[9000, 9000]) else {
-        return;
-    };
+    let bed = Bed::sized(&[9000, 9000]);
     let all = [(1, 2, 1), (2, 3, 1)];
     let repair = |mtu: u32| {
         for host in 1..=2 {
@@ -290,7 +288,7 @@ fn containers_use_the_mtu_of_the_network_between_hosts() {
         bed.apply(host, &wanted(host, 2, &all));
     }
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
-    let size = |of: &Path| size_of(of, "eth0").unwrap_or(8950);
+    let size = |of: &Path| size_of(of, "eth0").unwrap();
     assert_eq!([&a, &b].map(|of| size(of)), [8950; 2]);
     for (ip, _) in FAMILIES {
         assert!(send_whole(&a, &b, ip(3), 8900).unwrap(), "{}", ip(3));
@@ -303,9 +301,7 @@ fn containers_use_the_mtu_of_the_network_between_hosts() {
         "link add world mtu 1500 type veth peer name world mtu 9000 netns {}",
         world.display()
     );
-    if ip_says(&host, &link).is_none() {
-        return bed.end();
-    }
+    ip_says(&host, &link);
     for (space, last) in [(&host, 1), (&world, 2)] {
         ip_says(space, "link set world up");
         ip_says(space, &format!("address add 198.51.100.{last}/24 dev world"));
@@ -340,9 +336,7 @@ fn containers_use_the_mtu_of_the_network_between_hosts() {
 
 #[test]
 fn hosts_with_jumbo_frames_reach_hosts_without() {
-    let Some(bed) = Bed::sized(&[9000, 1500]) else {
-        return;
-    };
+    let bed = Bed::sized(&[9000, 1500]);
     let all = [(1, 2, 1), (2, 3, 1)];
     for host in 1..=2 {
         // Virtual links carry packets of any size. This setting makes them split packets as a real network card does.
@@ -375,9 +369,7 @@ fn hosts_with_jumbo_frames_reach_hosts_without() {
 
 #[test]
 fn encrypted_networks_use_the_mtu_between_hosts() {
-    let Some(bed) = Bed::sized(&[9000, 9000, 1500]) else {
-        return;
-    };
+    let bed = Bed::sized(&[9000, 9000, 1500]);
     let all = [(1, 2, ENCRYPTED), (2, 3, ENCRYPTED), (3, 4, ENCRYPTED)];
     let key = |plane: &net::Dataplane| bed.runtime.block_on(plane.key()).unwrap();
     let keys: BTreeMap<Ipv4Addr, net::Key> = (1..)
@@ -412,9 +404,7 @@ fn encrypted_networks_use_the_mtu_between_hosts() {
     }
     for (mtu, size) in [(1500, 1390), (9000, 8890)] {
         let host = bed.lan.namespace(1);
-        if ip_says(&host, &format!("link set eth0 mtu {mtu}")).is_none() {
-            break;
-        }
+        ip_says(&host, &format!("link set eth0 mtu {mtu}"));
         let repaired = bed.runtime.block_on(bed.planes[0].repair()).unwrap();
         assert_eq!(repaired.changed, 0);
         let plane = bed.dir.path().join("h1/dataplane");
@@ -452,7 +442,7 @@ fn a_container_uses_its_own_address_in_each_of_its_networks() {
 }
 
 fn speaks_as_a_member(ip: fn(u8, u8) -> IpAddr, host_ip: fn(u8) -> IpAddr) {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let both = bed.attach_in(1, "both", &[ip(0, 2), ip(1, 2)], true);
     serve(&bed.attach_in(2, "a", &[ip(0, 3)], false), "a");
     serve(&bed.attach_in(2, "b", &[ip(1, 3)], false), "b");
@@ -564,7 +554,7 @@ fn forged(from: (Ipv4Addr, Ipv4Addr), to: (Ipv4Addr, Ipv4Addr), number: u32) -> 
 
 #[test]
 fn vxlan_packets_are_accepted_only_from_hosts_of_the_cluster() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let a = bed.attach(1, "a", 2);
     bed.attach(2, "b", 3);
@@ -605,7 +595,7 @@ fn vxlan_packets_are_accepted_only_from_hosts_of_the_cluster() {
 
 #[test]
 fn changes_of_other_programs_are_repaired_and_counted() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     serve(&a, "a");
@@ -654,7 +644,7 @@ fn inner_address(plane: &Path) -> Ipv4Addr {
 
 #[test]
 fn a_port_published_on_one_address_is_open_only_there() {
-    let Some(bed) = Bed::new(1) else { return };
+    let bed = Bed::new(1);
     let a = bed.attach(1, "a", 2);
     serve(&a, "a");
     let (host, client) = (bed.lan.namespace(1), bed.lan.namespace(2));
@@ -700,7 +690,7 @@ fn a_port_published_on_one_address_is_open_only_there() {
 
 #[test]
 fn open_connections_are_found_until_they_are_closed() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     serve(&b, "b");
@@ -746,7 +736,7 @@ fn open_connections_are_found_until_they_are_closed() {
 
 #[test]
 fn udp_flows_follow_a_change_of_their_virtual_address() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 4, 1), (2, 5, 1)];
     let a = bed.attach(1, "a", 2);
     serve_udp(&bed.attach(2, "b", 4), "b");
@@ -778,7 +768,7 @@ fn udp_flows_follow_a_change_of_their_virtual_address() {
 /// not matter whether the port was closed before, had no backend, or was used by a program of the host.
 #[test]
 fn udp_flows_follow_a_change_of_their_published_port() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     bed.attach(1, "a", 2);
     serve_udp(&bed.attach(2, "b", 3), "b");
@@ -827,7 +817,7 @@ fn udp_flows_follow_a_change_of_their_published_port() {
 
 #[test]
 fn datagrams_of_containers_reach_no_port_for_the_traffic_between_hosts() {
-    let Some(bed) = Bed::new(1) else { return };
+    let bed = Bed::new(1);
     let a = bed.attach(1, "a", 2);
     // Without other hosts the ports are free, so the test can listen there.
     let mut alone = wanted(1, 1, &[(1, 2, 1)]);
@@ -853,7 +843,7 @@ fn datagrams_of_containers_reach_no_port_for_the_traffic_between_hosts() {
 /// Containers reach hosts, but neither the ports for traffic between hosts nor link-local services of the host.
 #[test]
 fn containers_do_not_reach_services_that_are_only_for_hosts() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let (guarded, open) = (2377, 2400);
     let a = bed.attach(1, "a", 2);
     let mut first = wanted(1, 2, &[(1, 2, 1)]);
@@ -867,7 +857,7 @@ fn containers_do_not_reach_services_that_are_only_for_hosts() {
         }
     }
     let cloud = Ipv4Addr::new(169, 254, 169, 254);
-    let has_cloud = ip_says(&bed.lan.namespace(1), "address add 169.254.169.254/32 dev lo").is_some();
+    ip_says(&bed.lan.namespace(1), "address add 169.254.169.254/32 dev lo");
     let reaches = |to: IpAddr, port: u16| {
         let to = SocketAddr::from((to, port));
         inside(&a, || {
@@ -886,7 +876,7 @@ fn containers_do_not_reach_services_that_are_only_for_hosts() {
             "{host}"
         );
     }
-    assert!(!has_cloud || !reaches(cloud.into(), open));
+    assert!(!reaches(cloud.into(), open));
     drop(listeners);
     bed.end();
 }
@@ -894,7 +884,7 @@ fn containers_do_not_reach_services_that_are_only_for_hosts() {
 /// Finding F23: a published port takes no port from a program of the host, and such a program takes no published port.
 #[test]
 fn published_ports_and_programs_of_the_host_take_no_port_from_each_other() {
-    let Some(mut bed) = Bed::new(2) else { return };
+    let mut bed = Bed::new(2);
     serve(&bed.attach(2, "b", 3), "b");
     let (first, second) = (wanted(1, 2, &[(2, 3, 1)]), wanted(2, 2, &[(2, 3, 1)]));
     let (host, client) = (bed.lan.namespace(1), bed.lan.namespace(3));
@@ -1026,7 +1016,7 @@ fn open(namespace: &Path, address: IpAddr, port: u16) -> impl FnMut() -> std::io
 
 #[test]
 fn connections_to_a_lost_container_are_reset() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     // The port is published for container 3.
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
@@ -1056,7 +1046,7 @@ fn connections_to_a_lost_container_are_reset() {
 /// removed after a loss.
 #[test]
 fn connections_to_a_container_that_is_back_last() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(2, 3, 1)];
     echo(&bed.attach(2, "b", 3));
     bed.apply(2, &wanted(2, 2, &all));
@@ -1076,7 +1066,7 @@ fn connections_to_a_container_that_is_back_last() {
 /// later client with the same port.
 #[test]
 fn connections_that_a_lost_container_never_answered_are_led_to_another() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let silent = bed.attach(2, "b", 3);
     serve(&bed.attach(2, "c", 4), "c");
     let led_to = |last: u8| {
@@ -1092,9 +1082,7 @@ fn connections_that_a_lost_container_never_answered_are_led_to_another() {
             bed.apply(host, &wanted);
         }
     };
-    if ip_says(&silent, "link set eth0 down").is_none() {
-        return bed.end();
-    }
+    ip_says(&silent, "link set eth0 down");
     let client = bed.lan.namespace(3);
     for (_, host_ip) in FAMILIES {
         led_to(3);
@@ -1124,7 +1112,7 @@ fn connections_that_a_lost_container_never_answered_are_led_to_another() {
 /// A host may have routes for marked packets. Packets from the dataplane must not match them.
 #[test]
 fn a_connection_leaves_the_dataplane_without_a_mark() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1), (2, 4, 1)];
     let a = bed.attach(1, "a", 2);
     for (id, last) in [("b", 3), ("c", 4)] {
@@ -1147,7 +1135,7 @@ fn a_connection_leaves_the_dataplane_without_a_mark() {
 
 #[test]
 fn a_container_cannot_send_from_the_address_of_another() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1), (1, 4, 1), (1, 5, 2)];
     let spaces = [(1, "a", 2), (2, "b", 3), (1, "c", 4), (1, "d", 5)].map(|(h, id, n)| bed.attach(h, id, n));
     for host in 1..=2 {
@@ -1165,9 +1153,7 @@ fn a_container_cannot_send_from_the_address_of_another() {
             (&spaces[0], host_ip(1), false),
             (&spaces[3], ip(2), false),
         ] {
-            if !give(from, source) {
-                continue;
-            }
+            give(from, source);
             inside(from, || {
                 let socket = UdpSocket::bind((source, 0)).unwrap();
                 let _ = socket.send_to(b"who", (ip(3), 9));
@@ -1180,23 +1166,23 @@ fn a_container_cannot_send_from_the_address_of_another() {
     bed.end();
 }
 
-/// Adds an address to a container, as its root user could. Returns false if there is no ip(8).
-fn give(namespace: &Path, address: IpAddr) -> bool {
+/// Adds an address to a container, as its root user could.
+fn give(namespace: &Path, address: IpAddr) {
     let (bits, nodad) = if address.is_ipv4() {
         (32, "")
     } else {
         (128, " nodad")
     };
     let line = format!("address replace {address}/{bits} dev eth0{nodad}");
-    ip_says(namespace, &line).is_some()
+    ip_says(namespace, &line);
 }
 
 /// Runs ip(8) in a namespace, and returns its output.
-fn ip_says(namespace: &Path, line: &str) -> Option<String> {
+fn ip_says(namespace: &Path, line: &str) -> String {
     let run = || std::process::Command::new("ip").args(line.split(' ')).output();
     let said = inside(namespace, run).unwrap().expect("this test needs ip(8)");
     assert!(said.status.success(), "{line}: {said:?}");
-    Some(String::from_utf8(said.stdout).unwrap())
+    String::from_utf8(said.stdout).unwrap()
 }
 
 /// Reads an IPv6 setting of a namespace.
@@ -1207,7 +1193,7 @@ fn setting(namespace: &Path, path: &str) -> String {
 
 #[test]
 fn a_host_forwards_ipv6_only_when_needed_and_still_accepts_its_router() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let host = bed.lan.namespace(1);
     let a = bed.attach_in(1, "a", &[ip(2)], false);
     let told = |path: &str| setting(&host, path);
@@ -1287,7 +1273,7 @@ fn serve_proxied(namespace: &Path, name: &'static str) {
 
 #[test]
 fn a_port_with_the_proxy_protocol_tells_backends_the_clients_address() {
-    let Some(bed) = Bed::new(3) else { return };
+    let bed = Bed::new(3);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     serve_proxied(&a, "a");
@@ -1384,7 +1370,7 @@ fn a_port_with_the_proxy_protocol_tells_backends_the_clients_address() {
 
 #[test]
 fn a_container_reaches_itself_through_its_virtual_address_and_an_empty_one_refuses() {
-    let Some(bed) = Bed::new(1) else { return };
+    let bed = Bed::new(1);
     let (host, client) = (bed.lan.namespace(1), bed.lan.namespace(2));
     let b = bed.attach(1, "b", 3);
     serve(&b, "b");
@@ -1422,7 +1408,7 @@ fn a_container_reaches_itself_through_its_virtual_address_and_an_empty_one_refus
 
 #[test]
 fn containers_have_ipv6_although_their_host_has_disabled_it() {
-    let Some(bed) = Bed::new(2) else { return };
+    let bed = Bed::new(2);
     let host = bed.lan.namespace(1);
     let off = || std::fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1");
     inside(&host, off).unwrap().unwrap();
@@ -1451,7 +1437,7 @@ fn containers_have_ipv6_although_their_host_has_disabled_it() {
 
 #[test]
 fn an_outdated_or_incomplete_device_is_replaced() {
-    let Some(mut bed) = Bed::new(2) else { return };
+    let mut bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 3, 1)];
     let (a, b) = (bed.attach(1, "a", 2), bed.attach(2, "b", 3));
     serve(&a, "a");

@@ -92,7 +92,7 @@ struct Bed {
 }
 
 impl Bed {
-    async fn new(name: &'static str) -> Option<Self> {
+    async fn new(name: &'static str) -> Self {
         assert!(rustix::process::geteuid().is_root(), "this test needs root");
         // The test harness names each thread after its test.
         begins(std::thread::current().name().unwrap_or(name));
@@ -100,7 +100,7 @@ impl Bed {
         let plane = Dataplane::open(Self::config(name, dir.path()))
             .await
             .expect("a dataplane");
-        Some(Self { plane, dir, name })
+        Self { plane, dir, name }
     }
 
     fn config(name: &str, dir: &Path) -> DataplaneConfig {
@@ -172,7 +172,7 @@ fn wanted(port: u16) -> Wanted {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_of_a_network_reach_each_other_by_address_name_and_port_and_no_others() {
-    let Some(bed) = Bed::new("tst1").await else { return };
+    let bed = Bed::new("tst1").await;
     let (a, b, c) = (
         bed.attach("a", ip(2)).await,
         bed.attach("b", ip(3)).await,
@@ -233,7 +233,7 @@ async fn containers_of_a_network_reach_each_other_by_address_name_and_port_and_n
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_containers_own_name_server_is_asked_from_its_namespace() {
-    let Some(bed) = Bed::new("tst8").await else { return };
+    let bed = Bed::new("tst8").await;
     let elsewhere = Ipv4Addr::new(192, 0, 2, 7);
     let server = bed.attach("b", ip(3)).await;
     let at: SocketAddr = (ip(3), 53).into();
@@ -262,7 +262,7 @@ async fn a_containers_own_name_server_is_asked_from_its_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_interrupt_no_connection() {
-    let Some(bed) = Bed::new("tst2").await else { return };
+    let bed = Bed::new("tst2").await;
     let (a, b) = (bed.attach("a", ip(2)).await, bed.attach("b", ip(3)).await);
     bed.plane.apply(wanted(18_092)).await.expect("apply");
     serve(&a, "a", 8080);
@@ -301,7 +301,7 @@ async fn changes_interrupt_no_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_are_spread_evenly_over_any_number_of_backends() {
     const MOST: u8 = 100;
-    let Some(bed) = Bed::new("tst5").await else { return };
+    let bed = Bed::new("tst5").await;
     let address = |address| EndpointAddress {
         address,
         subnets: Vec::new(),
@@ -369,7 +369,7 @@ async fn connections_are_spread_evenly_over_any_number_of_backends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_configured_cpus_carry_the_packets() {
-    let Some(bed) = Bed::new("tst4").await else { return };
+    let bed = Bed::new("tst4").await;
     let steered = |bed: &Bed| {
         let inner = bed.dir.path().join("dataplane");
         let mask = within(&inner, || {
@@ -403,7 +403,7 @@ async fn a_dataplane_is_adopted_after_a_restart_and_removed_completely() {
             links.contains(&format!("rs-{name}")),
         )
     };
-    let Some(bed) = Bed::new("tst3").await else { return };
+    let bed = Bed::new("tst3").await;
     let a = bed.attach("a", ip(2)).await;
     bed.plane.apply(wanted(18_093)).await.expect("apply");
     serve(&a, "a", 8080);
@@ -522,7 +522,7 @@ fn links_of_a_test_lan_lose_packets_in_one_direction_in_both_or_completely() {
 /// removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_dataplane_is_made_again() {
-    let Some(bed) = Bed::new("tst7").await else { return };
+    let bed = Bed::new("tst7").await;
     let mut only_a = wanted(18_097);
     only_a.ports.insert((Protocol::Tcp, 18_097), vec![(ip(2), 8080)]);
     let answers = || ask(([127, 0, 0, 1], 18_097)).is_ok_and(|text| text.starts_with('a'));
@@ -611,7 +611,7 @@ fn change(wanted: &mut Wanted, numbers: &mut Numbers) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_any_sequence_of_changes_the_kernel_has_the_wanted_state() {
-    let Some(bed) = Bed::new("tst8").await else { return };
+    let bed = Bed::new("tst8").await;
     let (mut wanted, mut numbers) = (Wanted::default(), Numbers(1));
     for step in 0..1_000 {
         for _ in 0..=numbers.below(4) {

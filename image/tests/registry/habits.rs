@@ -6,7 +6,7 @@ use image::{PruneRequest, Registries, RegistryError, RegistrySettings};
 use serde_json::{Value, json};
 
 use super::server::{Fault, Gate, Server};
-use super::{INDEX, image_architecture, is_root, publish, pull, quiet, request, store, user, words};
+use super::{INDEX, image_architecture, need_root, publish, pull, quiet, request, store, user, words};
 
 /// Publishes an index as `shop/web:1`, and returns its digest.
 fn index(server: &Server, entries: &[Value]) -> String {
@@ -27,9 +27,7 @@ fn manifest_gets(server: &Server) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_image_is_found_in_every_form_of_an_index() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let server = Server::start(Gate::Open);
     let (other, own) = (
         publish(&server, "s390x", 10),
@@ -77,9 +75,7 @@ async fn the_image_is_found_in_every_form_of_an_index() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_of_an_unchanged_image_fetches_no_manifest() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (server, (_dir, store)) = (Server::start(Gate::Open), store());
     let image = publish(&server, image_architecture(), 10);
     let inner = index(&server, &[entry(&image.manifest)]);
@@ -99,9 +95,7 @@ async fn a_pull_of_an_unchanged_image_fetches_no_manifest() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_saved_image_keeps_the_digest_of_its_registry_if_the_archive_proves_it() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (server, (_dir, first)) = (Server::start(Gate::Open), store());
     let image = publish(&server, image_architecture(), 10);
     let digest = index(&server, &[entry(&image.manifest)]);
@@ -130,9 +124,7 @@ async fn a_saved_image_keeps_the_digest_of_its_registry_if_the_archive_proves_it
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_that_is_down_is_asked_once() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     for status in [429, 502, 503] {
         let (own, mirror) = (Server::start(Gate::Open), Server::start(Gate::Open));
         publish(&own, image_architecture(), 10);
@@ -197,9 +189,7 @@ async fn a_host_behind_a_redirect_gets_a_token_of_its_own_and_never_the_login() 
 
 #[tokio::test]
 async fn a_registry_without_tls_and_without_a_port_is_at_port_80() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let _server = Server::start_at("127.0.80.1:80", Gate::Basic);
     let registries = Registries::new(RegistrySettings {
         plain_http: BTreeSet::from(["127.0.80.1".to_owned()]),

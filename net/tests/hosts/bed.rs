@@ -112,12 +112,12 @@ pub(crate) struct Bed {
 
 impl Bed {
     /// Makes the hosts 1 to `count` with dataplanes, and one more without.
-    pub(crate) fn new(count: u8) -> Option<Self> {
+    pub(crate) fn new(count: u8) -> Self {
         Self::sized(&vec![1500; count.into()])
     }
 
     /// Makes a host with a dataplane for each MTU, and one more with an MTU of 1500 and without a dataplane.
-    pub(crate) fn sized(sizes: &[u32]) -> Option<Self> {
+    pub(crate) fn sized(sizes: &[u32]) -> Self {
         assert!(rustix::process::geteuid().is_root(), "this test needs root");
         // The test harness names each thread after its test.
         begins(std::thread::current().name().unwrap_or("a test"));
@@ -139,7 +139,7 @@ impl Bed {
         for (host, _) in (1..).zip(sizes) {
             bed.planes.push(bed.open(host));
         }
-        Some(bed)
+        bed
     }
 
     pub(crate) fn open(&self, host: u8) -> Dataplane {

@@ -300,10 +300,8 @@ fn same(a: &Node, b: &Node, reference: &str) {
     );
 }
 
-fn is_root() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    assert!(root, "this test needs root");
-    root
+fn need_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
 /// Waits until a condition is true. After a time limit, the test fails with the text `what`.
@@ -318,9 +316,7 @@ async fn until(what: &str, so: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_layers_come_from_other_nodes_at_the_same_time() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     // No node sends anything before all three layers are requested.
     let barrier = Arc::new(Barrier::new(3));
     let nodes: Vec<Node> = (0..3)
@@ -342,9 +338,7 @@ async fn three_layers_come_from_other_nodes_at_the_same_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_node_continues_the_transfer_of_a_dead_one() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let first = Node::serving(Behaviour::Dies(2_000_000));
     let second = Node::serving(Behaviour::Late(first.counts.begun.clone()));
     let id = first.build("web:1", &[5_000_000]);
@@ -364,9 +358,7 @@ async fn another_node_continues_the_transfer_of_a_dead_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_sends_wrong_bytes_is_noticed_and_not_asked_again() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     for at in [0, 3, 7] {
         let liar = Node::serving(Behaviour::Lies(at));
         let honest = Node::serving(Behaviour::Late(liar.counts.begun.clone()));
@@ -402,9 +394,7 @@ async fn a_node_that_sends_wrong_bytes_is_noticed_and_not_asked_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_node_is_given_up_after_the_limit() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let silent = Node::serving(Behaviour::Silent);
     let second = Node::serving(Behaviour::Late(silent.counts.begun.clone()));
     let id = silent.build("web:1", &[100_000]);
@@ -418,9 +408,7 @@ async fn a_silent_node_is_given_up_after_the_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_tasks_fetch_an_image_once_and_images_share_layers() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let node = Node::serving(Behaviour::Honest);
     let id = node.build("web:1", &[3_000_000, 400_000]);
     // The first layer is the same in both images.
@@ -446,9 +434,7 @@ async fn ten_tasks_fetch_an_image_once_and_images_share_layers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_simultaneous_fetches_share_their_common_layer() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     struct Two(BTreeMap<String, ImageSources>);
     #[tonic::async_trait]
     impl ImageFinder for Two {
@@ -483,9 +469,7 @@ async fn two_simultaneous_fetches_share_their_common_layer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_image_is_an_error_and_a_digest_gives_no_name() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let (node, here) = (Node::serving(Behaviour::Honest), Node::new());
     let nobody = fetcher(&here, &Arc::default());
     assert_eq!(
@@ -543,9 +527,7 @@ async fn a_missing_image_is_an_error_and_a_digest_gives_no_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fetch_without_waiting_callers_ends_and_leaves_no_files() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let node = Node::serving(Behaviour::Silent);
     let id = node.build("web:1", &[100_000]);
     let (here, manager) = (Node::new(), manager(&id, &[&node]));
@@ -560,9 +542,7 @@ async fn a_fetch_without_waiting_callers_ends_and_leaves_no_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_serves_eight_transfers_and_the_ninth_waits() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let node = Node::new();
     let id = node.build("web:1", &[12_000_000]);
     let listener = tokio::net::UnixListener::bind(node.socket()).expect("a socket");
@@ -613,9 +593,7 @@ async fn a_node_serves_eight_transfers_and_the_ninth_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_requests_are_refused() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let node = Node::serving(Behaviour::Honest);
     let id = node.build("web:1", &[1_000]);
     let channel = proto::channel::connect(&node.socket())
@@ -660,9 +638,7 @@ async fn malformed_requests_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_layer_is_fetched_at_some_speed() {
-    if !is_root() {
-        return;
-    }
+    need_root();
     let node = Node::serving(Behaviour::Honest);
     let id = node.build("big:1", &[64_000_000]);
     let (here, manager) = (Node::new(), manager(&id, &[&node]));
