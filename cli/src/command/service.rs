@@ -281,11 +281,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             for scale in &list {
                 known.push(last_rollout(&*get(client, &scale.reference).await?));
             }
-            client
-                .control()
-                .await?
-                .scale_services(ScaleServicesRequest { scales: list.clone() })
-                .await?;
+            let request = ScaleServicesRequest { scales: list.clone() };
+            let reply = client.control().await?.scale_services(request).await?;
+            reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
             list.iter()
                 .for_each(|s| render::line(format!("{} scaled to {}", s.reference, s.replicas)));
             let mut worst = 0;

@@ -43,7 +43,9 @@ impl HostContainers {
             .map_err(|e| failed(format!("the kernel gives no random numbers: {e}")))?;
         let number = TaskId((u128::from_le_bytes(random) & !MARK_BITS) | MARK);
         let fixed = self.fixed_addresses_of_others(container);
-        let addresses = self.networks.join(container, &[to_network(network)], &[], &[], &fixed);
+        let addresses = self
+            .networks
+            .join(container, &[to_network(network)], &[], &[], &fixed);
         let addresses = addresses.map_err(|error| match error {
             ContainerError::NoNetwork { .. } => failed(
                 "this host has no such network: use default, none, host, or a network with the driver bridge"

@@ -446,7 +446,7 @@ pub(super) fn host_ports(endpoint: &Endpoint) -> BTreeSet<PortSpec> {
 /// [`Refusal`] if one of the services is missing or global, or if a number is out of bounds. Then no service is scaled.
 pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
-    let mut keys = Vec::new();
+    let (mut keys, mut warnings) = (Vec::new(), Vec::new());
     for (reference, replicas) in scales {
         let key = state.find(Kind::Service, reference)?;
         let Key::Service(id) = key else {
@@ -488,9 +488,15 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
             });
             s.repeated_version = 0;
         });
+        if let Some(scaled) = scratch.service(id).filter(|_| *replicas > 1) {
+            volume::warn(&scratch, &scaled.spec, &mut warnings);
+        }
         keys.push(key);
     }
-    Ok(Admitted::new(scratch, keys))
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, keys)
+    })
 }
 
 /// Removes services. If one of them cannot be removed, none is.

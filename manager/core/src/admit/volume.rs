@@ -128,11 +128,18 @@ pub(super) fn drain_warnings(state: &State, node: NodeId) -> Vec<String> {
                 "service {service} stops, and waits until {host} is active again: its volume {name} is there"
             ));
         }
-        let is_unknown =
-            |name: &String| state.volume(name).is_none() && matches!(task.slot, SlotKey::Replica(_));
-        let (name, _) = volumes::of_task(task).find(|(name, v)| is_unknown(name) && v.scope.is_none())?;
+        // The user has not chosen that this volume stays behind.
+        let is_replica = matches!(task.slot, SlotKey::Replica(_));
+        let (name, _) = volumes::of_task(task).find(|(name, v)| {
+            is_replica && v.scope.is_none() && state.nodes_that_mount(name).next().is_none()
+        })?;
+        let advice = if state.level() < Level::HOMES {
+            "after `rswarm swarm update --level newest`, tasks wait for their volumes"
+        } else {
+            "the volume has the scope node; with the scope cluster, tasks wait for it"
+        };
         Some(format!(
-            "service {service} starts on another node without the files of its volume {name}: after `rswarm swarm update --level newest`, tasks wait for their volumes"
+            "service {service} starts on another node without the files of its volume {name}: {advice}"
         ))
     };
     let all: BTreeSet<String> = state
