@@ -81,6 +81,7 @@ fn update(u: &UpdateConfig) -> Value {
         "Monitor": ns(u.monitor),
         "MaxFailureRatio": u.max_failure_ratio,
         "Order": order(u.order),
+        "StopFirstIsExplicit": u.is_stop_first_explicit,
         "Canary": u.canary,
         "ProgressDeadline": ns(u.progress_deadline),
     })

@@ -18,6 +18,7 @@ pub(super) struct UpdateConfigJson {
     max_failure_ratio: f64,
     order: String,
     canary: Option<u32>,
+    stop_first_is_explicit: Option<bool>,
     progress_deadline: Option<u64>,
 }
 
@@ -66,9 +67,11 @@ pub(super) fn update(
         )?,
         max_failure_ratio: json.max_failure_ratio,
         order: order(&format!("{setting}.Order"), &json.order)?,
-        // Clients send back the order that we show. Only a new or changed word is the choice of a user.
+        // Docker's clients send back the order that we show. Only a new or changed word is the choice of a user.
         is_stop_first_explicit: json.order == "stop-first"
-            && (is_new || old.is_stop_first_explicit || old.order != UpdateOrder::StopFirst),
+            && json
+                .stop_first_is_explicit
+                .unwrap_or(is_new || old.is_stop_first_explicit || old.order != UpdateOrder::StopFirst),
         canary: json.canary.unwrap_or(old.canary),
         progress_deadline: json
             .progress_deadline

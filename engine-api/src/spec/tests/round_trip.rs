@@ -12,7 +12,7 @@ use crate::spec::{network, node, service};
 
 /// Removes the fields that only rswarm has, and null, as a client in Go does.
 fn through_docker(json: &mut Value) {
-    const OURS: [&str; 22] = [
+    const OURS: [&str; 23] = [
         "Address",
         "Address6",
         "Affinity",
@@ -34,6 +34,7 @@ fn through_docker(json: &mut Value) {
         "Rebalance",
         "ResetAfter",
         "Schedule",
+        "StopFirstIsExplicit",
         "Strategy",
     ];
     match json {
@@ -81,6 +82,16 @@ fn an_update_by_dockers_command_keeps_what_docker_does_not_have() {
         want.labels.insert("new".into(), "label".into());
         assert_eq!(got, Ok(want), "{name}");
     }
+}
+
+#[test]
+fn stop_first_is_explicit_if_a_docker_client_creates_the_service_with_it() {
+    let cluster = Cluster::new();
+    let mut json = docker::spec(&base());
+    through_docker(&mut json);
+    let created = service(&json, None, &cluster.names()).unwrap();
+    assert!(created.update.is_stop_first_explicit);
+    assert_eq!(service(&json, Some(&created), &cluster.names()), Ok(created));
 }
 
 #[test]
