@@ -50,13 +50,6 @@ fn through_docker(json: &mut Value) {
     }
 }
 
-/// The JSON always names the order of an update, so it does not tell whether the user wrote the default.
-fn with_implicit_order(mut spec: model::spec::ServiceSpec) -> model::spec::ServiceSpec {
-    spec.update.is_stop_first_explicit = false;
-    spec.rollback.is_stop_first_explicit = false;
-    spec
-}
-
 #[test]
 fn our_own_json_comes_back_as_the_same_spec() {
     let cluster = Cluster::new();
@@ -65,10 +58,9 @@ fn our_own_json_comes_back_as_the_same_spec() {
     for (name, change) in DOCKERS.iter().chain(OURS) {
         let spec = changed(*change);
         let json = docker::spec(&spec);
-        let got = service(&json, None, &names).map(with_implicit_order);
-        assert_eq!(got.as_ref(), Ok(&spec), "{name}");
+        assert_eq!(service(&json, None, &names).as_ref(), Ok(&spec), "{name}");
         for other in &others {
-            let got = service(&json, Some(other), &names).map(with_implicit_order);
+            let got = service(&json, Some(other), &names);
             assert_eq!(got.as_ref(), Ok(&spec), "{name}, in place of another spec");
         }
     }
@@ -214,7 +206,7 @@ fn a_service_without_its_empty_fields_comes_back_as_the_same_spec() {
     for (name, change) in DOCKERS.iter().chain(OURS) {
         let spec = changed(*change);
         assert_eq!(
-            service(&shown(spec.clone()), None, &cluster.names()).map(with_implicit_order),
+            service(&shown(spec.clone()), None, &cluster.names()),
             Ok(spec),
             "{name}"
         );
