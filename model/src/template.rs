@@ -11,7 +11,7 @@ use gotmpl::{Value, tmap};
 
 pub use go::Template;
 use limited::{LimitedFunctions, LimitedTemplate};
-pub use log_tag::LogTagFacts;
+pub use log_tag::{LogTagFacts, check_log_driver};
 
 use crate::NodeId;
 use crate::object::{Node, SlotKey, Task};

@@ -25,6 +25,7 @@ mod ca;
 mod clock;
 mod membership;
 mod random;
+mod restart_counts;
 mod timings;
 
 pub use ca::{CaError, TokenError};

@@ -1,6 +1,5 @@
 //! The metrics of a manager. The names that begin with `swarm_` are those of Docker's Swarm, so that existing dashboards work.
 
-pub(crate) mod restarts;
 mod services;
 
 use std::collections::BTreeMap;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::template::LogTagFacts;
-
 /// The log drivers that send output to another system, with their own options. Those after `|` have no effect.
 const SENDERS: [(&str, &str); 4] = [
     ("journald", ""),
@@ -53,7 +51,8 @@ impl LogDriver {
         idle || WITHOUT_EFFECT.contains(&key)
     }
 
-    /// Checks that rswarm knows the driver and its options, and can send lines with them.
+    /// Checks that rswarm knows the driver and its options, and can send lines with them. New specs are checked with
+    /// `template::check_log_driver`, which also checks the tag.
     ///
     /// # Errors
     /// One sentence about the unknown name or wrong value, with the valid ones.
@@ -70,11 +69,7 @@ impl LogDriver {
                 ));
             }
         }
-        if self.receiver()?.is_some()
-            && let Some(tag) = self.options.get("tag")
-        {
-            LogTagFacts::default().expand(tag)?;
-        }
+        self.receiver()?;
         let is_known = |key: &&String| {
             let key = key.as_str();
             let is_own = own.is_some_and(|(own, _)| {

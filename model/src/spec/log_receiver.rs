@@ -252,9 +252,6 @@ mod tests {
             ),
             ("fluentd", "fluentd-address", "logs:1", ""),
             ("fluentd", "fluentd-address", "", ""),
-            ("journald", "tag", "{{.Nmae}}", "the log tag"),
-            ("journald", "tag", "{{.Name", "the log tag"),
-            ("journald", "tag", "{{.ContainerLabels.tier}}", ""),
         ] {
             let driver = LogDriver {
                 name: name.into(),

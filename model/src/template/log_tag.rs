@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use gotmpl::{Value, tmap};
 
 use super::limited::LimitedFunctions;
+use crate::spec::LogDriver;
 
 /// Maximum number of characters of a tag. Each message repeats the tag, and must fit into a datagram.
 const TAG_MAX: usize = 1024;
@@ -26,6 +27,20 @@ pub struct LogTagFacts {
     pub hostname: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
+}
+
+/// Checks a log driver with all its options, also the template in its tag.
+///
+/// # Errors
+/// One sentence about the unknown name or wrong value.
+pub fn check_log_driver(driver: &LogDriver) -> Result<(), String> {
+    driver.check()?;
+    if driver.receiver()?.is_some()
+        && let Some(tag) = driver.options.get("tag")
+    {
+        LogTagFacts::default().expand(tag)?;
+    }
+    Ok(())
 }
 
 impl LogTagFacts {
@@ -69,6 +84,26 @@ impl LogTagFacts {
             "ImageName" => self.image, "ContainerImageName" => self.image,
             "Command" => self.command, "Hostname" => self.hostname, "DaemonName" => "rswarm".to_owned(),
             "ContainerLabels" => labels,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_that_cannot_be_filled_in_is_refused() {
+        for (tag, is_valid) in [
+            ("{{.Nmae}}", false),
+            ("{{.Name", false),
+            ("{{.ContainerLabels.tier}}", true),
+        ] {
+            let driver = LogDriver {
+                name: "journald".into(),
+                options: [("tag".to_owned(), tag.to_owned())].into(),
+            };
+            assert_eq!(check_log_driver(&driver).is_ok(), is_valid, "{tag}");
         }
     }
 }

@@ -122,7 +122,7 @@ impl ContainerFlags {
             name: self.log_driver.clone(),
             options: pairs(&self.log_opt),
         };
-        draft.task.log.check()?;
+        model::template::check_log_driver(&draft.task.log)?;
         draft.task.container.tty = self.tty;
         let attached = self.attached(detached)?;
         let stdin = attached.contains(&StandardStream::Stdin);

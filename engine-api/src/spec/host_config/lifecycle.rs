@@ -56,7 +56,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
             .unwrap_or_default(),
         options: json.log_config.config,
     };
-    log.check().map_err(SpecError::Invalid)?;
+    model::template::check_log_driver(&log).map_err(SpecError::Invalid)?;
     parts.task.log = log;
     parts.form.annotations = json.annotations.into_iter().collect();
     Ok(())

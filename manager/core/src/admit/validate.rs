@@ -160,7 +160,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Result<(), Refusal> {
         }
     }
     ports(spec).map_err(at)?;
-    spec.task.log.check().map_err(at)
+    model::template::check_log_driver(&spec.task.log).map_err(at)
 }
 
 /// Files below /proc that a mount may replace, as in runc. Tools such as lxcfs use this to show a container its own CPU

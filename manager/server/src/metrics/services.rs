@@ -7,7 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::restarts;
+use crate::restart_counts;
 
 type MetricLabels = Vec<(&'static str, String)>;
 
@@ -31,7 +31,9 @@ pub(super) fn add(registry: &mut Registry, state: &State) {
         }
         wanted.get_or_create(&labels).set(number(desired));
         running.get_or_create(&labels).set(number(ready));
-        restarted.get_or_create(&labels).inc_by(restarts::of(service.id));
+        restarted
+            .get_or_create(&labels)
+            .inc_by(restart_counts::of(service.id));
         let word = service
             .update
             .as_ref()

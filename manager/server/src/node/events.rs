@@ -31,7 +31,7 @@ impl Manager {
                 };
                 match event {
                     LogEvent::Applied(changes) => {
-                        crate::metrics::restarts::count(&changes);
+                        crate::restart_counts::count(&changes);
                         events(&changes).into_iter().for_each(&report);
                     }
                     LogEvent::Replaced => {

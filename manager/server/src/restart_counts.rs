@@ -54,6 +54,6 @@ pub(crate) fn count(changes: &Changes) {
 }
 
 /// The number of restarts of a service.
-pub(super) fn of(service: ServiceId) -> u64 {
+pub(crate) fn of(service: ServiceId) -> u64 {
     SERVICES.lock().get(&service).map_or(0, |restarts| restarts.count)
 }
