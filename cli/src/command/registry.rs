@@ -302,7 +302,7 @@ impl Layers {
     fn line(&self, text: &str) {
         match &self.bars {
             // This prints above the progress bars, which stay at the bottom.
-            Some(bars) => drop(bars.println(text)),
+            Some(bars) => drop(bars.println(crate::terminal_text::escape(text))),
             None => self.output.line(text),
         }
     }

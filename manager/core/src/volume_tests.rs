@@ -264,6 +264,10 @@ fn raising_the_level_gives_each_volume_the_node_of_its_user() {
     }
     sim.write_at(Level::VOLUMES);
     sim.create(on(service("web", 1, &["data"]), "n2"));
+    let mut backup = service("backup", 1, &["data"]);
+    backup.task.container.mounts[0].read_only = true;
+    sim.create(backup);
+    assert_ne!(sim.host_of("backup"), 2);
     sim.create(service("many", 3, &["cache"]));
     let changes = ClusterChanges {
         level: Some(Level::HOMES),
@@ -273,6 +277,14 @@ fn raising_the_level_gives_each_volume_the_node_of_its_user() {
     sim.admit(raised);
     let data = sim.state.volume("data").unwrap();
     assert_eq!((data.home, data.role), (Some(NodeId(2)), VolumeRole::Adopt));
+    assert_eq!(sim.live("web")[0].volumes[0].role, VolumeRole::Adopt);
+    sim.settle();
+    let role = sim.state.volume("data").unwrap().role;
+    assert_eq!(
+        role,
+        VolumeRole::Adopt,
+        "the agent has not recorded the epoch yet"
+    );
     assert_eq!(sim.state.volume("cache").unwrap().scope, VolumeScope::Node);
 }
 
@@ -382,4 +394,45 @@ fn operators_are_told_when_tasks_must_share_a_home_or_leave_their_files() {
     let warnings = drained.unwrap().warnings;
     assert!(warnings[0].contains("many starts on another node without the files of its volume cache"));
     assert!(warnings[1].contains("web stops, and waits until n1 is active again"));
+}
+
+#[test]
+fn a_second_service_takes_no_home_away_unnoticed() {
+    let mut sim = Sim::new(2);
+    let mut agent = service("agent", 1, &["data", "other"]);
+    agent.mode = ServiceMode::Global;
+    sim.create(service("web", 1, &["data"]));
+    let mut freeing = agent.clone();
+    freeing.task.container.mounts = vec![volume("data", Some("node"))];
+    let refused = admit::create_service(&sim.state, freeing, sim.now, &mut sim.ids).unwrap_err();
+    assert!(refused.to_string().contains("service web needs the other scope"));
+
+    agent.task.container.mounts.remove(0);
+    sim.create(agent);
+    let made = admit::create_service(&sim.state, service("db", 1, &["other"]), sim.now, &mut sim.ids);
+    assert!(made.unwrap().warnings[0].contains("service db may start on another node without its files"));
+}
+
+#[test]
+fn a_new_service_waits_while_a_removed_one_runs_on_for_its_dependents() {
+    let mut sim = Sim::new(1);
+    sim.create(service("db", 1, &["data"]));
+    let mut app = service("app", 1, &[]);
+    app.task.depends_on.push(model::spec::Dependency {
+        service: "db".into(),
+        condition: model::spec::DependencyCondition::Started,
+        optional: false,
+    });
+    sim.create(app);
+    let gone = admit::remove_services(&sim.state, &["app".into(), "db".into()]);
+    sim.admit(gone);
+    let made = admit::create_service(&sim.state, service("web", 1, &["data"]), sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.settle();
+    assert!(
+        sim.waits("web")
+            .contains("db.1 of a removed service has left volume data")
+    );
+    sim.run(10);
+    assert_eq!(sim.host_of("web"), 1);
 }

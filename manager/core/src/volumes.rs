@@ -28,6 +28,17 @@ pub fn of_task(task: &Task) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
         .filter_map(|v| Some((template::expand_without_node(v.name, task).ok()?, v)))
 }
 
+/// Whether a task can write to the volume with this name. A task that only reads, such as one for backups, says nothing
+/// about where the data is.
+pub(crate) fn writes_to(task: &Task, name: &str) -> bool {
+    of_task(task).any(|(own, volume)| own == name && is_written(&task.spec, volume))
+}
+
+/// Whether a spec mounts one of its volumes without `read_only`.
+pub(crate) fn is_written(spec: &TaskSpec, volume: DiskVolume<'_>) -> bool {
+    (spec.container.mounts.iter()).any(|m| !m.read_only && m.disk_volume() == Some(volume))
+}
+
 /// The volumes that all slots of a service share, each with its name.
 pub(crate) fn shared_by(service: &Service) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
     let name = |v: &DiskVolume<'_>| {
@@ -96,7 +107,9 @@ pub(crate) fn record_use(scratch: &mut Scratch, service: ServiceId) {
             let Some(known) = scratch.volume(&claim.name).filter(is_claimed) else {
                 continue;
             };
-            let role = task.running_at.map_or(known.role, |_| VolumeRole::Home);
+            // A task that got its claim while it ran has not made its agent record the epoch.
+            let started = task.running_at.filter(|at| *at >= known.meta.created_at);
+            let role = started.map_or(known.role, |_| VolumeRole::Home);
             if (role, true) != (known.role, known.may_have_data) {
                 let used = Volume {
                     role,

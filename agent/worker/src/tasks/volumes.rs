@@ -108,7 +108,9 @@ impl TaskContext {
             return;
         }
         let (context, id, container) = (self.clone(), task.id, container.to_owned());
+        let claims = task.volumes.clone();
         let done = blocking(move || {
+            claims.iter().for_each(|claim| context.volumes.claim_late(claim));
             for name in names {
                 let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
                 context.volumes.release(&name, id, &is_used);

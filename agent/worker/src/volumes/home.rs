@@ -52,7 +52,8 @@ impl Volumes {
         records::write_json(&self.removal_file(name), &home)
     }
 
-    fn folder(&self, name: &str) -> Result<Folder, String> {
+    /// What this node has for a task that claims `epoch`.
+    fn folder(&self, name: &str, epoch: u64) -> Result<Folder, String> {
         let read =
             |path: PathBuf| records::read_json::<HomeRecord>(&path).map_err(|damage| damage.to_string());
         let has_folder = self
@@ -63,9 +64,9 @@ impl Volumes {
             return Ok(Folder::Claimed { epoch, was_reset });
         }
         Ok(match read(self.removal_file(name))? {
-            Some(removed) => Folder::Removed(removed.epoch),
-            None if has_folder => Folder::Unclaimed,
-            None => Folder::Missing,
+            Some(removed) if removed.epoch == epoch || !has_folder => Folder::Removed(removed.epoch),
+            Some(_) | None if has_folder => Folder::Unclaimed,
+            Some(_) | None => Folder::Missing,
         })
     }
 
@@ -80,7 +81,7 @@ impl Volumes {
         );
         let failed = |e: io::Error| format!("cannot prepare the folder of volume {name}: {e}");
         self.alone(name, || {
-            let folder = match self.folder(name) {
+            let folder = match self.folder(name, claim.epoch) {
                 // The operator has decided about the contents, so the damaged record has no meaning any more.
                 Err(_) if matches!(claim.role, VolumeRole::Adopt | VolumeRole::Reset) && self.path(name).exists() => Folder::Unclaimed,
                 found => found.map_err(|why| format!("volume {name}: {why}: {way_out}"))?,
@@ -108,6 +109,20 @@ impl Volumes {
             }
         })?;
         self.ensure(wanted).map_err(failed)
+    }
+
+    /// Records the epoch of a volume whose task got its claim while it ran. From now on, a prune spares the volume.
+    pub(crate) fn claim_late(&self, claim: &VolumeClaim) {
+        let is_open = claim.role == VolumeRole::Adopt && !self.is_home(&claim.name);
+        if let Some(record) = self.get(&claim.name).filter(|_| is_open)
+            && let Err(error) = self.claim(&record, claim)
+        {
+            tracing::warn!(
+                volume = claim.name,
+                error,
+                "cannot record that this node is the home of a volume"
+            );
+        }
     }
 
     /// Gives the folder with the files of a volume another name.
@@ -198,5 +213,16 @@ mod tests {
         claim(2, VolumeRole::Home).unwrap();
         fs::remove_dir(volumes.path("data")).unwrap();
         claim(2, VolumeRole::Home).unwrap_err();
+
+        // A former home gets the files back.
+        volumes.remove("data", false).unwrap();
+        volumes.ensure(&record).unwrap();
+        volumes.claim_late(&VolumeClaim {
+            name: "data".into(),
+            epoch: 4,
+            role: VolumeRole::Adopt,
+        });
+        assert!(volumes.is_home("data"));
+        claim(4, VolumeRole::Home).unwrap();
     }
 }

@@ -60,7 +60,7 @@ impl Display {
         // An older daemon sends only lines of text.
         let Some(step) = &event.step else {
             if event.image_id.is_empty() {
-                drop(bars.println(&event.status));
+                drop(bars.println(crate::terminal_text::escape(&event.status)));
             }
             return;
         };
@@ -80,7 +80,11 @@ impl Display {
         };
         let title = &line.title;
         let last = match step.state() {
-            State::Output => return line.bar.set_message(format!("{title} | {text}")),
+            State::Output => {
+                return line
+                    .bar
+                    .set_message(crate::terminal_text::escape(&format!("{title} | {text}")).into_owned());
+            }
             State::Unknown | State::Started => return,
             State::Cached => format!(" => CACHED {title}"),
             State::Failed => format!(" => ERROR {title}"),

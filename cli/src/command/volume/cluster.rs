@@ -82,6 +82,12 @@ pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Re
                 render::warn(&problem);
             }
         }
+        if let Some(volume) = volume.filter(|v| !v.copies.is_empty()) {
+            render::warn(&format!(
+                "{} still has files under the name {name}, and a new service would use them: run `rswarm volume rm {name}` there",
+                volume.copies.join(", ")
+            ));
+        }
         render::line(name);
     }
     Ok(())

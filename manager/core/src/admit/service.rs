@@ -41,7 +41,7 @@ pub fn create_service(
     let mut warnings = Vec::new();
     let id = add(&mut scratch, spec, now, ids, &mut warnings)?;
     dependencies::check(state, &scratch, [id])?;
-    volume::check_agreement(&scratch, [id])?;
+    volume::check_agreement(&scratch, [id], &mut warnings)?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
@@ -322,7 +322,7 @@ pub fn update_service(
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
     dependencies::check(state, &scratch, [id])?;
-    volume::check_agreement(&scratch, [id])?;
+    volume::check_agreement(&scratch, [id], &mut warnings)?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])

@@ -108,7 +108,7 @@ pub fn deploy_stack(
         | Key::Config(_)
         | Key::Volume(_) => None,
     });
-    super::volume::check_agreement(&scratch, services.clone())?;
+    super::volume::check_agreement(&scratch, services.clone(), &mut out.warnings)?;
     dependencies::check(state, &scratch, services)?;
     Ok(out.finish(scratch))
 }

@@ -10,7 +10,7 @@ use model::spec::{
 use model::{Level, NodeId, ServiceId};
 
 use super::{Admitted, Refusal, RefusalKind, level};
-use crate::schedule::constraint;
+use crate::schedule::{constraint, survey};
 use crate::state::{Kind, Scratch, State, volume_id};
 use crate::volumes::{self, host_name};
 
@@ -50,21 +50,30 @@ pub(super) fn check_scopes(state: &State, spec: &ServiceSpec) -> Result<(), Refu
     Ok(())
 }
 
-/// Refuses two services that give one volume different scopes. `state` contains the result of the whole request, so
-/// that a stack can change the scope for all its services at once.
+/// Refuses services that disagree about the scope of a volume, and warns about a volume that gets no home because of
+/// its users. `state` contains the result of the whole request, so that a stack can change the scope for all its services
+/// at once.
 pub(super) fn check_agreement(
     state: &State,
-    keys: impl IntoIterator<Item = ServiceId>,
+    services: impl IntoIterator<Item = ServiceId>,
+    warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
-    for service in keys.into_iter().filter_map(|id| state.service(id)) {
+    for service in services.into_iter().filter_map(|id| state.service(id)) {
         for (name, mount) in volumes::shared_by(service) {
-            let Some(scope) = mount.scope else { continue };
+            let Some(scope) = mount.scope else {
+                let warning = homeless(state, &name).filter(|warning| !warnings.contains(warning));
+                warnings.extend(warning);
+                continue;
+            };
+            // A service without a scope relies on the home that the volume has.
+            let relied_on = state.volume(&name).and_then(|v| v.home.map(|_| v.scope));
             let differs = |other: &&Arc<Service>| {
-                volumes::shared_by(other).any(|(own, v)| own == name && v.scope.is_some_and(|s| s != scope))
+                volumes::shared_by(other)
+                    .any(|(own, v)| own == name && v.scope.or(relied_on).is_some_and(|s| s != scope))
             };
             if let Some(other) = state.services().find(differs) {
                 return Err(Refusal::invalid(format!(
-                    "service {} gives volume {name} the scope {}, but service {} gives it the other scope: use one scope, or two volumes",
+                    "service {} gives volume {name} the scope {}, but service {} needs the other scope: use two volumes, or change the scope for all services in one stack file",
                     service.spec.name,
                     scope.as_str(),
                     other.spec.name
@@ -73,6 +82,27 @@ pub(super) fn check_agreement(
         }
     }
     Ok(())
+}
+
+/// A warning if a service with one task writes to a volume that has no home, although nobody asked for that.
+fn homeless(state: &State, name: &str) -> Option<String> {
+    let users: Vec<&Arc<Service>> = volumes::services_with(state, name).collect();
+    let has_home = state.volume(name).map_or_else(
+        || survey::can_share_a_node(state, &users),
+        |known| known.scope == VolumeScope::Cluster,
+    );
+    if has_home || state.level() < Level::HOMES || state.nodes_that_mount(name).next().is_some() {
+        return None;
+    }
+    let writes = |s: &Service| {
+        volumes::shared_by(s)
+            .any(|(own, v)| own == name && v.scope.is_none() && volumes::is_written(&s.spec.task, v))
+    };
+    let alone = users.iter().find(|s| survey::has_one_task(s) && writes(s))?;
+    Some(format!(
+        "volume {name} has the scope node, because not all of its tasks can run on one node: service {} may start on another node without its files. Set the scope cluster to keep it with them, or the scope node to accept this",
+        alone.spec.name
+    ))
 }
 
 /// Warns about settings with which several tasks write to one volume, or with which no task can reach it.

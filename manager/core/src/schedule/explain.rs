@@ -63,7 +63,7 @@ pub(super) fn waits_for_volume(
     };
     if matches!(task.slot, SlotKey::Node(own) if own != home) {
         return Some(format!(
-            "{waits}: give the volume the scope node, so that each node has a folder of its own"
+            "{waits}: keep the service on that node with a constraint, or give the volume the scope node"
         ));
     }
     let host = &node.description.hostname;

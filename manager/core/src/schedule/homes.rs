@@ -107,13 +107,31 @@ fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
         return HomeRule::Anywhere;
     };
     match homes.find(|(other, _)| *other != home) {
-        None => HomeRule::At(home, name.clone()),
+        None => match removed_user(state, home, surveys) {
+            Some(why) => HomeRule::Nowhere(why),
+            None => HomeRule::At(home, name.clone()),
+        },
         Some((other, other_name)) => HomeRule::Nowhere(format!(
             "volume {name} is on {}, but volume {other_name} is on {}: copy the files of one to the other node, and run `rswarm volume adopt NAME NODE`",
             host_name(state, home),
             host_name(state, other)
         )),
     }
+}
+
+/// The reason to wait for a task of a removed service. Such a task runs on until the services that depend on it have
+/// ended, and its agent does not know that it will stop.
+fn removed_user(state: &State, home: NodeId, surveys: &[Survey]) -> Option<String> {
+    let there = state.tasks_of_node(home);
+    let mut removed = there.filter(|t| t.is_live() && state.service(t.service).is_none());
+    removed.find_map(|task| {
+        let (name, _) =
+            volumes::of_task(task).find(|(name, _)| surveys.iter().any(|s| s.volume.name == *name))?;
+        Some(format!(
+            "waits until task {} of a removed service has left volume {name}",
+            task.name()
+        ))
+    })
 }
 
 /// The rule for a task whose volumes have no home yet. Services that share them, directly or through other volumes,

@@ -10,7 +10,7 @@ use model::task_state::TaskState;
 
 use super::constraint::all_hold;
 use crate::state::{Scratch, State, volume_id};
-use crate::volumes::{is_bound, of_task, services_with};
+use crate::volumes::{is_bound, of_task, services_with, writes_to};
 
 /// A volume as it will be stored when a task that uses it gets a node.
 #[derive(Debug, Clone)]
@@ -54,10 +54,7 @@ pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume
     let of_slot = state.tasks_of_slot(task.service, task.slot);
     let tasks = of_slot.chain(users.iter().flat_map(|s| state.tasks_of_service(s.id)));
     let used_on = nodes_of_last_use(tasks, &name);
-    let fits_one_node = used_on.len() <= 1
-        && !is_mounted(None)
-        && users.iter().all(|s| has_one_task(s))
-        && can_meet(state, &users);
+    let fits_one_node = used_on.len() <= 1 && !is_mounted(None) && can_share_a_node(state, &users);
     let scope = mount.scope.unwrap_or(if fits_one_node {
         VolumeScope::Cluster
     } else {
@@ -89,10 +86,10 @@ pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume
     Survey { volume, rivals }
 }
 
-/// The nodes on which tasks use a volume, each with whether a task has run there. If all tasks have ended, this is the
+/// The nodes on which tasks write to a volume, each with whether a task has run there. If all tasks have ended, this is the
 /// node of the one that ran last.
 fn nodes_of_last_use<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>, name: &str) -> BTreeMap<NodeId, bool> {
-    let uses = |t: &&Arc<Task>| t.node.is_some() && of_task(t).any(|(own, _)| own == name);
+    let uses = |t: &&Arc<Task>| t.node.is_some() && writes_to(t, name);
     let mut tasks: Vec<&Arc<Task>> = tasks.filter(uses).collect();
     let has_run = |t: &Task| t.running_at.is_some() || t.status.state == TaskState::Complete;
     let runs = |t: &Task| has_run(t) && !t.status.state.is_terminal();
@@ -106,8 +103,13 @@ fn nodes_of_last_use<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>, name: &str)
     tasks.iter().filter_map(|t| Some((t.node?, has_run(t)))).collect()
 }
 
+/// Whether the users of a volume can all run on its home.
+pub(crate) fn can_share_a_node(state: &State, users: &[&Arc<Service>]) -> bool {
+    users.iter().all(|s| has_one_task(s)) && can_meet(state, users)
+}
+
 /// Whether a service runs at most one task at a time.
-fn has_one_task(service: &Service) -> bool {
+pub(crate) fn has_one_task(service: &Service) -> bool {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => {
             service.spec.autoscale.as_ref().map_or(replicas, |rule| rule.max) <= 1
@@ -139,11 +141,7 @@ pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -
     for Survey { mut volume, .. } in surveys {
         if volume.scope == VolumeScope::Cluster {
             volume.home = Some(node);
-            claims.push(VolumeClaim {
-                name: volume.name.clone(),
-                epoch: volume.epoch,
-                role: volume.role,
-            });
+            claims.push(claim_of(&volume));
         }
         // A volume that an operator resets meanwhile must not be claimed with its old epoch.
         if volume.meta.version > 0 {
@@ -154,7 +152,8 @@ pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -
     claims
 }
 
-/// Stores the volumes that tasks use or have used, when the cluster reaches the level that has homes.
+/// Stores the volumes that tasks use or have used, when the cluster reaches the level that has homes. Tasks that run get
+/// their claims, by which their agents learn that they are homes.
 pub(crate) fn record_all(scratch: &mut Scratch) {
     let tasks: Vec<Arc<Task>> = scratch.tasks().filter(|t| t.node.is_some()).cloned().collect();
     let mut seen = BTreeSet::new();
@@ -165,5 +164,21 @@ pub(crate) fn record_all(scratch: &mut Scratch) {
                 scratch.put(Object::Volume(Arc::new(volume)));
             }
         }
+        let known = of_task(task).filter_map(|(name, _)| scratch.volume(&name));
+        let claims: Vec<VolumeClaim> = known
+            .filter(|v| v.home == task.node)
+            .map(|v| claim_of(v))
+            .collect();
+        if !claims.is_empty() && task.running_at.is_some() && !task.status.state.is_terminal() {
+            scratch.edit_task(task.id, |t| t.volumes = claims);
+        }
+    }
+}
+
+fn claim_of(volume: &Volume) -> VolumeClaim {
+    VolumeClaim {
+        name: volume.name.clone(),
+        epoch: volume.epoch,
+        role: volume.role,
     }
 }
