@@ -31,6 +31,8 @@ const QUORUM_CHECK_AFTER: Duration = Duration::from_millis(1000);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time for which the last count of the answering managers is used again.
 const COUNT_VALID: Duration = Duration::from_millis(500);
+/// Time limit for a count that follows one without a quorum. Managers that are back answer well within it.
+const SECOND_COUNT_LIMIT: Duration = Duration::from_millis(300);
 
 /// Time of the last count of the answering managers, and the error if they were no quorum.
 pub(super) type QuorumCount = Option<(Instant, Option<ProposeError>)>;
@@ -138,10 +140,16 @@ impl Log {
         Ok(())
     }
 
-    /// The error of the last count of the voters, if that count was just now and found no quorum.
-    pub(crate) fn recently_missing_quorum(&self) -> Option<ProposeError> {
+    /// The error of the last count of the voters, if that count was just now and found no quorum, and a short second count
+    /// finds none either. The missing managers may have come back since.
+    pub(crate) async fn still_missing_quorum(&self) -> Option<ProposeError> {
         let (at, error) = self.count.try_lock().ok()?.clone()?;
-        error.filter(|_| at.elapsed() < COUNT_VALID)
+        let error = error.filter(|_| at.elapsed() < COUNT_VALID)?;
+        let again = tokio::time::timeout(SECOND_COUNT_LIMIT, self.count_voters()).await;
+        if let Ok(None) = again {
+            *self.count.lock().await = None;
+        }
+        again.unwrap_or(Some(error))
     }
 
     /// Counts the voters that answer. Returns an error if they are no quorum.
@@ -152,6 +160,13 @@ impl Log {
         {
             return known.clone();
         }
+        let result = self.count_voters().await;
+        *count = Some((Instant::now(), result.clone()));
+        result
+    }
+
+    /// Asks each voter now. Returns an error if those that answer are no quorum.
+    async fn count_voters(&self) -> Option<ProposeError> {
         let voters: Vec<_> = self.members().into_iter().filter(|m| m.3).collect();
         // While the members change there are two sets of voters, and each needs a quorum.
         let sets = (self.metrics().membership_config.membership())
@@ -176,15 +191,13 @@ impl Log {
         {
             answered.extend(answer);
         }
-        let result = lacking(&answered).map(|set| {
+        lacking(&answered).map(|set| {
             let silent = (voters.iter()).filter(|(id, ..)| set.contains(id) && !answered.contains(id));
             ProposeError::NoQuorum {
                 answered: set.intersection(&answered).count(),
                 voters: set.len(),
                 silent: silent.map(|v| v.2.clone()).collect::<Vec<_>>().join(", "),
             }
-        });
-        *count = Some((Instant::now(), result.clone()));
-        result
+        })
     }
 }

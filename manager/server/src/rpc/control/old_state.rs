@@ -24,10 +24,11 @@ impl StateRead {
     /// Reads the newest state. Without a quorum, reads the state of this manager if the metadata of the call allow it.
     pub(super) async fn of(log: &Log, call: &MetadataMap) -> Result<Self, Status> {
         let accepts_old = call.contains_key(ACCEPT_OLD);
-        // A command makes several calls, and only the first one waits for the missing managers.
-        let latest = match log.recently_missing_quorum().filter(|_| accepts_old) {
-            Some(error) => Err(error),
-            None => log.read_latest().await,
+        // A command makes several calls, and only the first one waits long for the missing managers.
+        let latest = if accepts_old && let Some(error) = log.still_missing_quorum().await {
+            Err(error)
+        } else {
+            log.read_latest().await
         };
         let error = match latest {
             Ok(state) => return Ok(Self { state, warning: None }),
