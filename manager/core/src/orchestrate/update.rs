@@ -15,7 +15,7 @@ use model::{ServiceId, Timestamp};
 
 use super::restart::{ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
-use super::{SlotTasks, Wake, by_slot, dependencies, make_task};
+use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
 use crate::state::{Scratch, State};
 
 /// The progress of one slot in a rollout.
@@ -599,16 +599,15 @@ fn begin(
         for task in slots[&slot].iter().filter(|t| t.is_live()) {
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
         }
-        make_task(
-            scratch,
-            service,
-            (slot, 0),
-            spec(),
-            DesiredState::Running,
-            now,
-            now,
-            ids,
-        );
+        // An earlier task of the slot may still be stopping on a drained node.
+        let mut writers = slots[&slot].iter().filter(|t| service.spec.leaves_first(&t.spec));
+        let desired =
+            if config.order == UpdateOrder::StopFirst && writers.any(|t| may_have_process(scratch, t)) {
+                DesiredState::Ready
+            } else {
+                DesiredState::Running
+            };
+        make_task(scratch, service, (slot, 0), spec(), desired, now, now, ids);
     }
     let busy = progress
         .values()
