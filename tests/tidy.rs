@@ -52,6 +52,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
             "runtime",
             "net",
             "resolver",
+            "overlayfs",
         ],
         false,
     ),

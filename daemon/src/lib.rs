@@ -208,6 +208,14 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         .mode(0o700)
         .create(&data)
         .map_err(problem("create the data folder", &data))?;
+    // A manager that runs no tasks still works there.
+    if overlayfs::is_overlay(&data) {
+        tracing::error!(
+            "no container can start: {}: {}",
+            overlayfs::NESTED,
+            overlayfs::NESTED_ADVICE
+        );
+    }
     // Only root may enter this folder: images contain set-user-ID programs, and user IDs in volumes belong to other users here.
     fs::set_permissions(&data, fs::Permissions::from_mode(0o700))
         .map_err(problem("set the permissions of", &data))?;

@@ -20,7 +20,7 @@ impl Version {
     /// The oldest version that clients may ask for. Traefik and old scripts still use it.
     pub(crate) const MIN: Self = Self(1, 24);
     /// The newest version that clients may ask for.
-    pub(crate) const MAX: Self = Self(1, 50);
+    pub(crate) const MAX: Self = Self(1, 51);
 }
 
 impl std::fmt::Display for Version {
@@ -219,7 +219,7 @@ mod tests {
             ),
             (
                 "/v2.0/info",
-                "client version 2.0 is too new. Maximum supported API version is 1.50",
+                "client version 2.0 is too new. Maximum supported API version is 1.51",
             ),
         ] {
             let error = take_version(&mut path.parse().unwrap()).unwrap_err();

@@ -68,12 +68,17 @@ async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Js
     // A host without volumes refuses unknown filters too.
     matches(&Volume::default(), &filters)?;
     let mut shown = Vec::new();
-    for volume in &all(&daemon).await? {
+    let reply = daemon
+        .host()
+        .list_volumes(ListVolumesRequest::default())
+        .await?
+        .into_inner();
+    for volume in &reply.volumes {
         if matches(volume, &filters)? {
             shown.push(self::shown(volume));
         }
     }
-    Ok(Json(json!({"Volumes": shown, "Warnings": []})))
+    Ok(Json(json!({"Volumes": shown, "Warnings": reply.warnings})))
 }
 
 /// `GET /volumes/{name}`.

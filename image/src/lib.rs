@@ -35,7 +35,7 @@ pub use reference::{Reference, ReferenceError};
 pub use registry::{
     FoundRepository, LayerPeers, LayerProgress, LayerStream, OnProgress, Progress, PullRequest, PulledImage,
     PushRequest, PushedImage, Registries, RegistryError, RegistryImage, RegistryLogin, RegistrySettings,
-    split_search,
+    ServerVerifier, split_search,
 };
 pub use store::{
     ContextFile, Disk, DiskShare, HistoryLine, Image, ImageOffer, ImageStore, ImageSummary, InventoryImage,

@@ -149,10 +149,10 @@ impl ManifestDocument {
 /// Returns the entries of an index that may lead to the image for a platform. Signatures, attestations and other
 /// artifacts are ignored.
 ///
-/// The entry with the best [`Platform::rank`] is the first, and entries that name no platform are the last.
+/// The entry with the best [`Platform::rank_for_pull`] is the first, and entries that name no platform are the last.
 pub(crate) fn candidates<'a>(manifests: &'a [Descriptor], wanted: &Platform) -> Vec<&'a Descriptor> {
     let mut ranked: Vec<_> = images(manifests)
-        .filter_map(|entry| Some((wanted.rank(entry.platform.as_ref()?)?, entry)))
+        .filter_map(|entry| Some((wanted.rank_for_pull(entry.platform.as_ref()?)?, entry)))
         .collect();
     // Equal candidates keep their order, so the first one is taken, as in Docker.
     ranked.sort_by_key(|(rank, _)| *rank);

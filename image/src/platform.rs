@@ -115,6 +115,19 @@ impl Platform {
         }
         level(self).checked_sub(level(other))
     }
+
+    /// Whether a pull takes an image of another architecture if it finds none of this one, as in Docker.
+    pub(crate) fn falls_back_to(&self, architecture: &str) -> bool {
+        self.architecture == "arm64" && architecture == "arm"
+    }
+
+    /// Like [`Self::rank`], but images of the fallback architecture follow all others, with the newest variant first.
+    pub(crate) fn rank_for_pull(&self, other: &Self) -> Option<(bool, u32)> {
+        if self.os == other.os && self.falls_back_to(&other.architecture) {
+            return Some((true, level(self).checked_sub(level(other))?));
+        }
+        Some((false, self.rank(other)?))
+    }
 }
 
 /// Returns the variant of a platform as a number, such as 7 for `v7`. Without a variant, returns the default of Docker.
@@ -174,12 +187,18 @@ mod tests {
                 &["linux/arm/v5", "linux/arm/v7"],
                 Some("linux/arm/v5"),
             ),
+            (
+                "linux/arm64",
+                &["linux/amd64", "linux/arm/v6", "linux/arm/v7"],
+                Some("linux/arm/v7"),
+            ),
+            ("linux/arm/v7", &["linux/arm64"], None),
             ("linux/amd64", &["windows/amd64", "unknown/unknown"], None),
         ] {
             let wanted = platform(wanted);
             let found = offered
                 .iter()
-                .filter_map(|o| Some((wanted.rank(&platform(o))?, *o)))
+                .filter_map(|o| Some((wanted.rank_for_pull(&platform(o))?, *o)))
                 .min();
             assert_eq!(found.map(|(_, o)| o), best, "{wanted} of {offered:?}");
         }

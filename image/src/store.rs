@@ -14,6 +14,7 @@ mod prune;
 mod prune_plan;
 mod share;
 mod spare_file;
+mod unlisted_folders;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -357,6 +358,8 @@ impl ImageStore {
         self.save_names(&next)?;
         *known = next;
         drop(known);
+        // This may read all folders of a layer, and should not delay the first container.
+        self.layer_stack(&document.rootfs.diff_ids);
         self.changes().notify();
         Ok(id)
     }
@@ -529,13 +532,7 @@ impl ImageStore {
     pub fn image(&self, id: &str) -> Result<Image, StoreError> {
         let document = self.document(id)?;
         Ok(Image {
-            layers: document
-                .rootfs
-                .diff_ids
-                .iter()
-                .rev()
-                .map(|d| self.layer_path(d))
-                .collect(),
+            layers: self.layer_stack(&document.rootfs.diff_ids),
             config: document.config.clone().unwrap_or_default(),
             architecture: document.architecture.clone(),
             os: document.os.clone(),

@@ -27,6 +27,30 @@ const ONE_BY_ONE: (u32, u32) = (6, 8);
 /// Maximum length of a value for fsconfig(2) in bytes.
 const VALUE_MAX: usize = 255;
 
+/// The number by which statfs(2) names overlayfs.
+const MAGIC: rustix::fs::FsWord = 0x794c_7630;
+
+/// The problem of a data folder for which [`is_overlay`] holds.
+pub const NESTED: &str =
+    "the data folder is on overlayfs, which cannot hold the files of images and containers";
+/// The way out of [`NESTED`].
+pub const NESTED_ADVICE: &str =
+    "choose a folder on ext4, xfs or btrfs with --data-dir; inside a container, mount a volume there";
+
+/// Whether a folder is itself on overlayfs. The kernel then refuses whiteouts in it, and refuses it as an upper folder.
+pub fn is_overlay(folder: &Path) -> bool {
+    rustix::fs::statfs(folder).is_ok_and(|found| found.f_type == MAGIC)
+}
+
+/// Replaces the error of the kernel, which names no cause, if the folder is itself on overlayfs.
+pub fn explain(folder: impl AsFd, error: io::Error) -> io::Error {
+    if rustix::fs::fstatfs(folder).is_ok_and(|found| found.f_type == MAGIC) {
+        io::Error::new(error.kind(), format!("{NESTED}: {NESTED_ADVICE}"))
+    } else {
+        error
+    }
+}
+
 /// Folders that overlayfs merges into one.
 #[derive(Debug, Clone, Copy)]
 pub struct Overlay<'a> {
@@ -52,11 +76,12 @@ impl Overlay<'_> {
     /// # Errors
     /// The error names the folder that cannot be opened; otherwise it is the error of the mount.
     pub fn mount(&self, attributes: MountAttrFlags) -> io::Result<OwnedFd> {
-        if kernel() >= ONE_BY_ONE {
+        let mounted = if kernel() >= ONE_BY_ONE {
             self.by_fsconfig(attributes)
         } else {
             self.by_mount(attributes)
-        }
+        };
+        mounted.map_err(|error| self.explain(error))
     }
 
     /// Like [`Overlay::mount`], for a single-threaded process with its own mount namespace. This also works in a
@@ -65,10 +90,18 @@ impl Overlay<'_> {
     /// # Errors
     /// Like [`Overlay::mount`].
     pub fn mount_alone(&self, attributes: MountAttrFlags) -> io::Result<OwnedFd> {
-        if kernel() >= ONE_BY_ONE {
+        let mounted = if kernel() >= ONE_BY_ONE {
             self.by_fsconfig(attributes)
         } else {
             self.over_the_first(attributes)
+        };
+        mounted.map_err(|error| self.explain(error))
+    }
+
+    fn explain(&self, error: io::Error) -> io::Error {
+        match self.upper.map(|upper| open_folder(upper.changes)) {
+            Some(Ok(folder)) => explain(folder, error),
+            Some(Err(_)) | None => error,
         }
     }
 

@@ -78,3 +78,29 @@ fn every_kernel_shows_the_same_files() {
     let after = fs::read_to_string("/proc/self/mountinfo").unwrap();
     assert_eq!(after, before, "a mount became visible to other processes");
 }
+
+#[test]
+fn an_upper_folder_on_overlayfs_is_named_as_the_cause() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
+    let mount_in = |folder: &Path| {
+        let [lower, changes, work] = ["lower", "changes", "work"].map(|name| folder.join(name));
+        for made in [&lower, &changes, &work] {
+            fs::create_dir(made).unwrap();
+        }
+        let upper = Some(Upper {
+            changes: &changes,
+            work: &work,
+        });
+        Overlay {
+            lower: &[&lower],
+            upper,
+        }
+        .mount(MountAttrFlags::empty())
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let outer = mount_in(dir.path()).unwrap();
+    let inside = PathBuf::from(by_descriptor(&outer));
+    assert!(is_overlay(&inside) && !is_overlay(dir.path()));
+    let error = mount_in(&inside).unwrap_err().to_string();
+    assert!(error.contains(NESTED), "{error}");
+}

@@ -2135,7 +2135,7 @@ class System(Case):
         self.assertEqual(found["BuildCache"] or [], [])
 
     def test_versions_of_the_api_have_bounds(self):
-        for version in ["1.24", "1.41", "1.43", "1.50"]:
+        for version in ["1.24", "1.41", "1.43", "1.50", "1.51"]:
             self.assertTrue(docker.DockerClient(base_url=os.environ["DOCKER_HOST"], version=version).ping())
         self.refused(
             400,

@@ -709,6 +709,7 @@ fn volumes(host: &mut Host) -> Result<(), Failed> {
         &String::from_utf8_lossy(&host.run(&none)?.stderr),
         "no such plugin",
     )?;
+    host.refused(&["volume", "inspect", "x"], &["no such volume"])?;
     // What is there already is not hidden.
     host.types("run --rm --mount src=plain,dst=/v web:v1 sh -c 'echo mine >/v/file'")?;
     let over = "type=volume,src=plain,dst=/v,volume-opt=type=tmpfs,volume-opt=device=tmpfs";

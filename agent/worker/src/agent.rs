@@ -37,7 +37,7 @@ use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HostSettings, Resolvers, StartLimits, StatusQueue, TaskContext,
     stop_containers,
 };
-use crate::volumes::Volumes;
+use crate::volumes::{VolumeDrivers, Volumes};
 
 /// Maximum size of a message from an operator to the API of the host, in bytes.
 const REQUEST_MAX: usize = 4 << 20;
@@ -172,7 +172,7 @@ impl Agent {
             runtime.clone(),
             keychain.clone(),
         ));
-        let volumes = Arc::new(Volumes::new(data("volumes")));
+        let volumes = Arc::new(Volumes::new(data("volumes")).with_drivers(VolumeDrivers::of_host()));
         volumes.report_damage();
         let contact = Arc::new(ManagerContact::open(data("contact")));
         let statuses = Arc::new(StatusQueue::default());

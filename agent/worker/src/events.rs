@@ -4,29 +4,23 @@
 //! them for clients that ask for the past.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::object::Task;
 use parking_lot::Mutex;
-use prost::Message;
 use proto::host::Event;
 use tokio::sync::watch;
 
 use crate::clock::now;
 use crate::container_labels::{NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL, SERVICE_LABEL, TASK_LABEL};
+use crate::records::RecordSeries;
 
 /// Number of events in memory. A client that falls further behind must connect again.
 const RECENT_MAX: usize = 4096;
-/// Maximum size of each of the two files, in bytes.
-const FILE_MAX: u64 = 8 << 20;
 
 /// The events of this host.
 pub(crate) struct EventLog {
-    path: PathBuf,
     state: Mutex<State>,
     /// Position of the last event.
     last: watch::Sender<u64>,
@@ -34,8 +28,9 @@ pub(crate) struct EventLog {
 
 struct State {
     recent: VecDeque<Arc<Event>>,
-    /// The present file and its size. `None` if it cannot be written.
-    file: Option<(File, u64)>,
+    files: RecordSeries,
+    /// Whether the last write failed. The log of the daemon names only the first failure in a row.
+    is_failing: bool,
     last_ns: u64,
 }
 
@@ -55,48 +50,21 @@ pub(crate) struct EventReader {
     past: VecDeque<Arc<Event>>,
 }
 
-fn older(path: &Path) -> PathBuf {
-    path.with_extension("1")
-}
-
-/// Reads the events of a file. A crash may have cut the last one.
-fn read(path: &Path) -> Vec<Arc<Event>> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_MAX * 2).read_to_end(&mut bytes));
-    let (mut rest, mut events) = (bytes.as_slice(), Vec::new());
-    while read.is_ok() && !rest.is_empty() {
-        match Event::decode_length_delimited(&mut rest) {
-            Ok(event) => events.push(Arc::new(event)),
-            Err(_) => break,
-        }
-    }
-    events
-}
-
-fn append_to(path: &Path) -> Option<(File, u64)> {
-    let file = File::options().create(true).append(true).mode(0o600).open(path);
-    let file = file.inspect_err(|error| {
-        tracing::warn!(%error, path = %path.display(), "cannot write the events of this host: clients cannot ask for past ones after a restart");
-    });
-    let file = file.ok()?;
-    let size = file.metadata().map_or(0, |m| m.len());
-    Some((file, size))
-}
-
 impl EventLog {
     /// Continues the events in the file `path`.
     pub(crate) fn open(path: PathBuf) -> Arc<Self> {
-        let mut recent: VecDeque<_> = read(&path).into();
+        let (files, stored) = RecordSeries::open::<Event>(path);
+        let mut recent: VecDeque<_> = stored.into_iter().map(Arc::new).collect();
         recent.drain(..recent.len().saturating_sub(RECENT_MAX));
         let last_ns = recent.back().map_or(0, |event| event.time_ns);
         Arc::new(Self {
             state: Mutex::new(State {
                 recent,
-                file: append_to(&path),
+                files,
+                is_failing: false,
                 last_ns,
             }),
             last: watch::Sender::new(last_ns),
-            path,
         })
     }
 
@@ -170,17 +138,11 @@ impl EventLog {
             time_ns,
             cluster,
         };
-        let bytes = event.encode_length_delimited_to_vec();
-        if state.file.as_ref().is_some_and(|(_, size)| *size >= FILE_MAX) {
-            let _ = fs::rename(&self.path, older(&self.path));
-            state.file = append_to(&self.path);
+        let written = state.files.append(&event);
+        if let (Err(error), false) = (&written, state.is_failing) {
+            tracing::warn!(%error, "cannot write the events of this host to its data folder: clients that ask for the past will miss them");
         }
-        // On a full disk, only clients that ask for the past miss the event.
-        if let Some((file, size)) = &mut state.file
-            && file.write_all(&bytes).is_ok()
-        {
-            *size += bytes.len() as u64;
-        }
+        state.is_failing = written.is_err();
         if state.recent.len() >= RECENT_MAX {
             state.recent.pop_front();
         }
@@ -197,13 +159,21 @@ impl EventLog {
         let is_in_memory = state.recent.front().is_none_or(|event| event.time_ns <= since_ns);
         let position = if since_ns == 0 { state.last_ns } else { since_ns };
         let is_past = since_ns > 0 && !is_in_memory;
-        let past = if is_past {
-            let all = read(&older(&self.path)).into_iter().chain(read(&self.path));
-            all.filter(|event| event.time_ns > since_ns).collect()
-        } else {
-            VecDeque::new()
-        };
+        let files = is_past.then(|| state.files.files());
         drop(state);
+        let mut past = VecDeque::new();
+        for file in files.into_iter().flatten() {
+            let (events, damage) = file.read::<Event>();
+            if let Some(damage) = damage {
+                tracing::warn!("a client misses some past events: {damage}");
+            }
+            past.extend(
+                events
+                    .into_iter()
+                    .filter(|event| event.time_ns > since_ns)
+                    .map(Arc::new),
+            );
+        }
         EventReader {
             log: self.clone(),
             last,

@@ -510,7 +510,7 @@ impl Host for HostService {
         &self,
         request: Request<w::ListVolumesRequest>,
     ) -> Result<Response<w::ListVolumesReply>, Status> {
-        volumes::list(self, request.into_inner()).map(Response::new)
+        volumes::list(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_volumes(

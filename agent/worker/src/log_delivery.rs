@@ -11,6 +11,7 @@ mod pieces;
 mod position;
 mod source;
 mod syslog;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,13 +19,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::spec::{LogDriver, LogReceiver};
+use model::spec::{LogAddress, LogDriver, LogReceiver};
 use parking_lot::Mutex;
 use runtime::{LogLine, LogQuery, Runtime};
 use tokio::task::AbortHandle;
 
+use crate::blocking::in_place;
 use crate::container_labels::LOG_DRIVER_LABEL;
 use crate::random::random_share;
+use crate::records;
 use fluentd::Fluentd;
 use gelf::Gelf;
 use journald::Journald;
@@ -85,6 +88,28 @@ impl Receiver {
             Self::Fluentd(driver) => driver.send(source, line, piece).await,
         }
     }
+
+    async fn close(&mut self) {
+        match self {
+            Self::Syslog(driver) => driver.close().await,
+            Self::Fluentd(driver) => driver.close().await,
+            Self::Journald(_) | Self::Gelf(_) => {}
+        }
+    }
+}
+
+/// Checks that this host has the certificates and the key that a log driver names. Blocks.
+///
+/// # Errors
+/// One sentence that names the file. No line could be sent, so the container must not start.
+pub(crate) fn check_files(driver: &LogDriver) -> Result<(), String> {
+    match driver.receiver() {
+        Ok(Some(LogReceiver::Syslog {
+            address: LogAddress::Tls(_, files),
+            ..
+        })) => tls::client_config(&files).map(drop),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// The text of a log driver for a label of the container, from which a later daemon reads it again.
@@ -132,7 +157,7 @@ impl LogDelivery {
             .parent()
             .is_some_and(|folder| matches!(folder.try_exists(), Ok(false)))
         {
-            let _ = std::fs::remove_file(self.folder.join(container));
+            let _ = in_place(|| std::fs::remove_file(self.folder.join(container)));
         }
     }
 
@@ -175,8 +200,14 @@ impl LogDelivery {
     /// Delivers the lines of one run of a container, until its log ends.
     async fn run(&self, container: &str, mut receiver: Receiver, source: &LogSource) {
         let file = self.folder.join(container);
-        let stored = std::fs::read_to_string(&file).unwrap_or_default();
-        let delivered = LogPosition::parse(&stored);
+        let delivered = LogPosition::read(&file).unwrap_or_else(|damage| {
+            tracing::warn!(
+                container,
+                "the whole log of a container is delivered again: {damage}"
+            );
+            None
+        });
+        let delivered = delivered.unwrap_or_default();
         let query = LogQuery {
             since_ns: delivered.time_ns,
             follow: true,
@@ -213,12 +244,17 @@ impl LogDelivery {
         }
         self.forget_if_removed(container);
         self.running.lock().remove(container);
+        receiver.close().await;
     }
 
-    /// Stores the position of the last delivered line. If this fails, a later daemon delivers some lines again.
+    /// Stores the position of the last delivered line. If this fails or a power cut loses it, a later daemon only delivers some lines
+    /// again. That is not worth a wait for the disk after each few lines.
     fn store(&self, file: &std::path::Path, position: LogPosition) {
-        let _ = std::fs::create_dir_all(&self.folder);
-        let _ = std::fs::write(file, position.to_string());
+        let stored = records::create_folder(&self.folder)
+            .and_then(|()| records::write_note(file, &position.to_string()));
+        if let Err(error) = stored {
+            tracing::debug!(%error, path = %file.display(), "cannot store how far a log is delivered");
+        }
     }
 }
 

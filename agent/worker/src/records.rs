@@ -6,6 +6,8 @@
 //! Each record begins with a checksum of its content. The checksum is an additional field of the JSON object or protobuf message, so
 //! earlier releases read these records, and their records without a checksum are read here.
 
+mod series;
+
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 use crate::blocking::in_place;
 use crate::clock::now;
+pub(crate) use series::RecordSeries;
 
 /// Maximum size of a record in bytes. The largest one has the assignments of a node, with all their configs.
 const SIZE_MAX: usize = 64 << 20;
@@ -88,7 +91,7 @@ pub(crate) fn read_titled<M: Message + Default>(path: &Path) -> Stored<(String, 
     })
 }
 
-/// Writes a text that has a meaning only until the host restarts. It is not synced, and has no checksum.
+/// Writes a text that a restart of the host may lose without harm. It is not synced, and has no checksum.
 pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
     replace(path, text.as_bytes(), false)
 }

@@ -1,6 +1,7 @@
 //! Volumes of this host. A volume is a folder that remains when its containers are removed, or a file system that is
 //! mounted at this folder.
 
+mod drivers;
 mod home;
 mod mount;
 mod plugin;
@@ -17,7 +18,7 @@ use model::spec::{VolumeMount, is_local_driver, volume_mount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::plugin::Plugin;
+pub(crate) use self::drivers::VolumeDrivers;
 use crate::blocking::in_place;
 use crate::mount_table::{self, MountLocation};
 use crate::records::{self, DamagedRecord, Stored};
@@ -65,6 +66,7 @@ pub(crate) struct VolumeUse {
 #[derive(Debug)]
 pub(crate) struct Volumes {
     root: PathBuf,
+    pub(crate) drivers: VolumeDrivers,
     /// Volume → tasks for which its file system is mounted. Each volume has its own lock, because a mount from a slow
     /// file server can take long.
     users: Mutex<BTreeMap<String, Arc<Mutex<BTreeSet<TaskId>>>>>,
@@ -97,29 +99,18 @@ impl VolumeRecord {
     }
 }
 
-/// Sends a request to a volume plugin, and waits for the reply. Use this only on threads that may block.
-fn ask<T>(driver: &str, question: impl AsyncFnOnce(Plugin) -> Result<T, String>) -> Result<T, String> {
-    let answer = async { question(Plugin::open(driver).await?).await };
-    tokio::runtime::Handle::current().block_on(answer)
-}
-
-/// Checks that this host has a volume driver. May block.
-///
-/// # Errors
-/// One sentence: the plugin is not installed, does not answer, or is not a volume driver.
-pub(crate) fn check_driver(driver: &str) -> Result<(), String> {
-    if driver.is_empty() {
-        return Ok(());
-    }
-    ask(driver, async |_| Ok(()))
-}
-
 impl Volumes {
     pub(crate) fn new(root: PathBuf) -> Self {
         Self {
             root,
+            drivers: VolumeDrivers::default(),
             users: Mutex::default(),
         }
+    }
+
+    /// Lets these volumes use plugins.
+    pub(crate) fn with_drivers(self, drivers: VolumeDrivers) -> Self {
+        Self { drivers, ..self }
     }
 
     /// The folder with the files of a volume.
@@ -176,7 +167,7 @@ impl Volumes {
     /// Creates a volume, unless it exists already.
     ///
     /// # Errors
-    /// The volume cannot be written, or its description is damaged.
+    /// The volume cannot be written, its plugin fails, or its description is damaged.
     pub(crate) fn ensure(&self, record: &VolumeRecord) -> io::Result<()> {
         let exists = || match self.read(&record.name) {
             Ok(found) => Ok(found.is_some()),
@@ -190,6 +181,7 @@ impl Volumes {
             if exists()? {
                 return Ok(());
             }
+            let record = &self.drivers.provide(record).map_err(io::Error::other)?;
             records::create_folder(&self.path(&record.name))?;
             fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))?;
             self.remember(record)
@@ -236,11 +228,17 @@ impl Volumes {
         while mount_table::is_mounted(&path) {
             mount::unmount(&path)?;
             if !driver.is_empty() {
-                judge(ask(&driver, async |plugin| plugin.unmount(name).await))?;
+                judge(
+                    self.drivers
+                        .ask(&driver, async |plugin| plugin.unmount(name).await),
+                )?;
             }
         }
         if !driver.is_empty() {
-            judge(ask(&driver, async |plugin| plugin.remove(name).await))?;
+            judge(
+                self.drivers
+                    .ask(&driver, async |plugin| plugin.remove(name).await),
+            )?;
         }
         fs::remove_dir_all(self.root.join(name))
     }
@@ -315,7 +313,9 @@ impl Volumes {
             VolumeSource::Mount(described) => mount::mount(&described, &path)?,
             VolumeSource::Plugin => {
                 let options = &next.options;
-                let mounted = ask(&next.driver, async |plugin| plugin.mount(name, options).await)?;
+                let mounted = self
+                    .drivers
+                    .ask(&next.driver, async |plugin| plugin.mount(name, options).await)?;
                 mount::show(&mounted, &path)?;
             }
         }
@@ -330,7 +330,8 @@ impl Volumes {
         if record.driver.is_empty() {
             return Ok(());
         }
-        ask(&record.driver, async |plugin| plugin.unmount(&record.name).await)
+        self.drivers
+            .ask(&record.driver, async |plugin| plugin.unmount(&record.name).await)
     }
 
     /// Unmounts the file system of a volume if `task` was the last task that used it.

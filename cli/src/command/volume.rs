@@ -140,6 +140,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .list_volumes(ListVolumesRequest { names: vec![] })
                 .await?
                 .into_inner();
+            for warning in &reply.warnings {
+                render::progress(&format!("Warning: {warning}"));
+            }
             let mut rows: Vec<Value> = reply.volumes.iter().map(value).collect();
             let known = [
                 ("name", Look::Holds("Name")),

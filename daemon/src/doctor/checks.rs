@@ -26,6 +26,8 @@ pub(super) struct Facts {
     pub(super) cgroups: Option<(bool, Vec<String>, bool)>,
     /// Free and total bytes of the disk with the data folder. None if they cannot be read.
     pub(super) disk: Option<(u64, u64)>,
+    /// Whether the data folder is on overlayfs.
+    pub(super) is_on_overlay: bool,
     /// Whether the clock of the host is synchronized. None if the kernel does not report that.
     pub(super) clock: Option<bool>,
     /// Whether an rswarm daemon answers on this host.
@@ -245,6 +247,14 @@ fn clock(facts: &Facts) -> Finding {
 }
 
 fn disk(facts: &Facts) -> Finding {
+    if facts.is_on_overlay {
+        return bad(
+            "disk",
+            Verdict::Failed,
+            overlayfs::NESTED,
+            overlayfs::NESTED_ADVICE,
+        );
+    }
     let Some((free, total)) = facts.disk else {
         return bad(
             "disk",
@@ -346,6 +356,7 @@ mod tests {
             ("MTU", Verdict::Warning, |f| f.link = Some(("ppp0".into(), 1000))),
             ("clock", Verdict::Warning, |f| f.clock = Some(false)),
             ("disk", Verdict::Warning, |f| f.disk = Some((1 << 30, 100 << 30))),
+            ("disk", Verdict::Failed, |f| f.is_on_overlay = true),
             ("nodes", Verdict::Warning, |f| f.nodes[0].1 = false),
         ];
         for (check, status, spoil) in rows {

@@ -36,6 +36,10 @@ pub(super) async fn gather(socket: &Path, data_dir: &Path) -> Facts {
         kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
         cgroups: cgroups(),
         disk: disk(data_dir),
+        is_on_overlay: data_dir
+            .ancestors()
+            .find(|p| p.exists())
+            .is_some_and(overlayfs::is_overlay),
         clock: runtime::is_clock_synchronized(),
         daemon,
         taken: if daemon { Vec::new() } else { taken() },

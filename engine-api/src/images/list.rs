@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::Timestamp;
 use model::spec::ImageRef;
 use proto::control::Filter;
-use proto::host::{Image, ListImagesRequest};
+use proto::host::{Image, ListContainersRequest, ListImagesRequest};
 use serde_json::{Value, json};
 
 use super::names;
@@ -17,6 +17,8 @@ use crate::time;
 
 /// Shortest beginning of an ID that identifies an image, in digits.
 const PREFIX_MIN: usize = 4;
+/// From this version on, the list has the number of containers of each image.
+const COUNTS_CONTAINERS: Version = Version(1, 51);
 
 /// The filters of a list. An image must match one of the patterns, and all other filters.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -149,7 +151,21 @@ pub(super) async fn list(
     let filters = ImageFilters::read(filters, &images, time::now())?;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at_ms));
     let shown = images.iter().filter_map(|image| filters.shown(image, version));
-    Ok(Json(shown.collect()))
+    let mut shown: Vec<Value> = shown.collect();
+    if version >= COUNTS_CONTAINERS {
+        let request = ListContainersRequest { all: true };
+        let containers = daemon
+            .host()
+            .list_containers(request)
+            .await?
+            .into_inner()
+            .containers;
+        for image in &mut shown {
+            let users = containers.iter().filter(|c| image["Id"] == c.image_id).count();
+            image["Containers"] = json!(users);
+        }
+    }
+    Ok(Json(shown.into()))
 }
 
 #[cfg(test)]

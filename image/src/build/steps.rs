@@ -86,7 +86,7 @@ impl Build<'_> {
     }
 
     pub(crate) fn layer_folders(&self, layers: &[String]) -> Vec<PathBuf> {
-        layers.iter().rev().map(|l| self.store.layer_folder(l)).collect()
+        self.store.layer_stack(layers)
     }
 
     pub(crate) fn tree(&self, layers: &[String]) -> Result<FileTree, String> {

@@ -34,6 +34,12 @@ const BUFFER: usize = 128 << 10;
 /// Start of the file name of a whiteout, which marks a file of the layers below as deleted.
 const WHITEOUT: &[u8] = b".wh.";
 
+/// The extended attribute of a folder that the archive does not list, although it has files below it. Containers do not see attributes
+/// with this prefix, overlayfs does not copy them, and no archive may contain them.
+pub(crate) const UNLISTED: &str = "trusted.overlay.rswarm.unlisted";
+/// The extended attribute of a layer that may have such folders.
+pub(crate) const HAS_UNLISTED: &str = "trusted.overlay.rswarm.has-unlisted";
+
 /// Passes all bytes of `inner` on, and computes their number and their digest.
 struct HashingReader<R> {
     inner: R,
@@ -173,8 +179,16 @@ impl TargetFolder {
                 let part = &name[..end];
                 above = match self.open(part, ResolveFlags::empty()) {
                     Err(e) if missing(&e) => {
+                        let is_deleted = Existing::at(above.as_fd(), split(part).1) == Existing::Whiteout;
                         make_folder(above.as_fd(), split(part).1)?;
-                        self.open(part, ResolveFlags::empty())?
+                        let made = self.open(part, ResolveFlags::empty())?;
+                        if !is_deleted {
+                            // On a disk without extended attributes, the folder stays root's.
+                            let _ = rustix::fs::fsetxattr(&made, UNLISTED, b"y", XattrFlags::empty());
+                            let _ =
+                                rustix::fs::fsetxattr(&self.root, HAS_UNLISTED, b"y", XattrFlags::empty());
+                        }
+                        made
                     }
                     other => other?,
                 };
@@ -236,6 +250,10 @@ impl TargetFolder {
                 let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let made =
                     rustix::fs::openat(&folder, last, flags, Mode::empty()).map_err(|e| io(e.into()))?;
+                if found == Existing::Folder {
+                    // An archive may list a folder after its files.
+                    let _ = rustix::fs::fremovexattr(&made, UNLISTED);
+                }
                 self.without_xattrs += u64::from(!attributes.apply(made.as_fd()).map_err(io)?);
                 self.folders.push((name, attributes.times));
                 Ok(())
@@ -369,8 +387,8 @@ fn make_folder(above: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
 fn make_opaque(above: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = rustix::fs::openat(above, name, flags, Mode::empty())?;
-    rustix::fs::fsetxattr(&folder, "trusted.overlay.opaque", b"y", XattrFlags::empty())?;
-    Ok(())
+    rustix::fs::fsetxattr(&folder, "trusted.overlay.opaque", b"y", XattrFlags::empty())
+        .map_err(|e| overlayfs::explain(&folder, e.into()))
 }
 
 /// Removes a folder and its content. Links in the folder are removed, not followed.
@@ -389,10 +407,8 @@ fn whiteout(folder: BorrowedFd<'_>, hidden: &[u8]) -> io::Result<()> {
         return Ok(());
     }
     match Existing::at(folder, name) {
-        Existing::Nothing => {
-            rustix::fs::mknodat(folder, name, FileType::CharacterDevice, Mode::empty(), 0)?;
-            Ok(())
-        }
+        Existing::Nothing => rustix::fs::mknodat(folder, name, FileType::CharacterDevice, Mode::empty(), 0)
+            .map_err(|e| overlayfs::explain(folder, e.into())),
         Existing::Folder => make_opaque(folder, name),
         // A file already hides the file below it.
         Existing::Whiteout | Existing::Other => Ok(()),

@@ -266,7 +266,9 @@ impl RunningPull<'_> {
                     let config = fetch_config(self.session, self.repository, &config, self.waits).await?;
                     let known = parse(&config)?;
                     let fits = |own: &str, wanted: &str| own.is_empty() || own == wanted;
-                    if fits(&known.architecture, &platform.architecture) && fits(&known.os, &platform.os) {
+                    let is_runnable = fits(&known.architecture, &platform.architecture)
+                        || platform.falls_back_to(&known.architecture);
+                    if is_runnable && fits(&known.os, &platform.os) {
                         return Ok(ImageDocuments {
                             documents,
                             config,

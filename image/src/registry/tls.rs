@@ -66,20 +66,11 @@ impl CertificateFiles {
     /// Creates a TLS config that trusts these certificates and those of the system.
     pub(super) fn config(&self) -> Result<rustls::ClientConfig, RegistryError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut verifier = RegistryVerifier {
-            roots: RootCertStore::empty(),
-            trusted: rustls_native_certs::load_native_certs().certs,
-            algorithms: provider.signature_verification_algorithms,
-        };
-        verifier
-            .roots
-            .add_parsable_certificates(verifier.trusted.iter().cloned());
+        let mut verifier = ServerVerifier::of_system();
         for (path, certificate) in &self.trusted {
             verifier
-                .roots
-                .add(certificate.clone())
+                .trust(certificate.clone())
                 .map_err(|e| wrong(path, e.to_string()))?;
-            verifier.trusted.push(certificate.clone());
         }
         let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -139,14 +130,38 @@ pub(super) fn advice(host: &str, error: &CertificateError) -> String {
 ///
 /// `openssl req -x509` marks a self-signed certificate as an authority, and rustls alone refuses that for a server.
 #[derive(Debug)]
-struct RegistryVerifier {
+pub struct ServerVerifier {
     roots: RootCertStore,
     /// The complete certificates of `roots`.
     trusted: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for RegistryVerifier {
+impl ServerVerifier {
+    /// Creates a verifier that trusts the authorities of the system. Reads their files.
+    pub fn of_system() -> Self {
+        let trusted = rustls_native_certs::load_native_certs().certs;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        Self {
+            roots,
+            trusted,
+            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+        }
+    }
+
+    /// Trusts another certificate, as an authority and as a server.
+    ///
+    /// # Errors
+    /// The certificate cannot be parsed.
+    pub fn trust(&mut self, certificate: CertificateDer<'static>) -> Result<(), rustls::Error> {
+        self.roots.add(certificate.clone())?;
+        self.trusted.push(certificate);
+        Ok(())
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         server: &CertificateDer<'_>,

@@ -87,6 +87,7 @@ impl ImageStore {
             // The packed form goes first, so that the layer is not offered to other hosts any more.
             self.remove_packed(&layer);
             self.index().remove(NoteKind::Layer, layer.as_bytes());
+            let _ = fs::remove_dir_all(self.folder_layers_of(&layer));
             let folder = self.layer_folder(&layer);
             let moved = aside
                 .as_ref()

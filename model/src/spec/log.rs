@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 /// The log drivers that send output to another system, with their own options. Those after `|` have no effect.
 const SENDERS: [(&str, &str); 4] = [
     ("journald", ""),
-    ("syslog", "syslog-address syslog-facility syslog-format"),
+    (
+        "syslog",
+        "syslog-address syslog-facility syslog-format syslog-tls-ca-cert syslog-tls-cert syslog-tls-key syslog-tls-skip-verify",
+    ),
     (
         "gelf",
         "gelf-address gelf-compression-type | gelf-compression-level gelf-tcp-max-reconnect gelf-tcp-reconnect-delay",
@@ -42,13 +45,22 @@ impl LogDriver {
         Some(options.split_once('|').unwrap_or((options, "")))
     }
 
+    /// Whether an option belongs to this driver only, and can have an effect.
+    fn is_own(&self, key: &str) -> bool {
+        self.sender_options()
+            .is_some_and(|(own, _)| own.split_whitespace().any(|option| option == key))
+    }
+
     /// Whether an option has no effect with this driver.
     fn is_idle(&self, key: &str) -> bool {
         let idle = match self.sender_options() {
             Some((_, idle)) => idle.split_whitespace().any(|option| option == key) || key == "labels-regex",
             None => ONLY_FOR_SENDERS.contains(&key),
         };
-        idle || WITHOUT_EFFECT.contains(&key)
+        let address = self.options.get("syslog-address");
+        let lacks_tls = self.name == "syslog" && !address.is_some_and(|text| text.starts_with("tcp+tls://"));
+        idle || (lacks_tls && key.starts_with("syslog-tls-") && self.is_own(key))
+            || WITHOUT_EFFECT.contains(&key)
     }
 
     /// Checks that rswarm knows the driver and its options, and can send lines with them. New specs are checked with
@@ -72,9 +84,7 @@ impl LogDriver {
         self.receiver()?;
         let is_known = |key: &&String| {
             let key = key.as_str();
-            let is_own = own.is_some_and(|(own, _)| {
-                own.split_whitespace().any(|option| option == key) || OF_SENDERS.contains(&key)
-            });
+            let is_own = self.is_own(key) || (own.is_some() && OF_SENDERS.contains(&key));
             is_own || matches!(key, "max-size" | "max-file") || self.is_idle(key)
         };
         let Some(key) = self.options.keys().find(|key| !is_known(key)) else {
@@ -121,9 +131,15 @@ mod tests {
             ("syslog", "syslog-facility", "", ""),
             (
                 "syslog",
-                "syslog-tls-cert",
-                "no log option syslog-tls-cert: use syslog-address",
+                "syslog-tls-crt",
+                "no log option syslog-tls-crt: use syslog-address",
                 "",
+            ),
+            (
+                "syslog",
+                "syslog-tls-cert",
+                "",
+                "these log options have no effect: syslog-tls-cert",
             ),
             (
                 "fluentd",

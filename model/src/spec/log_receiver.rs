@@ -58,8 +58,21 @@ pub enum LogAddress {
     Udp(String),
     /// Host name or IP address, with a port.
     Tcp(String),
+    /// Host name or IP address, with a port, and the certificates of the connection.
+    Tls(String, LogTls),
     /// Path of a stream socket or a datagram socket of the node.
     Unix(String),
+}
+
+/// The certificates of a connection to a receiver of logs. All paths name PEM files of the node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LogTls {
+    /// Path of the authorities that the node trusts besides those of its system.
+    pub authorities: Option<String>,
+    /// Paths of the certificate that the node shows, and of its key.
+    pub own: Option<(String, String)>,
+    /// Whether the node accepts every certificate of the receiver.
+    pub skips_verification: bool,
 }
 
 /// The form of a syslog message.
@@ -88,8 +101,8 @@ pub enum GelfCompression {
 }
 
 impl LogAddress {
-    /// Parses an address. `port` is the usual port of the protocol.
-    fn parse(text: &str, port: u16) -> Result<Self, String> {
+    /// Parses an address. `port` is the usual port of the protocol, and `tls` the word by which the driver asks for TLS, if it has TLS.
+    fn parse(text: &str, port: u16, tls: Option<&str>) -> Result<Self, String> {
         let wrong = || {
             format!("{text:?} is no address for logs: write one such as tcp://host:{port} or unix:///path")
         };
@@ -98,10 +111,18 @@ impl LogAddress {
             "udp" => with_port(rest, port).map(Self::Udp).ok_or_else(wrong),
             "tcp" => with_port(rest, port).map(Self::Tcp).ok_or_else(wrong),
             "unix" | "unixgram" if rest.starts_with('/') => Ok(Self::Unix(rest.to_owned())),
-            "tcp+tls" | "tls" => Err(format!(
-                "rswarm cannot send logs over TLS to {text:?}: send them to a relay on each node, such as rsyslog or Fluent Bit at \
-                 tcp://127.0.0.1:{port}"
-            )),
+            "tcp+tls" | "tls" => match tls {
+                Some(own) if own == kind => {
+                    let host = with_port(rest, port).ok_or_else(wrong)?;
+                    Ok(Self::Tls(host, LogTls::default()))
+                }
+                Some(own) => Err(format!(
+                    "this log driver does not take {text:?}: write {own}://{rest}"
+                )),
+                None => Err(format!(
+                    "this log driver cannot send over TLS to {text:?}: use the driver syslog or fluentd, or a relay on each node"
+                )),
+            },
             _ => Err(wrong()),
         }
     }
@@ -169,10 +190,49 @@ impl LogDriver {
                 ));
             }
         };
+        let address = address.unwrap_or("unix:///dev/log");
+        let mut address = LogAddress::parse(address, SYSLOG_PORT, Some("tcp+tls"))?;
+        if let LogAddress::Tls(_, tls) = &mut address {
+            *tls = self.syslog_tls()?;
+        }
         Ok(LogReceiver::Syslog {
-            address: LogAddress::parse(address.unwrap_or("unix:///dev/log"), SYSLOG_PORT)?,
+            address,
             facility: facility(self.option("syslog-facility").unwrap_or("daemon"))?,
             format,
+        })
+    }
+
+    fn syslog_tls(&self) -> Result<LogTls, String> {
+        let file = |key: &str| match self.option(key) {
+            Some(path) if !path.starts_with('/') => Err(format!(
+                "the log option {key} names a file of the node, and {path:?} is no absolute path"
+            )),
+            path => Ok(path.map(str::to_owned)),
+        };
+        let own = match (file("syslog-tls-cert")?, file("syslog-tls-key")?) {
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (None, None) => None,
+            (Some(_), None) | (None, Some(_)) => {
+                return Err(
+                    "the log options syslog-tls-cert and syslog-tls-key belong together: set both".into(),
+                );
+            }
+        };
+        // Docker skips the verification for every value, even for `false`. Nobody who writes that wants it.
+        let skip = self.options.get("syslog-tls-skip-verify");
+        let skips_verification = match skip.map(|value| value.to_ascii_lowercase()).as_deref() {
+            None | Some("false" | "0") => false,
+            Some("" | "true" | "1") => true,
+            Some(other) => {
+                return Err(format!(
+                    "the log option syslog-tls-skip-verify is true or false, not {other:?}"
+                ));
+            }
+        };
+        Ok(LogTls {
+            authorities: file("syslog-tls-ca-cert")?,
+            own,
+            skips_verification,
         })
     }
 
@@ -191,7 +251,7 @@ impl LogDriver {
             }
         };
         Ok(LogReceiver::Gelf(
-            LogAddress::parse(address, GELF_PORT)?,
+            LogAddress::parse(address, GELF_PORT, None)?,
             compression,
         ))
     }
@@ -204,9 +264,11 @@ impl LogDriver {
             _ if text.starts_with(':') => format!("tcp://127.0.0.1{text}"),
             _ => format!("tcp://{text}"),
         };
-        match LogAddress::parse(&full, FLUENTD_PORT)? {
+        match LogAddress::parse(&full, FLUENTD_PORT, Some("tls"))? {
             LogAddress::Udp(host) => Err(format!("Fluentd takes no logs over UDP: write tcp://{host}")),
-            address @ (LogAddress::Tcp(_) | LogAddress::Unix(_)) => Ok(LogReceiver::Fluentd(address)),
+            address @ (LogAddress::Tcp(_) | LogAddress::Tls(..) | LogAddress::Unix(_)) => {
+                Ok(LogReceiver::Fluentd(address))
+            }
         }
     }
 }
@@ -231,19 +293,50 @@ mod tests {
             ("tcp://fd00::1", None),
             ("unix://log", None),
         ] {
-            assert_eq!(LogAddress::parse(text, 514).ok(), expected, "{text}");
+            assert_eq!(LogAddress::parse(text, 514, None).ok(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_tls_options_of_syslog_are_read_or_refused() {
+        for (option, value, expected) in [
+            ("skip-verify", "", Ok(true)),
+            ("skip-verify", "True", Ok(true)),
+            ("skip-verify", "false", Ok(false)),
+            ("skip-verify", "never", Err("true or false")),
+            ("ca-cert", "/etc/ca.pem", Ok(false)),
+            ("ca-cert", "ca.pem", Err("no absolute path")),
+            ("cert", "/etc/own.pem", Err("set both")),
+            ("key", "/etc/own.key", Err("set both")),
+        ] {
+            let driver = LogDriver {
+                name: "syslog".into(),
+                options: [
+                    ("syslog-address".to_owned(), "tcp+tls://logs".to_owned()),
+                    (format!("syslog-tls-{option}"), value.to_owned()),
+                ]
+                .into(),
+            };
+            match (driver.check().and_then(|()| driver.syslog_tls()), expected) {
+                (Ok(tls), Ok(skips)) => assert_eq!(tls.skips_verification, skips, "{option}={value}"),
+                (Err(error), Err(part)) => assert!(error.contains(part), "{option}={value}: {error}"),
+                (got, _) => panic!("{option}={value}: {got:?}"),
+            }
+            assert_eq!(driver.warning(), None);
         }
     }
 
     #[test]
     fn options_with_which_no_line_can_be_sent_are_refused() {
         for (name, option, value, refused) in [
-            ("syslog", "syslog-address", "tcp+tls://logs:6514", "over TLS"),
+            ("syslog", "syslog-address", "tcp+tls://logs:6514", ""),
+            ("syslog", "syslog-address", "tls://logs", "write tcp+tls://logs"),
+            ("gelf", "gelf-address", "tls://logs", "over TLS"),
             ("syslog", "syslog-address", "lan", "no address for logs"),
             ("syslog", "syslog-facility", "local9", "no syslog facility"),
             ("syslog", "syslog-format", "rfc1", "no syslog format"),
             ("gelf", "gelf-address", "logs:12201", "no address for logs"),
-            ("fluentd", "fluentd-address", "tls://logs", "over TLS"),
+            ("fluentd", "fluentd-address", "tls://logs", ""),
             (
                 "fluentd",
                 "fluentd-address",

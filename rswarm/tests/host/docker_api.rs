@@ -46,7 +46,7 @@ pub(super) fn requests(host: &mut Host) -> Result<(), Failed> {
     let (status, head, _) = call(host, "GET", "/_ping", None)?;
     equal(status, 200)?;
     contains(&head, "swarm: active/manager")?;
-    contains(&head, "api-version: 1.50")?;
+    contains(&head, "api-version: 1.51")?;
 
     // Keys in other cases, unknown keys, and a null are no errors for Docker.
     let spec = json!({

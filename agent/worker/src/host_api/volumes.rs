@@ -8,7 +8,7 @@ use crate::blocking::blocking;
 use crate::clock::now;
 use crate::container_labels::NAME_LABEL;
 use crate::mount_table;
-use crate::volumes::{VolumeRecord, Volumes, check_driver};
+use crate::volumes::{VolumeRecord, Volumes};
 
 fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Volume {
     w::Volume {
@@ -54,8 +54,10 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
             .map_err(|e| Status::invalid_argument(format!("volume {}: {e}", r.name)))?;
     }
     if host.volumes.get(&r.name).is_none() {
-        let wanted = driver.clone();
-        let checked = blocking(move || check_driver(&wanted)).await.map_err(broken)?;
+        let (volumes, wanted) = (host.volumes.clone(), driver.clone());
+        let checked = blocking(move || volumes.drivers.check(&wanted))
+            .await
+            .map_err(broken)?;
         checked.map_err(|e| Status::not_found(format!("cannot create the volume {}: {e}", r.name)))?;
     }
     let record = VolumeRecord {
@@ -67,20 +69,36 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         anonymous_of: (!has_name).then(String::new),
         mounts: true,
     };
-    host.volumes
-        .ensure(&record)
+    let (volumes, wanted) = (host.volumes.clone(), record.clone());
+    blocking(move || volumes.ensure(&wanted))
+        .await
+        .map_err(broken)?
         .map_err(|e| Status::internal(format!("cannot create the volume {}: {e}", r.name)))?;
     let record = host.volumes.get(&r.name).unwrap_or(record);
     report(host, "create", &r.name);
     Ok(volume(&host.volumes, record, Vec::new()))
 }
 
-pub(super) fn list(host: &HostService, r: w::ListVolumesRequest) -> Result<w::ListVolumesReply, Status> {
-    let records = if r.names.is_empty() {
-        host.volumes.list()
+pub(super) async fn list(
+    host: &HostService,
+    r: w::ListVolumesRequest,
+) -> Result<w::ListVolumesReply, Status> {
+    let host = host.clone();
+    blocking(move || describe(&host, &r.names))
+        .await
+        .map_err(broken)?
+}
+
+/// Describes the volumes with these names, or all volumes. Blocks.
+fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply, Status> {
+    let (records, warnings) = if names.is_empty() {
+        host.volumes.list_with_plugins()
     } else {
-        let record = |name: &String| host.volumes.get(name).ok_or_else(|| no_volume(name));
-        r.names.iter().map(record).collect::<Result<_, _>>()?
+        let record = |name: &String| {
+            let found = host.volumes.get(name).or_else(|| host.volumes.drivers.find(name));
+            found.ok_or_else(|| no_volume(name))
+        };
+        (names.iter().map(record).collect::<Result<_, _>>()?, Vec::new())
     };
     let containers: Vec<_> = (host.runtime.list().into_iter())
         .map(|c| (mount_table::mounts_of(&c), c.id))
@@ -106,6 +124,7 @@ pub(super) fn list(host: &HostService, r: w::ListVolumesRequest) -> Result<w::Li
     });
     Ok(w::ListVolumesReply {
         volumes: volumes.collect(),
+        warnings,
     })
 }
 
@@ -117,8 +136,17 @@ pub(super) async fn remove(
     let removed = blocking(move || {
         // One wrong name changes nothing.
         for name in &r.names {
-            if host.volumes.get(name).is_none() && !r.force {
-                return Err(no_volume(name));
+            if host.volumes.get(name).is_some() {
+                continue;
+            }
+            match host.volumes.drivers.find(name) {
+                // With a description, the volume of a plugin is removed like one that this host has created.
+                Some(record) => host
+                    .volumes
+                    .ensure(&record)
+                    .map_err(|e| Status::internal(format!("cannot remove the volume {name}: {e}")))?,
+                None if r.force => {}
+                None => return Err(no_volume(name)),
             }
         }
         check_unused(&host, &r.names)?;

@@ -7,6 +7,8 @@ use model::spec::LogAddress;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::{UdpSocket, UnixDatagram, UnixStream};
 
+use super::tls::TlsLink;
+
 /// Longest wait for a connection, and for the other side to take a message.
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -15,6 +17,7 @@ enum Link {
     Udp(UdpSocket),
     Datagrams(UnixDatagram),
     Stream(Box<dyn AsyncWrite + Send + Unpin>),
+    Tls(Box<TlsLink>),
 }
 
 /// A connection that is opened when it is needed.
@@ -34,6 +37,7 @@ impl Link {
                 Ok(Link::Udp(socket))
             }
             LogAddress::Tcp(host) => Ok(Link::Stream(Box::new(resolver::connect(host).await?))),
+            LogAddress::Tls(host, tls) => Ok(Link::Tls(Box::new(TlsLink::open(host, tls).await?))),
             LogAddress::Unix(path) => {
                 let socket = UnixDatagram::unbound()?;
                 match socket.connect(path) {
@@ -56,7 +60,7 @@ impl Connection {
 
     /// Whether messages need a mark at their end, because the open connection has no bounds between them.
     pub(super) fn is_stream(&self) -> bool {
-        matches!(self.link, Some(Link::Stream(_)))
+        matches!(self.link, Some(Link::Stream(_) | Link::Tls(_)))
     }
 
     /// Opens the connection if it is not open.
@@ -66,6 +70,13 @@ impl Connection {
             self.link = Some(opening.await.map_err(|_| io::ErrorKind::TimedOut)??);
         }
         Ok(())
+    }
+
+    /// Ends the connection. A receiver with TLS takes a connection that only breaks off for an error.
+    pub(super) async fn close(&mut self) {
+        if let Some(Link::Tls(link)) = self.link.take() {
+            let _ = tokio::time::timeout(LIMIT, link.close()).await;
+        }
     }
 
     /// Sends a message. After an error, the next call connects again.
@@ -78,6 +89,7 @@ impl Connection {
             match link {
                 Link::Udp(socket) => socket.send(message).await.map(drop),
                 Link::Datagrams(socket) => socket.send(message).await.map(drop),
+                Link::Tls(link) => link.send(message).await,
                 Link::Stream(stream) => {
                     stream.write_all(message).await?;
                     stream.flush().await

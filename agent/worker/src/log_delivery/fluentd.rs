@@ -55,6 +55,10 @@ impl Fluentd {
         }
     }
 
+    pub(super) async fn close(&mut self) {
+        self.connection.close().await;
+    }
+
     pub(super) async fn send(
         &mut self,
         source: &LogSource,

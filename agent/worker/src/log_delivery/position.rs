@@ -1,8 +1,11 @@
 //! How far the log of a container has been delivered.
 
 use std::fmt;
+use std::path::Path;
 
 use runtime::LogLine;
+
+use crate::records::{self, DamagedRecord, Stored};
 
 /// A place in a log. Lines that a program wrote at once have the same time, so the time alone is no place.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,13 +17,23 @@ pub(super) struct LogPosition {
 }
 
 impl LogPosition {
-    /// Reads a stored position. A time alone stands for all lines of that time, and any other text for the beginning of the log.
-    pub(super) fn parse(text: &str) -> Self {
-        let mut numbers = text.split_whitespace().map_while(|word| word.parse().ok());
-        Self {
-            time_ns: numbers.next().unwrap_or(0),
-            lines: numbers.next().unwrap_or(u64::MAX),
-        }
+    /// Reads a stored position.
+    pub(super) fn read(path: &Path) -> Stored<Self> {
+        let parse = |text: String| {
+            Self::parse(&text).ok_or_else(|| DamagedRecord::new(path, "it contains no position"))
+        };
+        records::read_note(path)?.map(parse).transpose()
+    }
+
+    /// A time alone, as earlier releases stored it, stands for all lines of that time.
+    fn parse(text: &str) -> Option<Self> {
+        let (time, lines) = text
+            .split_once(' ')
+            .map_or((text, None), |(time, lines)| (time, Some(lines)));
+        Some(Self {
+            time_ns: time.parse().ok()?,
+            lines: lines.map_or(Ok(u64::MAX), str::parse).ok()?,
+        })
     }
 
     /// Moves behind the next line. Returns whether that line is new to a receiver that has all lines up to `delivered`.
@@ -57,7 +70,10 @@ mod tests {
             ("5", 1),
             ("6 1", 0),
         ] {
-            let (delivered, mut position) = (LogPosition::parse(stored), LogPosition::default());
+            let (delivered, mut position) = (
+                LogPosition::parse(stored).unwrap_or_default(),
+                LogPosition::default(),
+            );
             let lines = [5, 5, 5, 6].map(|time_ns| LogLine {
                 time_ns,
                 stream: LogStream::Stdout,
@@ -65,7 +81,19 @@ mod tests {
             });
             let sent = lines.iter().filter(|line| position.advance(line, delivered));
             assert_eq!(sent.count(), new, "{stored}");
-            assert_eq!(LogPosition::parse(&position.to_string()), position);
+            assert_eq!(LogPosition::parse(&position.to_string()), Some(position));
+        }
+    }
+
+    #[test]
+    fn a_damaged_position_is_named_and_not_taken_for_a_missing_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("position");
+        assert_eq!(LogPosition::read(&path), Ok(None));
+        for damaged in ["", "\0\0\0", "5 ", "5 x"] {
+            std::fs::write(&path, damaged).unwrap();
+            let error = LogPosition::read(&path).expect_err(damaged).to_string();
+            assert!(error.contains(path.to_str().unwrap()), "{error}");
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::container_labels::{
     IMAGE_ID_LABEL, IMAGE_LABEL, LOG_DRIVER_LABEL, NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL, SERVICE_LABEL,
     STOP_AFTER_LABEL, TASK_LABEL,
 };
-use crate::log_delivery::driver_label;
+use crate::log_delivery::{self, driver_label};
 use crate::volumes::{VolumeRecord, VolumeUse, Volumes};
 
 /// Fills in template fields such as `{{.Service.Name}}`.
@@ -183,6 +183,7 @@ pub(crate) fn container(
 ) -> Result<ContainerConfig, String> {
     let spec = &task.spec.container;
     let hostname = hostname(task, facts)?;
+    log_delivery::check_files(&task.spec.log)?;
     let mut mounts = mount_configs(task, image, volumes, facts)?;
     mounts.extend(devices::mounts(&task.granted)?);
     let mut labels = image.config.labels.clone().unwrap_or_default();

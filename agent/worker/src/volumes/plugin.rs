@@ -9,16 +9,12 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Folder with the Unix sockets of plugins.
-const SOCKETS: &str = "/run/docker/plugins";
-/// Folders with files that contain the addresses of plugins.
-const ADDRESSES: [&str; 2] = ["/etc/docker/plugins", "/usr/lib/docker/plugins"];
 /// Media type of requests and replies, with the version of the plugin protocol.
 const PROTOCOL: &str = "application/vnd.docker.plugins.v1.2+json";
 /// Time limit of one call to a plugin. The plugin may have to attach the volume to this host first.
 const CALL_LIMIT: Duration = Duration::from_secs(120);
-/// Maximum size of a plugin's reply, in bytes.
-const ANSWER_MAX: usize = 1 << 20;
+/// Maximum size of a plugin's reply, in bytes. It is enough for a list of some ten thousand volumes.
+const ANSWER_MAX: usize = 8 << 20;
 
 /// A volume plugin that has answered the first request.
 pub(super) struct Plugin {
@@ -33,6 +29,17 @@ struct PluginReply {
     err: String,
     mountpoint: String,
     implements: Vec<String>,
+    volume: Option<PluginVolume>,
+    volumes: Option<Vec<PluginVolume>>,
+}
+
+/// A volume as its plugin describes it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct PluginVolume {
+    pub(super) name: String,
+    /// The time in the form of RFC 3339.
+    pub(super) created_at: Option<String>,
 }
 
 /// The address at which a plugin accepts requests.
@@ -98,15 +105,15 @@ fn find(name: &str, sockets: &Path, addresses: &[&Path]) -> Result<PluginAddress
 }
 
 impl Plugin {
-    /// Finds a plugin by its name, and checks that it is a volume driver.
+    /// Finds a plugin by its name. Returns `None` if it is not a volume driver.
     ///
     /// # Errors
-    /// One sentence: the plugin is not installed, does not answer, or is not a volume driver.
-    pub(super) async fn open(name: &str) -> Result<Self, String> {
-        Self::open_in(name, Path::new(SOCKETS), &ADDRESSES.map(Path::new)).await
-    }
-
-    async fn open_in(name: &str, sockets: &Path, addresses: &[&Path]) -> Result<Self, String> {
+    /// One sentence: the plugin is not installed, or does not answer.
+    pub(super) async fn open(
+        name: &str,
+        sockets: &Path,
+        addresses: &[&Path],
+    ) -> Result<Option<Self>, String> {
         let failed = |why: String| format!("volume driver {name}: {why}");
         // The HTTP client needs trusted certificates, although plugins speak no TLS.
         let tls = rustls::ClientConfig::builder_with_provider(proto::identity::provider())
@@ -128,11 +135,8 @@ impl Plugin {
             address,
         };
         let answer = plugin.call("Plugin.Activate", &json!({})).await?;
-        if answer.implements.iter().any(|what| what == "VolumeDriver") {
-            Ok(plugin)
-        } else {
-            Err(failed("this plugin is not a volume driver".into()))
-        }
+        let is_driver = answer.implements.iter().any(|what| what == "VolumeDriver");
+        Ok(is_driver.then_some(plugin))
     }
 
     async fn call(&self, method: &str, body: &Value) -> Result<PluginReply, String> {
@@ -176,6 +180,31 @@ impl Plugin {
         }
     }
 
+    /// Returns a volume that the plugin has. The protocol does not tell a missing volume from a failure.
+    pub(super) async fn get(&self, volume: &str) -> Option<PluginVolume> {
+        let reply = self.call("VolumeDriver.Get", &json!({"Name": volume})).await;
+        reply.ok()?.volume
+    }
+
+    /// Returns all volumes that the plugin has.
+    pub(super) async fn list(&self) -> Result<Vec<PluginVolume>, String> {
+        let reply = self.call("VolumeDriver.List", &json!({})).await?;
+        Ok(reply.volumes.unwrap_or_default())
+    }
+
+    /// Lets the plugin create a volume, unless it has this volume already.
+    pub(super) async fn ensure(
+        &self,
+        volume: &str,
+        options: &BTreeMap<String, String>,
+    ) -> Result<(), String> {
+        if self.get(volume).await.is_none() {
+            let wanted = json!({"Name": volume, "Opts": options});
+            self.call("VolumeDriver.Create", &wanted).await?;
+        }
+        Ok(())
+    }
+
     /// Lets the plugin create the volume if it does not exist, and mount it on this host. Returns the path of the
     /// mount.
     pub(super) async fn mount(
@@ -183,14 +212,7 @@ impl Plugin {
         volume: &str,
         options: &BTreeMap<String, String>,
     ) -> Result<PathBuf, String> {
-        if self
-            .call("VolumeDriver.Get", &json!({"Name": volume}))
-            .await
-            .is_err()
-        {
-            let wanted = json!({"Name": volume, "Opts": options});
-            self.call("VolumeDriver.Create", &wanted).await?;
-        }
+        self.ensure(volume, options).await?;
         let mounted = self
             .call("VolumeDriver.Mount", &json!({"Name": volume, "ID": user(volume)}))
             .await?;
@@ -224,7 +246,7 @@ fn user(volume: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::io::{Read, Write};
     use std::os::unix::net::UnixListener;
     use std::sync::mpsc;
@@ -271,8 +293,8 @@ mod tests {
         }
     }
 
-    /// Starts a test plugin that reports each request, and has a fixed reply for each path.
-    fn serve(socket: &Path) -> mpsc::Receiver<String> {
+    /// Starts a test plugin that reports each request, and has fixed replies. It has the volume `old`, and refuses the option `colour`.
+    pub(in crate::volumes) fn serve(socket: &Path) -> mpsc::Receiver<String> {
         let listener = UnixListener::bind(socket).unwrap();
         let (asked, questions) = mpsc::channel();
         std::thread::spawn(move || {
@@ -290,20 +312,25 @@ mod tests {
                 let path = text.split(' ').nth(1).unwrap_or_default().to_owned();
                 let answer = match path.as_str() {
                     "/Plugin.Activate" => r#"{"Implements":["VolumeDriver"]}"#,
+                    "/VolumeDriver.List" => r#"{"Volumes":[{"Name":"old"},{"Name":"../odd"}]}"#,
+                    "/VolumeDriver.Get" if text.contains("\"old\"") => {
+                        r#"{"Volume":{"Name":"old","CreatedAt":"1970-01-01T00:00:02Z"}}"#
+                    }
+                    "/VolumeDriver.Create" if text.contains("colour") => r#"{"Err":"no option colour"}"#,
                     "/VolumeDriver.Get" => r#"{"Err":"no such volume"}"#,
                     "/VolumeDriver.Mount" => r#"{"Mountpoint":"/mnt/data"}"#,
                     "/VolumeDriver.Remove" => r#"{"Err":"it is in use elsewhere"}"#,
                     _ => "{}",
                 };
+                let _ = asked.send(format!(
+                    "{path} {}",
+                    text.rsplit("\r\n").next().unwrap_or_default()
+                ));
                 let length = answer.len();
                 let _ = write!(
                     stream,
                     "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{answer}"
                 );
-                let _ = asked.send(format!(
-                    "{path} {}",
-                    text.rsplit("\r\n").next().unwrap_or_default()
-                ));
             }
         });
         questions
@@ -313,9 +340,10 @@ mod tests {
     async fn a_volume_is_mounted_and_unmounted_by_its_plugin() {
         let dir = tempfile::tempdir().unwrap();
         let asked = serve(&dir.path().join("acme.sock"));
-        let plugin = Plugin::open_in("acme", dir.path(), &[])
+        let plugin = Plugin::open("acme", dir.path(), &[])
             .await
-            .expect("the plugin answers");
+            .expect("the plugin answers")
+            .expect("a volume driver");
         let options = BTreeMap::from([("size".to_owned(), "1g".to_owned())]);
         assert_eq!(plugin.mount("data", &options).await, Ok("/mnt/data".into()));
         assert_eq!(plugin.unmount("data").await, Ok(()));
