@@ -22,3 +22,23 @@ pub(crate) async fn sleep_until(at: Option<Timestamp>, now: Timestamp) {
         None => std::future::pending().await,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sleep_ends_at_its_time_or_after_a_minute() {
+        let now = Timestamp(10_000);
+        for (at, seconds) in [
+            (Some(5_000), Some(0)),
+            (Some(13_000), Some(3)),
+            (Some(900_000), Some(60)),
+            (None, None),
+        ] {
+            let began = tokio::time::Instant::now();
+            let slept = tokio::time::timeout(SLEEP_MAX * 10, sleep_until(at.map(Timestamp), now)).await;
+            assert_eq!(slept.ok().map(|()| began.elapsed().as_secs()), seconds, "{at:?}");
+        }
+    }
+}

@@ -51,3 +51,37 @@ impl StatusQueue {
         self.outbox.lock().acknowledge(reported);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::task_state::TaskState;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_step_on_the_way_waits_for_the_next_status() {
+        for (state, wait) in [
+            (Some(TaskState::Preparing), Some(STEPS_WAIT)),
+            (Some(TaskState::Running), Some(Duration::ZERO)),
+            (None, None),
+        ] {
+            let queue = StatusQueue::default();
+            if let Some(state) = state {
+                let status = TaskStatus {
+                    state,
+                    at: model::Timestamp(0),
+                    message: String::new(),
+                    error: String::new(),
+                    container: None,
+                    unready: false,
+                    activity: Default::default(),
+                    preempted_by: None,
+                };
+                queue.add(TaskId(1), status);
+            }
+            let began = tokio::time::Instant::now();
+            let due = tokio::time::timeout(Duration::from_secs(3600), queue.wait_until_due()).await;
+            assert_eq!(due.ok().map(|()| began.elapsed()), wait, "{state:?}");
+        }
+    }
+}

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::Status;
 
 /// Number of wrong join tokens that an IP address may send within [`WINDOW`]. After that, the address must wait for
@@ -83,8 +84,8 @@ impl JoinRateLimiter {
 mod tests {
     use super::*;
 
-    #[test]
-    fn after_five_wrong_tokens_an_address_must_wait_and_others_need_not() {
+    #[tokio::test(start_paused = true)]
+    async fn after_five_wrong_tokens_an_address_must_wait_and_others_need_not() {
         let limiter = JoinRateLimiter::default();
         let (one, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         for _ in 0..FAILURES_MAX {
@@ -93,6 +94,12 @@ mod tests {
         }
         assert!(limiter.check(one).is_err());
         assert!(limiter.check(other).is_ok());
+        for (pause, is_forgotten) in [(PAUSE, false), (WINDOW, true)] {
+            tokio::time::advance(pause).await;
+            assert!(limiter.check(one).is_ok());
+            limiter.count_failure(one);
+            assert_eq!(limiter.check(one).is_ok(), is_forgotten, "{pause:?}");
+        }
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// Pause between two attempts to write to a full disk. It is short, because a manager must work again within 10 seconds
 /// after space was freed.
@@ -63,17 +65,13 @@ pub(crate) enum DiskState {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_sync_is_measured_while_it_is_in_progress() {
+    #[tokio::test(start_paused = true)]
+    async fn a_sync_is_measured_while_it_is_in_progress() {
         let timer = SyncTimer::new();
         assert_eq!(timer.elapsed(), Duration::ZERO, "before the sync");
         timer.start();
-        std::thread::sleep(Duration::from_millis(20));
-        let elapsed = timer.clone().elapsed();
-        assert!(
-            elapsed >= Duration::from_millis(19) && elapsed < Duration::from_secs(10),
-            "{elapsed:?}"
-        );
+        tokio::time::advance(Duration::from_secs(20)).await;
+        assert_eq!(timer.clone().elapsed(), Duration::from_secs(20));
         timer.stop();
         assert_eq!(timer.elapsed(), Duration::ZERO, "after the sync");
     }
