@@ -435,6 +435,11 @@ impl Keychain {
         Ok(Some((key, credentials)))
     }
 
+    /// The private key as it is stored: encrypted if autolock is on.
+    pub fn stored_key(&self) -> String {
+        self.key_file().clone()
+    }
+
     fn file(&self, name: &str) -> Result<Option<String>, IdentityError> {
         let path = self.inner.dir.join(name);
         match fs::read_to_string(&path) {

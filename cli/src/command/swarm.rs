@@ -205,6 +205,14 @@ pub(crate) struct InitArgs {
     /// Prefix length of the subnets from the address pool, such as 24; 0: 20
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     default_addr_pool_mask_length: u32,
+    /// Send the packets of unencrypted networks between the nodes to this UDP port, from 1024 to 49151; 0: 4789
+    #[arg(
+        long,
+        value_name = "PORT",
+        default_value_t = 0,
+        conflicts_with = "force_new_cluster"
+    )]
+    data_path_port: u32,
     /// Make this manager the only manager of its cluster, with its current state, after the other managers were lost for good
     #[arg(long)]
     force_new_cluster: bool,
@@ -390,6 +398,7 @@ async fn init(client: &Client, args: InitArgs) -> Result<(), Fail> {
         certificate_expiry_ns: args.cert_expiry.map_or(0, nanos),
         address_pools: args.default_addr_pool,
         subnet_prefix: args.default_addr_pool_mask_length,
+        data_path_port: args.data_path_port,
         availability: types::Availability::from(args.node.availability).into(),
         labels: labels(&args.node.label),
         autolock: args.autolock,
@@ -418,6 +427,7 @@ async fn join(client: &Client, args: JoinArgs) -> Result<(), Fail> {
         labels: labels(&args.node.label),
     };
     let reply = client.control().await?.join_cluster(request).await?.into_inner();
+    reply.warnings.iter().for_each(|w| render::warn(w));
     render::line(format!(
         "This node joined a swarm as a {}.",
         if reply.manager { "manager" } else { "worker" }

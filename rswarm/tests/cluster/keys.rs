@@ -114,7 +114,42 @@ pub(crate) fn autolock(bed: &Bed) -> Outcome {
     bed.settled(3, 0)?;
     equal("containers", bed.all_containers("web")?, before)?;
     nowhere_on_disk(bed, SECRET)?;
-    nowhere_on_disk(bed, key.trim_start_matches("SWMKEY-1-"))
+    nowhere_on_disk(bed, key.trim_start_matches("SWMKEY-1-"))?;
+    new_managers_are_locked(bed, &new)
+}
+
+/// A former manager starts without the key. A new one needs it, even if it is killed right after the command.
+fn new_managers_are_locked(bed: &Bed, key: &str) -> Outcome {
+    let h3 = bed.host(3);
+    let needs_the_key = || -> Outcome {
+        h3.kill();
+        h3.start()?;
+        bed.refused(3, "node ls", "needs to be unlocked")?;
+        let said = h3.run_within(&["swarm", "unlock"], Some(&format!("{key}\n")), PATIENCE)?;
+        contains(&said.all(), "Swarm unlocked")?;
+        bed.settled(3, 0)
+    };
+    let demote = || -> Outcome {
+        bed.ok(1, "node demote h3")?;
+        bed.settled_as(1, &["h1", "h2"], 1)?;
+        until("the key of the worker is open", PATIENCE, || {
+            let identity = files(&h3.data().join("identity")).unwrap_or_default();
+            let is_open = !identity.is_empty() && !identity.values().any(|b| b.starts_with(b"sealed "));
+            Ok(is(is_open, true))
+        })?;
+        Ok(())
+    };
+    demote()?;
+    h3.stop();
+    h3.start()?;
+    bed.refused(3, "node ls", "not a cluster manager")?;
+    bed.settled(2, 1)?;
+    bed.ok(1, "node promote h3")?;
+    needs_the_key()?;
+    demote()?;
+    bed.ok(3, "swarm leave")?;
+    bed.join(3, bed.ok(1, "swarm join-token -q manager")?.trim())?;
+    needs_the_key()
 }
 
 /// The authority is replaced: every node gets a certificate of the new one, and no task notices.

@@ -40,6 +40,15 @@ pub(crate) struct JoinOptions {
     pub(crate) labels: model::spec::Labels,
 }
 
+/// The place of this host in the cluster that it has joined.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Joined {
+    pub(crate) cluster: ClusterId,
+    pub(crate) role: NodeRole,
+    /// Whether this host is a manager that must lock its disk.
+    pub(crate) autolock: bool,
+}
+
 /// Reason why this host could not join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
@@ -83,8 +92,8 @@ impl From<RemoteError> for JoinError {
 }
 
 impl Manager {
-    /// Joins an existing cluster. Returns the ID of the cluster and the role of this node.
-    pub(crate) async fn join(&self, request: JoinOptions) -> Result<(ClusterId, NodeRole), ClusterError> {
+    /// Joins an existing cluster.
+    pub(crate) async fn join(&self, request: JoinOptions) -> Result<Joined, ClusterError> {
         let _change = self.shared.change.lock().await;
         if self.keychain().identity().is_some() {
             return Err(ClusterError::Active);
@@ -103,7 +112,7 @@ async fn join(
     keychain: &Keychain,
     request: &JoinOptions,
     listener: &TcpListener,
-) -> Result<(ClusterId, NodeRole), ClusterError> {
+) -> Result<Joined, ClusterError> {
     let token = ParsedToken::parse(&request.token).map_err(JoinError::from)?;
     let mut managers = Vec::new();
     for manager in &request.managers {
@@ -145,7 +154,11 @@ async fn join(
     keychain.set_advertised(&request.advertise)?;
     crash::point("join.after_papers");
     pending.forget();
-    Ok((subject.cluster, subject.role))
+    Ok(Joined {
+        cluster: subject.cluster,
+        role: subject.role,
+        autolock: reply.autolock,
+    })
 }
 
 /// Checks that the certificate in `reply` is for this host, and that `reply` contains the certificate authority that

@@ -1,11 +1,14 @@
 //! Autolock: the keys of a manager are encrypted on its disk with the unlock key, which only operators and the running
 //! managers know.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use model::NodeId;
+use model::object::{Key, NodeState};
 use proto::identity::{Credentials, IdentityError};
 
 use super::{ClusterError, Manager};
@@ -19,42 +22,108 @@ const PURPOSE: &str = "node key";
 
 /// Maximum time that a call waits for the managers to lock their disks. It is shorter than the time limit of a write.
 const LOCK_LIMIT: Duration = Duration::from_secs(8);
+/// Maximum time that a new manager waits for its own lock. It must receive the whole state first.
+const JOIN_LIMIT: Duration = Duration::from_secs(30);
 /// Pause between two looks at the disk of a manager, or at the newest state.
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Manager {
-    /// Waits until the disks of all managers have the autolock setting of the cluster state. Returns the host names of
-    /// the managers that did not confirm it.
+    /// Waits until the disks of all managers have the autolock setting of the cluster state. Returns a warning for each
+    /// manager that did not confirm it.
     pub(crate) async fn wait_for_locks(&self) -> Vec<String> {
+        self.wait_for_locks_of(|_| true).await
+    }
+
+    /// The same as [`Self::wait_for_locks`] for the managers among `changed` that do not vote yet, if autolock is on.
+    pub(crate) async fn wait_for_new_locks(&self, changed: &[Key]) -> Vec<String> {
+        let Some(cluster) = self.cluster().filter(|c| !wanted_digest(&c.log).is_empty()) else {
+            return Vec::new();
+        };
+        let members = cluster.log.members();
+        let votes = |node| {
+            members
+                .iter()
+                .any(|(_, member, _, votes)| *member == node && *votes)
+        };
+        (self.wait_for_locks_of(|node| changed.contains(&Key::Node(node)) && !votes(node))).await
+    }
+
+    async fn wait_for_locks_of(&self, is_meant: impl Fn(NodeId) -> bool) -> Vec<String> {
         let Some(cluster) = self.cluster() else {
             return Vec::new();
         };
-        let log = &cluster.log;
-        let waits = log
-            .members()
-            .into_iter()
-            .map(|(id, node, address, _)| async move {
-                let confirmed = async {
-                    loop {
-                        let found = if id == log.raft_id() {
-                            Some(log.keys().lock_digest())
-                        } else {
-                            let status = self.shared.connections.status(node, &address, false).await?;
-                            status.lock
-                        };
-                        if found? == wanted_digest(log) {
-                            return Some(());
-                        }
-                        tokio::time::sleep(PAUSE).await;
-                    }
-                };
-                let confirmed = tokio::time::timeout(LOCK_LIMIT, confirmed).await;
-                let name =
-                    || (log.read().node(node)).map_or(address.clone(), |n| n.description.hostname.clone());
-                confirmed.ok().flatten().is_none().then(name)
-            });
+        let (log, state) = (&cluster.log, cluster.log.read());
+        let mut managers = BTreeMap::new();
+        // A manager that has just joined or was just promoted is no member of the log yet.
+        if !wanted_digest(log).is_empty() {
+            managers.extend(state.managers().map(|n| (n.id, n.description.address.clone())));
+        }
+        managers.extend((log.members().into_iter()).map(|(_, node, address, _)| (node, address)));
+        managers.retain(|node, _| is_meant(*node));
+        let state = &state;
+        let waits = managers.into_iter().map(|(node, address)| async move {
+            let confirmed = tokio::time::timeout(LOCK_LIMIT, self.confirms_lock(log, node, &address)).await;
+            let name = state.node(node).map_or(&address, |n| &n.description.hostname);
+            (confirmed != Ok(true)).then(|| {
+                format!(
+                    "manager {name} has not confirmed the autolock setting: its disk keeps the former setting until it hears from the leader. Check it with rswarm node ls"
+                )
+            })
+        });
         let late = futures::future::join_all(waits).await;
         late.into_iter().flatten().collect()
+    }
+
+    /// Waits until the disk of a manager has the autolock setting of the cluster state. Returns false if the manager cannot tell.
+    async fn confirms_lock(&self, log: &Log, node: NodeId, address: &str) -> bool {
+        loop {
+            let votes = (log.members().iter()).any(|(_, member, _, votes)| *member == node && *votes);
+            let is_down = (log.read().node(node)).is_none_or(|n| n.status.state == NodeState::Down);
+            let answer = if node == self.node_id() {
+                Some(Some(log.keys().lock_digest()))
+            } else {
+                (self.shared.connections.status(node, address, false).await).map(|status| status.lock)
+            };
+            match answer {
+                Some(Some(found)) if found == wanted_digest(log) => return true,
+                // An older build does not report its lock.
+                Some(None) => return false,
+                None if votes || is_down => return false,
+                // A new manager answers only when it has created its log.
+                Some(Some(_)) | None => tokio::time::sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Waits until this new manager has the newest state, and its disk has the autolock setting of that state. Returns
+    /// whether this happened in time.
+    pub(crate) async fn wait_for_own_lock(&self) -> bool {
+        let locked = async {
+            loop {
+                // The first entries of the log may contain a former unlock key, or none.
+                if let Some(cluster) = self.cluster()
+                    && cluster.log.read().cluster().is_some()
+                    && cluster.log.read_latest().await.is_ok()
+                    && cluster.log.keys().lock_digest() == wanted_digest(&cluster.log)
+                {
+                    return;
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        tokio::time::timeout(JOIN_LIMIT, locked).await.is_ok()
+    }
+
+    /// Stores the private key of a former manager without encryption. A worker learns no new unlock key, and must start
+    /// without an operator.
+    pub(super) fn remove_lock(&self) -> Result<(), IdentityError> {
+        let keychain = self.keychain();
+        match keychain.identity() {
+            Some(identity) if is_sealed(&keychain.stored_key()) => {
+                keychain.rewrite_key(&identity.credentials.key)
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 }
 
@@ -162,7 +231,7 @@ pub(crate) async fn follow_unlock_key(manager: Manager, log: Arc<Log>) {
 }
 
 fn touches_cluster(changes: &manager_core::Changes) -> bool {
-    changes.items.iter().any(|c| c.key == model::object::Key::Cluster)
+    changes.items.iter().any(|c| c.key == Key::Cluster)
 }
 
 async fn lock(manager: &Manager, keys: &KeyRing, wanted: &[u8]) -> Result<(), String> {

@@ -473,6 +473,9 @@ impl Manager {
             }
             (NodeRole::Manager | NodeRole::Worker, _) => {}
         }
+        if role == NodeRole::Worker {
+            self.remove_lock()?;
+        }
         Ok(())
     }
 

@@ -85,6 +85,7 @@ fn reply(
         authorities: ca::authorities(&object.security),
         cluster_id: object.id.to_string(),
         manager: node.spec.role == NodeRole::Manager,
+        autolock: node.spec.role == NodeRole::Manager && !object.security.unlock_key.is_empty(),
         managers: managers(&state),
         address: node.description.address.clone(),
     })

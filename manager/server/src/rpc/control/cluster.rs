@@ -47,6 +47,7 @@ fn init_request(request: &wire::InitClusterRequest) -> Result<InitOptions, Statu
         address_pools: request.address_pools.iter().map(pool).collect::<Result<_, _>>()?,
         subnet_prefix: u8::try_from(request.subnet_prefix)
             .map_err(|_| Status::invalid_argument("the prefix length of a subnet is at most 128"))?,
+        data_path_port: request.data_path_port,
         availability: request.availability().into(),
         labels: request.labels.clone(),
         ..ClusterRequest::default()
@@ -209,7 +210,7 @@ impl ControlRpc {
                 "the request contains more than {NAMED_MAX} addresses of managers"
             )));
         }
-        let (cluster, role) = self
+        let joined = self
             .manager
             .join(JoinOptions {
                 listen: listen_address(&request.listen_addr)?,
@@ -220,10 +221,18 @@ impl ControlRpc {
                 token: request.token,
             })
             .await?;
+        let mut warnings = Vec::new();
+        if joined.autolock && !self.manager.wait_for_own_lock().await {
+            let warning = "this manager has not locked its disk yet: it does so when it has received the state from the leader. Check it with rswarm node ls";
+            // The Engine API has no place for a warning in its answer.
+            tracing::warn!("{warning}");
+            warnings.push(warning.to_owned());
+        }
         Ok(Response::new(wire::JoinClusterReply {
+            warnings,
             node_id: self.manager.node_id().to_string(),
-            cluster_id: cluster.to_string(),
-            manager: role == NodeRole::Manager,
+            cluster_id: joined.cluster.to_string(),
+            manager: joined.role == NodeRole::Manager,
         }))
     }
 
@@ -269,15 +278,10 @@ impl ControlRpc {
                 admit::update_cluster(state, expected, &changes)
             })
             .await?;
-        let late = if changes_lock {
+        let warnings = if changes_lock {
             self.manager.wait_for_locks().await
         } else {
             Vec::new()
-        };
-        let warning = |name| {
-            format!(
-                "manager {name} has not confirmed the new autolock setting: its disk keeps the former setting until it hears from the leader. Check it with rswarm node ls"
-            )
         };
         // The answer contains the key from the state, not the key chosen above: a repeated request must get the key
         // that its first attempt wrote.
@@ -288,7 +292,7 @@ impl ControlRpc {
             version,
             unlock_key: key.map(|key| unlock_text(key)).unwrap_or_default(),
             level: cluster.map_or(0, |c| c.level.number()),
-            warnings: late.into_iter().map(warning).collect(),
+            warnings,
         }))
     }
 

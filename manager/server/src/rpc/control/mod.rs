@@ -16,7 +16,7 @@ use manager_core::schedule::explain;
 use manager_core::volumes::listing;
 use manager_core::{Admitted, Kind, Refusal, RequestId, State};
 use model::Timestamp;
-use model::object::{Key, Object, Revision, Service};
+use model::object::{Key, NodeRole, Object, Revision, Service};
 use proto::control as wire;
 use proto::control::control_server::Control;
 use proto::convert::WireError;
@@ -389,7 +389,8 @@ impl Control for ControlRpc {
         };
         let (reference, version) = (request.reference, expected(request.version));
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
-        let written = self
+        let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
+        let mut written = self
             .write(id, move |state, now, _| match &spec {
                 ObjectSpec::Service(spec) => {
                     let mut spec = (**spec).clone();
@@ -405,6 +406,10 @@ impl Control for ControlRpc {
                 ObjectSpec::Network(spec) => admit::update_network(state, &reference, version, spec, now),
             })
             .await?;
+        if may_promote {
+            let late = self.manager.wait_for_new_locks(&written.0.keys).await;
+            written.0.warnings.extend(late);
+        }
         Ok(updated(written))
     }
 
@@ -538,6 +543,7 @@ impl Control for ControlRpc {
                 state: row.state.into(),
                 services: row.services,
                 copies: row.copies,
+                size_bytes: row.size.0,
             }
         });
         Ok(Response::new(wire::ListClusterVolumesReply {
