@@ -4,7 +4,9 @@
 
 use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::Spanned;
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::granit_parser::ErrorKind;
+use serde_saphyr::{Error, ExternalMessageSource, Spanned};
 
 /// Largest file, in bytes.
 pub const FILE_MAX: usize = 4 << 20;
@@ -12,6 +14,10 @@ pub const FILE_MAX: usize = 4 << 20;
 const DEPTH_MAX: usize = 64;
 /// Most nodes of one file after all aliases are filled in. This stops files that would expand without limit (B47).
 const NODES_MAX: usize = 200_000;
+/// Most aliases of one file. Each one copies its anchor.
+const ALIASES_MAX: usize = 1_000;
+/// Most text of one file after all aliases are filled in, in bytes.
+const TEXT_MAX: usize = 2 * FILE_MAX;
 
 /// A position in one of the files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -160,9 +166,11 @@ pub(crate) fn parse(file: usize, text: &str) -> Result<YamlNode, (Position, Stri
             max_depth: DEPTH_MAX,
             max_nodes: NODES_MAX,
             max_events: 4 * NODES_MAX,
-            max_aliases: 1_000,
+            max_aliases: ALIASES_MAX,
             max_documents: 1,
-            max_total_scalar_bytes: 2 * FILE_MAX,
+            // The limits above bound the work. Many services may share one anchor.
+            enforce_alias_anchor_ratio: false,
+            max_total_scalar_bytes: TEXT_MAX,
         },
         strict_booleans: true,
         leading_zero_numbers_as_strings: false,
@@ -175,9 +183,43 @@ pub(crate) fn parse(file: usize, text: &str) -> Result<YamlNode, (Position, Stri
             line: l.line(),
             column: l.column(),
         });
-        (at, sentence(&e.to_string()))
+        (at, exceeded_limit(&e).unwrap_or_else(|| sentence(&e.to_string())))
     })?;
     Ok(raw_node(file, text, raw))
+}
+
+/// Says which limit a file exceeds; `None` for other errors.
+fn exceeded_limit(error: &Error) -> Option<String> {
+    const DOCUMENTS: &str = "the file has more than one YAML document: remove the line \"---\" between them, or write several files";
+    let too_deep =
+        || format!("the values are nested more than {DEPTH_MAX} levels deep, which is the maximum");
+    let too_many = || {
+        format!(
+            "the file has more than {NODES_MAX} values when its aliases are filled in, which is the maximum: use fewer aliases, or split the stack"
+        )
+    };
+    match error {
+        Error::MultipleDocuments { .. } => Some(DOCUMENTS.into()),
+        Error::AliasError { error, .. } => exceeded_limit(error),
+        Error::AliasReplayLimitExceeded { .. } | Error::AliasExpansionLimitExceeded { .. } => Some(too_many()),
+        Error::AliasReplayStackDepthExceeded { .. } => Some(too_deep()),
+        Error::ExternalMessage { source, .. } => {
+            matches!(&**source, ExternalMessageSource::Parser(e) if *e.kind() == ErrorKind::RecursionLimitExceeded).then(too_deep)
+        }
+        Error::Budget { breach, .. } => Some(match breach {
+            BudgetBreach::Depth { .. } => too_deep(),
+            BudgetBreach::Nodes { .. } | BudgetBreach::Events { .. } => too_many(),
+            BudgetBreach::Aliases { .. } => {
+                format!("the file has more than {ALIASES_MAX} aliases, which is the maximum: split the stack")
+            }
+            BudgetBreach::ScalarBytes { .. } => format!(
+                "the file has more than {TEXT_MAX} bytes of text when its aliases are filled in, which is the maximum: use fewer aliases, or split the stack"
+            ),
+            BudgetBreach::Documents { .. } => DOCUMENTS.into(),
+            _ => "the file has too many anchors, aliases or merge keys: use fewer, or split the stack".into(),
+        }),
+        _ => None,
+    }
 }
 
 /// The message of the YAML parser without its position and error code.
@@ -332,6 +374,37 @@ mod tests {
                     .join(" ")
             ),
         }
+    }
+
+    #[test]
+    fn a_file_beyond_a_limit_is_told_the_limit() {
+        let indented: String = (0..100).map(|n| format!("{}a:\n", " ".repeat(n))).collect();
+        let doubled: String = (1..30)
+            .map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1))
+            .collect();
+        let aliases = |text: &str, n: usize| format!("a: &a {text}\nb: [{}]", "*a,".repeat(n));
+        for (text, part) in [
+            (indented, "more than 64 levels"),
+            (
+                format!("a: {}{}", "[".repeat(1000), "]".repeat(1000)),
+                "more than 64 levels",
+            ),
+            (format!("a0: &a0 x\n{doubled}"), "more than 200000 values"),
+            (aliases("x", ALIASES_MAX + 1), "more than 1000 aliases"),
+            (aliases(&"x".repeat(10_000), 900), "bytes of text"),
+            ("a: 1\n---\nb: 2".into(), "more than one YAML document"),
+        ] {
+            // Commands parse on the main thread. The stack of a test is too small for the deepest file in a debug build.
+            let thread = std::thread::Builder::new().stack_size(8 << 20);
+            let parsed = thread
+                .spawn(move || parse(0, &text).err())
+                .unwrap()
+                .join()
+                .unwrap();
+            let said = parsed.map(|(_, said)| said).unwrap_or_default();
+            assert!(said.contains(part), "{part}: {said}");
+        }
+        assert!(parse(0, &aliases("x", ALIASES_MAX)).is_ok());
     }
 
     #[test]

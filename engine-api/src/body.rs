@@ -10,6 +10,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::error::ApiError;
+use crate::request::json_problem;
 
 /// Maximum number of pieces that wait for a slow client. A piece has less than 100 KiB, except in rare cases.
 const QUEUE: usize = 16;
@@ -77,7 +78,8 @@ fn whole_json(text: &[u8]) -> Result<Option<Value>, ApiError> {
     match serde_json::Deserializer::from_slice(text).into_iter().next() {
         Some(Ok(value)) => Ok(Some(value)),
         Some(Err(error)) if !error.is_eof() => Err(ApiError::bad_request(format!(
-            "the body of the request is not valid JSON: {error}"
+            "the body of the request is not valid JSON: {}",
+            json_problem(text, &error)
         ))),
         Some(Err(_)) | None => Ok(None),
     }

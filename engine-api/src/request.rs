@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 use axum::extract::{self, FromRequest, FromRequestParts, Query, Request};
-use axum::http::header;
 use axum::http::request::Parts;
 use axum::http::uri::{PathAndQuery, Uri};
+use axum::http::{StatusCode, header};
 use proto::control::Filter;
 use serde_json::Value;
 
 use crate::error::ApiError;
+
+/// Maximum size of a request with JSON, in bytes. A config has at most 1 MB, which is longer in base64.
+pub(crate) const BODY_MAX: usize = 8 << 20;
+/// Deepest nesting of JSON that the parser reads.
+const DEPTH_MAX: usize = 127;
 
 /// A version of the API, such as 1.43.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,6 +171,47 @@ impl<S: Send + Sync> FromRequestParts<S> for Path {
     }
 }
 
+/// The body of a request, with at most [`BODY_MAX`] bytes.
+pub(crate) struct WholeBody(pub(crate) Bytes);
+
+impl<S: Send + Sync> FromRequest<S> for WholeBody {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        match <Bytes as FromRequest<S>>::from_request(request, state).await {
+            Ok(body) => Ok(Self(body)),
+            Err(error) if error.status() == StatusCode::PAYLOAD_TOO_LARGE => Err(ApiError::new(
+                error.status(),
+                format!(
+                    "the body of the request has more than {BODY_MAX} bytes, which is the maximum: send less data, or put it into a volume"
+                ),
+            )),
+            Err(_) => Err(ApiError::bad_request(
+                "the body of the request broke off: send the request again",
+            )),
+        }
+    }
+}
+
+/// Says why the parser refused a text as JSON.
+pub(crate) fn json_problem(text: &[u8], error: &serde_json::Error) -> String {
+    let (mut depth, mut is_string, mut is_escaped) = (0usize, false, false);
+    for byte in text {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' if is_string => is_escaped = true,
+            b'"' => is_string = !is_string,
+            b'[' | b'{' if !is_string => depth += 1,
+            b']' | b'}' if !is_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        if depth > DEPTH_MAX {
+            return format!("the values are nested more than {DEPTH_MAX} levels deep, which is the maximum");
+        }
+    }
+    error.to_string()
+}
+
 /// The JSON in the body of a request. As in Docker, an empty body means null.
 pub(crate) struct JsonBody(pub(crate) Value);
 
@@ -178,9 +224,7 @@ impl<S: Send + Sync> FromRequest<S> for JsonBody {
             let kind = kind.split(';').next().unwrap_or_default();
             kind.trim().eq_ignore_ascii_case("application/json")
         });
-        let body = <Bytes as FromRequest<S>>::from_request(request, state)
-            .await
-            .map_err(|error| ApiError::new(error.status(), error.body_text()))?;
+        let WholeBody(body) = WholeBody::from_request(request, state).await?;
         if body.is_empty() {
             return Ok(Self(Value::Null));
         }
@@ -191,7 +235,7 @@ impl<S: Send + Sync> FromRequest<S> for JsonBody {
         }
         let json = serde_json::from_slice(&body);
         json.map(Self)
-            .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))
+            .map_err(|error| ApiError::bad_request(format!("invalid JSON: {}", json_problem(&body, &error))))
     }
 }
 

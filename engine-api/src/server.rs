@@ -18,14 +18,12 @@ use crate::access::Access;
 use crate::daemon::{Daemon, Services};
 use crate::error::ApiError;
 use crate::hijack::{HijackIo, HijackListener};
-use crate::request::{Version, take_version};
+use crate::old_state::OldState;
+use crate::request::{BODY_MAX, Version, take_version};
 use crate::service_texts::ServiceTexts;
 use crate::{
     buildkit, containers, files, images, networks, nodes, services, streams, swarm, system, tasks, volumes,
 };
-
-/// Maximum size of a request with JSON, in bytes. A config has at most 1 MB, which is longer in base64.
-const BODY_MAX: usize = 8 << 20;
 
 /// Maximum size of a body that is read before its request is handled, in bytes.
 const SHORT_BODY: usize = 64 << 10;
@@ -137,20 +135,29 @@ async fn answer(
     access: Access,
     request: Request<Body>,
 ) -> Result<Response, Infallible> {
-    let response = match prepare(request, daemon, access).await {
-        Ok(request) => access.hide(router.oneshot(request).await?).await,
+    let response = match prepare(request, access).await {
+        Ok(mut request) => {
+            let old_state = OldState::for_request(&request);
+            request
+                .extensions_mut()
+                .insert(daemon.accepting(old_state.clone()));
+            let mut response = access.hide(router.oneshot(request).await?).await;
+            if let Some(old_state) = old_state {
+                old_state.mark(&mut response);
+            }
+            response
+        }
         Err(error) => error.into_response(),
     };
     Ok(with_headers(response))
 }
 
-/// Checks whether the client may make a request, and adds what the endpoints need.
-async fn prepare(request: Request<Body>, daemon: Daemon, access: Access) -> Result<Request<Body>, ApiError> {
+/// Checks whether the client may make a request, and adds its version for the endpoints.
+async fn prepare(request: Request<Body>, access: Access) -> Result<Request<Body>, ApiError> {
     let mut request = read_short_body(request).await?;
     let version = take_version(request.uri_mut())?;
     access.check(&request)?;
     request.extensions_mut().insert(version);
-    request.extensions_mut().insert(daemon);
     Ok(request)
 }
 

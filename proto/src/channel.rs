@@ -24,6 +24,8 @@ use crate::identity::{self, Keychain, NAME_MANAGER};
 /// Maximum size of a message in both directions, in bytes. A message with one large object, for example a config of 1
 /// MB, fits.
 pub const MESSAGE_MAX: usize = 4 << 20;
+/// Maximum size of a message from an operator to the API of a host, in bytes. A container with all its settings fits.
+pub const HOST_REQUEST_MAX: usize = 4 << 20;
 /// Time limit for opening a connection. After it, the server counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

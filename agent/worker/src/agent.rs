@@ -14,6 +14,7 @@ use model::object::{NodeDescription, NodeRole};
 use model::{Level, spec};
 use net::{Dataplane, DataplaneConfig, Encryption, Steering};
 use parking_lot::Mutex;
+use proto::channel::HOST_REQUEST_MAX;
 use proto::host::host_server::HostServer;
 use proto::identity::Keychain;
 use runtime::{Runtime, RuntimeConfig};
@@ -39,8 +40,6 @@ use crate::tasks::{
 };
 use crate::volumes::{VolumeDrivers, Volumes};
 
-/// Maximum size of a message from an operator to the API of the host, in bytes.
-const REQUEST_MAX: usize = 4 << 20;
 /// Folder in the data folder in which programs for Docker find the containers.
 const DOCKER_ROOT: &str = "docker";
 /// When the node leaves its cluster, tasks get this time to finish their current step. Then the agent removes all
@@ -174,6 +173,7 @@ impl Agent {
         ));
         let volumes = Arc::new(Volumes::new(data("volumes")).with_drivers(VolumeDrivers::of_host()));
         volumes.report_damage();
+        let volume_disk = crate::hardware::disk(&data("volumes"));
         let contact = Arc::new(ManagerContact::open(data("contact")));
         let statuses = Arc::new(StatusQueue::default());
         let events = EventLog::open(data("events"));
@@ -209,6 +209,7 @@ impl Agent {
                 hostname: config.hostname,
                 platform: platform(),
                 engine_version: config.version,
+                volume_disk,
                 level: config.level,
                 generic: config.generic,
                 ..NodeDescription::default()
@@ -219,6 +220,7 @@ impl Agent {
             network: network.clone(),
             usage: UsageMeter::new(runtime.clone()),
             volumes: volumes.clone().watch(),
+            volume_store: volumes.clone(),
             role: watch::Sender::new(None),
         };
         let tasks = Arc::new(tasks);
@@ -257,7 +259,7 @@ impl Agent {
             volumes.clone(),
             containers.clone(),
         );
-        to.add_service(HostServer::new(service).max_decoding_message_size(REQUEST_MAX))
+        to.add_service(HostServer::new(service).max_decoding_message_size(HOST_REQUEST_MAX))
     }
 
     /// Adds the gRPC services for other nodes to others. The nodes fetch images, and forward the calls of operators.

@@ -2,7 +2,6 @@
 
 mod config;
 
-use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use proto::host::CommitContainerRequest;
@@ -14,15 +13,19 @@ use super::names;
 use super::repeated::Repeated;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::request::{Params, WholeBody, json_problem};
 
 /// Reads the body: a configuration that replaces settings of the container. Many clients send none.
 fn settings(body: &[u8]) -> Result<Changes, ApiError> {
     if body.trim_ascii().is_empty() {
         return Ok(Changes::default());
     }
-    let json: Value = serde_json::from_slice(body)
-        .map_err(|e| ApiError::bad_request(format!("the body of the request is not valid JSON: {e}")))?;
+    let json: Value = serde_json::from_slice(body).map_err(|e| {
+        ApiError::bad_request(format!(
+            "the body of the request is not valid JSON: {}",
+            json_problem(body, &e)
+        ))
+    })?;
     config::changes(&json)
 }
 
@@ -30,7 +33,7 @@ pub(super) async fn commit(
     Extension(daemon): Extension<Daemon>,
     params: Params,
     repeated: Repeated,
-    body: Bytes,
+    WholeBody(body): WholeBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let container = params.text("container");
     if container.is_empty() {

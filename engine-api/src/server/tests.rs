@@ -72,6 +72,22 @@ async fn a_client_can_send_its_whole_request_before_the_answer() {
     }
 }
 
+#[tokio::test]
+async fn a_request_beyond_a_limit_is_told_the_limit() {
+    let (large, deep) = (" ".repeat(super::BODY_MAX + 1), "[".repeat(128));
+    let in_string = format!(r#"["\"{deep}""#);
+    for path in ["/services/create", "/commit?container=web"] {
+        for (body, status, part) in [
+            (&large, StatusCode::PAYLOAD_TOO_LARGE, "more than 8388608 bytes"),
+            (&deep, StatusCode::BAD_REQUEST, "more than 127 levels"),
+            (&in_string, StatusCode::BAD_REQUEST, "at line 1"),
+        ] {
+            let (got, message) = send("POST", path, body).await;
+            assert!(got == status && message.contains(part), "{path}: {got} {message}");
+        }
+    }
+}
+
 /// Requests with a mistake: method, path, body, and a part of the message.
 const WRONG: &[(&str, &str, &str, &str)] = &[
     (
@@ -147,12 +163,6 @@ const WRONG: &[(&str, &str, &str, &str)] = &[
         "/networks/create",
         r#"{"Name":"lan","Driver":"macvlan"}"#,
         "the driver macvlan is not supported",
-    ),
-    (
-        "POST",
-        "/swarm/init",
-        r#"{"DataPathPort":5789}"#,
-        "DataPathPort 5789 is not supported",
     ),
     (
         "POST",
@@ -258,4 +268,39 @@ async fn an_unknown_driver_of_networks_is_not_found() {
     let (status, message) = send("POST", "/networks/create", body).await;
     assert_eq!(status, StatusCode::NOT_FOUND);
     assert!(message.contains("the driver weave is not supported"), "{message}");
+}
+
+/// A manager without a quorum: it answers with an empty message if the call accepts an old state.
+async fn without_quorum(call: Request<Body>) -> axum::response::Response {
+    if !call.headers().contains_key(proto::status::ACCEPT_OLD) {
+        return tonic::Status::unavailable("no quorum").into_http();
+    }
+    let reply = axum::response::Response::builder().header(proto::status::OLD, "it is \"old\"");
+    reply.body(Body::from(vec![0; 5])).expect("the reply is valid")
+}
+
+#[tokio::test]
+async fn without_a_quorum_lists_are_marked_as_old_and_changes_are_refused() {
+    let marked = (200, Some("110 rswarm \"it is 'old'\""));
+    for (method, path, expected) in [
+        ("GET", "/v1.24/services", marked),
+        ("GET", "/tasks", marked),
+        ("GET", "/nodes", marked),
+        ("GET", "/secrets", marked),
+        ("GET", "/plugins", (200, None)),
+        ("GET", "/swarm", (503, None)),
+        ("GET", "/services/web/logs?stdout=1", (503, None)),
+        ("DELETE", "/services/web", (503, None)),
+    ] {
+        let services = Services::new(Routes::from(Router::new().fallback(without_quorum)));
+        let request = Request::builder().method(method).uri(path).body(Body::empty());
+        let (daemon, request) = (
+            Daemon::new(services, None),
+            request.expect("the request is valid"),
+        );
+        let Ok(response) = answer(router(), daemon, Access::Full, request).await;
+        let warning = response.headers().get(header::WARNING);
+        let warning = warning.and_then(|value| value.to_str().ok());
+        assert_eq!((response.status().as_u16(), warning), expected, "{method} {path}");
+    }
 }

@@ -352,6 +352,38 @@ async fn concurrent_writes_are_all_kept_and_a_name_is_used_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_beyond_the_limit_is_told_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(dir.path()).await;
+    let socket = dir.path().join("gateway");
+    let incoming =
+        tokio_stream::wrappers::UnixListenerStream::new(tokio::net::UnixListener::bind(&socket).unwrap());
+    let mut server =
+        proto::listener::server().layer(daemon.manager.gateway(manager_server::ListenerKind::Socket));
+    tokio::spawn(
+        server
+            .add_routes(daemon.manager.socket_services())
+            .serve_with_incoming(incoming),
+    );
+    let mut control = ControlClient::new(proto::channel::connect(&socket).await.unwrap());
+    let huge = "x".repeat(33 << 20);
+    let write = control.create(config(&huge)).await.map(drop);
+    let read = control
+        .list(list(types::Kind::Config, &[("name", &huge)]))
+        .await
+        .map(drop);
+    for refused in [write.unwrap_err(), read.unwrap_err()] {
+        assert!(
+            refused
+                .message()
+                .starts_with("the request has more than 33554432 bytes"),
+            "{refused}"
+        );
+    }
+    daemon.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_last_manager_stops_all_tasks_and_removes_the_state_when_it_leaves() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(dir.path()).await;

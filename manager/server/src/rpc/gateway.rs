@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, Collected, Full, Limited};
 use model::NodeId;
 use model::object::NodeRole;
 use proto::authz::{self, Caller, Standing, User};
+use proto::channel::HOST_REQUEST_MAX;
 use proto::listener::Remote;
 use proto::status::RETRY;
 use tonic::body::Body;
@@ -139,8 +140,12 @@ where
         let inner = std::mem::replace(&mut self.inner, clone);
         let gateway = self.gateway.clone();
         Box::pin(async move {
+            let limit = request_limit(request.uri().path());
             match gateway.pass(request, inner).await {
-                Ok(response) => Ok(response),
+                Ok(response) => match limit.filter(|_| has_code(&response, Code::OutOfRange)) {
+                    Some(limit) => Ok(too_large(limit).into_http()),
+                    None => Ok(response),
+                },
                 Err(status) => Ok(status.into_http()),
             }
         })
@@ -242,8 +247,7 @@ impl Gateway {
     {
         let (mut parts, body) = request.into_parts();
         let body = Limited::new(body, REQUEST_MAX + 1024).collect().await;
-        let body =
-            body.map_err(|_| Status::out_of_range(format!("the request has more than {REQUEST_MAX} bytes")))?;
+        let body = body.map_err(|_| too_large(REQUEST_MAX))?;
         let body = body.to_bytes();
         let id = identify(parts.headers.get(REQUEST), parts.uri.path(), &body)?;
         parts.headers.insert(REQUEST, id);
@@ -409,9 +413,30 @@ fn sendable(body: Collected<Bytes>) -> Body {
 }
 
 fn may_be_tried_again(response: &Response) -> bool {
-    let headers = response.headers();
-    let unavailable = headers.get("grpc-status").and_then(|v| v.to_str().ok());
-    unavailable == Some(&(Code::Unavailable as i32).to_string()) && headers.contains_key(RETRY)
+    has_code(response, Code::Unavailable) && response.headers().contains_key(RETRY)
+}
+
+/// Whether a call failed with this code before its answer began.
+fn has_code(response: &Response, code: Code) -> bool {
+    let status = response.headers().get("grpc-status");
+    status.is_some_and(|status| Code::from_bytes(status.as_bytes()) == code)
+}
+
+/// The maximum size of an operator's request for the gRPC method `path`, in bytes. These methods fail with OUT_OF_RANGE before their answer
+/// only if the decoder has refused the request.
+fn request_limit(path: &str) -> Option<usize> {
+    let limits = [
+        ("/rswarm.control.", REQUEST_MAX),
+        ("/rswarm.host.", HOST_REQUEST_MAX),
+    ];
+    let found = limits.into_iter().find(|(package, _)| path.starts_with(package));
+    found.map(|(_, limit)| limit)
+}
+
+fn too_large(limit: usize) -> Status {
+    Status::out_of_range(format!(
+        "the request has more than {limit} bytes, which is the maximum: use fewer or shorter labels, variables, secrets and configs"
+    ))
 }
 
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
