@@ -1,5 +1,7 @@
 //! Merges several files; later files win, as in docker/cli.
 
+use std::collections::BTreeSet;
+
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::schema::{KeyRule, Shape};
 
@@ -24,13 +26,7 @@ pub(crate) fn merge(base: YamlNode, over: YamlNode, shape: &Shape) -> YamlNode {
         Shape::Networks | Shape::DependsOn => maps(base, over, |_, _, over| over),
         Shape::Pairs(_) | Shape::Ulimits => maps(base, over, |_, _, over| over),
         Shape::Texts | Shape::TextOrTexts | Shape::List(_) | Shape::Hosts => lists(at, base, over, |_| None),
-        Shape::Ports => lists(at, base, over, |n| {
-            let get = |k| n.get(k).and_then(YamlNode::scalar).unwrap_or_default();
-            Some(match n.get("published") {
-                Some(_) => format!("{}/{}", get("published"), get("protocol")),
-                None => format!(":{}/{}", get("target"), get("protocol")),
-            })
-        }),
+        Shape::Ports => ports(at, base, over),
         Shape::Mounts => lists(at, base, over, |n| key(n, "target")),
         Shape::Files => lists(at, base, over, |n| key(n, "source")),
         Shape::Text
@@ -104,4 +100,54 @@ fn lists(
         }
     }
     YamlNode::new(at, YamlValue::List(all))
+}
+
+/// Merges ports by their number. The address counts as well if one of the files has the number at several addresses.
+fn ports(at: crate::node::Position, base: YamlNode, over: YamlNode) -> YamlNode {
+    let get = |n: &YamlNode, k| n.get(k).and_then(YamlNode::scalar).unwrap_or_default().to_owned();
+    let number = |n: &YamlNode| match n.get("published") {
+        Some(_) => format!("{}/{}", get(n, "published"), get(n, "protocol")),
+        None => format!(":{}/{}", get(n, "target"), get(n, "protocol")),
+    };
+    let mut shared = BTreeSet::new();
+    for file in [&base, &over] {
+        if let YamlValue::List(all) = &file.value {
+            let mut seen = BTreeSet::new();
+            shared.extend(all.iter().map(number).filter(|n| !seen.insert(n.clone())));
+        }
+    }
+    lists(at, base, over, |n| {
+        let number = number(n);
+        let address = shared.contains(&number).then(|| get(n, "host_ip"));
+        Some(format!("{number} {}", address.unwrap_or_default()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_file_replaces_a_port_but_not_its_other_addresses() {
+        let file = |addresses: &[&str], target: u16| {
+            let port = |a| format!("{{published: '80', host_ip: {a}, target: {target}}}");
+            let all: Vec<String> = addresses.iter().map(port).collect();
+            crate::node::parse(0, &format!("[{}]", all.join(","))).unwrap()
+        };
+        for (base, over, expected) in [
+            (&["a"][..], &["b"][..], "b2"),
+            (&["a", "b"], &["b"], "a1 b2"),
+            (&["a"], &["a", "b"], "a2 b2"),
+        ] {
+            let YamlValue::List(all) = merge(file(base, 1), file(over, 2), &Shape::Ports).value else {
+                panic!("a list");
+            };
+            let show = |n: &YamlNode| {
+                ["host_ip", "target"]
+                    .map(|k| n.get(k).unwrap().scalar().unwrap())
+                    .concat()
+            };
+            assert_eq!(all.iter().map(show).collect::<Vec<_>>().join(" "), expected);
+        }
+    }
 }

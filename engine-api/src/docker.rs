@@ -13,7 +13,7 @@ use model::object::{
 };
 use model::spec::{
     Amounts, EndpointMode, EndpointSpec, FailureAction, FileTarget, GenericResources, HOST_NETWORK,
-    Healthcheck, Hook, Mount, MountKind, Names, NetProbe, OnDisconnect, PortSpec, PublishMode,
+    Healthcheck, Hook, Mount, MountKind, Names, NetProbe, OnDisconnect, PortSpec, PublishMode, Reservations,
     RestartCondition, ServiceMode, ServiceSpec, TaskSpec, TmpfsMount, UpdateConfig, UpdateOrder,
 };
 use model::{NetworkId, Timestamp};
@@ -214,7 +214,7 @@ fn task_spec(t: &TaskSpec) -> Value {
             "Privileges": {"NoNewPrivileges": c.no_new_privileges},
             "Ulimits": c.ulimits.iter().map(|u| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard})).collect::<Vec<_>>(),
             "Sysctls": c.sysctls,
-            "OomScoreAdj": c.oom_score_adj,
+            "OomScoreAdj": c.oom_score_adj, "Isolation": "default",
             "Secrets": c.secrets.iter().map(|s| json!({"SecretID": s.id.to_string(), "SecretName": s.name, "File": file(&s.target)})).collect::<Vec<_>>(),
             "Configs": c.configs.iter().map(|s| json!({"ConfigID": s.id.to_string(), "ConfigName": s.name, "File": file(&s.target)})).collect::<Vec<_>>(),
             "Healthcheck": c.healthcheck.as_ref().map(check),
@@ -227,7 +227,7 @@ fn task_spec(t: &TaskSpec) -> Value {
             "Limits": {"NanoCPUs": t.resources.limits.cpu.0, "MemoryBytes": t.resources.limits.memory.0, "Pids": t.resources.limits.pids, "DiskBytes": t.resources.limits.disk.0},
             // As in Docker, -1 means no limit and null means the default.
             "SwapBytes": t.resources.limits.swap.map(|s| i64::try_from(s.0).unwrap_or(-1)),
-            "Reservations": {"NanoCPUs": t.resources.reservations.cpu.0, "MemoryBytes": t.resources.reservations.memory.0, "GenericResources": generic(&t.resources.reservations.generic)},
+            "Reservations": {"NanoCPUs": t.resources.reservations.cpu.0, "MemoryBytes": t.resources.reservations.memory.0, "GenericResources": reserved(&t.resources.reservations)},
         },
         "RestartPolicy": {
             "Condition": match t.restart.condition { RestartCondition::Any => "any", RestartCondition::OnFailure => "on-failure", RestartCondition::None => "none" },
@@ -273,6 +273,16 @@ fn networks_of(task: &TaskSpec) -> Vec<Value> {
 fn generic(amounts: &Amounts) -> Vec<Value> {
     let of = |(kind, n)| json!({"DiscreteResourceSpec": {"Kind": kind, "Value": n}});
     amounts.iter().map(of).collect()
+}
+
+/// Formats the generic resources that a task reserves as Docker does: the numbers leave out the resources with names.
+fn reserved(all: &Reservations) -> Vec<Value> {
+    let mut counted = all.generic.clone();
+    counted.retain(|kind, count| {
+        *count = count.saturating_sub(all.named.get(kind).map_or(0, |names| names.len() as u64));
+        *count > 0
+    });
+    [generic(&counted), names(&all.named)].concat()
 }
 
 /// Formats all generic resources of a node as Docker does.

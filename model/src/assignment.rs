@@ -37,6 +37,8 @@ pub struct Peer {
     pub key: Option<TunnelKey>,
     /// Whether the kernel of the node answers probes that other nodes send over the data plane.
     pub answers: bool,
+    /// UDP port at which the node receives the packets of plain networks; absent: the default one. All nodes have the same.
+    pub data_path_port: Option<u16>,
 }
 
 /// The information that nodes need to connect to a service: its names, virtual addresses, ports and tasks.
@@ -110,6 +112,8 @@ pub struct EarlierPort {
     pub protocol: Protocol,
     /// Port that is published on the nodes.
     pub published: u16,
+    /// The only address of the nodes at which the port is published; absent: any.
+    pub address: Option<IpAddr>,
     /// Port on which the task listens.
     pub target: u16,
 }

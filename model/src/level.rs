@@ -67,6 +67,14 @@ impl Level {
     pub const HOMES: Self = Self(5);
     /// Lowest level at which objects belong to a stack. An older manager would lose the owner.
     pub const OWNERS: Self = Self(5);
+    /// Lowest level at which services can publish one port at several addresses. An older agent would mix their clients.
+    pub const PORT_ADDRESSES: Self = Self(5);
+    /// Lowest level at which a service can reserve a generic resource by its name. An older manager would lose the name.
+    pub const RESOURCE_NAMES: Self = Self(5);
+    /// Lowest level at which tasks can be spread over any property of nodes. An older manager knows only labels.
+    pub const SPREAD: Self = Self(5);
+    /// Lowest level at which a cluster can choose its VXLAN port. An older agent would use the default port.
+    pub const DATA_PATH_PORT: Self = Self(5);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(5);
 

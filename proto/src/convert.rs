@@ -137,6 +137,7 @@ mod tests {
         spec.placement.strategy = PlacementStrategy::Binpack;
         spec.placement.affinity = vec!["service==db".into()];
         spec.resources.reservations.generic = [("gpu".to_owned(), 2)].into();
+        spec.resources.reservations.named = [("gpu".to_owned(), ["A".to_owned()].into())].into();
         assert_eq!(TaskSpec::try_from(crate::types::TaskSpec::from(&spec)), Ok(spec));
         let has = NodeDescription {
             generic: GenericResources::parse(["gpu=A", "gpu=B", "fpga=2"]).unwrap(),
@@ -149,6 +150,7 @@ mod tests {
                 })
                 .into(),
             disk_is_short: true,
+            volume_disk: model::Bytes(1 << 40),
             volumes: [("data".to_owned(), model::object::VolumeContent::Files)].into(),
             ..NodeDescription::default()
         };

@@ -2,25 +2,24 @@
 //! network of the host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use ipnet::{IpNet, Ipv4Net};
-use model::TaskId;
 use model::assignment::AssignmentSet;
 use model::object::Network;
 use model::spec::ATTACHMENT_LABEL;
 use model::spec::{NetworkSpec, PortSpec, Protocol};
+use model::{NetworkId, TaskId};
 
+use crate::endpoint_options::EndpointOptions;
 use crate::host_addresses::{HostSubnet, overlaps};
-use crate::network::{LocalAddress, WantedNetwork, publish};
+use crate::network::{LocalAddress, WantedNetwork, publish, publish_at};
 
 /// Numbers of the networks of a host begin here. Networks of the cluster have smaller numbers, because a VXLAN has 24 bits for them.
 pub const FIRST_NUMBER: u32 = 1 << 24;
 /// The host ports from which a free one is chosen, if a container asks for any port. Docker uses the same ones.
 const ANY_PORT: std::ops::RangeInclusive<u16> = 32_768..=60_999;
-/// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
-const INNER_PORTS: u16 = 1 << 15;
 /// Name of the network option with the size of the largest packet.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// The MTUs that a network can have. The link of a container may also carry IPv6, which needs 1280 bytes.
@@ -97,6 +96,8 @@ pub struct HostContainer {
     pub mac: Option<[u8; 6]>,
     /// Its addresses, those in its first network first.
     pub addresses: Vec<HostAddress>,
+    /// Its interface in each network. A network without an entry has the default options.
+    pub interfaces: BTreeMap<NetworkId, EndpointOptions>,
     /// Its ports that are published on this host.
     pub ports: Vec<PortSpec>,
     /// Whether the container has its own name servers for names outside of its networks.
@@ -104,7 +105,7 @@ pub struct HostContainer {
 }
 
 impl HostContainer {
-    /// The smallest MTU that a network of this host asks for. A container has one link for all its networks.
+    /// The smallest MTU that a network of this host asks for. All links of a container have the same MTU.
     pub fn mtu(&self) -> Option<u32> {
         let networks = self.addresses.iter().map(|a| &a.network);
         let of_host = networks.filter(|network| network.vni >= FIRST_NUMBER);
@@ -179,7 +180,6 @@ fn add_subnets(net: &mut WantedNetwork, network: &Network) {
 
 /// Adds containers that belong to no service to the network that this host needs.
 pub fn add_host_containers<'a>(net: &mut WantedNetwork, containers: impl Iterator<Item = &'a HostContainer>) {
-    let mut at_one_address = Vec::new();
     for container in containers {
         let (mut networks, mut is_internal) = (Vec::new(), true);
         for HostAddress {
@@ -196,6 +196,12 @@ pub fn add_host_containers<'a>(net: &mut WantedNetwork, containers: impl Iterato
             net.endpoints.insert(*address, here);
             if network.vni >= FIRST_NUMBER {
                 net.open_to_host.insert(*address);
+                if network.spec.isolates_containers() {
+                    net.isolated.insert(*address);
+                }
+                if network.spec.keeps_source_addresses() {
+                    net.unmasqueraded.insert(*address);
+                }
             }
             net.network_names
                 .insert(network.vni, network.spec.name.to_ascii_lowercase());
@@ -220,22 +226,10 @@ pub fn add_host_containers<'a>(net: &mut WantedNetwork, containers: impl Iterato
             let first = |is: fn(&IpAddr) -> bool| open().map(|a| a.address).find(is);
             let behind = first(IpAddr::is_ipv4).into_iter().chain(first(IpAddr::is_ipv6));
             let behind = behind.map(|address| (address, port.target));
-            match own_address(port) {
-                Some(address) => {
-                    let behind = behind
-                        .filter(|(to, _)| to.is_ipv4() == address.is_ipv4())
-                        .collect();
-                    at_one_address.push((port.protocol, SocketAddr::new(address, port.published), behind));
-                }
+            match port.own_address() {
+                Some(address) => publish_at(net, port, address, behind),
                 None => publish(net, port, behind),
             }
-        }
-    }
-    // These ports come last, because they take numbers that no other port has.
-    for (protocol, outer, behind) in at_one_address {
-        if let Some(inner) = free_inner_port(net, protocol, outer) {
-            net.ports.insert((protocol, inner), behind);
-            net.inner_ports.insert((protocol, inner), outer);
         }
     }
 }
@@ -261,31 +255,10 @@ pub fn container_number(id: &str) -> Option<TaskId> {
     u128::from_str_radix(id.get(..32)?, 16).ok().map(TaskId)
 }
 
-/// The only address of the host that a port of a container takes. Other containers can have the port at other addresses. A port with the
-/// PROXY protocol takes all addresses, because the proxy knows it by its number alone.
-pub fn own_address(port: &PortSpec) -> Option<IpAddr> {
-    let address: IpAddr = port.host_ip.parse().ok()?;
-    (!address.is_unspecified() && !port.proxy).then_some(address)
-}
-
-/// Chooses the number that stands for a port at one address. The search begins at a number that depends only on `outer`, so that other
-/// ports rarely change the result.
-fn free_inner_port(net: &WantedNetwork, protocol: Protocol, outer: SocketAddr) -> Option<u16> {
-    let address = match outer.ip() {
-        IpAddr::V4(address) => address.to_ipv6_mapped(),
-        IpAddr::V6(address) => address,
-    };
-    let mix = |sum: u16, part: u16| sum.wrapping_mul(40_503).wrapping_add(part);
-    let first = mix(address.segments().into_iter().fold(0, mix), outer.port());
-    let mut all = (0..INNER_PORTS).map(|step| first.wrapping_add(step) | INNER_PORTS);
-    all.find(|port| !net.ports.contains_key(&(protocol, *port)))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use model::NetworkId;
     use model::object::Meta;
     use model::spec::PublishMode;
 
@@ -368,6 +341,7 @@ mod tests {
                 host_ip: String::new(),
                 proxy: false,
             }],
+            interfaces: BTreeMap::new(),
             has_own_resolvers: false,
         };
         let mut net = WantedNetwork::default();

@@ -12,6 +12,9 @@ use model::{NetworkId, NodeId, TaskId};
 
 use crate::task_names::{ServiceName, TaskNames};
 
+/// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
+const INNER_PORTS: u16 = 1 << 15;
+
 /// The container network that this host needs. The crate `agent-worker` translates it for the data plane. Tasks and
 /// services have IPv4 and IPv6 addresses; hosts have only IPv4 addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,6 +54,8 @@ pub struct WantedNetwork {
     pub srv_records: BTreeMap<(u32, String), Vec<(String, u16)>>,
     /// Address of this host. `None` until a manager has sent it.
     pub own: Option<Ipv4Addr>,
+    /// UDP port of the plain networks between the hosts; `None`: the default one.
+    pub data_path_port: Option<u16>,
     /// Addresses of all hosts of the cluster.
     pub hosts: BTreeSet<Ipv4Addr>,
     /// Host address → public key for encrypted networks. Hosts that cannot encrypt are missing.
@@ -67,6 +72,10 @@ pub struct WantedNetwork {
     pub encrypts: bool,
     /// Addresses of containers of this host to which programs of the host can connect.
     pub open_to_host: BTreeSet<IpAddr>,
+    /// The addresses in `endpoints` to which no other container can connect.
+    pub isolated: BTreeSet<IpAddr>,
+    /// The addresses in `endpoints` that stay the source of packets which leave the host.
+    pub unmasqueraded: BTreeSet<IpAddr>,
     /// Gateways of the networks of this host, which are addresses of the host.
     pub gateways: BTreeSet<IpAddr>,
     /// Ports on which the nodes of the cluster serve their own API. Containers must not connect to them.
@@ -134,6 +143,7 @@ pub fn wanted_network(
 ) -> WantedNetwork {
     let mut net = WantedNetwork {
         own: set.peers.get(&node).and_then(|peer| host(&peer.address)),
+        data_path_port: set.peers.values().find_map(|peer| peer.data_path_port),
         subnets: (set.networks.values()).flat_map(|n| subnets(n)).collect(),
         without_ipv4: peers_without_ipv4(&set.peers),
         network_names: (set.networks.values())
@@ -478,7 +488,10 @@ fn earlier(service: &ServiceEndpoints) -> BTreeMap<TaskId, &[EarlierPort]> {
 /// The port on which a task listens for the connections to a published port.
 fn target(earlier: &BTreeMap<TaskId, &[EarlierPort]>, task: TaskId, port: &PortSpec) -> u16 {
     let own = earlier.get(&task).into_iter().copied().flatten();
-    let is = |e: &&EarlierPort| (e.protocol, e.published) == (port.protocol, port.published);
+    let is = |e: &&EarlierPort| {
+        (e.protocol, e.published) == (port.protocol, port.published)
+            && (e.address.is_none() || e.address == port.own_address())
+    };
     own.into_iter().find(is).map_or(port.target, |e| e.target)
 }
 
@@ -491,11 +504,74 @@ pub(crate) fn publish(
     behind_it: impl Iterator<Item = (IpAddr, u16)>,
 ) {
     let place = (port.protocol, port.published);
+    leave_inner_port(net, place);
+    let is_second = |own: &IpAddr| net.bound.get(&place).is_some_and(|first| first != own);
+    match port.own_address().filter(is_second) {
+        // The port of a node's API stays closed at all addresses.
+        Some(_) if port.protocol == Protocol::Tcp && net.node_ports.contains(&port.published) => {}
+        Some(address) => publish_at(net, port, address, behind_it),
+        None => {
+            add_backends(net, place, port, behind_it);
+            net.bound
+                .extend(port.own_address().map(|address| (place, address)));
+        }
+    }
+}
+
+/// Adds a published port at one address of the host, and leaves its number free at the other addresses.
+pub(crate) fn publish_at(
+    net: &mut WantedNetwork,
+    port: &PortSpec,
+    address: IpAddr,
+    behind_it: impl Iterator<Item = (IpAddr, u16)>,
+) {
+    let outer = SocketAddr::new(address, port.published);
+    if let Some(place) = inner_port(net, port.protocol, outer) {
+        add_backends(net, place, port, behind_it);
+        net.inner_ports.insert(place, outer);
+    }
+}
+
+/// Chooses the number that stands for a port at one address. The search begins at a number that depends only on `outer`, so that other
+/// ports rarely change the result.
+fn inner_port(net: &WantedNetwork, protocol: Protocol, outer: SocketAddr) -> Option<(Protocol, u16)> {
+    let address = match outer.ip() {
+        IpAddr::V4(address) => address.to_ipv6_mapped(),
+        IpAddr::V6(address) => address,
+    };
+    let mix = |sum: u16, part: u16| sum.wrapping_mul(40_503).wrapping_add(part);
+    let first = mix(address.segments().into_iter().fold(0, mix), outer.port());
+    let mut all = (0..INNER_PORTS).map(|step| (protocol, first.wrapping_add(step) | INNER_PORTS));
+    let is_free =
+        |place: &(Protocol, u16)| !net.ports.contains_key(place) && !net.node_ports.contains(&place.1);
+    all.find(|place| is_free(place) || net.inner_ports.get(place) == Some(&outer))
+}
+
+/// Gives an inner port another number, because a published port needs this one.
+fn leave_inner_port(net: &mut WantedNetwork, place: (Protocol, u16)) {
+    let Some(outer) = net.inner_ports.remove(&place) else {
+        return;
+    };
+    let new = inner_port(net, place.0, outer);
+    for backends in [&mut net.ports, &mut net.proxied] {
+        let behind = backends.remove(&place);
+        backends.extend(new.zip(behind));
+    }
+    net.inner_ports.extend(new.map(|new| (new, outer)));
+}
+
+/// Adds the tasks that receive the connections of a port. `place` is its number in the dataplane.
+fn add_backends(
+    net: &mut WantedNetwork,
+    place: (Protocol, u16),
+    port: &PortSpec,
+    behind_it: impl Iterator<Item = (IpAddr, u16)>,
+) {
     let behind_it: Vec<(IpAddr, u16)> = behind_it.collect();
     let has_ipv6 = behind_it.iter().any(|(address, _)| address.is_ipv6());
     // Without an IPv6 address behind it, a port at `::` is open at all addresses, so that IPv6 clients reach it as well.
     let is_open_to_all = |ip: &IpAddr| *ip == Ipv6Addr::UNSPECIFIED && !has_ipv6;
-    let host_ip = port.host_ip.parse().ok().filter(|ip| !is_open_to_all(ip));
+    let host_ip: Option<IpAddr> = port.host_ip.parse().ok().filter(|ip| !is_open_to_all(ip));
     let is_new = !net.ports.contains_key(&place);
     if host_ip != Some(Ipv4Addr::UNSPECIFIED.into()) {
         net.only_ipv4.remove(&place);
@@ -512,9 +588,6 @@ pub(crate) fn publish(
         if let Some(proxied) = proxied.as_mut().filter(|_| address.is_ipv4()) {
             proxied.push((address, target));
         }
-    }
-    if let Some(address) = host_ip.filter(|a| !a.is_unspecified()) {
-        net.bound.insert(place, address);
     }
 }
 

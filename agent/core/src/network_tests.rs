@@ -44,6 +44,7 @@ fn peer(address: &str) -> Peer {
         address: address.to_owned(),
         key: None,
         answers: false,
+        data_path_port: None,
     }
 }
 
@@ -118,6 +119,7 @@ fn tasks_on_other_hosts_are_reached_through_networks_and_published_ports() {
                 address,
                 key,
                 answers: node == NodeId(3),
+                data_path_port: None,
             },
         )
     };
@@ -533,6 +535,45 @@ fn a_removed_service_keeps_its_virtual_address_unless_another_has_it() {
 }
 
 #[test]
+fn each_address_of_a_port_leads_to_its_own_service() {
+    let at = |n: u8, host_ip: &str, published, proxy| {
+        let port = PortSpec {
+            name: String::new(),
+            protocol: Protocol::Tcp,
+            target: 80,
+            published,
+            mode: PublishMode::Ingress,
+            host_ip: host_ip.into(),
+            proxy,
+        };
+        let one = service(
+            n.into(),
+            NEAR,
+            vec![port],
+            vec![task(n.into(), 2, NEAR, &format!("10.0.0.{n}"))],
+        );
+        (one.id, Arc::new(one))
+    };
+    let mut set = AssignmentSet {
+        services: [at(1, "192.0.2.1", 80, false), at(2, "192.0.2.2", 80, true)].into(),
+        ..AssignmentSet::default()
+    };
+    let second = |set: &AssignmentSet| {
+        let net = wanted_network(set, NodeId(1), &BTreeSet::new(), &BTreeSet::new());
+        assert_eq!(net.bound, [((Protocol::Tcp, 80), ip("192.0.2.1"))].into());
+        assert_eq!(net.ports[&(Protocol::Tcp, 80)], [(ip("10.0.0.1"), 80)]);
+        let (inner, outer) = net.inner_ports.first_key_value().expect("an inner port");
+        assert_eq!(outer.to_string(), "192.0.2.2:80");
+        assert_eq!(net.ports[inner], [(ip("10.0.0.2"), 80)]);
+        assert_eq!(net.proxied, [(*inner, vec![(ip("10.0.0.2"), 80)])].into());
+        inner.1
+    };
+    let inner = second(&set);
+    set.services.extend([at(3, "", inner, false)]);
+    assert_ne!(second(&set), inner, "a published port needs this number");
+}
+
+#[test]
 fn tasks_of_an_earlier_spec_are_reached_at_their_earlier_port() {
     let port = PortSpec {
         name: "http".into(),
@@ -554,6 +595,7 @@ fn tasks_of_an_earlier_spec_are_reached_at_their_earlier_port() {
         old.earlier = vec![EarlierPort {
             protocol: Protocol::Tcp,
             published: 8080,
+            address: None,
             target: 80,
         }];
     }

@@ -310,9 +310,14 @@ pub(super) fn from_update(args: &UpdateArgs, old: &ServiceSpec) -> Result<Servic
         parse_all(&args.placement_pref_rm, preference)?,
     );
     edit("placement-pref", &mut placement.spread, &added, &gone);
-    let generic = &mut s.task.resources.reservations.generic;
-    generic.retain(|kind, _| !args.generic_resource_rm.contains(kind));
-    generic.extend(amounts(&args.generic_resource_add)?);
+    let (reserved, added) = (
+        &mut s.task.resources.reservations,
+        amounts(&args.generic_resource_add)?,
+    );
+    let stays = |kind: &String| !args.generic_resource_rm.contains(kind) && !added.contains_key(kind);
+    reserved.generic.retain(|kind, _| stays(kind));
+    reserved.named.retain(|kind, _| stays(kind));
+    reserved.generic.extend(added);
     let depends_on = &mut s.task.depends_on;
     depends_on.retain(|d| !args.depends_on_rm.contains(&d.service));
     for new in parse_all(&args.depends_on_add, deploy::parse_dependency)? {
@@ -323,6 +328,7 @@ pub(super) fn from_update(args: &UpdateArgs, old: &ServiceSpec) -> Result<Servic
         let is = |p: &PortSpec, gone: &PortSpec| {
             (p.target, p.protocol) == (gone.target, gone.protocol)
                 && [0, p.published].contains(&gone.published)
+                && (gone.own_address().zip(p.own_address())).is_none_or(|(a, b)| a == b)
         };
         let given = std::slice::from_ref(&gone.given);
         remove_entries("publish-rm", given, &mut s.endpoint.ports, |p, _| {

@@ -239,6 +239,11 @@ fn resources(sheet: &mut Sheet, all: &Resources) {
         sheet.line_if_set("  CPU", cpus(reserved.cpu));
         sheet.line_if_set("  Memory", bytes(reserved.memory));
         (reserved.generic.iter()).for_each(|(kind, count)| sheet.line(&format!("  {kind}"), count));
+        for (kind, names) in &reserved.named {
+            names
+                .iter()
+                .for_each(|name| sheet.line(&format!("  {kind}"), name));
+        }
     }
     if has_limits {
         sheet.head(" Limits");

@@ -48,6 +48,7 @@ pub(super) fn resources(service: &ComposeService) -> Resources {
             cpu: reservations.cpus.unwrap_or_default(),
             memory: reservations.memory.unwrap_or_default(),
             generic: reservations.generic_resources.clone(),
+            named: model::spec::Names::new(),
         },
     }
 }

@@ -27,17 +27,20 @@ struct PortConfigJson {
 
 pub(super) fn endpoint(json: EndpointSpecJson, old: &EndpointSpec) -> Result<EndpointSpec, SpecError> {
     let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];
+    let mut unmatched: Vec<&PortSpec> = old.ports.iter().collect();
     Ok(EndpointSpec {
         mode: choice("EndpointSpec.Mode", &json.mode, &modes)?,
         ports: json
             .ports
             .into_iter()
-            .map(|p| port(p, &old.ports))
+            .map(|p| port(p, &mut unmatched))
             .collect::<Result<_, _>>()?,
     })
 }
 
-fn port(json: PortConfigJson, old: &[PortSpec]) -> Result<PortSpec, SpecError> {
+/// Reads a port. Docker's clients drop the settings that they do not know, so these come from the matching port in `old`. Each of those
+/// matches once, because several ports may differ only in their address.
+fn port(json: PortConfigJson, old: &mut Vec<&PortSpec>) -> Result<PortSpec, SpecError> {
     let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].map(|p| (p.as_str(), p));
     let modes = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
     let mut port = PortSpec {
@@ -50,7 +53,10 @@ fn port(json: PortConfigJson, old: &[PortSpec]) -> Result<PortSpec, SpecError> {
         proxy: false,
     };
     let number = |p: &PortSpec| (p.protocol, p.target, p.published, p.mode);
-    if let Some(stored) = old.iter().find(|p| number(p) == number(&port)) {
+    let is_same = |p: &&PortSpec| number(p) == number(&port);
+    let at_address = (old.iter()).position(|p| is_same(p) && json.host_ip.as_ref() == Some(&p.host_ip));
+    if let Some(at) = at_address.or_else(|| old.iter().position(is_same)) {
+        let stored = old.remove(at);
         port.host_ip.clone_from(&stored.host_ip);
         port.proxy = stored.proxy;
     }

@@ -1,9 +1,8 @@
 //! Limits and reservations of tasks.
 
-use model::spec::{Amounts, Limits, Reservations, Resources};
+use model::spec::{Limits, Reservations, Resources};
 use model::{Bytes, NanoCpus};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::decode::Extension;
 use super::{SpecError, refuse};
@@ -38,7 +37,7 @@ struct ResourcesJson {
 #[serde(default, rename_all = "PascalCase")]
 struct GenericResourceJson {
     discrete_resource_spec: Option<DiscreteGenericResourceJson>,
-    named_resource_spec: Option<IgnoredAny>,
+    named_resource_spec: Option<NamedGenericResourceJson>,
 }
 
 #[derive(Default, Deserialize)]
@@ -46,6 +45,13 @@ struct GenericResourceJson {
 struct DiscreteGenericResourceJson {
     kind: String,
     value: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NamedGenericResourceJson {
+    kind: String,
+    value: String,
 }
 
 pub(super) fn resources(json: ResourceRequirementsJson, old: &Resources) -> Result<Resources, SpecError> {
@@ -67,7 +73,7 @@ pub(super) fn resources(json: ResourceRequirementsJson, old: &Resources) -> Resu
         reservations: Reservations {
             cpu: NanoCpus(reservations.nano_cpus),
             memory: Bytes(reservations.memory_bytes),
-            generic: generic(reservations.generic_resources)?,
+            ..generic(reservations.generic_resources)?
         },
     })
 }
@@ -83,23 +89,26 @@ fn swap(bytes: i64) -> Result<Bytes, SpecError> {
     }
 }
 
-fn generic(list: Vec<GenericResourceJson>) -> Result<Amounts, SpecError> {
-    let mut all = Amounts::new();
+/// Reads the generic resources of a task. A kind may have a number and names: the task then gets both.
+fn generic(list: Vec<GenericResourceJson>) -> Result<Reservations, SpecError> {
+    let mut all = Reservations::default();
     for resource in list {
-        refuse(
-            resource.named_resource_spec.is_some(),
-            "a reservation of a generic resource by its name",
-            "reserve a number of them with DiscreteResourceSpec",
-        )?;
+        if let Some(wanted) = resource.named_resource_spec {
+            all.named.entry(wanted.kind).or_default().insert(wanted.value);
+        }
         let Some(wanted) = resource.discrete_resource_spec else {
             continue;
         };
-        if all.insert(wanted.kind.clone(), wanted.value).is_some() {
+        if all.generic.insert(wanted.kind.clone(), wanted.value).is_some() {
             return Err(SpecError::Invalid(format!(
                 "the generic resource {} is reserved twice: write one number",
                 wanted.kind
             )));
         }
+    }
+    for (kind, names) in &all.named {
+        let count = all.generic.entry(kind.clone()).or_default();
+        *count = count.saturating_add(names.len() as u64);
     }
     Ok(all)
 }

@@ -101,14 +101,15 @@ fn peers(state: &State) -> BTreeMap<NodeId, Peer> {
     }
     let is_past = |n: &Node| is_down(n) && host(n).is_some_and(|host| up.contains(&host));
     let all = state.nodes().filter(|n| !is_past(n));
-    all.map(|n| (n.id, peer(n))).collect()
+    all.map(|n| (n.id, peer(n, state.data_path_port()))).collect()
 }
 
-fn peer(node: &Node) -> Peer {
+fn peer(node: &Node, data_path_port: Option<u16>) -> Peer {
     Peer {
         address: node.description.address.clone(),
         key: node.description.tunnel_key,
         answers: node.description.answers,
+        data_path_port,
     }
 }
 
@@ -270,6 +271,10 @@ pub fn for_node_by(
     // A node without networks and reachable services needs no addresses of other nodes.
     if !(set.services.is_empty() && set.networks.is_empty()) {
         set.peers = common.peers.clone();
+    } else if state.data_path_port().is_some() {
+        // A node without tasks must keep its other containers from this port too, and learns the port from its own entry.
+        let own = common.peers.get(&node).map(|own| (node, own.clone()));
+        set.peers = Arc::new(own.into_iter().collect());
     }
     set
 }
@@ -401,11 +406,20 @@ fn earlier(service: &Service, task: &Task) -> Vec<EarlierPort> {
     let mesh = |p: &&PortSpec| p.mode == PublishMode::Ingress && p.published != 0;
     let now = service.endpoint.ports.iter().filter(mesh);
     let differs = now.filter_map(|now| {
-        let is = |p: &&PortSpec| (p.protocol, p.published) == (now.protocol, now.published);
-        let was = spec.endpoint.ports.iter().filter(mesh).find(is)?;
+        let before = || {
+            spec.endpoint
+                .ports
+                .iter()
+                .filter(mesh)
+                .filter(|p| p.has_number_of(now))
+        };
+        let is_at = |a: &PortSpec, b: &PortSpec| a.has_number_of(b) && a.own_address() == b.own_address();
+        let has_moved = |was: &&PortSpec| !service.endpoint.ports.iter().any(|p| is_at(p, was));
+        let was = (before().find(|was| is_at(was, now))).or_else(|| before().find(has_moved))?;
         (was.target != now.target).then_some(EarlierPort {
             protocol: now.protocol,
             published: now.published,
+            address: now.own_address(),
             target: was.target,
         })
     });
@@ -472,7 +486,7 @@ pub fn affected(changes: &Changes) -> Affected {
         affected.everyone |= match (&change.before, &change.after) {
             (Some(Object::Task(before)), Some(Object::Task(after))) => seen(before) != seen(after),
             (Some(Object::Node(before)), Some(Object::Node(after))) => {
-                (peer(before), silence(before)) != (peer(after), silence(after))
+                (peer(before, None), silence(before)) != (peer(after, None), silence(after))
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
             (Some(Object::Node(_)), None) | (None, Some(Object::Node(_))) => true,

@@ -9,7 +9,7 @@ use crate::state::State;
 
 /// The program of a node that would lose its clients if the port was published on that node.
 pub(crate) fn in_use<'a>(node: &'a Node, port: &PortSpec) -> Option<&'a PortInUse> {
-    let bound: Option<IpAddr> = port.host_ip.parse().ok().filter(|a: &IpAddr| !a.is_unspecified());
+    let bound = port.own_address();
     // A program that listens on all addresses loses only clients of the host's addresses. Known are one of them and the
     // loopback.
     let has = |address: IpAddr| {

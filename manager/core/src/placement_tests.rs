@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use model::object::{Availability, Key, NodeUse, Object, SlotKey, Task};
 use model::spec::{
-    GenericResources, OnDisconnect, PlacementStrategy, Rebalance, ServiceMode, ServiceSpec, TaskSpec,
-    UpdateOrder,
+    GenericResources, OnDisconnect, PlacementStrategy, PortSpec, PublishMode, Rebalance, ServiceMode,
+    ServiceSpec, TaskSpec, UpdateOrder,
 };
 use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, Level, NanoCpus, NodeId};
@@ -220,6 +220,116 @@ fn generic_resources_are_counted_and_named_ones_have_one_owner() {
     sim.scale(2);
     sim.run(10);
     assert_eq!(on(&sim, "web"), [1, 1], "what was given back is given again");
+}
+
+#[test]
+fn a_task_waits_for_the_resource_that_it_names() {
+    let mut sim = cluster(0);
+    for (id, gpus) in [(1, ["gpu=A", "gpu=B", "gpu=C"]), (2, ["gpu=D", "gpu=E", "gpu=F"])] {
+        let mut host = node(id, &format!("n{id}"));
+        host.description.generic = GenericResources::parse(gpus).unwrap();
+        put(&mut sim, Object::Node(host.into()));
+    }
+    let asks = |service, count, name: &str| {
+        let mut spec = named(service, 1);
+        spec.task.resources.reservations.generic = [("gpu".to_owned(), count)].into();
+        spec.task.resources.reservations.named = [("gpu".to_owned(), [name.to_owned()].into())].into();
+        spec
+    };
+    for (service, count, name, granted) in [
+        ("one", 2, "F", "D F"),
+        ("two", 1, "F", ""),
+        ("three", 1, "E", "E"),
+    ] {
+        sim.create(asks(service, count, name));
+        let task = sim.tasks(service)[0];
+        let names: Vec<&str> = task.granted.values().flatten().map(String::as_str).collect();
+        assert_eq!(names.join(" "), granted, "{service}");
+        assert_eq!(
+            task.status.error.contains("gpu=F"),
+            granted.is_empty(),
+            "{service}"
+        );
+    }
+    assert!(refusal(&mut sim, asks("four", 1, "7")).contains("cannot be a number"));
+    assert!(refusal(&mut sim, asks("four", 1, "a b")).contains("no space"));
+    let mut old = Sim::new(1);
+    old.write_at(Level::new(4));
+    assert!(refusal(&mut old, asks("four", 1, "A")).contains("E_LEVEL"));
+}
+
+/// Why a service cannot be created; empty if it can.
+fn refusal(sim: &mut Sim, spec: ServiceSpec) -> String {
+    let made = crate::admit::create_service(&sim.state, spec, sim.now, &mut sim.ids);
+    made.err().map(|e| e.to_string()).unwrap_or_default()
+}
+
+#[test]
+fn tasks_are_spread_over_any_property_of_nodes() {
+    let over = |property: &str| {
+        let mut web = named("web", 6);
+        web.task.placement.spread = vec![property.into()];
+        web
+    };
+    for (property, on_odd_one) in [
+        ("node.platform.arch", 3),
+        ("Node.Labels.zone", 3),
+        ("node.hostname", 2),
+    ] {
+        let mut sim = cluster(2);
+        let mut odd = node(3, "n3");
+        odd.description.platform.arch = "riscv64".into();
+        odd.spec.labels.insert("zone".into(), "b".into());
+        put(&mut sim, Object::Node(odd.into()));
+        sim.create(over(property));
+        let there = on(&sim, "web").into_iter().filter(|host| *host == 3);
+        assert_eq!(there.count(), on_odd_one, "{property}");
+    }
+    let mut packed = over("node.id");
+    packed.task.placement.strategy = PlacementStrategy::Binpack;
+    assert!(refusal(&mut cluster(1), packed).contains("binpack"));
+    let mut old = Sim::new(1);
+    old.write_at(Level::new(4));
+    assert!(refusal(&mut old, over("node.role")).contains("E_LEVEL"));
+}
+
+#[test]
+fn a_port_is_published_once_at_each_address() {
+    use PublishMode::{Host, Ingress};
+    let publishes = |name, mode, addresses: &[&str]| {
+        let mut spec = named(name, 1);
+        let port = |address: &&str| PortSpec {
+            name: String::new(),
+            protocol: Default::default(),
+            target: 80,
+            published: 80,
+            mode,
+            host_ip: (*address).into(),
+            proxy: false,
+        };
+        spec.endpoint.ports = addresses.iter().map(port).collect();
+        spec
+    };
+    for (level, first, second, are_apart) in [
+        (5, "192.0.2.1", "192.0.2.2", true),
+        (5, "192.0.2.1", "192.0.2.1", false),
+        (5, "192.0.2.1", "", false),
+        (5, "0.0.0.0", "192.0.2.2", false),
+        (4, "192.0.2.1", "192.0.2.2", false),
+    ] {
+        let row = format!("level {level}: {first} and {second}");
+        let [mut mesh, mut hosts] = [(); 2].map(|()| Sim::new(1));
+        mesh.write_at(Level::new(level));
+        hosts.write_at(Level::new(level));
+        let twice = refusal(&mut mesh, publishes("one", Ingress, &[first, second]));
+        assert_eq!(twice.is_empty(), are_apart, "{row}: {twice}");
+        mesh.create(publishes("one", Ingress, &[first]));
+        let other = refusal(&mut mesh, publishes("two", Ingress, &[second]));
+        assert_eq!(other.contains("E_PORT_IN_USE"), !are_apart, "{row}: {other}");
+        hosts.create(publishes("one", Host, &[first]));
+        hosts.create(publishes("two", Host, &[second]));
+        assert_eq!(on(&hosts, "two"), [u128::from(are_apart)], "{row}");
+    }
 }
 
 /// A service with a priority whose tasks reserve CPUs.

@@ -9,7 +9,7 @@ mod generic;
 mod homes;
 mod preempt;
 pub(crate) mod rebalance;
-mod spread;
+pub(crate) mod spread;
 pub(crate) mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,8 +133,13 @@ fn place(
                 kept: &room.kept,
             };
             // An equal task before this one has already searched. Only the node that it took has changed.
-            let needs = homes::VolumeNeeds::of(scratch, task);
-            let plain = is_ordinary_replica(task, &load) && needs.is_free();
+            let is_ordinary = is_ordinary_replica(task, &load);
+            let needs = if load.used_slots.contains(&task.slot) || !is_ordinary {
+                homes::VolumeNeeds::of(scratch, task)
+            } else {
+                homes::VolumeNeeds::after(scratch, task, &[])
+            };
+            let plain = is_ordinary && needs.is_free();
             let known = like
                 .take()
                 .filter(|known| plain && have_equal_requirements(&known.task, task));
@@ -479,6 +484,8 @@ struct ServiceLoad {
     /// Number of live tasks for each pair of slot and node. While a task is being replaced, its slot has two.
     slots: BTreeMap<(SlotKey, NodeId), usize>,
     failures: BTreeMap<(u64, NodeId), usize>,
+    /// Slots in which a task with a volume got a node. It may have ended.
+    used_slots: BTreeSet<SlotKey>,
 }
 
 impl ServiceLoad {
@@ -487,9 +494,13 @@ impl ServiceLoad {
             tasks: BTreeMap::new(),
             slots: BTreeMap::new(),
             failures: BTreeMap::new(),
+            used_slots: BTreeSet::new(),
         };
         for task in state.tasks_of_service(service) {
             let Some(node) = task.node else { continue };
+            if volumes::on_disk(&task.spec).next().is_some() {
+                load.used_slots.insert(task.slot);
+            }
             if task.is_live() {
                 load.put(task.slot, node);
             }

@@ -61,9 +61,11 @@ fn choose(state: &State, closed: ClosedNodes<'_>, task: &Task, load: &ServiceLoa
 /// which are applied one after the other.
 fn narrow(nodes: &mut Vec<&Arc<Node>>, preferences: &[String], tasks: &dyn Fn(NodeId) -> usize) {
     for preference in preferences {
-        let mut branches: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut branches: BTreeMap<String, usize> = BTreeMap::new();
         for node in nodes.iter() {
-            *branches.entry(spread::value(node, preference)).or_default() += tasks(node.id);
+            *branches
+                .entry(spread::value(node, preference).into())
+                .or_default() += tasks(node.id);
         }
         let Some(fewest) = branches.values().min().copied() else {
             return;
@@ -71,7 +73,6 @@ fn narrow(nodes: &mut Vec<&Arc<Node>>, preferences: &[String], tasks: &dyn Fn(No
         let Some((branch, _)) = branches.into_iter().find(|(_, count)| *count == fewest) else {
             return;
         };
-        let branch = branch.to_owned();
         nodes.retain(|n| spread::value(n, preference) == branch);
     }
 }

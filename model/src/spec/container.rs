@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use super::{Amounts, Healthcheck, Hook, Labels, TmpfsMount};
+use super::{Amounts, Healthcheck, Hook, Labels, Names, TmpfsMount};
 use crate::{Bytes, ConfigId, NanoCpus, SecretId};
 
 /// Default time between the stop signal and SIGKILL.
@@ -260,4 +260,6 @@ pub struct Reservations {
     pub memory: Bytes,
     /// Number of reserved generic resources of each kind.
     pub generic: Amounts,
+    /// The resources that the task must get, by name. They are part of the numbers in `generic`.
+    pub named: Names,
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 
 use super::Labels;
-use crate::NetworkId;
+use crate::{Level, NetworkId};
 
 /// A version of the Internet Protocol, to which an address or subnet belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,11 +95,10 @@ pub fn without_effect(option: &str) -> Option<&'static str> {
 /// Name of the option with the host address of published ports. Only networks of one host have it.
 pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 
-/// Options of Docker's bridge networks that are on in every network of rswarm.
-const ALWAYS_ON: [&str; 2] = [
-    "com.docker.network.bridge.enable_icc",
-    "com.docker.network.bridge.enable_ip_masquerade",
-];
+/// Name of the option that lets the containers of a network of one host connect to each other.
+const ICC: &str = "com.docker.network.bridge.enable_icc";
+/// Name of the option that gives outgoing packets of a network of one host the address of the host.
+const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
 
 impl NetworkSpec {
     /// The address of the host at which a network of one host publishes ports; empty: all addresses.
@@ -111,6 +110,28 @@ impl NetworkSpec {
             .unwrap_or_default()
     }
 
+    /// Whether the containers of a network of one host cannot connect to each other.
+    pub fn isolates_containers(&self) -> bool {
+        self.is_on(ICC) == Ok(false)
+    }
+
+    /// Whether the packets of a network of one host leave the host with the address of their container.
+    pub fn keeps_source_addresses(&self) -> bool {
+        self.is_on(MASQUERADE) == Ok(false)
+    }
+
+    /// Reads an option that is on by default. The error contains a value that is neither true nor false.
+    fn is_on(&self, option: &str) -> Result<bool, &str> {
+        let Some(value) = self.options.get(option) else {
+            return Ok(true);
+        };
+        match value.to_lowercase().as_str() {
+            "" | "true" | "1" | "t" => Ok(true),
+            "false" | "0" | "f" => Ok(false),
+            _ => Err(value),
+        }
+    }
+
     /// Checks the options of a network of one host. Those that only name Docker's own devices are accepted and have no effect.
     ///
     /// # Errors
@@ -120,12 +141,9 @@ impl NetworkSpec {
         if !binding.is_empty() && binding.parse::<Ipv4Addr>().is_err() {
             return Err(format!("{HOST_BINDING}={binding} is no IPv4 address"));
         }
-        for option in ALWAYS_ON {
-            let is_off = |value: &String| ["false", "0", "f"].contains(&value.to_lowercase().as_str());
-            if self.options.get(option).is_some_and(is_off) {
-                return Err(format!(
-                    "{option} cannot be off in rswarm: separate containers by networks of their own, or use --internal"
-                ));
+        for option in [ICC, MASQUERADE] {
+            if let Err(value) = self.is_on(option) {
+                return Err(format!("{option}={value:.50} is not valid: write true or false"));
             }
         }
         Ok(())
@@ -234,6 +252,22 @@ impl PortSpec {
             name: String::new(),
             ..self.clone()
         }
+    }
+
+    /// The only address of a node that the port takes; `None` if it takes all addresses, or all of one family.
+    pub fn own_address(&self) -> Option<IpAddr> {
+        self.host_ip.parse().ok().filter(|a: &IpAddr| !a.is_unspecified())
+    }
+
+    /// Whether both ports have the same protocol and published number.
+    pub fn has_number_of(&self, other: &Self) -> bool {
+        (self.protocol, self.published) == (other.protocol, other.published)
+    }
+
+    /// Whether one node cannot publish both ports in a cluster of this level.
+    pub fn collides(&self, other: &Self, level: Level) -> bool {
+        let are_apart = || (self.own_address().zip(other.own_address())).is_some_and(|(a, b)| a != b);
+        self.has_number_of(other) && !(level >= Level::PORT_ADDRESSES && are_apart())
     }
 
     /// Whether only one task on a node can use this port: a host port with a fixed number.

@@ -6,8 +6,8 @@ pub struct Placement {
     /// Constraints on nodes, such as `key==value` or `key!=value`. A node must satisfy all of them. They are stored as
     /// written, and the manager parses them.
     pub constraints: Vec<String>,
-    /// Labels over whose values tasks are spread, the outermost first, such as `node.labels.zone`. Groups of nodes with
-    /// different values get equal numbers of tasks.
+    /// Properties of nodes over whose values tasks are spread, the outermost first, such as `node.labels.zone`. Groups
+    /// of nodes with different values get equal numbers of tasks.
     pub spread: Vec<String>,
     /// Maximum number of tasks of the service on one node; 0: no limit.
     pub max_replicas_per_node: u32,

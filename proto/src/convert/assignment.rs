@@ -49,6 +49,7 @@ fn backend(b: &m::Backend) -> w::Backend {
             .map(|p| w::EarlierPort {
                 udp: p.protocol == Protocol::Udp,
                 published: p.published.into(),
+                address: p.address.map(|a| a.to_string()).unwrap_or_default(),
                 target: p.target.into(),
             })
             .collect(),
@@ -65,6 +66,7 @@ fn earlier(port: w::EarlierPort) -> Result<m::EarlierPort, WireError> {
     Ok(m::EarlierPort {
         protocol: if port.udp { Protocol::Udp } else { Protocol::Tcp },
         published: number(port.published)?,
+        address: port.address.parse().ok(),
         target: number(port.target)?,
     })
 }
@@ -148,6 +150,7 @@ impl From<&m::AssignmentDiff> for w::AssignmentsMessage {
                     address: peer.address.clone(),
                     tunnel_key: super::key_bytes(peer.key),
                     answers: peer.answers,
+                    data_path_port: peer.data_path_port.map_or(0, u32::from),
                 })
                 .collect(),
             removed_peers: d.remove_peers.iter().map(ToString::to_string).collect(),
@@ -184,6 +187,8 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
                 key: super::key_of(&peer.tunnel_key),
                 address: peer.address,
                 answers: peer.answers,
+                data_path_port: Some(super::small(peer.data_path_port, "peers.data_path_port")?)
+                    .filter(|port| *port != 0),
             };
             Arc::make_mut(&mut diff.update.peers).insert(node, peer);
         }

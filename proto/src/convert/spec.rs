@@ -99,7 +99,7 @@ impl From<&m::TaskSpec> for w::TaskSpec {
                     pids: 0,
                     disk_bytes: 0,
                     swap_bytes: None,
-                    generic: wire_amounts(&s.resources.reservations.generic),
+                    generic: wire_reserved(&s.resources.reservations),
                 }),
             }),
             restart: Some((&s.restart).into()),
@@ -143,6 +143,7 @@ impl TryFrom<w::TaskSpec> for m::TaskSpec {
                 reservations: m::Reservations {
                     cpu: NanoCpus(reservations.nano_cpus),
                     memory: Bytes(reservations.memory_bytes),
+                    named: names(reservations.generic.clone()),
                     generic: amounts(reservations.generic),
                 },
             },
@@ -521,6 +522,15 @@ fn wire_amounts(amounts: &m::Amounts) -> Vec<w::GenericResource> {
     amounts.iter().map(of).collect()
 }
 
+fn wire_reserved(reserved: &m::Reservations) -> Vec<w::GenericResource> {
+    let mut wire = wire_amounts(&reserved.generic);
+    for resource in &mut wire {
+        let names = reserved.named.get(&resource.kind);
+        resource.names.extend(names.into_iter().flatten().cloned());
+    }
+    wire
+}
+
 fn amounts(wire: Vec<w::GenericResource>) -> m::Amounts {
     wire.into_iter().map(|r| (r.kind, r.count)).collect()
 }
@@ -614,6 +624,7 @@ impl From<&m::NetworkAttachment> for w::NetworkAttachment {
             encrypted: n.encrypted,
             address: n.address.map(|a| a.to_string()).unwrap_or_default(),
             address6: n.address6.map(|a| a.to_string()).unwrap_or_default(),
+            ..Self::default()
         }
     }
 }

@@ -206,15 +206,16 @@ pub(crate) fn tasks_are_told_of_their_clients(bed: &Bed) -> Outcome {
     bed.runs(1, "s_echo", 1)?;
     let shown = bed.ok(1, "service inspect s_echo --format '{{json .Endpoint.Ports}}'")?;
     contains(&shown, "\"ProxyProtocol\":\"v2\"")?;
+    let echo = |host: Ipv4Addr, count: usize| -> std::io::Result<Vec<u8>> {
+        let mut stream = TcpStream::connect_timeout(&SocketAddr::from((host, 8000)), ANSWER)?;
+        stream.set_read_timeout(Some(ANSWER))?;
+        stream.write_all(b"hello")?;
+        let mut bytes = vec![0; count];
+        stream.read_exact(&mut bytes)?;
+        Ok(bytes)
+    };
     let asked = |host: Ipv4Addr, count: usize| {
-        let answer = hosts::inside(&bed.hosts.outside(), || -> std::io::Result<Vec<u8>> {
-            let mut stream = TcpStream::connect_timeout(&SocketAddr::from((host, 8000)), ANSWER)?;
-            stream.set_read_timeout(Some(ANSWER))?;
-            stream.write_all(b"hello")?;
-            let mut bytes = vec![0; count];
-            stream.read_exact(&mut bytes)?;
-            Ok(bytes)
-        });
+        let answer = hosts::inside(&bed.hosts.outside(), || echo(host, count));
         answer?.map_err(|e| Failed::from(format!("{host} does not answer: {e}")))
     };
     for host in 1..=2 {
@@ -236,6 +237,27 @@ pub(crate) fn tasks_are_told_of_their_clients(bed: &Bed) -> Outcome {
     until("nothing comes before what a client says", PATIENCE, || {
         Ok(is(asked(bed.host(2).address(), 5).ok(), Some(b"hello".to_vec())))
     })?;
+    // Each address of a host has a port 8000 of its own.
+    let own = bed.host(1).address();
+    let second = format!("host_ip={own},published=8000,target=80,proxy_protocol=v2");
+    let change = format!("--publish-rm 80 --publish-add 127.0.0.1:8000:80 --publish-add {second}");
+    bed.ok(1, &format!("service update -q {change} s_echo"))?;
+    until(
+        "the header names the second address and its port",
+        PATIENCE,
+        || {
+            let ends = asked(own, 28)
+                .ok()
+                .map(|head| [&head[20..24], &head[26..]].concat());
+            Ok(is(
+                ends,
+                Some([&own.octets()[..], &8000u16.to_be_bytes()].concat()),
+            ))
+        },
+    )?;
+    let local = bed.host(1).inside(|| echo(Ipv4Addr::LOCALHOST, 5))??;
+    equal("what the first address says", local.as_slice(), b"hello")?;
+    bed.refused(1, "service create --name x -p 8000:80 web:v1", "E_PORT_IN_USE")?;
     bed.refused(
         1,
         "service create --name x -p published=53,target=53,protocol=udp,proxy_protocol=v2 web:v1",

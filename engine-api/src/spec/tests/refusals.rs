@@ -156,8 +156,8 @@ fn settings_that_the_cluster_does_not_have_are_named() {
         ),
         (
             "TaskTemplate.Resources.Reservations.GenericResources".into(),
-            json!([{"NamedResourceSpec": {"Kind": "gpu", "Value": "a"}}]),
-            "generic resource by its name",
+            json!([{"DiscreteResourceSpec": {"Kind": "gpu", "Value": 1}}, {"DiscreteResourceSpec": {"Kind": "gpu", "Value": 2}}]),
+            "gpu is reserved twice",
         ),
         (
             "TaskTemplate.RestartPolicy.Condition".into(),

@@ -184,6 +184,9 @@ pub(super) const DOCKERS: &[(&str, Change)] = &[
         (r.limits.cpu, r.limits.memory, r.limits.pids) = (NanoCpus(500_000_000), Bytes(1 << 30), 100);
         (r.reservations.cpu, r.reservations.memory) = (NanoCpus(1_000_000), Bytes(1 << 20));
         r.reservations.generic = [("gpu".to_owned(), 2), ("GPU".to_owned(), 1)].into();
+        r.reservations.named = ["gpu", "GPU"]
+            .map(|kind| (kind.to_owned(), ["A".to_owned()].into()))
+            .into();
     }),
     ("restarts", |s| {
         let r = &mut s.task.restart;
@@ -271,6 +274,10 @@ pub(super) const OURS: &[(&str, Change)] = &[
             PortSpec {
                 host_ip: "127.0.0.1".into(),
                 proxy: true,
+                ..port(80, 8080, PublishMode::Ingress)
+            },
+            PortSpec {
+                host_ip: "192.0.2.1".into(),
                 ..port(80, 8080, PublishMode::Ingress)
             },
         ];

@@ -21,6 +21,7 @@ use super::{
 use crate::allocate;
 use crate::node_health::heartbeat_for;
 use crate::orchestrate::revision;
+use crate::schedule::spread;
 use crate::state::{Kind, Scratch, State};
 
 /// Creates a service.
@@ -85,7 +86,7 @@ pub(super) fn insert(
     validate::service(&spec)?;
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
-    volume::check_scopes(scratch, &spec)?;
+    volume::check_settings(scratch, &spec)?;
     keep_known_order(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
@@ -209,6 +210,7 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
             "not pass on the address of the client",
         )?;
     }
+    check_level_of_nodes(state, spec)?;
     if spec.autoscale.is_some() {
         let what = format!("service {}: autoscale", spec.name);
         level::require(state, Level::AUTOSCALE, &what, "ignore it")?;
@@ -236,6 +238,33 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     if spec.mode.is_job() {
         let what = format!("service {}: mode {}", spec.name, spec.mode.as_str());
         level::require(state, Level::JOBS, &what, "not know when its tasks are done")?;
+    }
+    Ok(())
+}
+
+/// Refuses the uses of properties, resources and addresses of nodes that hosts with an older build do not know.
+fn check_level_of_nodes(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    if let Some(text) = spec.task.placement.spread.iter().find(|p| !spread::is_label(p)) {
+        let what = format!("service {}: the spread over {text}", spec.name);
+        level::require(state, Level::SPREAD, &what, "ignore it")?;
+    }
+    if !spec.task.resources.reservations.named.is_empty() {
+        let what = format!("service {}: a generic resource with a name", spec.name);
+        level::require(
+            state,
+            Level::RESOURCE_NAMES,
+            &what,
+            "reserve any resource of its kind",
+        )?;
+    }
+    let mut numbers = BTreeSet::new();
+    let mut fixed = spec.endpoint.ports.iter().filter(|p| p.published != 0);
+    if let Some(port) = fixed.find(|p| !numbers.insert((p.protocol, p.published))) {
+        let what = format!(
+            "service {}: port {} at several addresses",
+            spec.name, port.published
+        );
+        level::require(state, Level::PORT_ADDRESSES, &what, "open it at one address only")?;
     }
     Ok(())
 }
@@ -366,7 +395,7 @@ pub(super) fn change(
     validate::service(&spec)?;
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
-    volume::check_scopes(scratch, &spec)?;
+    volume::check_settings(scratch, &spec)?;
     keep_known_order(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;

@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use model::object::Cluster;
 use model::spec::{
-    Autoscale, CPU_MIN, ContainerSpec, IMAGE_MAX, ImageRef, KINDS_MAX, Labels, MEMORY_MIN, Mount, MountKind,
-    OnDisconnect, PRIORITY_MAX, PlacementStrategy, Protocol, REPLICAS_MAX, Rebalance, STOP_AFTER_MAX,
-    STOP_AFTER_MIN, ServiceMode, ServiceSpec, UpdateConfig, check_name, check_volume_name, parse_amount,
+    Autoscale, CPU_MIN, ContainerSpec, GenericResources, IMAGE_MAX, ImageRef, KINDS_MAX, Labels, MEMORY_MIN,
+    Mount, MountKind, OnDisconnect, PRIORITY_MAX, PlacementStrategy, Protocol, REPLICAS_MAX, Rebalance,
+    STOP_AFTER_MAX, STOP_AFTER_MIN, ServiceMode, ServiceSpec, UpdateConfig, check_name, check_volume_name,
+    parse_amount,
 };
 use model::units::format_duration;
-use model::{Bytes, NanoCpus, template};
+use model::{Bytes, Level, NanoCpus, template};
 
 use super::{Refusal, dependencies, job};
 use crate::schedule::affinity::{self, AFFINITIES_MAX};
 use crate::schedule::constraint::{self, CONSTRAINTS_MAX};
+use crate::schedule::spread;
 
 /// Maximum number of labels of one object. With this limit and [`LABEL_MAX`], objects stay below the size limit of a
 /// Raft entry.
@@ -152,13 +154,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Result<(), Refusal> {
             spec.task.priority
         )));
     }
-    for text in &placement.spread {
-        if !text.starts_with("node.labels.") && !text.starts_with("engine.labels.") {
-            return Err(at(format!(
-                "tasks cannot be spread over \"{text}\": write node.labels.NAME or engine.labels.NAME"
-            )));
-        }
-    }
+    spread::check(placement).map_err(at)?;
     ports(spec).map_err(at)?;
     model::template::check_log_driver(&spec.task.log).map_err(at)
 }
@@ -392,6 +388,24 @@ fn resources(spec: &ServiceSpec) -> Result<(), String> {
     for (kind, count) in &reserved.generic {
         parse_amount(&format!("{kind}={count}"))?;
     }
+    for (kind, names) in &reserved.named {
+        let texts: Vec<String> = names.iter().map(|name| format!("{kind}={name}")).collect();
+        let read = GenericResources::parse(texts.iter().map(String::as_str))?;
+        if !read.counted.is_empty() {
+            return Err(format!(
+                "the name of a generic resource of the kind {kind} cannot be a number: reserve a number of them instead"
+            ));
+        }
+        if reserved
+            .generic
+            .get(kind)
+            .is_none_or(|count| *count < read.total(kind))
+        {
+            return Err(format!(
+                "the service names more generic resources of the kind {kind} than it reserves: raise their number"
+            ));
+        }
+    }
     Ok(())
 }
 
@@ -477,7 +491,7 @@ pub(super) fn duration(what: &str, d: std::time::Duration) -> Result<(), String>
 }
 
 /// UDP ports that all hosts use for the networks between them: VXLAN (IANA) and encrypted networks.
-const OVERLAY_PORTS: [u16; 2] = [4789, 4790];
+const OVERLAY_PORTS: [u16; 2] = [Cluster::VXLAN_PORT, Cluster::WIREGUARD_PORT];
 
 /// Whether ports can be published on this address of a node. The kernel forwards nothing from `::1`, and a link-local
 /// address is valid only together with its interface.
@@ -529,7 +543,7 @@ fn ports(spec: &ServiceSpec) -> Result<(), String> {
         }
         let twice = ports[..i]
             .iter()
-            .any(|p| port.published != 0 && p.published == port.published && p.protocol == port.protocol);
+            .any(|p| port.published != 0 && p.collides(port, Level::OURS));
         if twice {
             return Err(format!(
                 "port {}/{} is published twice",

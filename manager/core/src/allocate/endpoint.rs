@@ -40,6 +40,10 @@ pub(crate) enum EndpointError {
         node: String,
     },
     #[error(
+        "E_PORT_IN_USE: service {service}: port {port}/udp is the data path port of the cluster: choose another port"
+    )]
+    DataPath { service: String, port: u16 },
+    #[error(
         "E_PORT_IN_USE: service {service}: port {port}/{} is in use on node {node} by {program}: choose another port, or stop that program",
         protocol.as_str()
     )]
@@ -110,7 +114,7 @@ fn holder<'a>(
         return None;
     }
     let clash = |other: &Service, p: &PortSpec| {
-        let same = (p.protocol, p.published) == (port.protocol, port.published);
+        let same = p.collides(port, state.level());
         let everywhere = p.mode == PublishMode::Ingress || port.mode == PublishMode::Ingress;
         let on_each = other.spec.mode == ServiceMode::Global && spec.mode == ServiceMode::Global;
         same && (everywhere || on_each)
@@ -130,12 +134,28 @@ fn holder<'a>(
         .find(|s| s.endpoint.ports.iter().any(|p| clash(s, p)) || by_tasks(s))
 }
 
-/// The name of a node whose rswarm daemon itself listens on the port.
-fn listener(state: &State, port: &PortSpec) -> Option<String> {
-    let listens = |n: &&Arc<Node>| n.description.at().is_some_and(|at| at.port() == port.published);
-    let node = state.nodes().find(listens);
-    node.filter(|_| port.protocol == Protocol::Tcp)
-        .map(|n| n.description.hostname.clone())
+/// Checks that the nodes do not need a port themselves: for the rswarm daemon, or for the networks between them.
+fn check_not_of_cluster(state: &State, spec: &ServiceSpec, wanted: &PortSpec) -> Result<(), EndpointError> {
+    let port = wanted.published;
+    if wanted.protocol == Protocol::Udp && state.data_path_port() == Some(port) {
+        return Err(EndpointError::DataPath {
+            service: spec.name.clone(),
+            port,
+        });
+    }
+    let listens = |n: &&Arc<Node>| n.description.at().is_some_and(|at| at.port() == port);
+    match state
+        .nodes()
+        .find(listens)
+        .filter(|_| wanted.protocol == Protocol::Tcp)
+    {
+        Some(node) => Err(EndpointError::Listens {
+            service: spec.name.clone(),
+            port,
+            node: node.description.hostname.clone(),
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Checks that no program of any node uses a port that is to be published on all nodes. Ports that the service already
@@ -148,9 +168,8 @@ pub(crate) fn check_unused(state: &State, spec: &ServiceSpec, have: &Endpoint) -
         .iter()
         .filter(|p| p.mode == PublishMode::Ingress);
     for port in all {
-        let same =
-            |p: &&PortSpec| (p.protocol, p.published, p.mode) == (port.protocol, port.published, port.mode);
-        if have.ports.iter().any(|p| same(&p)) {
+        let covers = |p: &PortSpec| p.mode == port.mode && p.collides(port, state.level());
+        if have.ports.iter().any(covers) {
             continue;
         }
         if let Some((node, used)) = host_ports::holder(state, port) {
@@ -191,13 +210,7 @@ pub(crate) fn endpoint(
         if port.mode == PublishMode::Ingress && spec.endpoint.mode == EndpointMode::DnsRr {
             return Err(EndpointError::NeedsVip { service: service() });
         }
-        if let Some(node) = listener(state, port) {
-            return Err(EndpointError::Listens {
-                service: service(),
-                port: port.published,
-                node,
-            });
-        }
+        check_not_of_cluster(state, spec, port)?;
         if let Some(holder) = holder(state, spec, id, port) {
             return Err(EndpointError::Taken {
                 service: service(),

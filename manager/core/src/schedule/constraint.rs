@@ -15,7 +15,7 @@ pub const CONSTRAINTS_MAX: usize = 64;
 /// Maximum length of a placement constraint, in bytes. Each one is evaluated for every node and task.
 pub const LENGTH_MAX: usize = 256;
 /// Maximum memory for a compiled regular expression, in bytes.
-const REGEX_MAX: usize = 64 << 10;
+pub const REGEX_MAX: usize = 64 << 10;
 
 /// Whether a node satisfies all constraints. A constraint that cannot be parsed holds on no node; the manager refuses
 /// such constraints when a service is created.
@@ -49,6 +49,11 @@ pub enum ConstraintError {
     /// The value for `=~` or `!~` is not a regular expression.
     #[error("\"{0}\" is not a regular expression: {1}")]
     Regex(String, String),
+    /// The regular expression needs more than [`REGEX_MAX`].
+    #[error(
+        "the regular expression \"{0}\" needs more than {REGEX_MAX} bytes of memory, which is the maximum: use fewer or smaller repetitions"
+    )]
+    LargeRegex(String),
 }
 
 /// A parsed placement constraint.
@@ -58,8 +63,9 @@ pub struct Constraint {
     test: Condition,
 }
 
+/// A property of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum NodeField {
+pub(super) enum NodeField {
     Id,
     Hostname,
     Ip,
@@ -167,11 +173,20 @@ fn regex(text: &str) -> Result<Regex, ConstraintError> {
     let built = RegexBuilder::new(text)
         .case_insensitive(true)
         .size_limit(REGEX_MAX)
+        .nest_limit(u32::try_from(LENGTH_MAX).unwrap_or(u32::MAX))
         .build();
-    built.map_err(|e| ConstraintError::Regex(text.to_owned(), e.to_string()))
+    built.map_err(|error| {
+        // The errors of the library have no kinds, but they can be compared.
+        if RegexBuilder::new("a").size_limit(0).build().err().as_ref() == Some(&error) {
+            ConstraintError::LargeRegex(text.to_owned())
+        } else {
+            ConstraintError::Regex(text.to_owned(), error.to_string())
+        }
+    })
 }
 
-fn key(name: &str) -> Option<NodeField> {
+/// The property with this name.
+pub(super) fn key(name: &str) -> Option<NodeField> {
     // Labels are case-sensitive; the prefix before them is not.
     let lower = name.to_ascii_lowercase();
     if lower.starts_with("node.labels.") && name.len() > 12 {
@@ -194,7 +209,7 @@ fn key(name: &str) -> Option<NodeField> {
 impl Constraint {
     /// Whether the constraint is about the id, name or address of a node. These differ between the nodes of one class.
     pub(super) fn names_one_node(&self) -> bool {
-        matches!(self.key, NodeField::Id | NodeField::Hostname | NodeField::Ip)
+        self.key.names_one_node()
     }
 
     /// Whether a node satisfies the constraint. Comparisons ignore case. A missing label is not in any list, matches no
@@ -232,8 +247,13 @@ impl Constraint {
 }
 
 impl NodeField {
+    /// Whether this is the id, name or address of a node.
+    pub(super) fn names_one_node(&self) -> bool {
+        matches!(self, Self::Id | Self::Hostname | Self::Ip)
+    }
+
     /// The value of this property for a node; `None` for a label that the node does not have.
-    fn of<'a>(&self, node: &'a Node) -> Option<Cow<'a, str>> {
+    pub(super) fn of<'a>(&self, node: &'a Node) -> Option<Cow<'a, str>> {
         Some(match self {
             Self::Id => node.id.to_string().into(),
             Self::Hostname => node.description.hostname.as_str().into(),
@@ -357,6 +377,8 @@ mod tests {
         }
         let long = |n: usize| format!("node.labels.a=={}", "x".repeat(n - 15));
         assert!(parse(&long(LENGTH_MAX)).is_ok());
+        let large = parse("node.hostname=~(a{1000}){1000}");
+        assert!(matches!(large, Err(ConstraintError::LargeRegex(_))), "{large:?}");
         assert!(matches!(
             parse(&long(LENGTH_MAX + 1)),
             Err(ConstraintError::Long(257))

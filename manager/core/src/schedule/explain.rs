@@ -98,6 +98,7 @@ fn words(refused: ExclusionReason) -> &'static str {
         ExclusionReason::Generic => "insufficient generic resources",
         ExclusionReason::Affinity => "affinity not satisfied",
         ExclusionReason::Kept => "kept for tasks of higher priority",
+        ExclusionReason::VolumeSpace => "insufficient disk space for volumes",
         ExclusionReason::Disk => "disk nearly full",
         ExclusionReason::Unregistered => "not heard of since the leader changed",
     }
@@ -119,7 +120,14 @@ fn asked_of(refused: ExclusionReason, task: &Task) -> String {
         | ExclusionReason::Disk
         | ExclusionReason::Unregistered => {}
         ExclusionReason::Generic => {
-            list.extend(reservations.generic.iter().map(|(kind, n)| format!("{kind}={n}")))
+            list.extend(reservations.generic.iter().map(|(kind, n)| format!("{kind}={n}")));
+            for (kind, names) in &reservations.named {
+                list.extend(names.iter().map(|name| format!("{kind}={name}")));
+            }
+        }
+        ExclusionReason::VolumeSpace => {
+            let sizes = crate::volumes::of_task(task).filter_map(|(name, volume)| Some((name, volume.size?)));
+            list.extend(sizes.map(|(name, size)| format!("{name} reserves {size}")));
         }
         ExclusionReason::Affinity => list.clone_from(&placement.affinity),
         ExclusionReason::Resources => {
@@ -172,6 +180,10 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
                 free.push(format!("{left} of {memory}"));
             }
             format!("{}: the node has {} free", asked(), free.join(" and "))
+        }
+        ExclusionReason::VolumeSpace => {
+            let (reserved, disk) = (state.reserved_disk(node.id), node.description.volume_disk);
+            format!("{}: other volumes reserve {reserved} of {disk}", asked())
         }
         ExclusionReason::HostPort => {
             let holder = filter::holds_port(state, node, task).map(|t| t.name());

@@ -39,6 +39,8 @@ pub enum ExclusionReason {
     Affinity,
     /// The free resources of the node are kept for a task of higher priority, which waits for more.
     Kept,
+    /// Other volumes reserve too much of the node's disk for the new volumes of the task.
+    VolumeSpace,
     /// The disk of the node is nearly full.
     Disk,
     /// The node has not registered with the new leader yet (see [`crate::node_health::UnregisteredNodes`]).
@@ -167,6 +169,9 @@ pub(super) fn check_by(
     if !generic::has_room(state, node, task) {
         return Some(ExclusionReason::Generic);
     }
+    if !asked.volumes.fit(state, node) {
+        return Some(ExclusionReason::VolumeSpace);
+    }
     if !asked.neighbours.hold(state, node, task) {
         return Some(ExclusionReason::Affinity);
     }
@@ -268,15 +273,11 @@ pub(super) fn holds_port<'a>(state: &'a State, node: &Node, task: &Task) -> Opti
     if task.host_ports.is_empty() {
         return None;
     }
+    let level = state.level();
     state.tasks_of_node(node.id).find(|t| {
         !replaces(task, t)
             && !t.status.state.is_terminal()
-            && t.host_ports.iter().any(|have| {
-                task.host_ports.iter().any(|want| {
-                    // The address does not matter: a port of a host can lead to one task only.
-                    have.protocol == want.protocol && have.published == want.published
-                })
-            })
+            && (t.host_ports.iter()).any(|have| task.host_ports.iter().any(|want| have.collides(want, level)))
     })
 }
 

@@ -10,18 +10,24 @@ use model::spec::Names;
 use super::filter::replaces;
 use crate::state::State;
 
-/// Whether the node has enough generic resources of each kind for a task, if no other task used any.
+/// Whether the node has the generic resources for a task, if no other task used any.
 pub(super) fn has_enough(node: &Node, task: &Task) -> bool {
-    let asked = &task.spec.resources.reservations.generic;
-    asked
-        .iter()
-        .all(|(kind, count)| *count <= node.description.generic.total(kind))
+    let (asked, all) = (&task.spec.resources.reservations, &node.description.generic);
+    (asked.generic.iter()).all(|(kind, count)| *count <= all.total(kind))
+        && (asked.named.iter())
+            .all(|(kind, names)| all.named.get(kind).is_some_and(|all| names.is_subset(all)))
 }
 
 /// Whether the node has enough free generic resources of each kind for a task.
 pub(super) fn has_room(state: &State, node: &Node, task: &Task) -> bool {
-    let asked = &task.spec.resources.reservations.generic;
-    asked.iter().all(|(kind, count)| {
+    let asked = &task.spec.resources.reservations;
+    let is_held = |(kind, names): (&String, &BTreeSet<String>)| {
+        holders(state, node, task).any(|t| t.granted.get(kind).is_some_and(|held| !held.is_disjoint(names)))
+    };
+    if !has_enough(node, task) || asked.named.iter().any(is_held) {
+        return false;
+    }
+    asked.generic.iter().all(|(kind, count)| {
         let taken: u64 = (holders(state, node, task))
             .map(|t| {
                 t.spec
@@ -37,8 +43,8 @@ pub(super) fn has_room(state: &State, node: &Node, task: &Task) -> bool {
     })
 }
 
-/// Chooses the named resources that a task gets on a node: the first free ones of each kind. A task that replaces
-/// another one of its slot may get the same resources, because the old task ends before.
+/// Chooses the named resources that a task gets on a node: those that it names, and then the first free ones of
+/// each kind. A task that replaces another one of its slot may get the same resources, because the old task ends before.
 pub(super) fn grant(state: &State, node: NodeId, task: &Task) -> Names {
     let asked = &task.spec.resources.reservations.generic;
     if asked.is_empty() {
@@ -54,8 +60,13 @@ pub(super) fn grant(state: &State, node: NodeId, task: &Task) -> Names {
             .flatten()
             .collect();
         let count = usize::try_from(*count).unwrap_or(usize::MAX);
-        let free = all.iter().filter(|name| !taken.contains(name));
-        Some((kind.clone(), free.take(count).cloned().collect()))
+        let named = task.spec.resources.reservations.named.get(kind);
+        let is_named = |name| named.is_some_and(|named| named.contains(name));
+        let free = all
+            .iter()
+            .filter(|name| !taken.contains(name) && !is_named(*name));
+        let chosen = named.into_iter().flatten().chain(free).take(count);
+        Some((kind.clone(), chosen.cloned().collect()))
     });
     granted.collect()
 }
