@@ -125,14 +125,14 @@ impl Client {
         if self.old_state.is_some() {
             request
                 .metadata_mut()
-                .insert(manager_server::ACCEPT_OLD, MetadataValue::from_static("1"));
+                .insert(proto::status::ACCEPT_OLD, MetadataValue::from_static("1"));
         }
         request
     }
 
     /// Returns the message of a reply to such a request, and warns if the reply is marked as old.
     pub(crate) fn read_reply<T>(&self, reply: tonic::Response<T>) -> T {
-        if let (Some(once), Some(warning)) = (&self.old_state, reply.metadata().get(manager_server::OLD)) {
+        if let (Some(once), Some(warning)) = (&self.old_state, reply.metadata().get(proto::status::OLD)) {
             let warning = String::from_utf8_lossy(warning.as_bytes());
             once.call_once(|| terminal_text::to_stderr(&format!("WARNING: {warning}")));
         }

@@ -20,6 +20,7 @@ use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 
 use crate::error::ApiError;
+use crate::old_state::OldState;
 
 /// Maximum size of an answer of the daemon, in bytes. A list of 20,000 tasks has about 30 MB.
 const ANSWER_MAX: usize = 256 << 20;
@@ -69,12 +70,39 @@ impl tower::Service<http::Request<Body>> for Calls {
 pub(crate) struct Daemon {
     services: Services,
     user: Option<User>,
+    /// Present if reads accept the last known state without a quorum.
+    old_state: Option<OldState>,
 }
 
 impl Daemon {
     /// `user` makes the calls; absent: it is unknown.
     pub(crate) fn new(services: Services, user: Option<User>) -> Self {
-        Self { services, user }
+        Self {
+            services,
+            user,
+            old_state: None,
+        }
+    }
+
+    /// Returns the calls for one request. With `old_state`, its reads accept the last known state.
+    pub(crate) fn accepting(self, old_state: Option<OldState>) -> Self {
+        Self { old_state, ..self }
+    }
+
+    fn read_request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if self.old_state.is_some() {
+            let yes = tonic::metadata::MetadataValue::from_static("1");
+            request.metadata_mut().insert(proto::status::ACCEPT_OLD, yes);
+        }
+        request
+    }
+
+    fn read_reply<T>(&self, reply: tonic::Response<T>) -> T {
+        if let Some(old_state) = &self.old_state {
+            old_state.note(reply.metadata());
+        }
+        reply.into_inner()
     }
 
     fn calls(&self, node: Option<NodeId>) -> Calls {
@@ -143,8 +171,8 @@ impl Daemon {
             kind: kind.into(),
             filters,
         };
-        match self.control().list(request).await {
-            Ok(reply) => Ok(reply.into_inner().objects),
+        match self.control().list(self.read_request(request)).await {
+            Ok(reply) => Ok(self.read_reply(reply).objects),
             Err(status) => Err(self.explain(status).await),
         }
     }
@@ -155,8 +183,8 @@ impl Daemon {
             kind: kind.into(),
             reference: reference.into(),
         };
-        match self.control().get(request).await {
-            Ok(reply) => Ok(reply.into_inner()),
+        match self.control().get(self.read_request(request)).await {
+            Ok(reply) => Ok(self.read_reply(reply)),
             Err(status) => Err(self.explain(status).await),
         }
     }

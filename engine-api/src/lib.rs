@@ -27,6 +27,7 @@ mod logs;
 pub mod name_pattern;
 mod networks;
 mod nodes;
+mod old_state;
 mod platform;
 mod predefined;
 pub mod process_table;

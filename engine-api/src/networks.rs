@@ -45,12 +45,12 @@ enum Found {
     OfCluster(Arc<Network>),
 }
 
-/// Finds a network by its name, its ID, or the beginning of its ID. `scope` is `local`, `swarm`, or empty for both. A name means the
-/// network of this host first.
+/// Finds a network by its name, its ID, or the beginning of its ID. `scope` is `local`, `swarm`, or empty for both; no network has
+/// another scope. A name means the network of this host first.
 async fn find(daemon: &Daemon, reference: &str, scope: &str) -> Result<Found, ApiError> {
     let mut local = match scope {
-        "swarm" => Vec::new(),
-        _ => local::all(daemon).await?,
+        "" | "local" => local::all(daemon).await?,
+        _ => Vec::new(),
     };
     if let Some(exact) = local
         .iter()
@@ -58,7 +58,7 @@ async fn find(daemon: &Daemon, reference: &str, scope: &str) -> Result<Found, Ap
     {
         return Ok(Found::OfHost(local.swap_remove(exact).into()));
     }
-    if scope != "local"
+    if matches!(scope, "" | "swarm")
         && let Some(found) = of_cluster(daemon, reference).await?
     {
         return Ok(Found::OfCluster(found));

@@ -22,7 +22,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decode::decode;
+pub(crate) use decode::{decode, field, is_zero};
 pub use file::{config, secret};
 pub(crate) use host_config::{
     Shown, changed_limits, check_name, container, endpoint, port_bindings, port_name, step_limits,

@@ -148,7 +148,13 @@ fn mode(params: &Params) -> Result<Mode, ApiError> {
 
 async fn measure(daemon: &Daemon, id: &str) -> Result<Option<Sample>, ApiError> {
     let containers = vec![id.to_owned()];
-    let reply = daemon.host().stats(StatsRequest { containers }).await?;
+    let reply = daemon
+        .host()
+        .stats(StatsRequest {
+            containers,
+            with_stopped: false,
+        })
+        .await?;
     Ok(Sample::new(reply.into_inner(), time::now_ns()))
 }
 

@@ -1,6 +1,5 @@
 //! Endpoints about the cluster itself, which Docker calls a swarm.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,12 +19,11 @@ use crate::error::ApiError;
 use crate::request::{JsonBody, Params};
 use crate::spec::decode;
 
+mod fixed_settings;
+
 fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
-
-/// The port of the traffic between containers on different nodes. Docker's clients send 0 for it.
-const DATA_PATH_PORT: u32 = 4789;
 
 /// The certificate authority of the cluster, as clients compare it with that of a node.
 pub(crate) fn tls_info(c: &Cluster) -> Value {
@@ -40,7 +38,7 @@ fn cluster(c: &Cluster, autolock: bool) -> Value {
         "Spec": {
             "Name": "default", "Labels": {},
             "Orchestration": {"TaskHistoryRetentionLimit": c.task_history_limit},
-            "Raft": {},
+            "Raft": fixed_settings::raft(),
             "Dispatcher": {"HeartbeatPeriod": nanoseconds(c.heartbeat)},
             "CAConfig": {"NodeCertExpiry": nanoseconds(c.security.certificate_expiry)},
             "TaskDefaults": {},
@@ -49,7 +47,7 @@ fn cluster(c: &Cluster, autolock: bool) -> Value {
         "TLSInfo": tls_info(c),
         "RootRotationInProgress": c.security.next.is_some(),
         "DefaultAddrPool": c.address_pools.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "SubnetSize": c.subnet_prefix, "DataPathPort": DATA_PATH_PORT,
+        "SubnetSize": c.subnet_prefix, "DataPathPort": c.data_path_port.unwrap_or(Cluster::VXLAN_PORT),
     })
 }
 
@@ -90,28 +88,15 @@ pub(crate) async fn inspect(Extension(daemon): Extension<Daemon>) -> Result<Json
     Ok(Json(shown))
 }
 
-/// Docker's settings of a swarm. Unknown fields are ignored.
+/// Docker's settings of a swarm. [`fixed_settings`] checks those that cannot change.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 struct SwarmSpec {
-    labels: BTreeMap<String, String>,
     orchestration: Orchestration,
     dispatcher: Dispatcher,
     #[serde(rename = "CAConfig")]
     ca_config: CaConfig,
     encryption_config: EncryptionConfig,
-}
-
-impl SwarmSpec {
-    /// Refuses settings that a cluster of rswarm does not have.
-    fn check(&self) -> Result<(), ApiError> {
-        if self.labels.is_empty() {
-            return Ok(());
-        }
-        Err(ApiError::bad_request(
-            "Labels of a swarm are not supported: label its nodes or services",
-        ))
-    }
 }
 
 #[derive(Deserialize, Default)]
@@ -171,13 +156,7 @@ pub(crate) async fn init(
     JsonBody(body): JsonBody,
 ) -> Result<Json<Value>, ApiError> {
     let asked: Init = decode(&body)?;
-    asked.spec.check()?;
-    if ![0, DATA_PATH_PORT].contains(&asked.data_path_port) {
-        return Err(ApiError::bad_request(format!(
-            "DataPathPort {} is not supported: the port is always {DATA_PATH_PORT}",
-            asked.data_path_port
-        )));
-    }
+    fixed_settings::check(crate::spec::field(&body, "Spec"))?;
     let request = InitClusterRequest {
         advertise_addr: asked.advertise_addr,
         listen_addr: asked.listen_addr,
@@ -186,6 +165,7 @@ pub(crate) async fn init(
         certificate_expiry_ns: asked.spec.ca_config.node_cert_expiry,
         address_pools: asked.default_addr_pool,
         subnet_prefix: asked.subnet_size,
+        data_path_port: asked.data_path_port,
         availability: availability(&asked.availability)?,
         autolock: asked.spec.encryption_config.auto_lock_managers,
         force_new: asked.force_new_cluster,
@@ -265,7 +245,7 @@ pub(crate) async fn update(
     JsonBody(body): JsonBody,
 ) -> Result<StatusCode, ApiError> {
     let asked: SwarmSpec = decode(&body)?;
-    asked.check()?;
+    fixed_settings::check(&body)?;
     let not_zero = |value: u64| (value > 0).then_some(value);
     let request = UpdateClusterRequest {
         version: params.version()?,

@@ -90,12 +90,14 @@ pub(crate) async fn info(Extension(daemon): Extension<Daemon>) -> Result<Json<Va
     let images = host.list_images(ListImagesRequest {}).await?.into_inner();
     let in_state = |state: &str| containers.containers.iter().filter(|c| c.state == state).count();
     let (running, paused) = (in_state("running"), in_state("paused"));
+    let is_debug = tracing::enabled!(tracing::Level::DEBUG);
     let mut shown = host_facts();
     let about_daemon = json!({
         "ID": info.node_id, "Name": info.hostname, "ServerVersion": DOCKER_VERSION, "DockerRootDir": format!("{}/docker", info.data_dir),
         "Containers": containers.containers.len(), "ContainersRunning": running, "ContainersPaused": paused,
         "ContainersStopped": containers.containers.len() - running - paused,
         "Images": images.images.len(), "Warnings": info.warnings, "Swarm": swarm(&info), "SystemTime": time::rfc3339(time::now_ns()),
+        "Debug": is_debug,
     });
     for part in [about_daemon, fixed_facts()] {
         if let (Value::Object(shown), Value::Object(part)) = (&mut shown, part) {
@@ -130,7 +132,14 @@ fn swarm(info: &Info) -> Value {
 fn host_facts() -> Value {
     let memory = rustix::system::sysinfo();
     let has_cgroup2 = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+    let apparmor = std::fs::read("/sys/module/apparmor/parameters/enabled").unwrap_or_default();
+    let apparmor = apparmor.starts_with(b"Y").then_some("name=apparmor");
+    let security: Vec<&str> = apparmor
+        .into_iter()
+        .chain(["name=seccomp,profile=builtin"])
+        .collect();
     json!({
+        "SecurityOptions": security,
         "KernelVersion": rustix::system::uname().release().to_string_lossy(),
         "OperatingSystem": operating_system(), "OSVersion": "", "OSType": "linux", "Architecture": std::env::consts::ARCH,
         "NCPU": std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
@@ -149,8 +158,8 @@ fn fixed_facts() -> Value {
         },
         "MemoryLimit": true, "SwapLimit": true, "CpuCfsPeriod": true, "CpuCfsQuota": true, "CPUShares": true, "CPUSet": true,
         "PidsLimit": true, "IPv4Forwarding": true, "OomKillDisable": false, "LiveRestoreEnabled": true,
-        "Runtimes": {"runc": {"path": "rswarm"}}, "DefaultRuntime": "runc",
-        "SecurityOptions": ["name=seccomp,profile=builtin"], "Labels": [],
+        "Runtimes": {"runc": {"path": "rswarm"}}, "DefaultRuntime": "runc", "Isolation": "", "ExperimentalBuild": false,
+        "Labels": [],
         "IndexServerAddress": "https://index.docker.io/v1/",
         "RegistryConfig": {"InsecureRegistryCIDRs": [], "IndexConfigs": {}, "Mirrors": []},
     })

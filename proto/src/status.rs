@@ -1,4 +1,4 @@
-//! Metadata of gRPC errors: whether the client can try again, and which manager is the leader.
+//! Metadata of gRPC replies: whether the client can try again, which manager is the leader, and whether the state is old.
 
 use model::NodeId;
 use tonic::Status;
@@ -7,6 +7,10 @@ use tonic::Status;
 const LEADER: &str = "rswarm-leader";
 /// Key of the gRPC metadata that tells the client to try the same request again.
 pub const RETRY: &str = "rswarm-retry";
+/// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.
+pub const ACCEPT_OLD: &str = "rswarm-accept-old";
+/// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.
+pub const OLD: &str = "rswarm-old";
 
 /// Creates the error of a manager that is not the leader.
 pub fn not_leader(text: impl Into<String>, leader: Option<(NodeId, String)>) -> Status {

@@ -14,6 +14,8 @@ mod check;
 mod clients;
 #[path = "host/compose.rs"]
 mod compose;
+#[path = "host/container_states.rs"]
+mod container_states;
 #[path = "host/containers.rs"]
 mod containers;
 #[path = "host/docker_api.rs"]
@@ -65,7 +67,7 @@ fn main() -> ExitCode {
     args.test_threads = args.test_threads.or(Some(apart::TOGETHER));
     let can_run = needs::has_root_and(&[]);
     // The longest are first: the others run beside them.
-    let with_programs: [(&str, Test, Needs); 5] = [
+    let with_programs: [(&str, Test, Needs); 6] = [
         (
             "docker-py manages everything of a daemon",
             docker_api::docker_py,
@@ -79,6 +81,11 @@ fn main() -> ExitCode {
         (
             "the docker command works with a cluster",
             docker_api::docker_command,
+            Needs::Docker,
+        ),
+        (
+            "both clients treat a container in every state as Docker does",
+            container_states::every_command,
             Needs::Docker,
         ),
         (
@@ -146,6 +153,14 @@ fn main() -> ExitCode {
             host_network::fixed_address,
         ),
         ("a network of a host has the chosen MTU", host_network::chosen_mtu),
+        (
+            "a network of a host isolates containers and keeps their addresses",
+            host_network::bridge_options,
+        ),
+        (
+            "a container has the chosen interfaces and gateway",
+            host_network::endpoint_options,
+        ),
         (
             "a shared network outlives a restart of its owner",
             host_network::shared_network,

@@ -302,6 +302,9 @@ pub enum Refusal {
     /// The container is running, and may only be removed with force.
     #[error("container is running: stop the container before removing or force remove")]
     IsRunning,
+    /// The container waits for its restart, and may only be removed with force.
+    #[error("container is restarting: stop the container before removing or force remove")]
+    RemovalOfRestarting,
     /// The container is paused, and may only be removed with force.
     #[error("container is paused and must be unpaused first")]
     IsPaused,
@@ -529,7 +532,7 @@ impl Step {
             }
             Phase::Starting | Phase::Running => Err(Refusal::IsRunning),
             Phase::Paused => Err(Refusal::IsPaused),
-            Phase::Restarting if !force => Err(Refusal::IsRunning),
+            Phase::Restarting if !force => Err(Refusal::RemovalOfRestarting),
             Phase::Created | Phase::Restarting | Phase::Exited | Phase::Dead => {
                 self.begin_removal(volumes);
                 Ok(self.done())

@@ -553,9 +553,7 @@ impl Host for HostService {
     }
 
     async fn stats(&self, request: Request<w::StatsRequest>) -> Result<Response<w::StatsReply>, Status> {
-        stats::stats(self, request.into_inner().containers)
-            .await
-            .map(Response::new)
+        stats::stats(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn top(&self, request: Request<w::ContainerRequest>) -> Result<Response<w::TopReply>, Status> {

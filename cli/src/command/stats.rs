@@ -61,13 +61,13 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     let several = args.cluster || targets.keys().any(|(node, _)| node.is_some());
     let terminal = rustix::termios::isatty(rustix::stdio::stdout()) && !args.no_stream;
     let mut warned = BTreeSet::new();
-    let mut before = take_sample(client, &targets, &mut warned).await;
+    let mut before = take_sample(client, &targets, args.no_stream, &mut warned).await;
     if before.is_empty() && !targets.is_empty() {
         return Err(Fail::new("no node answered"));
     }
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
-        let now = take_sample(client, &targets, &mut warned).await;
+        let now = take_sample(client, &targets, args.no_stream, &mut warned).await;
         let rows = rows(&before, &now, args.no_trunc);
         if terminal {
             // Move to the top left corner and clear the screen.
@@ -152,13 +152,21 @@ type Sample = BTreeMap<SampledNode, StatsReply>;
 async fn take_sample(
     client: &Client,
     targets: &BTreeMap<SampledNode, Vec<String>>,
+    with_stopped: bool,
     warned: &mut BTreeSet<SampledNode>,
 ) -> Sample {
     let calls = targets.iter().map(|(node, containers)| async move {
         let containers = containers.clone();
         let call = async {
             let mut host = client.host_of(node.0).await?;
-            Ok::<_, Fail>(host.stats(StatsRequest { containers }).await?.into_inner())
+            Ok::<_, Fail>(
+                host.stats(StatsRequest {
+                    containers,
+                    with_stopped,
+                })
+                .await?
+                .into_inner(),
+            )
         };
         let result = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
         let result = result.unwrap_or_else(|_| Err(Fail::new("no answer in time")));

@@ -55,7 +55,7 @@ pub(super) fn shown(details: &ContainerDetails, version: Version) -> Result<Valu
         "Path": program, "Args": arguments, "State": state(details, &container), "Image": image_id,
         "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": details.log_path,
         "RestartCount": details.restarts, "Driver": "overlay2", "Platform": "linux",
-        "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "", "ExecIDs": details.execs,
+        "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": details.apparmor_profile, "ExecIDs": details.execs,
         "GraphDriver": {"Name": "overlay2", "Data": {}},
         "Mounts": details.mounts.iter().map(mount).collect::<Vec<_>>(),
     });
@@ -146,7 +146,21 @@ fn add_result(config: &mut Value, details: &ContainerDetails, container: &Contai
         }
     }
     if !details.env.is_empty() {
-        config["Env"] = json!(details.env);
+        // A name without a value removes the variable of the image. A copy of the container needs it for that.
+        let own = config["Env"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
+        let is_set = |name: &str| {
+            details
+                .env
+                .iter()
+                .any(|entry| entry.split('=').next() == Some(name))
+        };
+        let removed = own.filter(|entry| !entry.contains('=') && !is_set(entry));
+        let all: Value = details.env.iter().map(String::as_str).chain(removed).collect();
+        config["Env"] = all;
     }
     if !container.labels.is_empty() {
         config["Labels"] = json!(container.labels);
@@ -161,7 +175,15 @@ fn network_settings(
     version: Version,
 ) -> Value {
     let asked = details.config.as_ref().map(|config| config.networks.as_slice());
-    let networks = network_settings::networks(container, asked.unwrap_or_default(), version);
+    let mut networks = network_settings::networks(container, asked.unwrap_or_default(), version);
+    let options = details.config.as_ref().and_then(|config| config.options.as_ref());
+    if let Some(options) = options.filter(|options| !options.links.is_empty()) {
+        // A link applies to all networks of the container. Docker shows those of `bridge` only in `HostConfig`.
+        let endpoints = networks.as_object_mut().into_iter().flatten();
+        for (_, endpoint) in endpoints.filter(|(name, _)| *name != "bridge") {
+            endpoint["Links"] = json!(options.links);
+        }
+    }
     let exposed = config["ExposedPorts"]
         .as_object()
         .map(|ports| ports.keys().cloned().collect());

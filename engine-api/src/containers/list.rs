@@ -146,9 +146,17 @@ fn command(argv: &[String]) -> String {
 
 /// A mount of a container, as lists and inspections show it.
 pub(super) fn mount(mount: &MountPoint) -> Value {
+    let mode = match mount.mode.as_str() {
+        "" if mount.read_only => "ro",
+        mode => mode,
+    };
+    let propagation = match (mount.kind.as_str(), mount.propagation.as_str()) {
+        ("bind" | "image", "") => "rprivate",
+        (_, propagation) => propagation,
+    };
     let mut shown = json!({
-        "Type": mount.kind, "Source": mount.source, "Destination": mount.target, "Mode": if mount.read_only { "ro" } else { "" },
-        "RW": !mount.read_only, "Propagation": mount.propagation,
+        "Type": mount.kind, "Source": mount.source, "Destination": mount.target, "Mode": mode,
+        "RW": !mount.read_only, "Propagation": propagation,
     });
     if !mount.name.is_empty() {
         shown["Name"] = json!(mount.name);

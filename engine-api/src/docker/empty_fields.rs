@@ -4,6 +4,8 @@
 use model::spec::PlacementStrategy;
 use serde_json::Value;
 
+use crate::spec::is_zero;
+
 /// The parts of a task spec in which an absent field means the same as an empty one.
 const PARTS: [&str; 7] = [
     "/Placement",
@@ -34,20 +36,9 @@ fn clean(json: &mut Value) {
             if name != "Labels" && name != "Options" {
                 clean(value);
             }
-            !is_empty(value)
+            !is_zero(value)
         }),
         Value::Array(items) => items.iter_mut().for_each(clean),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
-fn is_empty(json: &Value) -> bool {
-    match json {
-        Value::Null => true,
-        Value::Bool(is_set) => !is_set,
-        Value::Number(number) => number.as_u64() == Some(0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.is_empty(),
     }
 }

@@ -168,13 +168,13 @@ const WRONG: &[(&str, &str, &str, &str)] = &[
         "POST",
         "/swarm/init",
         r#"{"Spec":{"Labels":{"a":"b"}}}"#,
-        "Labels of a swarm",
+        "a change of Labels",
     ),
     (
         "POST",
         "/swarm/update?version=1",
         r#"{"Labels":{"a":"b"}}"#,
-        "Labels of a swarm",
+        "a change of Labels",
     ),
 ];
 
@@ -275,8 +275,12 @@ async fn without_quorum(call: Request<Body>) -> axum::response::Response {
     if !call.headers().contains_key(proto::status::ACCEPT_OLD) {
         return tonic::Status::unavailable("no quorum").into_http();
     }
+    let mut trailers = axum::http::HeaderMap::new();
+    trailers.insert("grpc-status", 0.into());
+    let trailers = std::future::ready(Some(Ok(trailers)));
+    let body = http_body_util::BodyExt::with_trailers(Body::from(vec![0; 5]), trailers);
     let reply = axum::response::Response::builder().header(proto::status::OLD, "it is \"old\"");
-    reply.body(Body::from(vec![0; 5])).expect("the reply is valid")
+    reply.body(Body::new(body)).expect("the reply is valid")
 }
 
 #[tokio::test]

@@ -77,13 +77,13 @@ impl<'de> Deserialize<'de> for Words {
 }
 
 /// The value of a field; null if the object does not have it.
-pub(super) fn field<'a>(json: &'a Value, name: &str) -> &'a Value {
+pub(crate) fn field<'a>(json: &'a Value, name: &str) -> &'a Value {
     let found = json.as_object().and_then(|members| member(members, name));
     found.map_or(&Value::Null, |(_, value)| value)
 }
 
 /// Whether a value is the zero value of its type, which means the same as an absent field.
-pub(super) fn is_zero(json: &Value) -> bool {
+pub(crate) fn is_zero(json: &Value) -> bool {
     match json {
         Value::Null => true,
         Value::Bool(value) => !value,

@@ -42,8 +42,10 @@ impl ImageStore {
         let name = request.reference.as_deref().map(Reference::new_name).transpose();
         let name = name.map_err(StoreError::from)?;
         let config = change_config(request.config.clone(), &request.changes)?;
-        let base = self.document(&self.find(&request.image)?)?;
+        let parent = self.find(&request.image)?;
+        let base = self.document(&parent)?;
         let mut document = ConfigDocument::clone(&base);
+        document.other.insert("parent".into(), parent.into());
         let mut job = self.layer_job();
         let added = tar_writer::read(folder, |tar| job.add_unknown(tar).map_err(io::Error::other));
         let (layer, _) = added.map_err(LoadError::Read)?;

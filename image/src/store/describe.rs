@@ -94,12 +94,20 @@ impl ImageStore {
                 .and_then(Value::as_str)
                 .unwrap_or_default()
         };
+        // Images that are built from a committed one inherit the key, and a pulled image may name any text there.
+        let is_parent = |other: &String| {
+            other == text("parent")
+                && self
+                    .document(other)
+                    .is_ok_and(|base| base.history.len() + 1 == document.history.len())
+        };
+        let parent = self.ids().into_iter().find(is_parent);
         let last = document.history.last().and_then(|h| h.comment.as_deref());
         let mut value = json!({
             "Id": id,
             "RepoTags": references,
             "RepoDigests": digests,
-            "Parent": "",
+            "Parent": parent.unwrap_or_default(),
             "Comment": Some(text("comment")).filter(|c| !c.is_empty()).or(last).unwrap_or_default(),
             "Created": document.created.as_deref().unwrap_or_default(),
             "DockerVersion": text("docker_version"),

@@ -38,6 +38,5 @@ pub use raft::{Route, UnlockKey};
 pub use random::RandomIds;
 pub use rpc::certificates::CaRpc;
 pub use rpc::control::ControlRpc;
-pub use rpc::control::old_state::{ACCEPT_OLD, OLD};
 pub use rpc::dispatcher::DispatcherRpc;
 pub use rpc::gateway::{Gateway, GatewayService, ListenerKind, NODE, REQUEST};

@@ -23,6 +23,8 @@ pub struct Cluster {
     pub address_pools: Vec<IpNet>,
     /// Prefix length of the subnets that come from [`Cluster::address_pools`].
     pub subnet_prefix: u8,
+    /// UDP port of the plain networks between the nodes; absent: [`Cluster::VXLAN_PORT`]. It never changes.
+    pub data_path_port: Option<u16>,
     /// The certificate authority, the join tokens and the unlock keys.
     pub security: Security,
     /// Level (format version) with which the cluster writes its log and messages.
@@ -30,8 +32,16 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Default UDP port of the plain networks between the nodes (IANA).
+    pub const VXLAN_PORT: u16 = 4789;
+    /// UDP port of the encrypted networks between the nodes.
+    pub const WIREGUARD_PORT: u16 = 4790;
     /// Maximum number of ended tasks that are kept for each slot, even if [`Cluster::task_history_limit`] is higher.
     pub const HISTORY_MAX: usize = 100;
+    /// Number of log entries after which a manager writes a new snapshot.
+    pub const SNAPSHOT_EVERY: u64 = 10_000;
+    /// Number of log entries that are kept after a snapshot, for managers that have not received them yet.
+    pub const KEPT_ENTRIES: u64 = 1_000;
 }
 
 /// The certificate authority, keys and join tokens of a cluster. The `Debug` output does not contain the keys.

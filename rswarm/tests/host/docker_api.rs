@@ -130,7 +130,122 @@ pub(super) fn requests(host: &mut Host) -> Result<(), Failed> {
         equal((path, got), (path, status))?;
         contains(error["message"].as_str().unwrap_or_default(), message)?;
     }
-    equal(call(host, "DELETE", &format!("/services/{id}"), None)?.0, 200)
+    equal(call(host, "DELETE", &format!("/services/{id}"), None)?.0, 200)?;
+    small_fields(host)
+}
+
+/// Fields of inspections that few clients read, and the settings behind them.
+fn small_fields(host: &Host) -> Result<(), Failed> {
+    let create = |name: &str, mut body: Value| {
+        body["Image"] = json!("base");
+        call(
+            host,
+            "POST",
+            &format!("/containers/create?name={name}"),
+            Some(&body),
+        )
+    };
+    let other = host.types("run -d --name other -e GONE=1 web:v1")?;
+    host.types("commit -c 'VOLUME /declared' other base")?;
+    host.types("network create --driver bridge lab")?;
+    let shared = json!(format!("container:{}", other.trim()));
+    let (name, folder) = ("container:other", host.path("").display().to_string());
+    let sharing = json!({"Env": ["GONE"], "Cmd": ["sh", "-c", "echo ${GONE-unset}; ls -d /relative"], "Volumes": {"relative": {}}, "HostConfig": {
+        "NetworkMode": name, "PidMode": name, "IpcMode": name, "Isolation": "default", "VolumeDriver": "local",
+        "Binds": ["one:/one", "two:/two:ro,z", format!("{folder}:/bound")],
+    }});
+    equal(create("sharing", sharing)?.0, 201)?;
+    host.types("rename other renamed")?;
+    equal(host.types("start -a sharing")?.as_str(), "unset\n/relative\n")?;
+
+    // Only the default network needs the linked container.
+    let (status, _, error) = create("linked", json!({"HostConfig": {"Links": ["later:db"]}}))?;
+    equal(
+        (status, &error["message"]),
+        (
+            400,
+            &json!("could not get container for later: No such container: later"),
+        ),
+    )?;
+    let (_, _, made) = create(
+        "linked",
+        json!({"HostConfig": {"Links": ["later:db"], "NetworkMode": "lab"}}),
+    )?;
+    contains(&made["Warnings"].to_string(), "the name db is unknown")?;
+    let link = |link: &str| json!({"Container": "linked", "EndpointConfig": {"Links": [link]}});
+    equal(
+        call(
+            host,
+            "POST",
+            "/networks/bridge/connect",
+            Some(&link("renamed:alias")),
+        )?
+        .0,
+        200,
+    )?;
+    host.types("start linked")?;
+    contains(&host.types("exec linked cat /etc/hosts")?, "alias")?;
+    host.types("network disconnect bridge linked")?;
+    equal(
+        call(
+            host,
+            "POST",
+            "/networks/bridge/connect",
+            Some(&link("renamed:late")),
+        )?
+        .0,
+        400,
+    )?;
+
+    let parent = call(host, "GET", "/images/web:v1/json", None)?.2["Id"].take();
+    let (sharing, linked) = ("/containers/sharing/json", "/containers/linked/json");
+    for (path, field, expected) in [
+        (sharing, "/HostConfig/NetworkMode", shared.clone()),
+        (sharing, "/HostConfig/PidMode", shared.clone()),
+        (sharing, "/HostConfig/IpcMode", shared),
+        (sharing, "/HostConfig/Isolation", json!("default")),
+        (sharing, "/HostConfig/VolumeDriver", json!("local")),
+        (sharing, "/HostConfig/Mounts", json!([])),
+        (sharing, "/HostConfig/CapAdd", Value::Null),
+        (sharing, "/Mounts/0/Mode", json!("z")),
+        (sharing, "/Mounts/1/Mode", json!("ro,z")),
+        (sharing, "/Mounts/2/Destination", json!("/relative")),
+        (sharing, "/Mounts/2/Mode", json!("")),
+        (sharing, "/Mounts/3/Destination", json!("/declared")),
+        (sharing, "/Mounts/4/Propagation", json!("rprivate")),
+        (
+            linked,
+            "/NetworkSettings/Networks/lab/Links",
+            json!(["later:db", "renamed:alias"]),
+        ),
+        (linked, "/NetworkSettings/Networks/lab/IPAMConfig", Value::Null),
+        ("/images/base/json", "/Parent", parent),
+        ("/info", "/Debug", json!(false)),
+        ("/swarm", "/Spec/Raft/SnapshotInterval", json!(10_000)),
+        ("/networks/lab?scope=local", "/Name", json!("lab")),
+        (
+            "/networks/lab?scope=swarm",
+            "/message",
+            json!("network lab not found"),
+        ),
+        (
+            "/networks/lab?scope=global",
+            "/message",
+            json!("network lab not found"),
+        ),
+    ] {
+        let (_, _, shown) = call(host, "GET", path, None)?;
+        equal(
+            (path, field, shown.pointer(field)),
+            (path, field, Some(&expected)),
+        )?;
+    }
+    contains(
+        &call(host, "GET", sharing, None)?.2["Config"]["Env"].to_string(),
+        "\"GONE\"",
+    )?;
+    host.types("rm -f -v linked sharing renamed")?;
+    host.types("network rm lab").map(drop)
 }
 
 /// The docker command deploys a stack, shows it, changes it and removes it.

@@ -127,6 +127,7 @@ impl HostContainers {
         &self,
         entry: &Entry,
         mut wanted: proto::types::NetworkAttachment,
+        links: Vec<String>,
     ) -> Result<(), ContainerError> {
         let turn = entry.turn("connect").await?;
         let reference = if wanted.name.is_empty() {
@@ -149,13 +150,25 @@ impl HostContainers {
                 wanted.name
             )));
         }
-        let before = entry.config();
+        let (before, name) = (entry.config(), wanted.name.clone());
+        let mut all = launch::memberships(&before);
+        all.push(wanted);
+        launch::interfaces(&all)?;
+        let links = super::links::additional(&before, links, entry.record().phase.has_program())?;
         self.change_config(&turn, |config| {
-            config.networks = networks.iter().map(Into::into).chain([wanted]).collect();
+            config.options.get_or_insert_default().links.extend(links);
+            config.networks = all;
             config.networks_complete = true;
         })?;
         if let Err(error) = self.change_network(&turn).await {
             self.change_config(&turn, |config| *config = (*before).clone())?;
+            // The container may have got a part of the new network, such as its address.
+            if network.is_none() {
+                self.leave_cluster(&entry.id, &name).await;
+            }
+            if let Err(error) = self.change_network(&turn).await {
+                tracing::warn!(%error, container = entry.id, "cannot give a container its former networks again");
+            }
             return Err(error);
         }
         if let Some(network) = network {
@@ -182,13 +195,20 @@ impl HostContainers {
                 entry.id
             )));
         }
-        let rest: Vec<_> = networks.iter().filter(|n| n.name != name).collect();
+        let mut rest = launch::memberships(&config);
+        rest.retain(|n| n.name != name);
         self.change_config(&turn, |config| {
-            config.networks = rest.iter().map(|n| (*n).into()).collect();
+            config.networks = rest;
             config.networks_complete = true;
         })?;
         if network.is_none() {
             self.leave_cluster(&entry.id, &name).await;
+        }
+        if entry.record().phase == Phase::Restarting {
+            // The container keeps its addresses between two runs, and this one would keep the network from being removed.
+            let mut addresses = self.networks.addresses(&entry.id);
+            addresses.retain(|address| address.network.spec.name != name);
+            self.networks.set_addresses(&entry.id, addresses);
         }
         self.change_network(&turn).await?;
         if let Some(network) = network {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use agent_core::single::{Phase, Record, RestartPolicy};
 use image::StoreError;
+use model::spec::{Mount, MountKind};
 use parking_lot::MutexGuard;
 use proto::host as w;
 
 use super::{
-    CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, StoredContainer, launch, options,
+    CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, StoredContainer, launch, links, options,
     random_name, worker,
 };
 use crate::clock::now;
@@ -153,9 +154,13 @@ impl HostContainers {
                 "conflicting options: port publishing and the container type network mode".into(),
             ));
         }
+        self.pin_namespaces(&mut config);
+        let warnings = links::check(self, &config)?;
         launch::mac(&config)?;
+        launch::interfaces(&launch::memberships(&config))?;
         launch::add_volumes_of_others(self, &mut config)?;
         super::image_mounts::pin(self, &mut config)?;
+        self.add_volumes_of_image(&mut config);
         let id = format!("{:032x}{:032x}", random()?, random()?);
         debug_assert_eq!(id.len(), ID_DIGITS);
         let record = Record {
@@ -196,7 +201,7 @@ impl HostContainers {
             let _ = self.tasks.runtime.remove(&entry.id).await;
         }
         drop(turn);
-        made.map(|warnings| (entry, warnings))
+        made.map(|of_host| (entry, [warnings, of_host].concat()))
     }
 
     /// Replaces the IDs of networks of this host by their names. An inspection still shows the ID.
@@ -215,6 +220,54 @@ impl HostContainers {
             if let Some(name) = name(&network.name) {
                 network.name = name;
             }
+        }
+    }
+
+    /// Replaces the names of containers whose namespaces this one shares by their IDs, so that a rename changes nothing.
+    fn pin_namespaces(&self, config: &mut w::ContainerConfig) {
+        let options = config.options.get_or_insert_default();
+        for mode in [&mut config.network_mode, &mut options.pid, &mut options.ipc] {
+            if let Some(Ok(other)) = mode.strip_prefix("container:").map(|name| self.find(name)) {
+                *mode = format!("container:{}", other.id);
+            }
+        }
+    }
+
+    /// Gives the volumes that the image declares the driver that a client of Docker chose for all volumes of the container.
+    fn add_volumes_of_image(&self, config: &mut w::ContainerConfig) {
+        let form = config.docker_form.as_mut();
+        let Some(form) = form.filter(|form| !form.volume_driver.is_empty()) else {
+            return;
+        };
+        let image = self.tasks.images.store.image(&config.image_id).ok();
+        let declared = image.and_then(|image| image.config.volumes).unwrap_or_default();
+        let spec = config
+            .task
+            .get_or_insert_default()
+            .container
+            .get_or_insert_default();
+        for path in declared.into_keys() {
+            let target = format!("/{}", path.trim_matches('/'));
+            if spec.mounts.iter().any(|own| own.target == target) {
+                continue;
+            }
+            let kind = MountKind::Volume {
+                name: String::new(),
+                no_copy: false,
+                subpath: String::new(),
+                driver: form.volume_driver.clone(),
+                options: BTreeMap::new(),
+                labels: BTreeMap::new(),
+            };
+            spec.mounts.push(
+                (&Mount {
+                    kind,
+                    target,
+                    read_only: false,
+                })
+                    .into(),
+            );
+            form.volumes.push(path);
         }
     }
 

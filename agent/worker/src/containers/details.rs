@@ -98,7 +98,9 @@ impl HostContainers {
             ports: ports(entry, image),
             mounts: match (image, task) {
                 (Some(image), Some(task)) => {
-                    [self.mounts(task, image), super::image_mounts::shown(&config)].concat()
+                    let own = self.mounts(task, image).into_iter();
+                    let own = own.map(|mount| with_mode_of_bind(mount, &config));
+                    own.chain(super::image_mounts::shown(&config)).collect()
                 }
                 _ => Vec::new(),
             },
@@ -110,19 +112,17 @@ impl HostContainers {
     /// The networks of a container. Addresses are empty while it is not running.
     fn endpoints(&self, entry: &Entry) -> Vec<w::Endpoint> {
         let config = entry.config();
-        let aliases = |name: &str| {
-            let own = config.networks.iter().find(|n| n.name == name);
-            own.map(|n| n.aliases.clone()).unwrap_or_default()
-        };
         let mut endpoints: BTreeMap<String, w::Endpoint> = BTreeMap::new();
-        if let Ok(super::launch::Place::Own(networks)) = super::launch::place(&config) {
-            for network in networks {
+        if let Ok(super::launch::Place::Own(_)) = super::launch::place(&config) {
+            for network in super::launch::memberships(&config) {
                 let known = self.networks.find(&network.name).ok();
                 let known = known.or_else(|| self.cluster_network_named(&network.name));
                 let name = known.as_ref().map_or(network.name, |n| n.spec.name.clone());
                 let endpoint = w::Endpoint {
                     network: known.map(|n| n.id.to_string()).unwrap_or_default(),
-                    aliases: aliases(&name),
+                    aliases: network.aliases,
+                    gw_priority: network.gw_priority,
+                    driver_options: network.driver_options,
                     name: name.clone(),
                     ..w::Endpoint::default()
                 };
@@ -172,6 +172,7 @@ impl HostContainers {
         };
         w::ContainerDetails {
             is_task: false,
+            apparmor_profile: self.tasks.runtime.apparmor_profile(&entry.id),
             restarts: record.restarts,
             error: record.error,
             oom_killed: record.oom_killed,
@@ -225,8 +226,19 @@ impl HostContainers {
                 task.spec.container.mounts.iter().find(|m| {
                     container_config::template(&m.target, task, &facts).as_ref() == Ok(&volume.target)
                 });
+            let is_named =
+                own.is_some_and(|m| matches!(&m.kind, MountKind::Volume { name, .. } if !name.is_empty()));
+            let is_local = ["", model::spec::LOCAL_DRIVER].contains(&record.driver.as_str());
+            let read_only = own.is_some_and(|m| m.read_only);
             w::MountPoint {
                 kind: "volume".into(),
+                // Docker shows the label for SELinux that lets containers share a volume.
+                mode: if is_named && is_local && !read_only {
+                    "z"
+                } else {
+                    ""
+                }
+                .into(),
                 source: self.tasks.volumes.path(&record.name).display().to_string(),
                 name: record.name,
                 target: volume.target,
@@ -235,7 +247,7 @@ impl HostContainers {
                 } else {
                     record.driver
                 },
-                read_only: own.is_some_and(|m| m.read_only),
+                read_only,
                 propagation: String::new(),
             }
         });
@@ -303,6 +315,18 @@ impl HostContainers {
         });
         Ok(shared.collect())
     }
+}
+
+/// Gives a mount the options that a client of Docker wrote for it in the form `SOURCE:TARGET:OPTIONS`.
+fn with_mode_of_bind(mut mount: w::MountPoint, config: &w::ContainerConfig) -> w::MountPoint {
+    for bind in config.docker_form.iter().flat_map(|form| &form.binds) {
+        if let [_, target, mode] = bind.split(':').collect::<Vec<_>>()[..]
+            && target.trim_end_matches('/') == mount.target
+        {
+            mode.clone_into(&mut mount.mode);
+        }
+    }
+    mount
 }
 
 /// The published ports of a running container, and the exposed ones, which have no host port.

@@ -16,6 +16,64 @@ use crate::tasks::container_config::env;
 /// Variables that every container has, so those of a linked one say nothing.
 const OF_ALL: [&str; 2] = ["HOME", "PATH"];
 
+fn of(config: &w::ContainerConfig) -> &[String] {
+    config.options.as_ref().map_or(&[], |o| o.links.as_slice())
+}
+
+/// The name of the other container in a link, and its alias.
+fn parts(link: &str) -> (&str, &str) {
+    link.split_once(':').unwrap_or((link, link))
+}
+
+/// As in Docker, linked containers must exist and run only in the default network.
+fn is_in_default_network(config: &w::ContainerConfig) -> bool {
+    matches!(config.network_mode.as_str(), "" | "default" | DEFAULT_NETWORK)
+}
+
+/// Checks the links of a new container, and returns warnings for its creator.
+pub(super) fn check(
+    host: &HostContainers,
+    config: &w::ContainerConfig,
+) -> Result<Vec<String>, ContainerError> {
+    let mut warnings = Vec::new();
+    for (name, alias) in of(config).iter().map(|link| parts(link)) {
+        match host.find(name) {
+            // The docker command takes "not found" for a missing image, and would pull it.
+            Err(error) if is_in_default_network(config) => {
+                return Err(ContainerError::Invalid(format!("could not get container for {name}: {error}")));
+            }
+            Err(_) if name != alias => warnings.push(format!(
+                "The linked container {name} does not exist. Start it before this one, or the name {alias} is unknown."
+            )),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(warnings)
+}
+
+/// Returns those links of a request to join a network that the container does not have yet.
+///
+/// # Errors
+/// The container runs, and a new link has an alias: aliases are in the hosts file, which is written at the start.
+pub(super) fn additional(
+    config: &w::ContainerConfig,
+    mut links: Vec<String>,
+    is_running: bool,
+) -> Result<Vec<String>, ContainerError> {
+    links.retain(|link| !of(config).contains(link));
+    match links
+        .iter()
+        .map(|link| parts(link))
+        .find(|(name, alias)| name != alias)
+    {
+        Some((name, alias)) if is_running => Err(ContainerError::Invalid(format!(
+            "the link {name}:{alias} cannot be added to the running container {}: stop it first, or give {name} the network alias {alias}",
+            config.name
+        ))),
+        Some(_) | None => Ok(links),
+    }
+}
+
 /// Adds the addresses of linked containers to a container that starts: to its hosts file and, as Docker does it only in the default network,
 /// to its environment variables.
 pub(super) fn add(
@@ -23,11 +81,10 @@ pub(super) fn add(
     config: &w::ContainerConfig,
     task: Arc<Task>,
 ) -> Result<Arc<Task>, ContainerError> {
-    let links = config.options.as_ref().map_or(&[][..], |o| o.links.as_slice());
+    let links = of(config);
     if links.is_empty() {
         return Ok(task);
     }
-    let has_variables = matches!(config.network_mode.as_str(), "" | "default" | DEFAULT_NETWORK);
     let own_image = host.tasks.images.store.image(&config.image_id).ok();
     let of_own_image: BTreeSet<String> = (own_image.iter())
         .flat_map(|image| &image.config.env)
@@ -35,17 +92,28 @@ pub(super) fn add(
         .collect();
     let mut spec = (*task.spec).clone();
     for link in links {
-        let (name, alias) = link.split_once(':').unwrap_or((link, link));
-        let other = host.find(name)?;
-        let addresses = host.networks.addresses(&other.id);
-        let address = addresses.first().ok_or_else(|| {
-            ContainerError::Conflict(format!(
-                "Cannot link to a non running container: {name} AS {alias}"
-            ))
-        })?;
-        let address = address.address;
+        let (name, alias) = parts(link);
+        let other = host.find(name).ok();
+        let address =
+            (other.as_ref()).and_then(|other| Some(host.networks.addresses(&other.id).first()?.address));
+        let (Some(other), Some(address)) = (other, address) else {
+            if is_in_default_network(config) {
+                return Err(ContainerError::Conflict(format!(
+                    "Cannot link to a non running container: {name} AS {alias}"
+                )));
+            }
+            // The network answers for the name of the other container as soon as that one runs.
+            if name != alias {
+                tracing::warn!(
+                    container = config.name,
+                    link,
+                    "the linked container does not run, so its alias stays unknown until a restart"
+                );
+            }
+            continue;
+        };
         spec.container.hosts.push((alias.to_owned(), address.to_string()));
-        if has_variables {
+        if is_in_default_network(config) {
             let linked = other.config();
             let image = host.tasks.images.store.image(&linked.image_id).ok();
             let of_image = image

@@ -127,6 +127,9 @@ pub(super) async fn start(
         if let Some(prepared) = &prepared {
             prepared.end(NOT_RUN);
         }
+        if matches!(error, ExecError::NotRunning { .. }) {
+            return host.not_running(&info.id);
+        }
         status(&error)
     })?;
     if waits_for_start {
@@ -162,10 +165,7 @@ pub(super) async fn start(
 pub(super) fn prepare(host: &HostService, start: w::ExecStart) -> Result<w::ExecRequest, Status> {
     let info = host.find(&start.container)?;
     if !matches!(info.state, ContainerState::Running { .. }) {
-        return Err(Status::failed_precondition(format!(
-            "container {} is not running",
-            info.id
-        )));
+        return Err(host.not_running(&info.id));
     }
     if host.runtime.is_frozen(&info.id) {
         return Err(Status::failed_precondition(format!(
@@ -210,7 +210,7 @@ fn status(error: &ExecError) -> Status {
     match error {
         ExecError::NotRunning { .. } | ExecError::Attach { .. } => Status::failed_precondition(chain(error)),
         ExecError::Config { .. } => Status::invalid_argument(chain(error)),
-        ExecError::Spawn { .. } => Status::internal(chain(error)),
+        ExecError::Spawn { .. } | ExecError::Damaged(_) => Status::internal(chain(error)),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Finds the container that a client names, and converts containers to the form in which replies contain them.
 
+use agent_core::single::Phase;
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
@@ -11,6 +12,17 @@ use crate::container_labels::{
 };
 
 impl HostService {
+    /// The refusal of a command that needs the program of a container.
+    pub(super) fn not_running(&self, id: &str) -> Status {
+        let entry = self.containers.get(id);
+        let state = if entry.is_some_and(|entry| entry.record().phase == Phase::Restarting) {
+            "restarting, wait until the container is running"
+        } else {
+            "not running"
+        };
+        Status::failed_precondition(format!("container {id} is {state}"))
+    }
+
     /// Finds a container by its ID, its name, its slot such as `web.1`, the ID of its service, or a unique beginning of
     /// its ID or name.
     ///

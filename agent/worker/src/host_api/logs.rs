@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent_core::single::Phase;
 use proto::host as w;
 use runtime::merge::{Merge, MergeTimeouts, Next};
 use runtime::{ContainerInfo, LogLine, LogQuery, LogStream};
@@ -64,7 +65,11 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         follow: r.follow,
     };
     let logs = found.into_iter().map(|info| {
-        let lines = host.runtime.logs(&info.id, query);
+        // As in Docker, nobody waits for the output of a container that was never started.
+        let entry = host.containers.get(&info.id);
+        let is_new = entry.is_some_and(|entry| entry.record().phase == Phase::Created);
+        let follow = query.follow && !is_new;
+        let lines = host.runtime.logs(&info.id, LogQuery { follow, ..query });
         (info, lines)
     });
     let (sender, receiver) = mpsc::channel(QUEUE);

@@ -67,7 +67,7 @@ fn find(host: &HostService, reference: &str) -> Result<Arc<Entry>, Status> {
 pub(super) async fn connect(host: &HostService, r: w::ConnectContainerRequest) -> Result<(), Status> {
     let entry = find(host, &r.container)?;
     let network = r.network.unwrap_or_default();
-    host.containers.connect(&entry, network).await?;
+    host.containers.connect(&entry, network, r.links).await?;
     Ok(())
 }
 

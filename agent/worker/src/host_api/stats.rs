@@ -10,8 +10,10 @@ use crate::container_labels::{NAME_LABEL, shown_id};
 use crate::hardware;
 
 /// The resource use of the named containers, or of all containers if none is named. Containers that are not running are
-/// left out.
-pub(super) async fn stats(host: &HostService, references: Vec<String>) -> Result<w::StatsReply, Status> {
+/// left out, unless the request asks for them.
+pub(super) async fn stats(host: &HostService, r: w::StatsRequest) -> Result<w::StatsReply, Status> {
+    let references = r.containers;
+    let with_stopped = r.with_stopped && !references.is_empty();
     let runtime = host.runtime.clone();
     let named: Vec<ContainerInfo> = references
         .iter()
@@ -24,12 +26,20 @@ pub(super) async fn stats(host: &HostService, references: Vec<String>) -> Result
         } else {
             named
         };
-        let running = |i: &ContainerInfo| matches!(i.state, ContainerState::Running { .. });
-        let containers = infos.into_iter().filter(running).filter_map(|info| {
+        let containers = infos.into_iter().filter_map(|info| {
+            let name = info.labels.get(NAME_LABEL).cloned().unwrap_or_default();
+            let id = shown_id(&info.id);
+            if !matches!(info.state, ContainerState::Running { .. }) {
+                return with_stopped.then(|| w::ContainerStats {
+                    name,
+                    id,
+                    ..w::ContainerStats::default()
+                });
+            }
             let used = runtime.stats(&info.id)?;
             Some(w::ContainerStats {
-                name: info.labels.get(NAME_LABEL).cloned().unwrap_or_default(),
-                id: shown_id(&info.id),
+                name,
+                id,
                 cpu_ns: used.cpu_ns,
                 memory_bytes: used.memory,
                 memory_limit_bytes: if used.memory_limit == 0 {
@@ -87,8 +97,7 @@ pub(super) async fn top(host: &HostService, reference: &str) -> Result<w::TopRep
     let (runtime, info) = (host.runtime.clone(), host.find(reference)?);
     let id = info.id.clone();
     let processes = blocking(move || runtime.processes(&id)).await.map_err(broken)?;
-    let processes = processes
-        .ok_or_else(|| Status::failed_precondition(format!("container {} is not running", info.id)))?;
+    let processes = processes.ok_or_else(|| host.not_running(&info.id))?;
     let process = |p: runtime::Process| w::Process {
         pid: p.pid,
         inner_pid: p.inner_pid,

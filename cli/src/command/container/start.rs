@@ -84,6 +84,11 @@ pub(crate) async fn attach(client: &Client, args: AttachArgs) -> Result<u8, Fail
                 "container {name} is paused: `rswarm unpause {name}` lets it go on"
             )));
         }
+        "restarting" => {
+            return Err(Fail::new(format!(
+                "container {name} is restarting: wait until it runs; `rswarm logs {name}` shows why it ended"
+            )));
+        }
         state => {
             return Err(Fail::new(format!(
                 "container {name} is {state}: `rswarm start -a {name}` starts it and shows its output"

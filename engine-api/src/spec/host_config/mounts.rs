@@ -50,7 +50,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         parts.options.image_mounts.push(mount);
     }
     for path in &parts.form.volumes {
-        let target = target(path)?;
+        let target = binds::clean(&from_root(path)).map_or_else(|| target(path), Ok)?;
         // A bind at the same path says which volume it is.
         if targets.insert(target.clone()) {
             all.push(Mount {
@@ -62,6 +62,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     }
     parts.task.container.mounts = all;
     parts.form.binds = json.binds;
+    parts.form.volume_driver = json.volume_driver;
     parts.form.tmpfs = json.tmpfs;
     parts.options.volumes_from = json
         .volumes_from
@@ -69,6 +70,12 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         .map(|c| source(c))
         .collect::<Result<_, _>>()?;
     Ok(())
+}
+
+/// Docker takes a relative path of the field `Volumes` as a path from the root. All other mounts need an absolute path.
+fn from_root(path: &str) -> String {
+    let words = path.split('/').filter(|word| !["", "."].contains(word));
+    words.flat_map(|word| ["/", word]).collect()
 }
 
 fn target(path: &str) -> Result<String, SpecError> {
@@ -93,9 +100,8 @@ fn source(text: &str) -> Result<String, SpecError> {
 
 pub(super) fn shown(parts: &Parts) -> Value {
     let form = &parts.form;
-    let paths = |all: &mut dyn Iterator<Item = &String>| all.filter_map(|path| binds::clean(path)).collect();
-    let volumes: BTreeSet<String> = paths(&mut form.volumes.iter());
-    let in_memory: BTreeSet<String> = paths(&mut form.tmpfs.keys());
+    let volumes: BTreeSet<String> = form.volumes.iter().map(|path| from_root(path)).collect();
+    let in_memory: BTreeSet<String> = form.tmpfs.keys().filter_map(|path| binds::clean(path)).collect();
     let binds = form.binds.iter().filter_map(|text| binds::read(text, "").ok());
     let binds: BTreeSet<String> = binds.map(|mount| mount.target).collect();
     // The driver of a volume that another field than `Mounts` describes.
@@ -118,6 +124,6 @@ pub(super) fn shown(parts: &Parts) -> Value {
     });
     json!({
         "Binds": form.binds, "Tmpfs": form.tmpfs, "Mounts": others.map(docker::mount).chain(images).collect::<Vec<_>>(),
-        "VolumesFrom": parts.options.volumes_from, "VolumeDriver": mounts.iter().find_map(driver).unwrap_or_default(),
+        "VolumesFrom": parts.options.volumes_from, "VolumeDriver": mounts.iter().find_map(driver).unwrap_or_else(|| form.volume_driver.clone()),
     })
 }

@@ -69,6 +69,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         .filter(|mode| mode == "host")
         .unwrap_or_default();
     choice("Isolation", &json.isolation, &[("default", ())])?;
+    parts.form.isolation = json.isolation;
     // The module for devices reads what `nvidia` means.
     let runtimes = ["rswarm", "runc", "io.containerd.runc.v2", super::devices::NVIDIA].map(|name| (name, ()));
     choice("Runtime", &json.runtime, &runtimes)?;
@@ -139,14 +140,13 @@ fn security_option(text: &str, parts: &mut Parts) -> Result<(), SpecError> {
         ("seccomp", "unconfined") => parts.options.seccomp = value.to_owned(),
         ("seccomp", profile) if profile.starts_with('{') => parts.options.seccomp = profile.to_owned(),
         ("systempaths", "unconfined") => parts.options.unmasked = true,
-        // The runtime uses neither AppArmor nor SELinux.
-        ("apparmor", "unconfined" | "docker-default")
-        | ("label", "disable")
-        | ("writable-cgroups", "false") => {}
+        ("apparmor", profile) => parts.options.apparmor = profile.to_owned(),
+        // The runtime does not use SELinux.
+        ("label", "disable") | ("writable-cgroups", "false") => {}
         _ => {
             return Err(SpecError::unsupported(
                 &format!("the security option \"{text:.200}\""),
-                "use no-new-privileges, systempaths=unconfined, or seccomp with unconfined or a profile in JSON",
+                "use no-new-privileges, apparmor, systempaths=unconfined, or seccomp with unconfined or a profile in JSON",
             ));
         }
     }
@@ -164,6 +164,9 @@ fn security_options(parts: &Parts) -> Vec<String> {
     }
     if !parts.options.seccomp.is_empty() {
         all.push(format!("seccomp={}", parts.options.seccomp));
+    }
+    if !parts.options.apparmor.is_empty() {
+        all.push(format!("apparmor={}", parts.options.apparmor));
     }
     all
 }
@@ -190,6 +193,6 @@ pub(super) fn shown(parts: &Parts) -> Value {
         "SecurityOpt": security_options(parts), "MaskedPaths": masked, "ReadonlyPaths": read_only,
         "ReadonlyRootfs": container.read_only, "GroupAdd": container.groups, "Sysctls": container.sysctls, "Init": container.init,
         "IpcMode": ipc, "PidMode": options.pid, "UTSMode": options.uts, "UsernsMode": "", "CgroupnsMode": cgroupns,
-        "Runtime": "runc", "Isolation": "",
+        "Runtime": "runc", "Isolation": parts.form.isolation,
     })
 }

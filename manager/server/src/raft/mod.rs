@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager_core::{Stale, State, Txn};
+use model::object::Cluster;
 use model::{NodeId, Timestamp};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -65,10 +66,6 @@ pub(crate) use transport::connections::{MESSAGE_MAX, NodeConnections};
 /// Maximum size of a transaction in bytes. A stack with all its secrets and configs fits, and a frame of the Raft log
 /// has space for two transactions.
 const TXN_MAX: usize = 31 * 1024 * 1024;
-/// Number of log entries after which a new snapshot is written.
-const SNAPSHOT_EVERY: u64 = 10_000;
-/// Number of log entries that are kept after a snapshot, for managers that have not received them yet.
-const KEPT_ENTRIES: u64 = 1_000;
 /// Time limit for [`Log::compact`].
 const COMPACT_LIMIT: Duration = Duration::from_secs(30);
 /// Interval at which a waiting proposal checks whether a quorum of the managers still answers.
@@ -444,7 +441,7 @@ impl Log {
     }
 
     /// Writes a snapshot of the present cluster state, and removes all log entries that the snapshot contains. Without
-    /// this call, a snapshot is written every [`SNAPSHOT_EVERY`] entries, and the last [`KEPT_ENTRIES`] entries are
+    /// this call, a snapshot is written every [`Cluster::SNAPSHOT_EVERY`] entries, and the last [`Cluster::KEPT_ENTRIES`] entries are
     /// kept. A second call without new entries changes nothing.
     ///
     /// # Errors
@@ -486,9 +483,9 @@ fn config() -> Result<Config, LogOpenError> {
         election_timeout_max: 1_300,
         // Time limit in milliseconds for the whole transfer of a snapshot.
         install_snapshot_timeout: 60_000,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-        max_in_snapshot_log_to_keep: KEPT_ENTRIES,
-        replication_lag_threshold: 2 * SNAPSHOT_EVERY,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(Cluster::SNAPSHOT_EVERY),
+        max_in_snapshot_log_to_keep: Cluster::KEPT_ENTRIES,
+        replication_lag_threshold: 2 * Cluster::SNAPSHOT_EVERY,
         enable_pre_vote: Some(true),
         ..Config::default()
     }

@@ -124,7 +124,10 @@ fn image_mount(text: &str) -> Result<Option<ImageMount>, Fail> {
 fn volume(text: &str, volume_driver: &str, caller: &Caller<'_>) -> Result<Mount, Fail> {
     let to_error = |why: &str| Fail::new(format!("--volume {text}: {why}"));
     let parts: Vec<&str> = text.split(':').collect();
+    // As in Docker, the path of an anonymous volume may lack its first slash.
+    let from_root = format!("/{text}");
     let (source, target, options) = match parts.as_slice() {
+        [target] if !target.is_empty() && !target.starts_with(['/', '.']) => ("", from_root.as_str(), ""),
         [target] => ("", *target, ""),
         [source, target] => (*source, *target, ""),
         [source, target, options] => (*source, *target, *options),

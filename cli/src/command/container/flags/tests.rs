@@ -136,6 +136,15 @@ fn networks_are_modes_or_have_names() {
             vec![network("back", &["a"], "10.1.0.9"), network("front", &["f"], "")],
         ),
         (
+            "--network 'name=bridge,gw-priority=-1,\"driver-opt=a=b=1,c=2\"' x",
+            "bridge",
+            vec![NetworkAttachment {
+                gw_priority: -1,
+                driver_options: [("a".to_owned(), "b=1,c=2".to_owned())].into(),
+                ..network("bridge", &[], "")
+            }],
+        ),
+        (
             "--network bridge --network back x",
             "bridge",
             vec![network("bridge", &[], ""), network("back", &[], "")],
@@ -211,6 +220,7 @@ fn mounts_are_volumes_folders_or_memory() {
         ("-v data:/x", deploy::grammar::volume("data"), false),
         ("-v data:/x:ro,z", deploy::grammar::volume("data"), true),
         ("-v /x", deploy::grammar::volume(""), false),
+        ("-v x", deploy::grammar::volume(""), false),
         ("-v /srv:/x:ro", bind("/srv", ""), true),
         ("-v ./srv:/x", bind("/work/srv", ""), false),
         ("-v /srv:/x:rslave", bind("/srv", "rslave"), false),
@@ -324,6 +334,7 @@ fn the_isolation_can_be_stricter_or_weaker() {
     assert_eq!((c.cap_add, c.cap_drop), (texts(&["NET_ADMIN"]), texts(&["ALL"])));
     assert!(c.no_new_privileges && options.privileged && options.unmasked);
     assert!(options.seccomp.contains("SCMP_ACT_ALLOW"));
+    assert_eq!(options.apparmor, "unconfined");
     assert_eq!(options.device_rules, ["c 189:* rmw"]);
     assert_eq!(c.sysctls.get("net.core.somaxconn").map(String::as_str), Some("9"));
     let namespaces = [options.pid, options.ipc, options.uts, options.cgroup_parent];
@@ -446,7 +457,7 @@ fn a_wrong_line_is_refused_with_its_reason() {
         ("--link :a x", "write CONTAINER[:ALIAS]"),
         ("--expose 80:80 x", "write PORT[/PROTOCOL]"),
         ("-p 0 x", "write [PUBLISHED:]TARGET"),
-        ("-v data x", "TARGET begins with /"),
+        ("-v a:data x", "TARGET begins with /"),
         ("-v :/x x", "write NAME:TARGET"),
         ("-v a:/x:rx x", "there is no option rx"),
         ("-v a:/x:ro:z x", "write NAME:TARGET"),
@@ -462,7 +473,7 @@ fn a_wrong_line_is_refused_with_its_reason() {
         ("--device ttyUSB0 x", "write a path"),
         ("--device /dev/a:/dev/b:rx x", "write a path"),
         ("--device-cgroup-rule 'x 1:2 r' x", "write a kind"),
-        ("--security-opt label=type:x x", "neither AppArmor nor SELinux"),
+        ("--security-opt label=type:x x", "does not support SELinux"),
         ("--security-opt seccomp=vars x", "vars is not JSON"),
         ("--security-opt nosuch x", "no-new-privileges"),
         ("--pid private x", "use host or container:NAME"),

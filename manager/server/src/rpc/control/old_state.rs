@@ -3,15 +3,11 @@
 use std::sync::Arc;
 
 use manager_core::State;
+use proto::status::{ACCEPT_OLD, OLD};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
 use crate::raft::{Log, ProposeError};
-
-/// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.
-pub const ACCEPT_OLD: &str = "rswarm-accept-old";
-/// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.
-pub const OLD: &str = "rswarm-old";
 
 /// The state from which a call is answered.
 pub(super) struct StateRead {
