@@ -156,6 +156,16 @@ async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Resul
     .await
 }
 
+/// Tells a client that has disabled AppArmor for a service that the setting has no effect.
+fn apparmor_warning(body: &Value) -> Option<String> {
+    let mode = body
+        .pointer("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Mode")?
+        .as_str()?;
+    mode.eq_ignore_ascii_case("disabled").then(|| {
+        "Privileges.AppArmor is ignored: on a host with AppArmor, each task has the profile rswarm-default".to_owned()
+    })
+}
+
 /// `POST /services/create`.
 pub(crate) async fn create(
     Extension(daemon): Extension<Daemon>,
@@ -166,6 +176,7 @@ pub(crate) async fn create(
     share_login(&daemon, &headers, &wanted.task.container.image).await?;
     let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
     reply.warnings.extend(wanted.task.log.warning());
+    reply.warnings.extend(apparmor_warning(&body));
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
     Ok((StatusCode::CREATED, Json(shown)))
 }
@@ -196,6 +207,7 @@ pub(crate) async fn update(
         let spec = spec::Spec::Service((&wanted).into());
         let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
         reply.warnings.extend(wanted.task.log.warning());
+        reply.warnings.extend(apparmor_warning(&body));
         reply
     };
     Ok(Json(json!({ "Warnings": reply.warnings })))

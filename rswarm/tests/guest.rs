@@ -3,6 +3,8 @@
 //! That is cgroup v2 with all controllers, the loss of power, and hosts that are a cluster. Needs what `.ci/guest`
 //! brings; the host's own network, mounts and namespaces are not touched.
 
+#[path = "guest/apparmor.rs"]
+mod apparmor;
 #[path = "common/begins.rs"]
 mod begins;
 #[path = "common/check.rs"]
@@ -109,6 +111,7 @@ fn tools(folder: &Path) -> Result<([Kernel; 2], PathBuf), &'static str> {
     let busybox = in_path("busybox").ok_or("busybox (Debian: busybox-static)")?;
     let kernels = Kernel::find(&folder.join("kernels")).ok_or("a kernel in target/guest/kernels")?;
     (folder.join("smb").exists().then_some(())).ok_or("a server of shares in target/guest/smb")?;
+    (folder.join("apparmor").exists().then_some(())).ok_or("a parser in target/guest/apparmor")?;
     Ok((kernels, busybox))
 }
 
@@ -144,7 +147,11 @@ fn trials(machines: Option<Arc<Machines>>) -> Vec<Trial> {
     // Each with how many guests it has at a time. An emulated one takes minutes: what is beyond the first two is for `.ci/all`.
     let all: &[(&'static str, usize, Test)] = &[
         ("one host keeps the limits of cgroup v2", 1, limits),
-        ("one host with an old kernel serves", 1, old_kernel),
+        (
+            "one host with an old kernel serves, and AppArmor confines",
+            1,
+            old_kernel,
+        ),
         ("a guest goes with its test, however that ends", 1, hygiene),
         (
             "one host with an old kernel comes back after a power cut",
@@ -308,6 +315,14 @@ fn limits_hold(guest: &mut Guest) -> Result<(), Failed> {
     })?;
     equal(guest.ok(&format!("cat {group}cgroup.procs"))?, pid)?;
 
+    // A chosen parent gets the controllers, and outlives the container.
+    let below = "rswarm run --rm --network none --cgroup-parent a-b.slice --cgroupns host --pids-limit 9 box:1 \
+        sh -c 'cat /proc/self/cgroup /proc/self/attr/current'";
+    let shown = guest.ok(below)?;
+    contains(&shown, "0::/a.slice/a-b.slice/")?;
+    contains(&shown, "rswarm-default (enforce)")?;
+    guest.ok("rmdir /sys/fs/cgroup/a.slice/a-b.slice")?;
+
     guest.ok("rswarm swarm leave --force")?;
     let left = "ls -d /sys/fs/cgroup/rswarm 2>/dev/null; true";
     guest.until("no group is left", PATIENCE, left, str::is_empty)?;
@@ -328,12 +343,12 @@ fn cpu_share(guest: &mut Guest, group: &str) -> Result<f64, Failed> {
 /// What needs mounts, networks and balancing, on the oldest kernel.
 fn old_kernel(machines: &Machines) -> Result<(), Failed> {
     let mut guest = host(machines, Age::Oldest)?;
-    let outcome = serves(&mut guest);
+    let outcome = serves(&mut guest).and_then(|()| apparmor::confines(&mut guest));
     told(outcome, &mut [&mut guest])
 }
 
 fn serves(guest: &mut Guest) -> Result<(), Failed> {
-    guest.ok(r"mkdir /site && printf 'FROM box:1\nRUN echo built >/made\nCOPY Dockerfile /copied\n' >/site/Dockerfile")?;
+    guest.ok(r"mkdir /site && printf 'FROM box:1\nRUN echo built >/made; cat /proc/self/attr/current >/profile\nCOPY Dockerfile /copied\n' >/site/Dockerfile")?;
     guest.ok("rswarm build -q -t site:1 /site")?;
     web_answers(guest, "rswarm network create both", "site:1")?;
     equal(guest.ok("rswarm exec web.1 cat /made")?.as_str(), "built\n")?;

@@ -11,7 +11,8 @@ use crate::clients::{ClientEnds, announce};
 use crate::container::Runtime;
 use crate::error::ResizeError;
 use crate::process_handle::open_process;
-use crate::state_dir::{self, RunningProcesses, ShimDoor};
+use crate::run_record;
+use crate::state_dir::{RunningProcesses, ShimDoor};
 use crate::sys;
 use crate::terminal::Terminal;
 
@@ -100,7 +101,7 @@ impl Runtime {
     /// [`ResizeError`] if the container is not running or has no terminal.
     pub fn resize(&self, id: &str, rows: u16, cols: u16) -> Result<(), ResizeError> {
         let not_running = || ResizeError::NotRunning { id: id.into() };
-        let running = state_dir::running(&self.dir(id)).ok_or_else(not_running)?;
+        let running = run_record::running(&self.dir(id)).ok_or_else(not_running)?;
         let shim = open_process(running.shim, running.shim_start).ok_or_else(not_running)?;
         let old = running
             .client
@@ -123,7 +124,7 @@ mod tests {
     use std::os::fd::AsRawFd;
 
     use super::*;
-    use crate::state_dir::ClientDescriptors;
+    use crate::state_dir::{self, ClientDescriptors};
 
     /// This process plays the shim of an earlier version, which has one client and describes its pipes in `client`.
     #[test]

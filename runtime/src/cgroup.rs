@@ -124,7 +124,7 @@ pub(crate) fn is_delegated(facts: &HostFacts, parent: &str) -> bool {
 pub(crate) fn delegate(facts: &HostFacts, parent: &str) -> io::Result<()> {
     if !facts.cgroup_v2 {
         if facts.controllers.iter().any(|c| c == CPUSET) {
-            return share_cpu_sets(parent);
+            return share_cpu_sets(parent, true);
         }
         return Ok(());
     }
@@ -135,6 +135,20 @@ pub(crate) fn delegate(facts: &HostFacts, parent: &str) -> io::Result<()> {
         .map(|c| format!("+{c}"))
         .collect();
     enable(&wanted.join(" "), parent)
+}
+
+/// Prepares a parent folder that a user has chosen, as [`delegate`] does. Its limits stay as they are.
+pub(crate) fn prepare_chosen_parent(facts: &HostFacts, parent: &str) -> Result<(), String> {
+    let prepared = match (facts.cgroup_v2, has_controller(CPUSET)) {
+        (true, _) => delegate(facts, parent),
+        (false, true) => share_cpu_sets(parent, false),
+        (false, false) => Ok(()),
+    };
+    prepared.map_err(|e| {
+        format!(
+            "cannot use /{parent} as the cgroup parent: {e}: choose a cgroup that has no processes of its own"
+        )
+    })
 }
 
 /// Enables controllers for the folders below `parent`, and creates `parent` if it is missing (cgroup v2).
@@ -180,8 +194,8 @@ pub(crate) fn prepare_cpu_set(plan: &CgroupPlan, parent: &str) -> io::Result<()>
 }
 
 /// Creates the `cpuset` folder that all containers share (cgroup v1). Each new folder gets the CPUs and memory nodes of
-/// its parent folder, because the kernel creates it without any.
-fn share_cpu_sets(parent: &str) -> io::Result<()> {
+/// its parent folder, because the kernel creates it without any. With `replaces`, existing folders get them too.
+fn share_cpu_sets(parent: &str, replaces: bool) -> io::Result<()> {
     let mut folder = Path::new(ROOT).join(CPUSET);
     for part in Path::new(parent) {
         let above = folder.clone();
@@ -189,7 +203,8 @@ fn share_cpu_sets(parent: &str) -> io::Result<()> {
         fs::create_dir_all(&folder)?;
         for file in ["cpuset.cpus", "cpuset.mems"] {
             let all = fs::read(above.join(file))?;
-            if fs::read(folder.join(file))? != all {
+            let own = fs::read(folder.join(file))?;
+            if own != all && (replaces || own.trim_ascii().is_empty()) {
                 fs::write(folder.join(file), all)?;
             }
         }
@@ -248,7 +263,9 @@ pub(crate) fn has_controller(name: &str) -> bool {
 /// Returns the controllers of cgroup v1 for which only this container has a folder. A privileged container may itself
 /// create cgroups for all of them.
 pub(crate) fn extra_controllers(facts: &HostFacts, config: &ContainerConfig) -> Vec<&'static str> {
-    let wanted: &[&str] = match (config.privileged, config.resources.limits_cpu_set()) {
+    // A parent that the user has chosen may limit the CPUs.
+    let has_cpu_set = config.resources.limits_cpu_set() || !config.cgroup_parent.is_empty();
+    let wanted: &[&str] = match (config.privileged, has_cpu_set) {
         _ if facts.cgroup_v2 => &[],
         (true, _) => &[CPUSET, "freezer", "systemd"],
         (false, true) => &[CPUSET],
@@ -267,6 +284,30 @@ pub(crate) fn freezer(plan: &CgroupPlan) -> Option<PathBuf> {
         return plan.folders.first().cloned();
     }
     late_folder(plan, "freezer")
+}
+
+/// Returns a plan for [`freezer`] with the present cgroup of a process.
+pub(crate) fn freezer_of_process(facts: &HostFacts, pid: u32) -> Option<CgroupPlan> {
+    let controller = if facts.cgroup_v2 { "" } else { "freezer" };
+    let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    let mut lines = text
+        .lines()
+        .filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+    let (_, path) = lines.find(|(name, path)| *name == controller && !path.is_empty())?;
+    // The mount may show only a part of the hierarchy, so the first folders of the path may be missing.
+    let ends = path.match_indices('/').map(|(at, _)| &path[at + 1..]);
+    let mut folders = [path]
+        .into_iter()
+        .chain(ends)
+        .map(|end| Path::new(ROOT).join(controller).join(end));
+    let folder = folders.find(|folder| processes(folder).contains(&pid))?;
+    Some(CgroupPlan {
+        v2: facts.cgroup_v2,
+        folders: vec![folder],
+        writes: Vec::new(),
+        devices: Vec::new(),
+        outlives: false,
+    })
 }
 
 /// Returns the folder of a container for a controller of cgroup v1 that is used only on request.

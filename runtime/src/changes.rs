@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
 
 use crate::container::Runtime;
 use crate::rootfs;
-use crate::state_dir::{self, ContainerIdentity, IDENTITY};
+use crate::state_dir;
 
 /// Maximum number of changed files that are listed.
 const FILES_MAX: usize = 2_000_000;
@@ -66,7 +66,8 @@ impl Runtime {
                 format!("there is no container {id} on this host"),
             )
         };
-        let identity: ContainerIdentity = state_dir::read(&self.dir(id), IDENTITY).ok_or_else(missing)?;
+        let identity = state_dir::identity(&self.dir(id)).map_err(io::Error::other)?;
+        let identity = identity.ok_or_else(missing)?;
         let image = rootfs::image_view(&identity.layers)?;
         let upper = rustix::fs::open(self.changes(id), FOLDER, Mode::empty())?;
         let made = OWN

@@ -111,6 +111,14 @@ pub struct ContainerConfig {
     /// NIS domain name that the programs in the container see.
     #[serde(default)]
     pub domainname: String,
+    /// Name of a loaded AppArmor profile, or `unconfined`. An empty text means the default profile, or none for a privileged
+    /// container.
+    #[serde(default)]
+    pub apparmor: String,
+    /// Cgroup below which the container gets its own one: a path, or the name of a systemd slice. An empty text means
+    /// [`crate::RuntimeConfig::cgroup_parent`].
+    #[serde(default)]
+    pub cgroup_parent: String,
 }
 
 /// A device file of the host that a container may use.

@@ -18,12 +18,12 @@ use crate::docker_layout::DockerLayout;
 use crate::error::OpenError;
 use crate::freezer;
 use crate::known_files::KnownFiles;
+use crate::limits::CgroupPlan;
 use crate::logs::{self, LogLine, LogQuery};
 use crate::mounts;
 use crate::plan::HostFacts;
-use crate::state_dir::{
-    self, ContainerIdentity, EXIT, ExitStatus, IDENTITY, ListedIdentity, RUNNING, RunningProcesses,
-};
+use crate::run_record;
+use crate::state_dir::{self, EXIT, ExitStatus, IDENTITY, ListedIdentity, RUNNING, RunningProcesses};
 use crate::stats::{self, Stats};
 
 /// Settings of the container runtime.
@@ -124,7 +124,7 @@ pub enum ContainerState {
 }
 
 fn state_in(dir: &Path, running: Option<&RunningProcesses>) -> ContainerState {
-    match (state_dir::read::<ExitStatus>(dir, EXIT), running) {
+    match (run_record::exit(dir), running) {
         (Some(exit), _) => ContainerState::Exited(exit),
         (None, None) => ContainerState::Created,
         // Until the shim has recorded the end, an ended process counts as running. `wait` soon knows more.
@@ -239,33 +239,68 @@ impl Runtime {
         found
     }
 
-    /// Returns information about one container; `None` if it does not exist.
+    /// Returns information about one container; `None` if it does not exist. A container with a damaged identity has no
+    /// program, labels and creation time.
     pub fn inspect(&self, id: &str) -> Option<ContainerInfo> {
         let dir = self.dir(id);
-        let identity = self.inner.identities.read(&dir)?;
-        let running = self.inner.processes.read(&dir);
+        let identity = self.inner.identities.read(&dir).transpose()?;
+        let identity = identity
+            .inspect_err(|damage| {
+                damage.report(
+                    "a container keeps its program and its files, but `exec` and `cp` fail: restart it",
+                )
+            })
+            .ok();
+        let identity = identity.as_deref();
+        let running = self.processes_in(&dir);
         let state = state_in(&dir, running.as_deref());
         Some(ContainerInfo {
-            id: identity.id.clone(),
-            argv: identity.argv.clone(),
-            labels: identity.labels.clone(),
-            created_ms: identity.created_ms,
+            id: identity.map_or(id, |known| &known.id).to_owned(),
+            argv: identity.map(|known| known.argv.clone()).unwrap_or_default(),
+            labels: identity.map(|known| known.labels.clone()).unwrap_or_default(),
+            created_ms: identity.map_or(0, |known| known.created_ms),
             started_ms: running.map_or(0, |r| r.started_ms),
             state,
         })
     }
 
+    fn processes_in(&self, dir: &Path) -> Option<Arc<RunningProcesses>> {
+        let known = self.inner.processes.read(dir);
+        known.unwrap_or_else(|_| run_record::running(dir).map(Arc::new))
+    }
+
+    /// Whether the record with the program and the labels of a container can be read.
+    pub fn has_identity(&self, id: &str) -> bool {
+        matches!(self.inner.identities.read(&self.dir(id)), Ok(Some(_)))
+    }
+
+    /// Returns the AppArmor profile of a container, or `unconfined`. The text is empty if the host has no AppArmor.
+    pub fn apparmor_profile(&self, id: &str) -> String {
+        let identity = state_dir::identity(&self.dir(id)).ok().flatten();
+        identity.map(|known| known.process.apparmor).unwrap_or_default()
+    }
+
     /// Whether the processes of a container are paused.
     pub fn is_frozen(&self, id: &str) -> bool {
-        let identity = self.inner.identities.read(&self.dir(id));
-        identity.is_some_and(|identity| freezer::is_frozen(&identity.cgroups))
+        match self.inner.identities.read(&self.dir(id)) {
+            Ok(identity) => identity.is_some_and(|identity| freezer::is_frozen(&identity.cgroups)),
+            Err(_) => self
+                .present_freezer(id)
+                .is_some_and(|plan| freezer::is_frozen(&plan)),
+        }
+    }
+
+    /// Asks the kernel for the cgroup that pauses a running container. This needs no identity.
+    pub(crate) fn present_freezer(&self, id: &str) -> Option<CgroupPlan> {
+        let running = run_record::running(&self.dir(id)).filter(|r| state_dir::alive(r.pid, r.pid_start))?;
+        cgroup::freezer_of_process(self.facts(), running.pid)
     }
 
     /// Returns the resource usage of a container; `None` if it is not running.
     pub fn stats(&self, id: &str) -> Option<Stats> {
         let dir = self.dir(id);
-        let running = state_dir::running(&dir)?;
-        let identity: ContainerIdentity = state_dir::read(&dir, IDENTITY)?;
+        let running = run_record::running(&dir)?;
+        let identity = state_dir::identity(&dir).ok()??;
         state_dir::alive(running.pid, running.pid_start).then(|| stats::read(&identity.cgroups, running.pid))
     }
 
@@ -285,13 +320,13 @@ impl Runtime {
         logs::read(dir, query, ended)
     }
 
-    /// Returns the state of a container, even if [`Self::inspect`] cannot read its record. A container that does not exist has never run.
+    /// Returns the state of a container, even if its identity is missing. A container that does not exist has never run.
     pub fn state(&self, id: &str) -> ContainerState {
         let dir = self.dir(id);
-        state_in(&dir, self.inner.processes.read(&dir).as_deref())
+        state_in(&dir, self.processes_in(&dir).as_deref())
     }
 
-    /// Whether a container has a folder on this host. Unlike [`Self::inspect`], this does not depend on a readable record.
+    /// Whether a container has a folder on this host. Unlike [`Self::inspect`], this does not depend on a record.
     pub fn has_folder(&self, id: &str) -> bool {
         self.dir(id).try_exists().unwrap_or(true)
     }

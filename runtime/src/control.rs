@@ -10,7 +10,8 @@ use crate::container::Runtime;
 use crate::error::{RemoveError, StopError};
 use crate::freezer;
 use crate::process_handle::{ended, open_process};
-use crate::state_dir::{self, ContainerIdentity, EXIT, ExitStatus, IDENTITY, RunningProcesses};
+use crate::run_record;
+use crate::state_dir::{self, EXIT, ExitStatus, RunningProcesses};
 use crate::sys;
 
 /// Maximum time between SIGKILL and the end of the container.
@@ -28,10 +29,10 @@ impl Runtime {
     pub async fn wait(&self, id: &str) -> Result<ExitStatus, StopError> {
         let unknown = || StopError::Unknown { id: id.into() };
         let dir = self.dir(id);
-        if let Some(exit) = state_dir::read::<ExitStatus>(&dir, EXIT) {
+        if let Some(exit) = run_record::exit(&dir) {
             return Ok(exit);
         }
-        let running = state_dir::running(&dir).ok_or_else(unknown)?;
+        let running = run_record::try_running(&dir)?.ok_or_else(unknown)?;
         let container = open_process(running.pid, running.pid_start);
         let copy = container
             .as_ref()
@@ -51,15 +52,22 @@ impl Runtime {
         }
         // The shim was killed, and the container continued without it.
         let code = copy.and_then(|fd| sys::exit_info(fd.as_fd())).map(sys::decode);
-        let identity: ContainerIdentity = state_dir::read(&dir, IDENTITY).ok_or_else(unknown)?;
+        if !dir.exists() {
+            return Err(unknown());
+        }
+        // A power cut may have emptied the identity. The container has ended all the same.
+        let cgroups = state_dir::identity(&dir)
+            .ok()
+            .flatten()
+            .map(|known| known.cgroups);
         let exit = ExitStatus {
             code: code.map(|(c, _)| c),
             signal: code.and_then(|(_, s)| s),
-            oom_killed: cgroup::oom_killed(&identity.cgroups),
+            oom_killed: cgroups.as_ref().is_some_and(cgroup::oom_killed),
             finished_ms: state_dir::now_ms(),
         };
         let _ = state_dir::write(&dir, EXIT, &exit, true);
-        cgroup::remove(&identity.cgroups);
+        cgroups.iter().for_each(cgroup::remove);
         Ok(exit)
     }
 
@@ -71,7 +79,7 @@ impl Runtime {
             .get(id)
             .filter(|last| last.processes == *run)
             .map(|last| last.exit);
-        last.or_else(|| state_dir::read(&self.dir(id), EXIT))
+        last.or_else(|| run_record::exit(&self.dir(id)))
     }
 
     /// Sends a signal to the first process of a container. Does nothing if the container has ended. SIGKILL also ends a
@@ -89,10 +97,14 @@ impl Runtime {
 
     /// Lets the processes of a container continue if they are paused. A signal that was sent before arrives first.
     fn resume(&self, id: &str) -> Result<(), StopError> {
-        let Some(identity) = state_dir::read::<ContainerIdentity>(&self.dir(id), IDENTITY) else {
+        let known = state_dir::identity(&self.dir(id))
+            .ok()
+            .flatten()
+            .map(|known| known.cgroups);
+        let Some(cgroups) = known.or_else(|| self.present_freezer(id)) else {
             return Ok(());
         };
-        freezer::resume(&identity.cgroups).map_err(|source| StopError::Freeze {
+        freezer::resume(&cgroups).map_err(|source| StopError::Freeze {
             id: id.into(),
             action: "continue",
             source,
@@ -106,16 +118,19 @@ impl Runtime {
     /// [`StopError`] if the container is not running, or if the kernel cannot pause all processes. They continue then.
     pub fn freeze(&self, id: &str, frozen: bool) -> Result<(), StopError> {
         let dir = self.dir(id);
-        let identity: ContainerIdentity =
-            state_dir::read(&dir, IDENTITY).ok_or_else(|| StopError::Unknown { id: id.into() })?;
+        let unknown = || StopError::Unknown { id: id.into() };
+        if !dir.exists() {
+            return Err(unknown());
+        }
         let check_runs = || {
-            let running = state_dir::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
+            let running = run_record::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
             running
                 .map(drop)
                 .ok_or_else(|| StopError::NotRunning { id: id.into() })
         };
         check_runs()?;
         let done = if frozen {
+            let identity = state_dir::identity(&dir)?.ok_or_else(unknown)?;
             freezer::pause(&identity.cgroups).map_err(|source| StopError::Freeze {
                 id: id.into(),
                 action: "pause",
@@ -130,7 +145,7 @@ impl Runtime {
 
     fn deliver(&self, id: &str, signal: i32) -> Result<(), StopError> {
         let dir = self.dir(id);
-        let Some(running) = state_dir::running(&dir) else {
+        let Some(running) = run_record::try_running(&dir)? else {
             return if dir.exists() {
                 Ok(())
             } else {
@@ -164,7 +179,7 @@ impl Runtime {
         grace: Duration,
     ) -> Result<Option<ExitStatus>, StopError> {
         let dir = self.dir(id);
-        if state_dir::running(&dir).is_none() {
+        if run_record::try_running(&dir)?.is_none() {
             self.waiting().remove(id);
             return if dir.exists() {
                 Ok(None)
@@ -215,13 +230,15 @@ impl Runtime {
         if !dir.exists() {
             return Ok(());
         }
-        self.stop(id, libc::SIGKILL, Duration::ZERO).await?;
-        for run in last.into_iter().chain(state_dir::running(&dir)) {
+        let exit = self.stop(id, libc::SIGKILL, Duration::ZERO).await?;
+        for run in last.into_iter().chain(run_record::running(&dir)) {
             if let Some(shim) = open_process(run.shim, run.shim_start) {
                 ended(shim).await;
             }
         }
-        if let Some(identity) = state_dir::read::<ContainerIdentity>(&dir, IDENTITY) {
+        if let Ok(Some(mut identity)) = state_dir::identity(&dir) {
+            // Without a record of its start, the container may still have processes.
+            identity.cgroups.outlives |= exit.is_none();
             cgroup::remove(&identity.cgroups);
             if let Some(layout) = self.docker_layout() {
                 layout.remove(&identity.docker_id);

@@ -3,14 +3,16 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::apparmor;
 use crate::capabilities;
 use crate::cgroup;
+use crate::cgroup_parent;
 use crate::config::{ContainerConfig, NamespaceOf, SeccompConfig};
 use crate::container::{FilesInUse, LastRun, Runtime, Started};
 use crate::device_nodes;
@@ -20,6 +22,7 @@ use crate::launch_failure::LaunchFailure;
 use crate::limits::{CPUSET, CgroupPlace, CgroupPlan, cgroup_name};
 use crate::plan::{self, CHANGES, Findings, JoinPlan, LaunchPlan};
 use crate::process_handle::{ended, open_process};
+use crate::run_record;
 use crate::state_dir::{
     self, ContainerIdentity, EXIT, ExitStatus, IDENTITY, OLD_CHANGES, RUNNING, RunningProcesses,
 };
@@ -35,13 +38,19 @@ impl Runtime {
     /// Plans the start of a container. Devices and other containers are looked up only if it starts now, because they may
     /// change until then.
     fn plan(&self, config: &ContainerConfig, starts: bool) -> Result<LaunchPlan, String> {
-        let (facts, parent) = (self.facts(), self.cgroup_parent());
+        let (facts, chosen) = (self.facts(), chosen_parent(config)?);
+        if let Some(parent) = &chosen {
+            config.check()?;
+            cgroup::prepare_chosen_parent(facts, parent)?;
+        }
+        let parent = chosen.as_deref().unwrap_or(self.cgroup_parent());
         let extra = cgroup::extra_controllers(facts, config);
         let mut found = Findings {
             devices: devices::rules(&config.mounts),
             ..Findings::default()
         };
         if starts {
+            apparmor::check(&config.apparmor)?;
             found.nodes = device_nodes::find(config)?;
             found.pid = self.owner(config.pid)?;
             found.ipc = self.owner(config.ipc)?;
@@ -77,7 +86,7 @@ impl Runtime {
         let folders = fs::read_dir(self.root()).into_iter().flatten().flatten();
         let runs = |r: &RunningProcesses| r.pid == pid && state_dir::alive(r.pid, r.pid_start);
         let found = folders
-            .filter_map(|entry| state_dir::running(&entry.path()))
+            .filter_map(|entry| run_record::running(&entry.path()))
             .find(runs);
         found.map(|r| JoinPlan::Process { pid, start: r.pid_start }).ok_or_else(|| {
             format!("the container whose namespace it uses is not running: there is no container with the process {pid}")
@@ -88,7 +97,8 @@ impl Runtime {
     ///
     /// # Errors
     /// [`CreateError`]. The container then leaves no files on the host.
-    pub fn create(&self, config: ContainerConfig) -> Result<(), CreateError> {
+    pub fn create(&self, mut config: ContainerConfig) -> Result<(), CreateError> {
+        config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
         let id = config.id.clone();
         let plan = self.plan(&config, false).map_err(|problem| CreateError::Config {
             id: id.clone(),
@@ -112,7 +122,8 @@ impl Runtime {
     ///
     /// # Errors
     /// [`CreateError`] if the container does not exist or is running, or if the config is invalid.
-    pub fn renew(&self, config: ContainerConfig) -> Result<(), CreateError> {
+    pub fn renew(&self, mut config: ContainerConfig) -> Result<(), CreateError> {
+        config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
         let id = config.id.clone();
         let plan = self.plan(&config, false).map_err(|problem| CreateError::Config {
             id: id.clone(),
@@ -120,12 +131,26 @@ impl Runtime {
         })?;
         let dir = self.dir(&id);
         // A power cut may have emptied this record. The config has all that a new one needs.
-        let old = state_dir::read::<ContainerIdentity>(&dir, IDENTITY);
+        let old = state_dir::identity(&dir).ok().flatten();
         if old.is_none() && !state_dir::changes_folder(&dir).exists() {
             return Err(CreateError::Unknown { id });
         }
-        if let Some(processes) = state_dir::running(&dir) {
-            let exit = state_dir::read::<ExitStatus>(&dir, EXIT);
+        let running = run_record::try_running(&dir)?;
+        let cgroups = old.as_ref().map_or(&plan.cgroups, |old| &old.cgroups);
+        // The record of a running container may have been deleted. The shim of the last run ends its processes by itself.
+        let has_processes = |folder: &PathBuf| !cgroup::processes(folder).is_empty();
+        let is_ending = |last: &LastRun| state_dir::alive(last.processes.shim, last.processes.shim_start);
+        if running.is_none()
+            && !self.last_runs().get(&id).is_some_and(is_ending)
+            && cgroups.folders.first().is_some_and(has_processes)
+        {
+            return Err(CreateError::Unrecorded {
+                id,
+                path: dir.join(RUNNING),
+            });
+        }
+        if let Some(processes) = running {
+            let exit = run_record::exit(&dir);
             let runs = |pid, start| state_dir::alive(pid, start);
             if exit.is_none()
                 && (runs(processes.pid, processes.pid_start) || runs(processes.shim, processes.shim_start))
@@ -134,7 +159,7 @@ impl Runtime {
             }
             let exit = exit.unwrap_or_else(|| {
                 // The shim was killed, or the host was restarted, and nobody has asked for the exit status yet.
-                cgroup::remove(old.as_ref().map_or(&plan.cgroups, |old| &old.cgroups));
+                cgroup::remove(cgroups);
                 ExitStatus::lost()
             });
             self.last_runs().insert(id.clone(), LastRun { processes, exit });
@@ -173,7 +198,9 @@ impl Runtime {
             let path = Path::new(cgroup::ROOT).join(parent);
             cgroup::delegate(facts, parent).map_err(failed(&path))?;
         }
+        let chosen = chosen_parent(config).ok().flatten();
         if config.resources.limits_cpu_set() && facts.cgroup_v2 {
+            let parent = chosen.as_deref().unwrap_or(parent);
             cgroup::prepare_cpu_set(&plan.cgroups, parent).map_err(failed(Path::new(cgroup::ROOT)))?;
         }
         let dir = self.dir(&config.id);
@@ -202,6 +229,7 @@ impl Runtime {
             docker_id: config.docker_id.clone(),
             created_ms,
             mount_points,
+            cgroup_parent: chosen,
             argv: config.argv.clone(),
             labels: config.labels.clone(),
             layers: config.layers.clone(),
@@ -265,7 +293,7 @@ impl Runtime {
     /// [`StartError`] with the step that failed. No process of the container runs then, and the container can only be
     /// renewed or removed.
     pub async fn start(&self, id: &str) -> Result<Started, StartError> {
-        let config = self
+        let mut config = self
             .waiting()
             .remove(id)
             .ok_or_else(|| StartError::Unknown { id: id.into() })?;
@@ -287,6 +315,8 @@ impl Runtime {
         if let Some(shim) = last.and_then(|last| open_process(last.shim, last.shim_start)) {
             ended(shim).await;
         }
+        // The default profile may have been unloaded while the container waited.
+        config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
         let plan = self.plan(&config, true).map_err(|text| step(text.into()))?;
         let text = serde_json::to_vec(&plan).map_err(|e| step(e.to_string().into()))?;
         drop((plan, config));
@@ -312,6 +342,12 @@ impl Runtime {
             started_ms: running.started_ms,
         })
     }
+}
+
+/// Returns the parent of a container's cgroups, if its config has one.
+fn chosen_parent(config: &ContainerConfig) -> Result<Option<String>, String> {
+    let text = Some(config.cgroup_parent.as_str()).filter(|text| !text.is_empty());
+    text.map(cgroup_parent::path).transpose()
 }
 
 /// Creates a folder for files of a container, if it does not exist. `open`: all users of the container need access to

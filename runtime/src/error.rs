@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::state_dir::DamagedFile;
+
 /// Why the runtime cannot work on this host.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -60,6 +62,17 @@ pub enum CreateError {
         /// ID of the container.
         id: String,
     },
+    /// The container has processes, but no record of them.
+    #[error("container {id} has processes, but the file {} is missing: remove the container by force", path.display())]
+    Unrecorded {
+        /// ID of the container.
+        id: String,
+        /// Path of the missing record.
+        path: PathBuf,
+    },
+    /// A state file of the container cannot be read.
+    #[error(transparent)]
+    Damaged(#[from] DamagedFile),
     /// The folder of the container cannot be created.
     #[error("cannot create the folder {} for container {id}", path.display())]
     Folder {
@@ -131,6 +144,9 @@ pub enum StopError {
         #[source]
         source: io::Error,
     },
+    /// A state file of the container cannot be read.
+    #[error(transparent)]
+    Damaged(#[from] DamagedFile),
     /// The container still runs after SIGKILL.
     #[error(
         "container {id} still runs {seconds} s after SIGKILL: one of its processes may hang in the kernel"
@@ -183,6 +199,9 @@ pub enum ExecError {
         /// ID of the container.
         id: String,
     },
+    /// A state file of the container cannot be read.
+    #[error(transparent)]
+    Damaged(#[from] DamagedFile),
     /// The command for the container is invalid.
     #[error("cannot run a command in container {id}: {problem}")]
     Config {

@@ -18,6 +18,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
+use crate::apparmor;
 use crate::attach::{self, ClientOutput, ClientStreams};
 use crate::capabilities;
 use crate::cgroup;
@@ -28,8 +29,9 @@ use crate::init;
 use crate::launch_failure::{LaunchFailure, NOT_RUN};
 use crate::limits::CgroupPlan;
 use crate::plan::ProcessPlan;
+use crate::run_record;
 use crate::seccomp::FilterPlan;
-use crate::state_dir::{self, ContainerIdentity, IDENTITY, RunningProcesses};
+use crate::state_dir::{self, ContainerIdentity, RunningProcesses};
 use crate::sys::{self, Cloned};
 use crate::terminal::{self, Terminal};
 
@@ -40,7 +42,15 @@ impl Runtime {
     /// [`ExecError`] if the container is not running or the helper process cannot be started. If only the program
     /// cannot be started, the exit code is 126 or 127, and standard error has a line with the reason.
     pub fn exec(&self, id: &str, config: &ExecConfig) -> Result<ExecSession, ExecError> {
-        self.run_in(id, config, false)
+        self.run_in(id, config, ExecKind::Plain)
+    }
+
+    /// Runs an additional program as [`Runtime::exec`] does, so that [`Runtime::kill_probe`] finds all its descendants.
+    ///
+    /// # Errors
+    /// Those of [`Runtime::exec`].
+    pub fn exec_probe(&self, id: &str, config: &ExecConfig) -> Result<ExecSession, ExecError> {
+        self.run_in(id, config, ExecKind::Probe)
     }
 
     /// Runs an additional program as [`Runtime::exec`] does, but with all capabilities and without a filter for system
@@ -49,14 +59,14 @@ impl Runtime {
     /// # Errors
     /// Those of [`Runtime::exec`].
     pub fn exec_privileged(&self, id: &str, config: &ExecConfig) -> Result<ExecSession, ExecError> {
-        self.run_in(id, config, true)
+        self.run_in(id, config, ExecKind::Privileged)
     }
 
-    fn run_in(&self, id: &str, config: &ExecConfig, privileged: bool) -> Result<ExecSession, ExecError> {
+    fn run_in(&self, id: &str, config: &ExecConfig, kind: ExecKind) -> Result<ExecSession, ExecError> {
         let dir = self.dir(id);
         let not_running = || ExecError::NotRunning { id: id.into() };
-        let mut identity: ContainerIdentity = state_dir::read(&dir, IDENTITY).ok_or_else(not_running)?;
-        let running = state_dir::running(&dir).ok_or_else(not_running)?;
+        let mut identity = state_dir::identity(&dir)?.ok_or_else(not_running)?;
+        let running = run_record::running(&dir).ok_or_else(not_running)?;
         if !state_dir::alive(running.pid, running.pid_start) {
             return Err(not_running());
         }
@@ -66,12 +76,16 @@ impl Runtime {
                 problem: "the container is paused: let it continue first".into(),
             });
         }
-        if privileged {
+        // The default profile may have been unloaded. Containers of an earlier version have no profile, and keep it so.
+        if !identity.process.apparmor.is_empty() {
+            identity.process.apparmor = apparmor::choose(&identity.process.apparmor, false);
+        }
+        if kind == ExecKind::Privileged {
             let all = capabilities::choose(&["ALL".to_owned()], &[], capabilities::held());
             identity.process.capabilities = all.unwrap_or_default();
             identity.process.filter = FilterPlan::None;
         }
-        start(self.helper(), &identity, running, config)
+        start(self.helper(), &identity, running, config, kind)
     }
 
     /// Attaches to the first process of a running container. The session has the output from now on, and input if the
@@ -98,7 +112,7 @@ impl Runtime {
 
     fn connect(&self, id: &str, with_input: bool) -> Result<ExecSession, ExecError> {
         let not_running = || ExecError::NotRunning { id: id.into() };
-        let running = state_dir::running(&self.dir(id)).ok_or_else(not_running)?;
+        let running = run_record::running(&self.dir(id)).ok_or_else(not_running)?;
         if !state_dir::alive(running.shim, running.shim_start) {
             return Err(not_running());
         }
@@ -129,6 +143,13 @@ pub struct ExecConfig {
     pub stdin: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExecKind {
+    Plain,
+    Privileged,
+    Probe,
+}
+
 #[derive(Serialize, Deserialize)]
 struct ExecOrder {
     pid: u32,
@@ -139,6 +160,9 @@ struct ExecOrder {
     /// version sends none until it restarts.
     #[serde(default)]
     report: PathBuf,
+    /// Whether the program becomes the parent of its descendants whose parent has ended.
+    #[serde(default)]
+    adopts: bool,
 }
 
 /// The pipe through which a helper tells whether its program was started.
@@ -279,6 +303,7 @@ fn start(
     identity: &ContainerIdentity,
     running: RunningProcesses,
     config: &ExecConfig,
+    kind: ExecKind,
 ) -> Result<ExecSession, ExecError> {
     let id = identity.id.clone();
     if config.argv.first().is_none_or(String::is_empty) {
@@ -313,6 +338,7 @@ fn start(
     let own_file = |fd: i32| PathBuf::from(format!("/proc/{}/fd/{fd}", std::process::id()));
     let order = ExecOrder {
         report: own_file(writer.as_raw_fd()),
+        adopts: kind == ExecKind::Probe,
         pid: running.pid,
         cgroups: identity.cgroups.clone(),
         process,
@@ -447,6 +473,9 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
             drop(report_in);
             let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);
             let _ = rustix::process::setsid();
+            if order.adopts {
+                let _ = sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1);
+            }
             if order.tty {
                 let _ = sys::take_terminal(rustix::stdio::stdin());
             }

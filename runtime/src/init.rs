@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::fs::{FileType, Mode};
 
+use crate::apparmor;
 use crate::cgroup;
 use crate::config::NetworkNamespace;
 use crate::launch_failure::{LaunchFailure, NOT_FOUND};
@@ -91,8 +92,8 @@ fn prepare(plan: &LaunchPlan, given: GivenMounts) -> Result<(), String> {
     rootfs::seal(&plan.rootfs)
 }
 
-/// Sets user, capabilities, limits and seccomp filter, and runs the program. If `init` contains the pipe for errors, an init
-/// process runs the program. Returns only after an error.
+/// Sets user, capabilities, limits, AppArmor profile and seccomp filter, and runs the program. If `init` contains the pipe for
+/// errors, an init process runs the program. Returns only after an error.
 pub(crate) fn become_program(
     process: &ProcessPlan,
     filter: &mut Option<Filter>,
@@ -112,6 +113,7 @@ fn take_on(
     init: Option<BorrowedFd<'_>>,
 ) -> Result<Never, LaunchFailure> {
     let step = |what: &'static str| move |e: std::io::Error| format!("cannot {what}: {e}");
+    apparmor::apply_at_exec(&process.apparmor)?;
     if !process.ulimits.iter().any(|l| l.resource == libc::RLIMIT_NOFILE) {
         default_files().map_err(step("set the limit of open files"))?;
     }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use crate::state_dir;
+use crate::state_dir::{self, DamagedFile};
 
 /// Maximum number of files that are remembered. A host has fewer containers.
 const FILES_MAX: usize = 4_096;
 
-/// Inode and time of the last change (seconds, nanoseconds). [`state_dir::write`] replaces files, so a changed file has another inode.
-type Version = (u64, i64, i64);
+/// Inode, size and time of the last change (seconds, nanoseconds). [`state_dir::write`] replaces files, so a changed file has another inode.
+type Version = (u64, u64, i64, i64);
 
 /// The state files with one name, by the folders of their containers.
 #[derive(Debug)]
@@ -32,25 +32,27 @@ impl<T: DeserializeOwned> KnownFiles<T> {
         }
     }
 
-    /// Returns the content of the file in the folder of a container. `None` if the file does not exist or is incomplete.
-    pub(crate) fn read(&self, dir: &Path) -> Option<Arc<T>> {
+    /// Returns the content of the file in the folder of a container. `None` if the file does not exist.
+    pub(crate) fn read(&self, dir: &Path) -> Result<Option<Arc<T>>, DamagedFile> {
         let Ok(found) = fs::metadata(dir.join(self.name)) else {
             self.known.lock().remove(dir);
-            return None;
+            return Ok(state_dir::load(dir, self.name)?.map(Arc::new));
         };
-        let version = (found.ino(), found.ctime(), found.ctime_nsec());
+        let version = (found.ino(), found.len(), found.ctime(), found.ctime_nsec());
         if let Some((known, value)) = self.known.lock().get(dir)
             && *known == version
         {
-            return Some(value.clone());
+            return Ok(Some(value.clone()));
         }
-        let value = Arc::new(state_dir::read::<T>(dir, self.name)?);
+        let Some(value) = state_dir::load::<T>(dir, self.name)?.map(Arc::new) else {
+            return Ok(None);
+        };
         let mut known = self.known.lock();
         if known.len() >= FILES_MAX {
             known.clear();
         }
         known.insert(dir.to_owned(), (version, value.clone()));
-        Some(value)
+        Ok(Some(value))
     }
 }
 
@@ -63,14 +65,17 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let files = KnownFiles::<u32>::new("number");
         let write = |number: u32| state_dir::write(folder.path(), "number", &number, false).expect("written");
-        assert_eq!(files.read(folder.path()), None);
+        let read = || files.read(folder.path()).expect("the file is whole");
+        assert_eq!(read(), None);
         write(1);
-        let first = files.read(folder.path()).expect("the file exists");
-        let again = files.read(folder.path()).expect("the file exists");
+        let first = read().expect("the file exists");
+        let again = read().expect("the file exists");
         assert!(Arc::ptr_eq(&first, &again), "the file was read twice");
         write(2);
-        assert_eq!(files.read(folder.path()).as_deref(), Some(&2));
+        assert_eq!(read().as_deref(), Some(&2));
+        fs::write(folder.path().join("number"), "").expect("emptied");
+        assert!(files.read(folder.path()).is_err());
         fs::remove_file(folder.path().join("number")).expect("removed");
-        assert_eq!(files.read(folder.path()), None);
+        assert_eq!(read(), None);
     }
 }

@@ -11,8 +11,10 @@ mod limits;
 pub mod plan;
 
 // Building blocks: cgroups, devices, mounts, system call filter, terminals and users.
+mod apparmor;
 mod capabilities;
 mod cgroup;
+mod cgroup_parent;
 mod device_nodes;
 mod devices;
 mod docker_layout;
@@ -30,6 +32,7 @@ mod known_files;
 pub mod logs;
 pub mod merge;
 mod process_handle;
+mod run_record;
 mod state_dir;
 
 // Processes that carry out the plan: the shim and the first process of the container.
@@ -54,6 +57,7 @@ mod creation;
 mod disk_usage;
 mod error;
 mod exec;
+mod probe_end;
 mod processes;
 mod update;
 
@@ -66,6 +70,7 @@ pub mod oci;
 )]
 mod sys;
 
+pub use apparmor::prepare_apparmor;
 pub use changes::{ChangeKind, FileChange};
 pub use config::{
     ContainerConfig, DeviceConfig, DiskLimits, FileMount, LogConfig, MountConfig, MountSource, NamespaceOf,
@@ -78,7 +83,7 @@ pub use hooks::Hook;
 pub use limits::HostFacts;
 pub use logs::{LOG_LINE_MAX, LogLine, LogQuery, LogStream};
 pub use processes::Process;
-pub use state_dir::{ExitStatus, boot_id};
+pub use state_dir::{DamagedFile, ExitStatus, boot_id};
 pub use stats::{InterfaceStats, Stats};
 pub use sys::clock::is_clock_synchronized;
 pub use terminal::Terminal;

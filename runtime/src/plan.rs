@@ -105,6 +105,9 @@ pub(crate) struct ProcessPlan {
     /// Filter for system calls.
     #[serde(default)]
     pub(crate) filter: FilterPlan,
+    /// Name of the AppArmor profile, or `unconfined`. Empty if the host has no AppArmor.
+    #[serde(default)]
+    pub(crate) apparmor: String,
 }
 
 /// A limit for a process. `resource` is the number that the kernel uses for the limit (getrlimit(2)).
@@ -354,6 +357,7 @@ fn process(config: &ContainerConfig, facts: &HostFacts, found: &Findings) -> Res
         tty: config.tty,
         no_new_privileges: config.no_new_privileges,
         filter,
+        apparmor: config.apparmor.clone(),
     })
 }
 

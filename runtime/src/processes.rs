@@ -4,7 +4,8 @@ use std::fs;
 
 use crate::container::Runtime;
 use crate::limits::CgroupPlan;
-use crate::state_dir::{self, ContainerIdentity, IDENTITY};
+use crate::run_record;
+use crate::state_dir;
 
 /// Maximum number of processes that are listed for a container. The value is the default limit of PIDs of a host.
 const PROCESSES_MAX: usize = 32_768;
@@ -52,8 +53,8 @@ impl Runtime {
     /// Returns the processes of a container; `None` if the container is not running.
     pub fn processes(&self, id: &str) -> Option<Vec<Process>> {
         let dir = self.dir(id);
-        let running = state_dir::running(&dir)?;
-        let identity: ContainerIdentity = state_dir::read(&dir, IDENTITY)?;
+        let running = run_record::running(&dir)?;
+        let identity = state_dir::identity(&dir).ok()??;
         if !state_dir::alive(running.pid, running.pid_start) {
             return None;
         }

@@ -175,6 +175,8 @@ impl Stdio {
 }
 
 fn watch(plan: LaunchPlan, mut child: Child) -> i32 {
+    // If the records in this folder are damaged, the runtime finds the shim by this descriptor.
+    let _folder = File::open(&plan.dir);
     let me = std::process::id();
     let pid = u32::try_from(child.pid).unwrap_or(0);
     let mut clients = match clients(&plan, &mut child) {

@@ -1,13 +1,16 @@
-//! Reads and writes the state files of a container. After a crash, each file has either its old or its new content.
+//! Reads and writes the state files of a container. After a crash of a process, each file has its old or its new content.
+//! A power cut may leave a file empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write};
 use std::os::fd::RawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +46,9 @@ pub(crate) struct ContainerIdentity {
     /// Paths in the container at which the runtime has mounted something. It creates them if the image does not have them.
     #[serde(default)]
     pub(crate) mount_points: Vec<String>,
+    /// The folder that the user has chosen for the container's cgroups, relative to the root of each hierarchy.
+    #[serde(default)]
+    pub(crate) cgroup_parent: Option<String>,
 }
 
 /// The part of [`ContainerIdentity`] that lists of containers show. The rest is long, and lists are read often.
@@ -127,32 +133,77 @@ pub(crate) const IDENTITY: &str = "identity.json";
 pub(crate) const RUNNING: &str = "running.json";
 pub(crate) const EXIT: &str = "exit.json";
 
-/// Reads a state file of a container. `None` if the file does not exist or is incomplete.
-pub(crate) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Option<T> {
-    serde_json::from_slice(&fs::read(dir.join(name)).ok()?).ok()
+/// Maximum number of damaged files that are remembered, so that the log names each of them once.
+const REPORTED_MAX: usize = 4_096;
+
+/// A state file that exists, but cannot be read.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("the file {} is damaged ({why}): restart the container, or remove it by force", path.display())]
+pub struct DamagedFile {
+    path: PathBuf,
+    why: String,
 }
 
-/// Returns the process IDs of a container; `None` if it was never started. After a reboot of the host, the PIDs are
-/// returned as 0, because they are not valid any more. Their start times cannot show this: a host starts similar
-/// processes at similar times after each boot, so another process may have the same PID and start time.
-pub(crate) fn running(dir: &Path) -> Option<RunningProcesses> {
-    let found: RunningProcesses = read(dir, RUNNING)?;
-    if found.is_of_this_boot() {
-        return Some(found);
+impl DamagedFile {
+    /// Names the damage and its effect in the log, once.
+    pub(crate) fn report(&self, effect: &str) {
+        static REPORTED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+        let mut reported = REPORTED.lock();
+        if reported.len() >= REPORTED_MAX {
+            reported.clear();
+        }
+        if reported.insert(self.path.clone()) {
+            tracing::error!(
+                "the file {} is damaged ({}): {effect}",
+                self.path.display(),
+                self.why
+            );
+        }
     }
-    Some(RunningProcesses {
-        pid: 0,
-        shim: 0,
-        ..found
-    })
+}
+
+/// Reads a state file of a container. `None` if the file does not exist.
+pub(crate) fn load<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, DamagedFile> {
+    let path = dir.join(name);
+    let is_missing =
+        |e: &io::Error| matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+    let why = match fs::read(&path).map(|bytes| serde_json::from_slice(&bytes)) {
+        Ok(Ok(value)) => return Ok(Some(value)),
+        Ok(Err(e)) => e.to_string(),
+        // A process without free descriptors gets another error for a missing file.
+        Err(e) if is_missing(&e) || fs::symlink_metadata(&path).is_err_and(|e| is_missing(&e)) => {
+            return Ok(None);
+        }
+        Err(e) => e.to_string(),
+    };
+    Err(DamagedFile { path, why })
+}
+
+/// Reads the identity of a container. `None` if the container does not exist.
+pub(crate) fn identity(dir: &Path) -> Result<Option<ContainerIdentity>, DamagedFile> {
+    load(dir, IDENTITY)
 }
 
 impl RunningProcesses {
+    /// After a reboot of the host, sets the PIDs to 0, because they are not valid any more. Their start times cannot show
+    /// this: a host starts similar processes at similar times after each boot, so another process may have the same PID and
+    /// start time.
+    pub(crate) fn in_this_boot(self) -> Self {
+        if self.is_of_this_boot() {
+            return self;
+        }
+        Self {
+            pid: 0,
+            shim: 0,
+            ..self
+        }
+    }
+
     fn is_of_this_boot(&self) -> bool {
         self.boot == boot_id()
     }
 
-    /// The PID of the container, or 0 after a reboot of the host; see [`running`].
+    /// The PID of the container, or 0 after a reboot of the host; see [`Self::in_this_boot`].
     pub(crate) fn valid_pid(&self) -> u32 {
         if self.is_of_this_boot() { self.pid } else { 0 }
     }
@@ -182,18 +233,36 @@ pub(crate) fn write<T: Serialize>(dir: &Path, name: &str, value: &T, durable: bo
     fs::rename(&aside, dir.join(name))
 }
 
-/// Returns the start time of a process in clock ticks since the boot (proc_pid_stat(5), field 22). PID and start time
-/// together identify a process.
-pub(crate) fn start_time(pid: u32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is in parentheses and may contain any characters, so fields are counted from the last
-    // parenthesis.
-    let after = &stat[stat.rfind(')')? + 2..];
-    let mut fields = after.split(' ');
-    if fields.next() == Some("Z") {
-        return None;
+/// A running process (proc_pid_stat(5)).
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProcessStatus {
+    pub(crate) pid: u32,
+    pub(crate) parent: u32,
+    /// Start time in clock ticks since the boot. PID and start time together identify a process.
+    pub(crate) start: u64,
+}
+
+impl ProcessStatus {
+    /// `None` if the process has ended and waits for its parent.
+    pub(crate) fn read(pid: u32) -> io::Result<Option<Self>> {
+        let stat = fs::read(format!("/proc/{pid}/stat"))?;
+        let stat = String::from_utf8_lossy(&stat);
+        let parse = || {
+            // The second field is in parentheses and may contain any characters, so fields are counted from the last
+            // parenthesis.
+            let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+            fields.next().filter(|state| *state != "Z")?;
+            let parent = fields.next()?.parse().ok()?;
+            let start = fields.nth(17)?.parse().ok()?;
+            Some(Self { pid, parent, start })
+        };
+        Ok(parse())
     }
-    fields.nth(18)?.parse().ok()
+}
+
+/// Returns the start time of a running process.
+pub(crate) fn start_time(pid: u32) -> Option<u64> {
+    Some(ProcessStatus::read(pid).ok()??.start)
 }
 
 /// Whether the process with this PID and start time is still running.
@@ -203,9 +272,12 @@ pub(crate) fn alive(pid: u32, start: u64) -> bool {
 
 /// Returns the current time in milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
-    let since = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
+    ms_of(SystemTime::now())
+}
+
+/// Returns a time in milliseconds since 1970.
+pub(crate) fn ms_of(time: SystemTime) -> u64 {
+    let since = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -231,7 +303,8 @@ mod tests {
         };
         let seen = |record: &RunningProcesses| {
             write(&dir, RUNNING, record, false).expect("written");
-            let found = running(&dir).expect("read");
+            let found: RunningProcesses = load(&dir, RUNNING).expect("read").expect("it exists");
+            let found = found.in_this_boot();
             (
                 alive(found.pid, found.pid_start),
                 alive(found.shim, found.shim_start),

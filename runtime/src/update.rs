@@ -10,7 +10,8 @@ use crate::cgroup;
 use crate::config::Resources;
 use crate::container::Runtime;
 use crate::limits::{self, CPUSET, CgroupPlace, CgroupPlan, cgroup_name};
-use crate::state_dir::{self, ContainerIdentity, IDENTITY};
+use crate::run_record;
+use crate::state_dir::{self, IDENTITY};
 
 /// Maximum number of attempts to move all processes of a container into a new cgroup. Two are usual. A container that
 /// starts processes faster than they can be moved needs more.
@@ -31,16 +32,17 @@ impl Runtime {
     /// A sentence that names the container or the limit, and the reason.
     pub fn update(&self, id: &str, resources: &Resources) -> Result<(), String> {
         let (dir, facts) = (self.dir(id), self.facts());
-        let mut identity: ContainerIdentity = state_dir::read(&dir, IDENTITY)
+        let mut identity = state_dir::identity(&dir)
+            .map_err(|damage| damage.to_string())?
             .ok_or_else(|| format!("there is no container {id} on this host"))?;
-        let running = state_dir::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
+        let running = run_record::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
         if running.is_none() {
             return Err(format!("container {id} is not running"));
         }
-        let docker_id = identity.docker_id.clone();
+        let (docker_id, chosen) = (identity.docker_id.clone(), identity.cgroup_parent.clone());
         let place = CgroupPlace {
             root: Path::new(cgroup::ROOT),
-            parent: self.cgroup_parent(),
+            parent: chosen.as_deref().unwrap_or(self.cgroup_parent()),
             id: cgroup_name(id, &docker_id),
             extra: if resources.limits_cpu_set() && !facts.cgroup_v2 {
                 &[CPUSET]

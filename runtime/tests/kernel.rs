@@ -8,6 +8,8 @@ mod begins;
 mod bundle;
 #[path = "kernel/clients.rs"]
 mod clients;
+#[path = "kernel/damage.rs"]
+mod damage;
 #[path = "kernel/differences.rs"]
 mod differences;
 #[path = "../../rswarm/tests/common/needs.rs"]
@@ -18,8 +20,12 @@ mod new_limits;
 mod oci;
 #[path = "kernel/pauses.rs"]
 mod pauses;
+#[path = "kernel/placement.rs"]
+mod placement;
 #[path = "kernel/privileges.rs"]
 mod privileges;
+#[path = "kernel/probes.rs"]
+mod probes;
 #[path = "kernel/restarts.rs"]
 mod restarts;
 
@@ -119,6 +125,9 @@ fn trials() -> Vec<Trial> {
     ];
     let more = [
         restarts::TESTS,
+        damage::TESTS,
+        placement::TESTS,
+        probes::TESTS,
         pauses::TESTS,
         new_limits::TESTS,
         privileges::TESTS,

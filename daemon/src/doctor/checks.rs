@@ -38,6 +38,8 @@ pub(super) struct Facts {
     pub(super) link: Option<(String, u32)>,
     /// Time in which a test container started, or the reason why it did not start. None if this was not tested.
     pub(super) container: Option<Result<Duration, String>>,
+    /// The AppArmor profile of containers, or why they have none. None if the host has no AppArmor, or this was not tested.
+    pub(super) apparmor: Option<Result<&'static str, String>>,
     /// Firewall chains of the host that drop packets of containers, or the reason why no test network could be created.
     /// None if this was not tested.
     pub(super) network: Option<Result<Vec<String>, String>>,
@@ -99,6 +101,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![kernel(&facts.kernel), cgroups(facts)];
     if facts.is_root {
         findings.extend([container(facts), network(facts)]);
+        findings.extend(facts.apparmor.as_ref().map(apparmor));
     } else {
         let detail = "not checked, because this needs root";
         findings.push(bad(
@@ -113,6 +116,18 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
         findings.push(nodes(&facts.nodes));
     }
     findings
+}
+
+fn apparmor(profile: &Result<&str, String>) -> Finding {
+    match profile {
+        Ok(name) => ok("AppArmor", format!("containers get the profile {name}")),
+        Err(problem) => bad(
+            "AppArmor",
+            Verdict::Warning,
+            format!("containers run without a profile: {problem}"),
+            "install the package apparmor, and check that securityfs is mounted at /sys/kernel/security",
+        ),
+    }
 }
 
 fn kernel(release: &str) -> Finding {
@@ -350,6 +365,9 @@ mod tests {
             }),
             ("network", Verdict::Warning, |f| {
                 f.network = Some(Ok(vec!["FORWARD of table filter".into()]))
+            }),
+            ("AppArmor", Verdict::Warning, |f| {
+                f.apparmor = Some(Err("no parser".into()))
             }),
             ("ports", Verdict::Failed, |f| f.taken = vec!["2377/tcp"]),
             ("MTU", Verdict::Warning, |f| f.link = None),

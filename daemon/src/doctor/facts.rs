@@ -47,6 +47,7 @@ pub(super) async fn gather(socket: &Path, data_dir: &Path) -> Facts {
         ..Facts::default()
     };
     if is_root {
+        facts.apparmor = runtime::prepare_apparmor();
         facts.container = Some(container().await);
         facts.network = Some(network().await);
     }
@@ -171,6 +172,7 @@ async fn network() -> Result<Vec<String>, String> {
             address,
             subnets: vec![(Ipv4Addr::new(10, 255, 255, 0).into(), 24)],
             internal: false,
+            interface: net::Interface::default(),
         }],
         upstream: Vec::new(),
     };

@@ -169,8 +169,8 @@ pub(super) fn container(
     })
 }
 
-/// Refuses security settings that the runtime does not have. It always uses its own seccomp filter, and never AppArmor
-/// or SELinux.
+/// Refuses security settings that the runtime does not have. Tasks always have its own seccomp filter and AppArmor
+/// profile, and no label of SELinux.
 fn privileges(json: &PrivilegesJson) -> Result<(), SpecError> {
     refuse(
         json.credential_spec.is_some(),

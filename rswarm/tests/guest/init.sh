@@ -10,6 +10,7 @@ mount -t devtmpfs dev /dev
 exec </dev/console >/dev/console 2>&1
 mount -t proc proc /proc
 mount -t sysfs sys /sys
+mount -t securityfs security /sys/kernel/security
 mount -t tmpfs run /run
 mount -t tmpfs tmp /tmp
 mkdir /dev/pts /dev/shm

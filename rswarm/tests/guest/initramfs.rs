@@ -13,8 +13,12 @@ use crate::kernel::{Kernel, LATER, Module};
 /// The first process of a guest.
 const INIT: &str = include_str!("init.sh");
 
+/// Runs the parser of AppArmor with the libraries beside it.
+const PARSER: &str = "#!/bin/sh\ncd /apparmor && exec ./ld-linux-x86-64.so.2 --library-path . ./apparmor_parser --policy-features features \"$@\"\n";
+
 /// Folders of a guest, each after those that it is in.
-const FOLDERS: [&str; 13] = [
+const FOLDERS: [&str; 14] = [
+    "apparmor",
     "bin",
     "dev",
     "etc",
@@ -96,8 +100,8 @@ impl Archive {
     }
 }
 
-/// Makes the archive. `binary` is the rswarm to test, `smb` the folder with a server of shares.
-pub(crate) fn make(kernel: &Kernel, binary: &Path, busybox: &Path, smb: &Path) -> Result<Vec<u8>, Failed> {
+/// Makes the archive. `binary` is the rswarm to test, `tools` the folder that `.ci/guest` has filled.
+pub(crate) fn make(kernel: &Kernel, binary: &Path, busybox: &Path, tools: &Path) -> Result<Vec<u8>, Failed> {
     let mut root = Archive::new();
     for folder in FOLDERS {
         root.folder(folder)?;
@@ -115,10 +119,13 @@ pub(crate) fn make(kernel: &Kernel, binary: &Path, busybox: &Path, smb: &Path) -
     root.file("etc/nsswitch.conf", 0o644, b"hosts: files\nservices: files\n")?;
     root.file("etc/hosts", 0o644, b"127.0.0.1 localhost\n")?;
     root.file("image.tar", 0o644, &image(&busybox, &applets)?)?;
-    for file in fs::read_dir(smb)?.flatten() {
-        let name = format!("smb/{}", file.file_name().display());
-        root.file(&name, 0o755, &fs::read(file.path())?)?;
+    for folder in ["smb", "apparmor"] {
+        for file in fs::read_dir(tools.join(folder))?.flatten() {
+            let name = format!("{folder}/{}", file.file_name().display());
+            root.file(&name, 0o755, &fs::read(file.path())?)?;
+        }
     }
+    root.file("bin/apparmor_parser", 0o755, PARSER.as_bytes())?;
     let mut known = BTreeSet::new();
     modules(&mut root, "order", kernel.load_order()?, &mut known)?;
     for (name, wanted) in LATER {

@@ -55,7 +55,7 @@ impl Machines {
     ) -> Result<Self, Failed> {
         let dir = tempfile::Builder::new().prefix("run-").tempdir_in(parent)?;
         for (age, kernel) in [Age::Oldest, Age::Newest].into_iter().zip(kernels) {
-            let root = initramfs::make(kernel, binary, busybox, &parent.join("smb"))?;
+            let root = initramfs::make(kernel, binary, busybox, parent)?;
             fs::write(dir.path().join(initramfs(age)), root)?;
         }
         Ok(Self {

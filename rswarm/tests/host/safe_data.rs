@@ -36,6 +36,9 @@ pub(super) fn damaged_records(host: &mut Host) -> Result<(), Failed> {
     }
     let id = host.types("run -d --name identity web:v1")?;
     files.push(host.path(&format!("data/containers/{}/identity.json", id.trim())));
+    let id = host.types("run -d --name running --restart always web:v1")?;
+    files.push(host.path(&format!("data/containers/{}/running.json", id.trim())));
+    let running = host.pids("running")?;
     let addresses =
         |host: &Host| host.types("inspect -f '{{.NetworkSettings.Networks.bridge.IPAddress}}' config record");
     let before = (host.pids("config")?, host.pids("record")?, addresses(host)?);
@@ -56,6 +59,9 @@ pub(super) fn damaged_records(host: &mut Host) -> Result<(), Failed> {
     for name in ["config", "record"] {
         contains(&host.types(&format!("exec {name} cat /f"))?, "precious")?;
     }
+    host.types("start running")?;
+    host.types("exec running true")?;
+    equal(host.pids("running")?, running)?;
     host.types("restart -t 0 identity")?;
     host.types("exec identity true")?;
     fails(host, "restart config", "is damaged")?;
@@ -74,7 +80,7 @@ pub(super) fn damaged_records(host: &mut Host) -> Result<(), Failed> {
     host.types("start config")?;
     contains(&host.types("exec config cat /f")?, "precious")?;
     contains(&host.types("run --rm -v share:/v web:v1 cat /v/f")?, "shared")?;
-    host.types("rm -f config record identity")?;
+    host.types("rm -f config record identity running")?;
 
     host.kill_daemon()?;
     fs::write(host.path("data/host-networks"), "")?;

@@ -11,6 +11,8 @@ const WORDS_MAX: usize = 1 << 20;
 const MOUNTS_MAX: usize = 1_000;
 /// Maximum number of image layers in the root file system of a container, as in overlayfs.
 const LAYERS_MAX: usize = 500;
+/// Maximum length in bytes of the name of an AppArmor profile. The kernel reads less than a page of memory.
+const PROFILE_NAME_MAX: usize = 1_024;
 
 impl ContainerConfig {
     /// Checks all values of the config that can be checked without access to the host.
@@ -53,6 +55,12 @@ impl ContainerConfig {
                 return Err(format!("the {what} {name} is longer than 64 characters"));
             }
         }
+        if self.apparmor.len() > PROFILE_NAME_MAX || self.apparmor.contains(char::is_control) {
+            return Err(format!(
+                "the name of the AppArmor profile has a control character or more than {PROFILE_NAME_MAX} bytes: name a loaded profile"
+            ));
+        }
+        crate::cgroup_parent::path(&self.cgroup_parent)?;
         if self.uts_of_host && !self.domainname.is_empty() {
             return Err(
                 "a container with the host name of the host cannot have a domain name of its own".into(),

@@ -13,7 +13,8 @@ use super::{CopyError, CopyOptions, FileOwner, RootFolder, local, unpack};
 use crate::config::MountConfig;
 use crate::container::{ContainerState, Runtime};
 use crate::rootfs;
-use crate::state_dir::{self, ContainerIdentity, IDENTITY};
+use crate::run_record;
+use crate::state_dir;
 use crate::user::UserSpec;
 
 /// Maximum size in bytes of a text file that is read as a whole, such as /etc/passwd.
@@ -43,7 +44,7 @@ impl Runtime {
         };
         let none = || failed("no such container exists".into());
         let state = self.inspect(id).ok_or_else(none)?.state;
-        let (ContainerState::Running { .. }, Some(running)) = (state, state_dir::running(&self.dir(id)))
+        let (ContainerState::Running { .. }, Some(running)) = (state, run_record::running(&self.dir(id)))
         else {
             return Ok(None);
         };
@@ -82,7 +83,8 @@ impl Runtime {
         };
         let dir = self.dir(id);
         let none = || failed("no such container exists".into());
-        let identity: ContainerIdentity = state_dir::read(&dir, IDENTITY).ok_or_else(none)?;
+        let identity = state_dir::identity(&dir).map_err(|damage| failed(damage.to_string()))?;
+        let identity = identity.ok_or_else(none)?;
         if !state_dir::changes_folder(&dir).exists() {
             return Err(failed(
                 "the files were deleted after the container had ended".into(),
@@ -126,7 +128,7 @@ impl Runtime {
             problem,
         };
         let dir = self.dir(id);
-        let identity: Option<ContainerIdentity> = state_dir::read(&dir, IDENTITY);
+        let identity = state_dir::identity(&dir).map_err(|damage| failed(damage.to_string()))?;
         let identity = identity.ok_or_else(|| failed("no such container exists".into()))?;
         let root = rootfs::view(&identity.layers, &dir, false);
         Ok(RootFolder::new(root.map_err(|e| failed(e.to_string()))?, None))

@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::mount::UnmountFlags;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
+use super::cgroups;
 use super::create::start_address;
 use super::error::OciError;
-use super::spec::{Config, NamespaceKind};
+use super::spec::{self, CONFIG, Config, NamespaceKind};
 use super::store::{Container, ProcessId, START, Status, Store};
 use crate::cgroup;
 use crate::freezer;
@@ -87,6 +89,9 @@ impl Store {
     /// # Errors
     /// [`OciError`] if the container is running or does not exist.
     pub fn delete(&self, id: &str, force: bool) -> Result<Vec<String>, OciError> {
+        if force && let Some(folder) = self.damaged_folder(id) {
+            return destroy_damaged(id, &folder);
+        }
         let container = match self.find(id) {
             Err(e) if e.is_missing() && (self.remove_remains(id)? || force) => return Ok(Vec::new()),
             found => found?,
@@ -190,6 +195,22 @@ fn end(container: &Container, init: ProcessId) -> Result<(), OciError> {
         .into()),
         _ => Ok(()),
     }
+}
+
+/// Removes a container whose record is damaged. Its configuration names the cgroups, which contain its processes. Returns warnings.
+fn destroy_damaged(id: &str, folder: &Path) -> Result<Vec<String>, OciError> {
+    let config = fs::read(folder.join(CONFIG))
+        .ok()
+        .and_then(|text| spec::parse::<Config>(&text).ok());
+    if let Some(mut groups) = config.and_then(|config| cgroups::plan(&config.linux, id).ok()) {
+        groups.outlives = true;
+        let _ = freezer::resume(&groups);
+        cgroup::remove(&groups);
+    }
+    fs::remove_dir_all(folder).map_err(|e| format!("cannot remove {}: {e}", folder.display()))?;
+    Ok(vec![format!(
+        "the record of container {id} was damaged: its poststop hooks did not run, and processes outside its cgroups may remain"
+    )])
 }
 
 /// Removes everything that belongs to a container without a first process. Returns the problems of its `poststop` hooks.

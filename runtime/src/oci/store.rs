@@ -174,9 +174,22 @@ impl Store {
     /// [`OciError`] if it does not exist.
     pub(super) fn find(&self, id: &str) -> Result<Container, OciError> {
         let folder = self.folder(id)?;
-        let record = state_dir::read(&folder, RECORD);
+        let record = state_dir::load(&folder, RECORD).map_err(|_| {
+            format!(
+                "the file {} is damaged: use `delete --force`",
+                folder.join(RECORD).display()
+            )
+        })?;
         let record = record.ok_or_else(|| OciError::missing(id))?;
         Ok(Container { folder, record })
+    }
+
+    /// Returns the folder of a container whose record exists, but cannot be read.
+    pub(super) fn damaged_folder(&self, id: &str) -> Option<PathBuf> {
+        let folder = self.folder(id).ok()?;
+        state_dir::load::<Record>(&folder, RECORD)
+            .is_err()
+            .then_some(folder)
     }
 
     /// Removes the folder of a container without a record, which a killed `create` leaves. Returns whether it existed.

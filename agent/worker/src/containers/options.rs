@@ -54,6 +54,8 @@ pub(super) fn apply(
         "unconfined" => SeccompConfig::Unconfined,
         profile => SeccompConfig::Profile(profile.to_owned()),
     };
+    made.apparmor = options.apparmor;
+    made.cgroup_parent = options.cgroup_parent;
     made.unmasked = options.unmasked;
     made.domainname = options.domainname;
     if moment == Moment::Start {

@@ -50,7 +50,7 @@ impl HostContainers {
             tracing::error!(%damage, container = id, "the state of a container is taken from its program: if it should run and does not, start it");
             self.known_state(id, &config)
         });
-        let is_unknown = runtime.has_folder(id) && runtime.inspect(id).is_none();
+        let is_unknown = runtime.has_folder(id) && !runtime.has_identity(id);
         if is_unknown {
             let damage = DamagedRecord::new(&runtime.identity_path(id), "it cannot be read");
             tracing::error!(%damage, container = id, "a container keeps its files, and its next start writes this file again");
@@ -72,7 +72,7 @@ impl HostContainers {
             .inspect(id)
             .is_some_and(|info| info.state == ContainerState::Created);
         let has_no_start = matches!(record, Ok(None | Some(Record { starts: 0, .. })));
-        !runtime.has_folder(id) || (is_new && has_no_start)
+        !runtime.has_folder(id) || (is_new && has_no_start && runtime.has_identity(id))
     }
 
     /// The name, the image and the networks of a container, so that users find it and its clients still reach it.

@@ -146,6 +146,7 @@ pub(super) fn inspect(
     };
     let task = task.as_deref();
     let log_path = host.runtime.log_path(&info.id).display().to_string();
+    let apparmor_profile = host.runtime.apparmor_profile(&info.id);
     let container = describe(host, info);
     let spec = task.map(|t| t.spec.container.clone()).unwrap_or_default();
     let image = host.images.store.image(&container.image_id).ok();
@@ -165,6 +166,7 @@ pub(super) fn inspect(
             ..w::ContainerConfig::default()
         }),
         is_task: true,
+        apparmor_profile,
         oom_killed,
         image_config: host.images.store.inspect_config(&container.image_id).to_string(),
         image_id: container.image_id.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter};
 use agent_core::http_probe::{HttpReply, read_reply, request};
 use model::TaskId;
-use model::spec::{Healthcheck, NetProbe};
+use model::spec::NetProbe;
 use proto::host as w;
 use runtime::{ExecConfig, ExecSession};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -100,12 +100,18 @@ pub(crate) async fn run(
     loop {
         tokio::time::sleep(counter.pause(boottime())).await;
         let (limit, started_ms) = (counter.timeout(), now().0);
-        // Dropping a slow probe also ends its process or connection.
-        let asked = tokio::time::timeout(limit, ask(&context, &target, counter.check())).await;
+        let check = counter.check();
+        let asked = match &check.net {
+            None => execute(&context, &target.container, &check.test, limit).await,
+            // Dropping a slow probe also ends its connection.
+            Some(probe) => tokio::time::timeout(limit, ask(&context, &target, probe))
+                .await
+                .ok(),
+        };
         let (is_success, output) = match asked {
-            Ok(Ok(output)) => (true, output),
-            Ok(Err(problem)) => (false, problem),
-            Err(_) => (
+            Some(Ok(output)) => (true, output),
+            Some(Err(problem)) => (false, problem),
+            None => (
                 false,
                 format!(
                     "the probe took longer than {}",
@@ -126,15 +132,14 @@ pub(crate) async fn run(
     }
 }
 
-/// Runs one probe. Returns its output, or as an error why it failed.
-async fn ask(context: &TaskContext, target: &ProbeTarget, check: &Healthcheck) -> Result<String, String> {
-    match &check.net {
-        None => execute(context, &target.container, &check.test).await,
-        Some(NetProbe::Tcp { port }) => {
+/// Sends one probe through the network. Returns its output, or as an error why it failed.
+async fn ask(context: &TaskContext, target: &ProbeTarget, probe: &NetProbe) -> Result<String, String> {
+    match probe {
+        NetProbe::Tcp { port } => {
             connect(context, target, *port).await?;
             Ok(String::new())
         }
-        Some(NetProbe::Http { port, path, status }) => {
+        NetProbe::Http { port, path, status } => {
             let stream = connect(context, target, *port).await?;
             let address = SocketAddr::new(target.address, *port);
             let said = get(stream, &request(address, path), status).await;
@@ -177,7 +182,13 @@ async fn get(
     }
 }
 
-async fn execute(context: &TaskContext, container: &str, test: &[String]) -> Result<String, String> {
+/// Runs the program of a probe. `None` if it takes longer than `limit`: all its processes are killed then.
+async fn execute(
+    context: &TaskContext,
+    container: &str,
+    test: &[String],
+    limit: Duration,
+) -> Option<Result<String, String>> {
     let words = test.get(1..).unwrap_or_default();
     let argv = match test.first().map(String::as_str) {
         Some("CMD-SHELL") => vec!["/bin/sh".to_owned(), "-c".into(), words.join(" ")],
@@ -187,9 +198,17 @@ async fn execute(context: &TaskContext, container: &str, test: &[String]) -> Res
         argv,
         ..ExecConfig::default()
     };
-    let session = context.runtime.exec(container, &config).map_err(chain)?;
-    let (code, said) = outcome(session).await;
-    if code == 0 { Ok(said) } else { Err(said) }
+    let session = match context.runtime.exec_probe(container, &config) {
+        Ok(session) => session,
+        Err(error) => return Some(Err(chain(error))),
+    };
+    let helper = session.pid();
+    let mut ended = std::pin::pin!(outcome(session));
+    let Ok((code, said)) = tokio::time::timeout(limit, &mut ended).await else {
+        context.runtime.kill_probe(container, helper?).await;
+        return None;
+    };
+    Some(if code == 0 { Ok(said) } else { Err(said) })
 }
 
 /// Waits for the end of a process. Returns its exit code and the beginning of its output. The rest of the output is

@@ -22,7 +22,8 @@ pub(super) struct IsolationFlags {
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
     /// Set a security option (repeatable): no-new-privileges[=true|false] forbids that set-user-ID programs and file capabilities grant
-    /// more rights; seccomp=unconfined|FILE sets the filter for system calls; systempaths=unconfined shows all of /proc and /sys
+    /// more rights; seccomp=unconfined|FILE sets the filter for system calls; apparmor=unconfined|PROFILE sets the AppArmor profile;
+    /// systempaths=unconfined shows all of /proc and /sys
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
     /// Give the container a device of its node (repeatable): a device file, or a device from the files in /etc/cdi, such as
@@ -51,7 +52,7 @@ pub(super) struct IsolationFlags {
     /// Show the container all cgroups of the host: host or private [default: private]
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAMESPACE")]
     cgroupns: String,
-    /// Create the cgroup of the container below this one [default: chosen by the host]
+    /// Create the cgroup of the container below this path or systemd slice [default: chosen by the host]
     #[arg(long, default_value = "", hide_default_value = true, value_name = "PATH")]
     cgroup_parent: String,
 }
@@ -106,11 +107,12 @@ fn security_opt(text: &str, options: &mut HostOptions, caller: &Caller<'_>) -> R
             options.seccomp = profile;
         }
         Some(("systempaths", "unconfined")) => options.unmasked = true,
-        // No container has a profile of AppArmor or a label of SELinux.
-        Some(("apparmor", "unconfined") | ("label", "disable")) => {}
-        Some(("apparmor" | "label", _)) => {
+        Some(("apparmor", profile)) => options.apparmor = profile.into(),
+        // No container has a label of SELinux.
+        Some(("label", "disable")) => {}
+        Some(("label", _)) => {
             return Err(Fail::new(format!(
-                "--security-opt {text}: rswarm supports neither AppArmor nor SELinux: leave this option out"
+                "--security-opt {text}: rswarm does not support SELinux: leave this option out"
             )));
         }
         _ => return Ok(Some(grammar::parse_security_opt(text)?)),

@@ -31,7 +31,7 @@ fn settings_that_rswarm_does_not_have_are_refused_by_name() {
         (json!({"UTSMode": "container:a"}), "UTSMode"),
         (json!({"MaskedPaths": ["/proc/cpuinfo"]}), "MaskedPaths"),
         (json!({"ReadonlyPaths": []}), "ReadonlyPaths"),
-        (json!({"SecurityOpt": ["apparmor=mine"]}), "apparmor=mine"),
+        (json!({"SecurityOpt": ["label=type:mine"]}), "label=type:mine"),
         (json!({"Tmpfs": {"/run": "size=50%"}}), "50%"),
         (json!({"StorageOpt": {"inodes": "1"}}), "inodes"),
         (json!({"LogConfig": {"Type": "paper"}}), "log driver paper"),
@@ -42,12 +42,8 @@ fn settings_that_rswarm_does_not_have_are_refused_by_name() {
     for (body, why) in [
         (json!({"Shell": ["/bin/bash"]}), "Shell"),
         (
-            json!({"NetworkingConfig": {"EndpointsConfig": {"a": {"DriverOpts": {"x": "y"}}}}}),
-            "DriverOpts",
-        ),
-        (
-            json!({"NetworkingConfig": {"EndpointsConfig": {"a": {"GwPriority": 1}}}}),
-            "GwPriority",
+            json!({"NetworkingConfig": {"EndpointsConfig": {"a": {"IPAMConfig": {"LinkLocalIPs": ["169.254.8.8"]}}}}}),
+            "LinkLocalIPs",
         ),
     ] {
         let error = container(&body, "").expect_err(why);
