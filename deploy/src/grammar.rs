@@ -281,6 +281,10 @@ pub fn parse_mount(text: &str) -> Result<Mount, String> {
                 let scope = model::spec::VolumeScope::parse(value).map_err(|why| format!("{text}: {why}"))?;
                 labels.insert(model::spec::VOLUME_SCOPE_LABEL.into(), scope.as_str().into());
             }
+            ("volume-size", MountKind::Volume { labels, .. }) => {
+                let size: model::Bytes = value.parse().map_err(|why| format!("{text}: {why}"))?;
+                labels.insert(model::spec::VOLUME_SIZE_LABEL.into(), size.0.to_string());
+            }
             ("volume-label", MountKind::Volume { labels, .. }) => {
                 let (k, v) = value.split_once('=').unwrap_or((value, ""));
                 labels.insert(k.into(), v.into());
@@ -454,6 +458,17 @@ pub fn parse_config(text: &str) -> Result<ConfigRef, String> {
 /// # Errors
 /// One sentence about the part that is wrong.
 pub fn parse_network(text: &str) -> Result<NetworkAttachment, String> {
+    parse_network_with(text, |key, _| Err(format!("there is no field {key}")))
+}
+
+/// Like [`parse_network`], but `other` gets the name and the value of each further field.
+///
+/// # Errors
+/// One sentence about the part that is wrong.
+pub fn parse_network_with(
+    text: &str,
+    mut other: impl FnMut(&str, &str) -> Result<(), String>,
+) -> Result<NetworkAttachment, String> {
     let mut network = NetworkAttachment {
         encrypted: false,
         network: NetworkId::NIL,
@@ -484,10 +499,23 @@ pub fn parse_network(text: &str) -> Result<NetworkAttachment, String> {
                         format!("{text}: {value} is not an IPv6 address: write ip=… for IPv4")
                     })?);
             }
-            other => return Err(format!("{text}: there is no field {other}")),
+            key => other(key, &value).map_err(|why| format!("{text}: {why}"))?,
         }
     }
     Ok(network)
+}
+
+/// Parses a driver option of a container in a network: `NAME=VALUE`.
+///
+/// # Errors
+/// One sentence about the form.
+pub fn parse_driver_option(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.trim().is_empty() => {
+            Ok((name.trim().to_owned(), value.trim().to_owned()))
+        }
+        Some(_) | None => Err(format!("the driver option {text} is not valid: write NAME=VALUE")),
+    }
 }
 
 /// Parses `NAME=SOFT[:HARD]`.

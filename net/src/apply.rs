@@ -611,7 +611,7 @@ fn removed_routes(steps: &[(OverlayPath, OverlayStep)]) -> impl Iterator<Item = 
     steps.iter().filter_map(|(_, step)| match step {
         OverlayStep::RemoveRoute(address) => Some(*address),
         OverlayStep::RemoveDevice
-        | OverlayStep::AddDevice(_)
+        | OverlayStep::AddDevice(..)
         | OverlayStep::AddHost { .. }
         | OverlayStep::RemoveHost(..)
         | OverlayStep::AddRoute(..) => None,

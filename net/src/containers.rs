@@ -5,6 +5,7 @@
 
 mod inside;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -24,12 +25,15 @@ use crate::sys::netlink::Socket;
 use crate::sys::{link, nft, route};
 use crate::tables::{NAME_SERVER_PORT, NAME_SERVER_TABLE, name_server_rules};
 
+/// The interface of a container with all addresses that name no other one.
+const DEFAULT_INTERFACE: &str = "eth0";
+
 /// A container to attach to the dataplane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointConfig {
     /// The ID of the container.
     pub id: String,
-    /// The MAC address of the container's link; `None`: one that is computed from the ID.
+    /// The MAC address of the container's links; `None`: one that is computed from the ID.
     pub mac: Option<[u8; 6]>,
     /// The addresses of the container in its networks. For connections to addresses outside the cluster, the container
     /// uses its first address of each family that is not `internal`.
@@ -53,6 +57,29 @@ pub struct EndpointAddress {
     /// Whether the network is internal. Then the container cannot use `address` for connections to addresses outside
     /// the cluster.
     pub internal: bool,
+    /// The interface of the container that has the address.
+    pub interface: Interface,
+}
+
+/// An interface of a container. Each one has a link of its own to the dataplane.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Interface {
+    /// The name inside the container; `None`: `eth0`. The caller must check that it is a valid name for a file and an interface.
+    pub name: Option<String>,
+    /// Kernel settings of the interface: a folder below `/proc/sys/net` such as `ipv4/conf`, and a file of the interface there → its
+    /// value.
+    pub sysctls: BTreeMap<(String, String), String>,
+}
+
+impl Interface {
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(DEFAULT_INTERFACE)
+    }
+}
+
+/// The names of the interfaces that have these addresses.
+fn interfaces(addresses: &[EndpointAddress]) -> BTreeSet<&str> {
+    addresses.iter().map(|a| a.interface.name()).collect()
 }
 
 /// Returns the port for the sockets of the name server in the namespace of the calling thread. If the container needs port 53 for itself, a
@@ -134,45 +161,43 @@ impl Containers {
         is_new: bool,
     ) -> Result<dns::Sockets, NetError> {
         let namespace = File::open(path).map_err(failed_to("open the container's namespace"))?;
-        let name = link_name(&endpoint.id);
         let (outer, inner) = (
             mac(&endpoint.id, 1),
             endpoint.mac.unwrap_or_else(|| default_mac(&endpoint.id)),
         );
-        if is_new {
-            let (ends, mtu) = (("eth0", &namespace), self.settings.mtu.load(Ordering::Relaxed));
-            let mut made = link::create_veth(&mut self.links, &name, ends, (outer, inner), mtu);
-            if made
-                .as_ref()
-                .is_err_and(|e| e.raw_os_error() == Some(libc::EEXIST))
-            {
-                // The previous container of the task has ended, but something still holds its namespace for a moment.
-                link::delete(&mut self.links, &name)
-                    .map_err(failed_to(format!("remove the old link {name}")))?;
-                made = link::create_veth(&mut self.links, &name, ends, (outer, inner), mtu);
-            }
-            made.map_err(failed_to(format!("make the link {name}")))?;
-        }
-        let index = index_of(&mut self.links, &name)?;
-        link::set_up(&mut self.links, index).map_err(failed_to(format!("put the link {name} up")))?;
         let addresses = self.usable_addresses(endpoint);
-        for EndpointAddress { address, .. } in &addresses {
-            route::add_neighbour(&mut self.links, index, *address, inner).map_err(failed_to(format!(
-                "add the neighbour {address} to the link {name}"
-            )))?;
-            let to = (*address, Family::of(*address).bits());
-            route::add_route(&mut self.links, to, index, None).map_err(failed_to(format!(
-                "add a route to {address} over the link {name}"
-            )))?;
+        let mut names = interfaces(&addresses);
+        if is_new && names.is_empty() {
+            names.insert(DEFAULT_INTERFACE);
         }
-        // An existing container may be of an earlier version, and its networks may have new subnets. So everything but the link
-        // itself is set again.
-        let program = self.settings.egress_program.as_ref().filter(|_| is_new);
+        let mut created = Vec::new();
+        for interface in names {
+            let name = link_name(&endpoint.id, interface);
+            if is_new || self.find_link(&name)?.is_none() {
+                self.create_link(&name, (interface, &namespace), (outer, inner))?;
+                created.push(interface);
+            }
+            let index = index_of(&mut self.links, &name)?;
+            link::set_up(&mut self.links, index).map_err(failed_to(format!("put the link {name} up")))?;
+            for EndpointAddress { address, .. } in
+                addresses.iter().filter(|a| a.interface.name() == interface)
+            {
+                route::add_neighbour(&mut self.links, index, *address, inner).map_err(failed_to(format!(
+                    "add the neighbour {address} to the link {name}"
+                )))?;
+                let to = (*address, Family::of(*address).bits());
+                route::add_route(&mut self.links, to, index, None).map_err(failed_to(format!(
+                    "add a route to {address} over the link {name}"
+                )))?;
+            }
+        }
+        // An existing container may be of an earlier version, and its networks may have new subnets. So everything but the links
+        // themselves is set again.
         self.within(&namespace, || {
             if is_new {
                 inside::allow_low_ports_and_ping()?;
             }
-            inside::set_up(&addresses, outer, program)?;
+            inside::set_up(&addresses, outer, &created, self.settings.egress_program.as_ref())?;
             let port = name_server_port(is_new, endpoint.frees_dns_port)
                 .map_err(failed_to("leave port 53 to the container"))?;
             let mut sockets = dns::Sockets::open(port)
@@ -180,6 +205,56 @@ impl Containers {
             sockets.is_in_use = !is_new;
             Ok(sockets)
         })
+    }
+
+    /// The index of a link in the dataplane's namespace, if the link exists.
+    fn find_link(&mut self, name: &str) -> Result<Option<u32>, NetError> {
+        link::index(&mut self.links, name).map_err(failed_to(format!("look for the link {name}")))
+    }
+
+    /// Creates a link from the dataplane to an interface in the namespace of a container.
+    fn create_link(
+        &mut self,
+        name: &str,
+        end: (&str, &File),
+        macs: ([u8; 6], [u8; 6]),
+    ) -> Result<(), NetError> {
+        let mtu = self.settings.mtu.load(Ordering::Relaxed);
+        let mut made = link::create_veth(&mut self.links, name, end, macs, mtu);
+        if made
+            .as_ref()
+            .is_err_and(|e| e.raw_os_error() == Some(libc::EEXIST))
+        {
+            // The previous container of the task has ended, but something still holds its namespace for a moment.
+            link::delete(&mut self.links, name).map_err(failed_to(format!("remove the old link {name}")))?;
+            made = link::create_veth(&mut self.links, name, end, macs, mtu);
+        }
+        made.map_err(failed_to(format!(
+            "make the link {name} to the interface {} of the container",
+            end.0
+        )))
+    }
+
+    /// Takes from an attached container the addresses and interfaces that `former` has and `next` lacks. The interface `eth0` stays.
+    pub(crate) fn release(&mut self, former: &EndpointConfig, next: &EndpointConfig) -> Result<(), NetError> {
+        let needed = interfaces(&next.addresses);
+        for gone in self.usable_addresses(former) {
+            let (address, interface) = (gone.address, gone.interface.name());
+            if (next.addresses.iter()).any(|a| a.address == address && a.interface.name() == interface) {
+                continue;
+            }
+            let name = link_name(&former.id, interface);
+            if interface != DEFAULT_INTERFACE && !needed.contains(interface) {
+                link::delete(&mut self.links, &name).map_err(failed_to(format!("remove the link {name}")))?;
+            } else if let Some(index) = self.find_link(&name)? {
+                route::remove_route(&mut self.links, address, index)
+                    .map_err(failed_to(format!("remove the route to {address}")))?;
+                let namespace = File::open(self.folder.join(&former.id))
+                    .map_err(failed_to("open the container's namespace"))?;
+                self.within(&namespace, || inside::remove_address(&gone))?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs a closure in a container's namespace.
@@ -196,11 +271,11 @@ impl Containers {
         let namespace = File::open(path).map_err(failed_to("open the container's namespace"))?;
         let addresses = self.usable_addresses(endpoint);
         self.within(&namespace, || {
-            inside::set_up(&addresses, mac(&endpoint.id, 1), None)
+            inside::set_up(&addresses, mac(&endpoint.id, 1), &[], None)
         })
     }
 
-    /// Sets the MTU of both ends of an attached container's link.
+    /// Sets the MTU of both ends of an attached container's links.
     pub(crate) fn set_mtu(&mut self, id: &str, mtu: u32) -> Result<(), NetError> {
         let set = |links: &mut Socket, name: &str| {
             let index = index_of(links, name)?;
@@ -208,16 +283,23 @@ impl Containers {
         };
         let namespace =
             File::open(self.folder.join(id)).map_err(failed_to("open the container's namespace"))?;
-        set(&mut self.links, &link_name(id))?;
-        self.within(&namespace, || {
-            set(
-                &mut Socket::route().map_err(failed_to("open a netlink socket"))?,
-                "eth0",
-            )
-        })
+        for interface in self.within(&namespace, inside::list_interfaces)? {
+            let name = link_name(id, &interface);
+            // The container may have made interfaces of its own.
+            if self.find_link(&name)?.is_some() {
+                set(&mut self.links, &name)?;
+                self.within(&namespace, || {
+                    set(
+                        &mut Socket::route().map_err(failed_to("open a netlink socket"))?,
+                        &interface,
+                    )
+                })?;
+            }
+        }
+        Ok(())
     }
 
-    /// Makes `held` the namespace of a detached container again, if the container's link still leads there.
+    /// Makes `held` the namespace of a detached container again, if a link of the container still leads there.
     pub(crate) fn reclaim(&mut self, id: &str, held: &File) -> Result<(), NetError> {
         let path = self.folder.join(id);
         if namespace::exists(&path) {
@@ -229,18 +311,22 @@ impl Containers {
             };
             Ok(link::peer(links, index)?.map(|peer| (index, peer)))
         };
-        let outer =
-            ends(&mut self.links, &link_name(id)).map_err(failed_to("look for the container's link"))?;
-        let Some((outer, inner)) = outer else {
-            return Ok(());
-        };
-        self.within(held, || {
-            let found = Socket::route().and_then(|mut links| ends(&mut links, "eth0"));
-            if found.map_err(failed_to("look for the link eth0"))? == Some((inner, outer)) {
-                sys::keep_namespace(&path).map_err(failed_to("keep the container's namespace"))?;
+        for interface in self.within(held, inside::list_interfaces)? {
+            let outer = ends(&mut self.links, &link_name(id, &interface));
+            let Some((outer, inner)) = outer.map_err(failed_to("look for the container's link"))? else {
+                continue;
+            };
+            let found = self.within(held, || {
+                let found = Socket::route().and_then(|mut links| ends(&mut links, &interface));
+                found.map_err(failed_to(format!("look for the link {interface}")))
+            })?;
+            if found == Some((inner, outer)) {
+                return self.within(held, || {
+                    sys::keep_namespace(&path).map_err(failed_to("keep the container's namespace"))
+                });
             }
-            Ok(())
-        })
+        }
+        Ok(())
     }
 
     /// Removes the network namespace of a container. Succeeds if the namespace does not exist.
@@ -264,7 +350,16 @@ pub fn default_mac(id: &str) -> [u8; 6] {
     mac(id, 2)
 }
 
-/// The name of a container's link in the dataplane's namespace. The kernel allows 15 characters.
-fn link_name(id: &str) -> String {
-    format!("c{:013x}", stable_hash(id.bytes()) & 0xf_ffff_ffff_ffff)
+/// The name in the dataplane's namespace of the link to an interface of a container. The kernel allows 15 characters.
+fn link_name(id: &str, interface: &str) -> String {
+    // Running containers of earlier versions have a link to `eth0` that is named after their ID alone.
+    let suffix = if interface == DEFAULT_INTERFACE {
+        ""
+    } else {
+        interface
+    };
+    format!(
+        "c{:013x}",
+        stable_hash(id.bytes().chain(suffix.bytes())) & 0xf_ffff_ffff_ffff
+    )
 }

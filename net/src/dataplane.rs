@@ -103,6 +103,15 @@ impl Dataplane {
         Ok(path)
     }
 
+    /// Takes from an attached container the addresses and interfaces that `former` has and `next` lacks. Call [`Dataplane::attach`] next.
+    ///
+    /// # Errors
+    /// [`NetError`] with the step that failed.
+    pub async fn release(&self, former: EndpointConfig, next: EndpointConfig) -> Result<(), NetError> {
+        let release = move |containers: &mut Containers| containers.release(&former, &next);
+        self.containers.run(release).await
+    }
+
     /// Starts a process that answers the DNS queries of the attached containers until the next daemon attaches or detaches them. Call
     /// this before the daemon ends. The `main` function of the program must call `run_name_stand_in`.
     ///

@@ -52,7 +52,7 @@ mod wanted;
 
 pub use apply::Applied;
 pub use config::DataplaneConfig;
-pub use containers::{EndpointAddress, EndpointConfig, default_mac};
+pub use containers::{EndpointAddress, EndpointConfig, Interface, default_mac};
 pub use dataplane::Dataplane;
 pub use dns::stand_in::run_name_stand_in;
 pub use error::NetError;

@@ -4,7 +4,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// The UDP port of VXLAN (IANA).
+/// The UDP port of VXLAN (IANA). The wanted state can choose another one for the plain path.
 pub(crate) const VXLAN_PORT: u16 = 4789;
 /// The UDP port of WireGuard on every host. The packets of containers go from host to host only through this port and
 /// the VXLAN port.

@@ -64,6 +64,10 @@ pub struct Wanted {
     pub guarded: BTreeSet<u16>,
     /// The addresses of containers of this host to which programs of the host can connect.
     pub open_to_host: BTreeSet<IpAddr>,
+    /// The addresses in `endpoints` to which no other container can connect.
+    pub isolated: BTreeSet<IpAddr>,
+    /// The addresses in `endpoints` that stay the source of packets which leave the host.
+    pub unmasqueraded: BTreeSet<IpAddr>,
     /// The gateways of the networks of this host. They are IPv4 addresses of the host, at which its programs can listen.
     pub gateways: BTreeSet<IpAddr>,
     /// The names that containers can resolve.
@@ -137,6 +141,8 @@ pub(crate) fn backends_of(
 pub struct Overlay {
     /// The address at which other hosts reach this host. If the address is `None`, this host cannot reach other hosts.
     pub own: Option<Ipv4Addr>,
+    /// The UDP port of the plain networks on all hosts, if it is not the default one.
+    pub port: Option<u16>,
     /// The addresses at which the hosts of the cluster reach each other.
     pub hosts: BTreeSet<Ipv4Addr>,
     /// The public keys of the hosts that can encrypt.

@@ -278,7 +278,7 @@ impl Wireguard {
         match &mut self.backend {
             Backend::Kernel(_, None) | Backend::Userspace(None) => Ok((None, BTreeMap::new())),
             Backend::Kernel(_, Some(sockets)) => {
-                let own = link::vxlan_local(links, index)?;
+                let own = link::vxlan_local(links, index)?.map(|local| *local.ip());
                 let (secret, peers) = match sockets.devices.read(KERNEL_DEVICE) {
                     // Another program removed the device. The caller creates a new device.
                     Err(e) if matches!(e.raw_os_error(), Some(libc::ENODEV | libc::ENOENT)) => {

@@ -454,6 +454,7 @@ fn speaks_as_a_member(ip: fn(u8, u8) -> IpAddr, host_ip: fn(u8) -> IpAddr) {
     };
     let overlay = |host: u8, other: u8, last: u8| Overlay {
         own: Some(TestLan::address(host)),
+        port: None,
         hosts: (1..=2).map(TestLan::address).collect(),
         keys: BTreeMap::new(),
         remote: ([0, 1].into_iter())
@@ -509,6 +510,7 @@ fn speaks_as_a_member(ip: fn(u8, u8) -> IpAddr, host_ip: fn(u8) -> IpAddr) {
         address,
         subnets: subnets.iter().map(|n| subnet(ip(*n, 0))).collect(),
         internal,
+        interface: net::Interface::default(),
     };
     let grown = EndpointConfig {
         frees_dns_port: false,
@@ -816,23 +818,79 @@ fn udp_flows_follow_a_change_of_their_published_port() {
 }
 
 #[test]
+fn hosts_use_a_chosen_port_and_accept_only_each_other_there() {
+    let bed = Bed::new(3);
+    let all = [(1, 2, 1), (2, 3, 1)];
+    let a = bed.attach(1, "a", 2);
+    let b = bed.attach(2, "b", 3);
+    // The devices exist with the default port first.
+    for port in [None, Some(5789)] {
+        for host in 1..=2 {
+            let mut state = wanted(host, 2, &all);
+            state.overlay.port = port;
+            bed.apply(host, &state);
+        }
+    }
+    assert_eq!(
+        bed.runtime.block_on(bed.planes[0].repair()).unwrap().changed,
+        0,
+        "the port is read from the kernel"
+    );
+    let task = |last| Ipv4Addr::new(10, 7, 0, last);
+    let socket = inside(&a, || UdpSocket::bind(("0.0.0.0", 9)).unwrap()).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let send = |from: &Path, bytes: &[u8], to: (Ipv4Addr, u16)| {
+        inside(from, || {
+            UdpSocket::bind("0.0.0.0:0").unwrap().send_to(bytes, to).unwrap()
+        })
+        .unwrap();
+    };
+    send(&b, b"hello", (task(2), 9));
+    socket
+        .recv(&mut [0; 16])
+        .expect("the containers reach each other");
+    let packet = forged(
+        (TestLan::address(2), task(3)),
+        (TestLan::address(1), task(2)),
+        4095,
+    );
+    send(&bed.lan.namespace(2), &packet, (TestLan::address(1), 5789));
+    socket
+        .recv(&mut [0; 16])
+        .expect("the device listens at the chosen port");
+    socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    // The third host is not in the cluster.
+    for (host, port) in [(3, 5789), (2, 4789)] {
+        send(&bed.lan.namespace(host), &packet, (TestLan::address(1), port));
+        assert!(
+            socket.recv(&mut [0; 16]).is_err(),
+            "from host {host} to port {port}"
+        );
+    }
+    bed.end();
+}
+
+#[test]
 fn datagrams_of_containers_reach_no_port_for_the_traffic_between_hosts() {
     let bed = Bed::new(1);
     let a = bed.attach(1, "a", 2);
     // Without other hosts the ports are free, so the test can listen there.
     let mut alone = wanted(1, 1, &[(1, 2, 1)]);
-    alone.overlay = net::Overlay::default();
+    alone.overlay = net::Overlay {
+        port: Some(5789),
+        ..net::Overlay::default()
+    };
     bed.apply(1, &alone);
     for host in [TestLan::address(1).into(), bed.planes[0].host_address()] {
-        let listen = || [4789, 4790, 4791].map(|port| UdpSocket::bind((host, port)).unwrap());
-        let [vxlan, wireguard, ordinary] = inside(&bed.lan.namespace(1), listen).unwrap();
+        let listen = || [4789, 4790, 5789, 4791].map(|port| UdpSocket::bind((host, port)).unwrap());
+        let [vxlan, wireguard, chosen, ordinary] = inside(&bed.lan.namespace(1), listen).unwrap();
         let from = inside(&a, || UdpSocket::bind("0.0.0.0:0").unwrap()).unwrap();
-        for to in [&vxlan, &wireguard, &ordinary] {
+        for to in [&vxlan, &wireguard, &chosen, &ordinary] {
             from.send_to(b"hello", to.local_addr().unwrap()).unwrap();
         }
         ordinary.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         ordinary.recv(&mut [0; 8]).expect("an ordinary port is open");
-        for closed in [vxlan, wireguard] {
+        for closed in [vxlan, wireguard, chosen] {
             closed.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
             assert!(closed.recv(&mut [0; 8]).is_err(), "{:?}", closed.local_addr());
         }

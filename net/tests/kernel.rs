@@ -126,6 +126,7 @@ impl Bed {
                 address,
                 subnets: Vec::new(),
                 internal: false,
+                interface: net::Interface::default(),
             }],
             upstream,
         };
@@ -306,6 +307,7 @@ async fn connections_are_spread_evenly_over_any_number_of_backends() {
         address,
         subnets: Vec::new(),
         internal: false,
+        interface: net::Interface::default(),
     };
     let all = EndpointConfig {
         frees_dns_port: false,

@@ -120,6 +120,7 @@ impl Fabric {
                 address: ip(number),
                 subnets: vec![(ip(0), 16)],
                 internal: false,
+                interface: net::Interface::default(),
             }],
             upstream: Vec::new(),
         };
@@ -174,6 +175,7 @@ fn wanted(host: u8, services: u32) -> Wanted {
         published: [(ip(B), Protocol::Tcp, PORT)].into(),
         overlay: Overlay {
             own: Some(TestLan::address(host)),
+            port: None,
             hosts: (1..=3).map(TestLan::address).collect(),
             keys: BTreeMap::new(),
             remote: (places.iter())

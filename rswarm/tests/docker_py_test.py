@@ -1511,9 +1511,19 @@ class Networks(Case):
         self.refused(400, "10.0.0.0/99", self.docker.networks.create, self.name(), ipam=types.IPAMConfig(pool_configs=[pool]))
         self.refused(404, "network no-such not found", self.start, network="no-such")
         self.refused(404, "weave", self.docker.networks.create, self.name(), driver="weave")
-        closed = {"com.docker.network.bridge.enable_icc": "false"}
+        closed = {"com.docker.network.bridge.enable_icc": "perhaps"}
         self.refused(400, "enable_icc", self.docker.networks.create, self.name(), options=closed)
         self.refused(403, "pre-defined", self.docker.networks.get("bridge").remove)
+
+    def test_an_endpoint_has_a_priority_and_driver_options(self):
+        network, container = self.network(), self.start()
+        settings = {"GwPriority": 7, "DriverOpts": {"com.docker.network.endpoint.ifname": "lan0", "unknown": "kept"}}
+        url = self.api._url("/networks/{0}/connect", network.id)
+        self.api._raise_for_status(self.api._post_json(url, data={"Container": container.id, "EndpointConfig": settings}))
+        container.reload()
+        shown = container.attrs["NetworkSettings"]["Networks"][network.name]
+        self.assertEqual({key: shown[key] for key in settings}, settings)
+        self.assertRegex(container.exec_run(["busybox", "ip", "route"]).output.decode(), f"default .* dev lan0 .*src {shown['IPAddress']} ")
 
     def test_a_network_chooses_the_host_address_of_its_ports(self):
         network = self.network(options={"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"})
@@ -2185,7 +2195,7 @@ class Swarm(Case):
         self.refused(409, "not locked", swarm.unlock, swarm.get_unlock_key())
 
     def test_settings_that_a_swarm_does_not_have_are_refused(self):
-        self.refused(400, "DataPathPort", self.init, data_path_port=5789)
+        self.refused(400, "data path port 4790", self.init, data_path_port=4790)
         self.refused(400, "Labels", self.init, labels={"l": "1"})
 
     def test_a_spec_that_is_sent_back_keeps_managers_locked(self):

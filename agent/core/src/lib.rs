@@ -18,6 +18,7 @@ pub mod readiness;
 pub mod step;
 
 // Containers that belong to no service.
+pub mod endpoint_options;
 pub mod host_addresses;
 pub mod host_network;
 pub mod single;

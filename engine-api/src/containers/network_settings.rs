@@ -80,7 +80,8 @@ fn shown(
         &container.id
     };
     json!({
-        "IPAMConfig": addresses, "Links": null, "Aliases": aliases, "MacAddress": endpoint.mac, "DriverOpts": null, "GwPriority": 0,
+        "IPAMConfig": addresses, "Links": null, "Aliases": aliases, "MacAddress": endpoint.mac,
+        "DriverOpts": Some(&endpoint.driver_options).filter(|options| !options.is_empty()), "GwPriority": endpoint.gw_priority,
         "NetworkID": endpoint.network, "EndpointID": id, "Gateway": endpoint.gateway, "IPAddress": endpoint.address,
         "IPPrefixLen": endpoint.prefix, "IPv6Gateway": endpoint.gateway6, "GlobalIPv6Address": endpoint.address6,
         "GlobalIPv6PrefixLen": endpoint.prefix6, "DNSNames": names,

@@ -178,7 +178,8 @@ impl From<EndpointError> for Refusal {
             EndpointError::Taken { .. }
             | EndpointError::AddressTaken { .. }
             | EndpointError::InUse { .. }
-            | EndpointError::Listens { .. } => RefusalKind::AlreadyExists,
+            | EndpointError::Listens { .. }
+            | EndpointError::DataPath { .. } => RefusalKind::AlreadyExists,
             EndpointError::NeedsVip { .. }
             | EndpointError::Fixed { .. }
             | EndpointError::AddressOutside { .. }

@@ -15,9 +15,9 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use model::object::{
     Cluster, Config, Key, Network, Node, NodeRole, NodeVolumes, Object, Secret, Service, SlotKey, Task,
-    Volume, VolumeContent,
+    Volume, VolumeContent, VolumeRole,
 };
-use model::{ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp, VolumeId};
+use model::{Bytes, ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp, VolumeId};
 use sha2::{Digest, Sha256};
 
 use crate::txn::Answer;
@@ -50,6 +50,8 @@ pub struct State {
     with_affinity: OrdSet<ServiceId>,
     /// The volumes that nodes report.
     files: OrdSet<(VolumeId, NodeId)>,
+    /// The volumes that reserve space or that their homes must adopt, by their homes.
+    by_home: OrdSet<(NodeId, VolumeId)>,
     dependencies: dependencies::DependencyIndex,
     loads: node_loads::NodeLoads,
     // The value is the holder: within one entry the next holder may be written before the last one releases the
@@ -75,8 +77,28 @@ fn name_key(kind: Kind, name: &str) -> NameKey {
 
 /// The id of the volume with this name. Two transactions that create the same volume thus write the same object, and
 /// one of them is refused.
+///
+/// The id is a hash of the name without its last digits, followed by these digits. So the volumes of the slots of a
+/// service are neighbours in the state, and an entry that creates them copies few leaves of the map.
 pub fn volume_id(name: &str) -> VolumeId {
-    VolumeId(u128::from_be_bytes(name_key(Kind::Volume, name).1))
+    /// Most digits that fit into 32 bits behind a leading 1, which tells `07` from `7`.
+    const DIGITS_MAX: usize = 9;
+    let digits = name.bytes().rev().take(DIGITS_MAX).take_while(u8::is_ascii_digit);
+    let (stem, digits) = name.split_at(name.len() - digits.count());
+    let number = digits
+        .bytes()
+        .fold(1, |number, digit| number * 10 + u128::from(digit - b'0'));
+    VolumeId(u128::from_be_bytes(name_key(Kind::Volume, stem).1) << 32 | number)
+}
+
+/// The entry of a volume in the index of homes. Most volumes have none, so that placing a task does not write the index.
+fn home_entry(volume: &Volume) -> Option<(NodeId, VolumeId)> {
+    Some((
+        volume
+            .home
+            .filter(|_| volume.size.0 > 0 || volume.role == VolumeRole::Adopt)?,
+        volume.id,
+    ))
 }
 
 /// Maximum number of requests whose answers are stored: far more than can be in progress during an election.
@@ -167,6 +189,10 @@ impl State {
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref()
     }
+    /// The UDP port that the cluster chose for its plain networks; `None`: the default one.
+    pub fn data_path_port(&self) -> Option<u16> {
+        self.cluster.as_ref()?.data_path_port
+    }
     /// The level (format version) with which the cluster writes its log.
     pub fn level(&self) -> Level {
         self.cluster.as_ref().map(|c| c.level).unwrap_or_default()
@@ -241,7 +267,29 @@ impl State {
     }
     /// The volume with this name.
     pub fn volume(&self, name: &str) -> Option<&Arc<Volume>> {
-        self.volumes.get(&volume_id(name))
+        self.volume_by_id(volume_id(name))
+    }
+    /// The volume with this id.
+    pub(crate) fn volume_by_id(&self, id: VolumeId) -> Option<&Arc<Volume>> {
+        self.volumes.get(&id)
+    }
+    /// The space that volumes reserve on a node.
+    pub(crate) fn reserved_disk(&self, node: NodeId) -> Bytes {
+        Bytes(
+            self.indexed_volumes(node)
+                .fold(0, |sum, volume| sum.saturating_add(volume.size.0)),
+        )
+    }
+    /// The volumes whose files a node has to adopt: it is their home, but no task has told it so.
+    pub fn adopted_volumes(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        self.indexed_volumes(node)
+            .filter(|volume| volume.role == VolumeRole::Adopt)
+    }
+    fn indexed_volumes(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        let ids = self
+            .by_home
+            .range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
+        ids.filter_map(|(_, id)| self.volumes.get(id))
     }
     /// All volumes.
     pub fn volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
@@ -462,8 +510,17 @@ impl State {
                 self.configs.insert(o.id, o);
             }
             Object::Volume(o) => {
-                self.volumes.insert(o.id, o);
+                let entry = home_entry(&o);
+                let old = self.volumes.insert(o.id, o);
+                self.unindex_home(old);
+                self.by_home.extend(entry);
             }
+        }
+    }
+
+    fn unindex_home(&mut self, old: Option<Arc<Volume>>) {
+        if let Some(key) = old.and_then(|old| home_entry(&old)) {
+            self.by_home.remove(&key);
         }
     }
 
@@ -561,7 +618,8 @@ impl State {
                 self.configs.remove(&id);
             }
             Key::Volume(id) => {
-                self.volumes.remove(&id);
+                let old = self.volumes.remove(&id);
+                self.unindex_home(old);
             }
         }
     }

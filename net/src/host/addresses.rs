@@ -168,6 +168,7 @@ mod tests {
                     address,
                     subnets: Vec::new(),
                     internal: false,
+                    interface: crate::Interface::default(),
                 }],
                 upstream: Vec::new(),
             };

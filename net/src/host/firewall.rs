@@ -233,6 +233,7 @@ mod tests {
                 address,
                 subnets: vec![],
                 internal: false,
+                interface: crate::Interface::default(),
             }],
             upstream: vec![],
         };

@@ -97,8 +97,10 @@ fn read_device(
     let hosts = complete.unwrap_or_default().into_iter();
     match wireguard {
         None => {
-            state.own =
+            let local =
                 link::vxlan_local(links, index).map_err(failed_to(format!("read the link {device}")))?;
+            state.own = local.map(|local| *local.ip());
+            state.port = local.map(|local| local.port()).filter(|port| *port != VXLAN_PORT);
             state.hosts = hosts.map(|host| (host, None)).collect();
         }
         Some(wireguard) => {
@@ -152,7 +154,7 @@ impl StepTaker<'_> {
     pub(crate) fn take(&mut self, path: OverlayPath, step: OverlayStep) -> Result<(), NetError> {
         match step {
             OverlayStep::RemoveDevice => self.remove_device(path),
-            OverlayStep::AddDevice(own) => self.add_device(path, own),
+            OverlayStep::AddDevice(own, port) => self.add_device(path, own, port),
             OverlayStep::AddHost { host, key, old } => {
                 let Device { index, families } = self.device(path)?;
                 match (path, key) {
@@ -260,7 +262,7 @@ impl StepTaker<'_> {
         }
     }
 
-    fn add_device(&mut self, path: OverlayPath, own: Ipv4Addr) -> Result<(), NetError> {
+    fn add_device(&mut self, path: OverlayPath, own: Ipv4Addr, port: Option<u16>) -> Result<(), NetError> {
         // An earlier attempt may have left an incomplete device.
         self.remove_device(path)?;
         let underlay = mtu::of_underlay(underlay_mtu(self.host_links, own)?);
@@ -276,10 +278,12 @@ impl StepTaker<'_> {
                     mtu,
                     vni: path.vni(),
                     local: own,
-                    port: VXLAN_PORT,
+                    port: port.unwrap_or(VXLAN_PORT),
                 };
-                link::create_vxlan(self.host_links, &vxlan)
-                    .map_err(failed_to(format!("make the link {device} for {own}")))?;
+                link::create_vxlan(self.host_links, &vxlan).map_err(failed_to(format!(
+                    "make the link {device} for {own} on UDP port {}",
+                    vxlan.port
+                )))?;
             }
             OverlayPath::Encrypted => {
                 let cannot = || failed_to("encrypt networks")(io::ErrorKind::Unsupported.into());

@@ -26,6 +26,8 @@ pub(crate) struct OverlayState {
 pub(crate) struct DeviceState {
     /// The address of this host. `None` means that the device does not exist.
     pub(crate) own: Option<Ipv4Addr>,
+    /// The UDP port of the device, if it is not the default one. Only the plain device has a choice.
+    pub(crate) port: Option<u16>,
     /// The other hosts. On the encrypted path each has a public key.
     pub(crate) hosts: BTreeMap<Ipv4Addr, Option<Key>>,
     /// The addresses of remote containers, each with its host.
@@ -37,8 +39,8 @@ pub(crate) struct DeviceState {
 pub(crate) enum OverlayStep {
     /// Removes the device with all its hosts and routes.
     RemoveDevice,
-    /// Adds the device for this address of the host.
-    AddDevice(Ipv4Addr),
+    /// Adds the device for this address of the host, with its port if that is not the default one.
+    AddDevice(Ipv4Addr, Option<u16>),
     AddHost {
         host: Ipv4Addr,
         key: Option<Key>,
@@ -64,6 +66,7 @@ pub(crate) fn wanted_state(
     let is_other = |host: &Ipv4Addr| overlay.own.is_some_and(|own| own != *host);
     let device = |hosts: BTreeMap<Ipv4Addr, Option<Key>>, encrypted: bool| DeviceState {
         own: overlay.own.filter(|_| !hosts.is_empty()),
+        port: overlay.port.filter(|_| !hosts.is_empty() && !encrypted),
         routes: (overlay.remote.iter())
             .filter(|(_, remote)| remote.encrypted == encrypted)
             .map(|(address, remote)| (*address, remote.host))
@@ -115,11 +118,11 @@ fn device_steps(wanted: &DeviceState, found: &DeviceState) -> (Vec<OverlayStep>,
     let (mut before, mut after) = (Vec::new(), Vec::new());
     let none = DeviceState::default();
     let mut current = found;
-    if wanted.own != found.own {
+    if (wanted.own, wanted.port) != (found.own, found.port) {
         if found.own.is_some() {
             before.push(OverlayStep::RemoveDevice);
         }
-        before.extend(wanted.own.map(OverlayStep::AddDevice));
+        before.extend(wanted.own.map(|own| OverlayStep::AddDevice(own, wanted.port)));
         current = &none;
     }
     for (host, key) in &wanted.hosts {
@@ -170,7 +173,7 @@ impl DeviceState {
     fn record(&mut self, step: OverlayStep) {
         match step {
             OverlayStep::RemoveDevice => *self = Self::default(),
-            OverlayStep::AddDevice(own) => self.own = Some(own),
+            OverlayStep::AddDevice(own, port) => (self.own, self.port) = (Some(own), port),
             OverlayStep::AddHost { host, key, .. } => drop(self.hosts.insert(host, key)),
             OverlayStep::RemoveHost(host, _) => drop(self.hosts.remove(&host)),
             OverlayStep::AddRoute(address, host) => drop(self.routes.insert(address, host)),
@@ -206,6 +209,7 @@ mod tests {
         };
         Overlay {
             own,
+            port: None,
             hosts: hosts.iter().copied().collect(),
             keys: BTreeMap::new(),
             remote: remote.iter().map(container).collect(),
@@ -245,7 +249,7 @@ mod tests {
                     &[(2, TWO), (3, TWO), (9, THREE), (77, TWO)],
                 ),
                 &[
-                    OverlayStep::AddDevice(OWN),
+                    OverlayStep::AddDevice(OWN, None),
                     add(TWO),
                     OverlayStep::AddRoute(task(2), TWO),
                     OverlayStep::AddRoute(task(3), TWO),
@@ -265,7 +269,7 @@ mod tests {
                 overlay(Some(THREE), &all, &[(2, THREE), (4, TWO)]),
                 &[
                     OverlayStep::RemoveDevice,
-                    OverlayStep::AddDevice(THREE),
+                    OverlayStep::AddDevice(THREE, None),
                     add(OWN),
                     add(TWO),
                     OverlayStep::AddRoute(task(4), TWO),
@@ -349,7 +353,7 @@ mod tests {
             (
                 &[(OWN, 1), (TWO, 2), (Ipv4Addr::new(10, 0, 0, 9), 9)],
                 &[
-                    OverlayStep::AddDevice(OWN),
+                    OverlayStep::AddDevice(OWN, None),
                     key(TWO, 2, None),
                     OverlayStep::AddRoute(task(102), TWO),
                 ],

@@ -176,7 +176,7 @@ fn run_round(
         let mtu = u16::try_from(mtu::ETHERNET).unwrap_or(u16::MAX);
         for host in hosts {
             // If the host's firewall drops the message, TCP finds the size by itself for each connection.
-            let _ = path_mtu.report(own, host, mtu);
+            let _ = path_mtu.report(*own.ip(), host, mtu);
         }
     }
     let probe = |(host, encrypted, size)| Probe {

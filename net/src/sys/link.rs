@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd;
 
 use super::netlink::{ACK, CREATE, DUMP, EXCL, Message, REQUEST, Socket, find};
@@ -140,12 +140,15 @@ pub(crate) fn set_mtu(socket: &mut Socket, index: u32, mtu: u32) -> io::Result<(
     socket.request(m)
 }
 
-/// The source address of a VXLAN device's outer packets.
-pub(crate) fn vxlan_local(socket: &mut Socket, index: u32) -> io::Result<Option<Ipv4Addr>> {
+/// The address and the port at which a VXLAN device receives its outer packets.
+pub(crate) fn vxlan_local(socket: &mut Socket, index: u32) -> io::Result<Option<SocketAddrV4>> {
     let all = attributes_of(socket, index)?;
     let data = find(&all, libc::IFLA_LINKINFO).and_then(|info| find(&info, libc::IFLA_INFO_DATA));
-    let local = data.and_then(|data| find(&data, IFLA_VXLAN_LOCAL));
-    Ok(local.and_then(|octets| Some(<[u8; 4]>::try_from(octets).ok()?.into())))
+    Ok(data.and_then(|data| {
+        let address = <[u8; 4]>::try_from(find(&data, IFLA_VXLAN_LOCAL)?).ok()?;
+        let port = u16::from_be_bytes(find(&data, IFLA_VXLAN_PORT)?.try_into().ok()?);
+        Some(SocketAddrV4::new(address.into(), port))
+    }))
 }
 
 /// The attributes of an interface; empty if the interface does not exist.
@@ -156,6 +159,16 @@ fn attributes_of(socket: &mut Socket, index: u32) -> io::Result<Vec<u8>> {
         (of == index).then(|| body.get(HEADER..).unwrap_or_default().to_vec())
     };
     Ok(socket.dump(request)?.iter().find_map(read).unwrap_or_default())
+}
+
+/// The names of all interfaces.
+pub(crate) fn names(socket: &mut Socket) -> io::Result<Vec<String>> {
+    let request = Message::new(libc::RTM_GETLINK, REQUEST | DUMP, &header(0, false));
+    let read = |body: &Vec<u8>| {
+        let name = String::from_utf8(find(body.get(HEADER..)?, libc::IFLA_IFNAME)?).ok()?;
+        Some(name.trim_end_matches('\0').to_owned())
+    };
+    Ok(socket.dump(request)?.iter().filter_map(read).collect())
 }
 
 /// The index of the other end of a veth pair, in the namespace of that end.

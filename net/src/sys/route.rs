@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 
 use super::link;
-use super::netlink::{ACK, CREATE, DUMP, Message, REPLACE, REQUEST, Socket, find};
+use super::netlink::{ACK, CREATE, DUMP, EXCL, Message, REPLACE, REQUEST, Socket, find};
 use crate::family::{Family, octets};
 
 /// Bytes of the fixed headers: `ifaddrmsg`, `rtmsg` and `ndmsg`.
@@ -131,11 +131,21 @@ pub(crate) fn add_route<A: Into<IpAddr>>(
 /// Adds a route as [`add_route`] does. Packets without a source address get `source`.
 pub(crate) fn add_route_from<A: Into<IpAddr>>(
     socket: &mut Socket,
-    (to, prefix): (A, u8),
+    to: (A, u8),
     index: u32,
     gateway: Option<A>,
     source: Option<A>,
 ) -> io::Result<()> {
+    socket.request(route_from(to, index, gateway, source))
+}
+
+/// The message of [`add_route_from`].
+fn route_from<A: Into<IpAddr>>(
+    (to, prefix): (A, u8),
+    index: u32,
+    gateway: Option<A>,
+    source: Option<A>,
+) -> Message {
     /// Accept the gateway although no route leads to it (linux/rtnetlink.h). An IPv6 gateway is link-local and needs no such
     /// flag.
     const RTNH_F_ONLINK: u32 = 4;
@@ -162,7 +172,60 @@ pub(crate) fn add_route_from<A: Into<IpAddr>>(
         m.put(libc::RTA_PREFSRC, &octets(source.into()));
     }
     m.ne32(libc::RTA_OIF, index);
-    socket.request(m)
+    m
+}
+
+/// Gives the packets from `source` a default route of their own in `table`, over an interface and a gateway. All routes of the main table
+/// except its default route still come first. If the route exists already, this succeeds.
+pub(crate) fn add_default_route_of(
+    socket: &mut Socket,
+    source: IpAddr,
+    table: u32,
+    (index, gateway): (u32, IpAddr),
+) -> io::Result<()> {
+    /// Attributes and the action of rules (linux/fib_rules.h).
+    const FRA_SRC: u16 = 2;
+    const FRA_PRIORITY: u16 = 6;
+    const FRA_SUPPRESS_PREFIXLEN: u16 = 14;
+    const FRA_TABLE: u16 = 15;
+    const FR_ACT_TO_TBL: u8 = 1;
+    /// The last two places before the rule of the main table, so that the rules of a VPN in the container come first.
+    const PRIORITIES: [u32; 2] = [32_764, 32_765];
+    let family = Family::of(source);
+    let mut route = route_from((family.unspecified(), 0), index, Some(gateway), None);
+    route.ne32(libc::RTA_TABLE, table);
+    socket.request(route)?;
+    let rule = |priority: u32, table: u32| {
+        // struct fib_rule_hdr: family, dst_len, src_len, tos, table, two unused bytes, action, flags.
+        let fixed = [
+            family.number(),
+            0,
+            family.bits(),
+            0,
+            0,
+            0,
+            0,
+            FR_ACT_TO_TBL,
+            0,
+            0,
+            0,
+            0,
+        ];
+        let mut m = Message::new(libc::RTM_NEWRULE, REQUEST | ACK | CREATE | EXCL, &fixed);
+        m.put(FRA_SRC, &octets(source))
+            .ne32(FRA_PRIORITY, priority)
+            .ne32(FRA_TABLE, table);
+        m
+    };
+    let mut main = rule(PRIORITIES[0], libc::RT_TABLE_MAIN.into());
+    main.ne32(FRA_SUPPRESS_PREFIXLEN, 0);
+    for rule in [main, rule(PRIORITIES[1], table)] {
+        match socket.request(rule) {
+            Err(e) if e.raw_os_error() == Some(libc::EEXIST) => {}
+            added => added?,
+        }
+    }
+    Ok(())
 }
 
 /// Removes the route to an address over an interface. If there is none, this succeeds.

@@ -9,11 +9,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::TABLE;
 use super::expressions::{
     Refusal, TCP, UDP, after_address, comes_from, comes_over, destination, destination_port, filter_hook,
-    has_protocol, interface_name, is, is_established, is_for_udp_port, is_in, is_not, is_not_in, leaves_by,
-    load, look_up, mark, meta, nat_hook, protocol, refuse, reset, source,
+    has_protocol, interface_name, is, is_established, is_for_udp_port, is_for_udp_port_in, is_in, is_not,
+    is_not_in, leaves_by, load, look_up, mark, meta, nat_hook, protocol, refuse, reset, source,
 };
 use super::sets::{
-    self, ENDPOINTS, FACE, INTERNAL, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SUBNETS, VIPS,
+    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES,
+    SUBNETS, UNMASQUERADED, VIPS,
 };
 use super::slots::{SINGLE_MAX, SLOTS_MAX};
 use crate::family::{Family, octets};
@@ -318,10 +319,13 @@ fn rewrite_sources(b: &mut Batch, family: Family, uplink: &str, addresses: Datap
             Expression::SourceNat { family, address: R1 },
         ],
     );
-    b.rule(
-        SOURCE,
-        &[&leaves_by(uplink)[..], &[Expression::Masquerade]].concat(),
-    );
+    // The host replaces the dataplane's address by its own, and leaves all other addresses unchanged.
+    let masquerade = [
+        source(family, W0),
+        is_not_in(UNMASQUERADED, W0),
+        Expression::Masquerade,
+    ];
+    b.rule(SOURCE, &[&leaves_by(uplink)[..], &masquerade].concat());
 }
 
 /// Adds the rules that decide which packets of containers are forwarded. The order of the rules matters.
@@ -546,10 +550,14 @@ fn filter_way_out(b: &mut Batch, family: Family, uplink: &str, host: IpAddr) {
         .concat(),
     );
     // Containers cannot pretend to be hosts. These rules stand before each rule that accepts a destination.
-    for port in [VXLAN_PORT, WIREGUARD_PORT] {
+    for is_for_hosts in [
+        is_for_udp_port(VXLAN_PORT),
+        is_for_udp_port(WIREGUARD_PORT),
+        is_for_udp_port_in(CHOSEN_PORT),
+    ] {
         b.rule(
             FORWARDED,
-            &[&leaves[..], &is_for_udp_port(port), &[Expression::Drop]].concat(),
+            &[&leaves[..], &is_for_hosts, &[Expression::Drop]].concat(),
         );
     }
     // Packets from other hosts do not leave here, and do not reach this host.

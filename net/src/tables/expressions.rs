@@ -135,6 +135,12 @@ pub(super) fn is_for_udp_port(port: u16) -> [Expression; 4] {
     ]
 }
 
+/// The rule continues only if the packet is for a UDP port in the set.
+pub(super) fn is_for_udp_port_in(set: &str) -> [Expression; 4] {
+    let [protocol, is_udp] = has_protocol(UDP);
+    [protocol, is_udp, destination_port(W0), is_in(set, W0)]
+}
+
 /// The rule continues only if the packet comes from an interface.
 pub(super) fn comes_from(interface: &str) -> [Expression; 2] {
     [

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::expressions::{
     BEFORE_TRACKING, Refusal, TCP, after_address, comes_from, destination, destination_port, filter_hook,
-    has_protocol, interface_name, is, is_for_udp_port, is_in, is_not, is_not_in, leaves_by, load, look_up,
-    meta, nat_hook, protocol, redirect_to, refuse, source,
+    has_protocol, interface_name, is, is_for_udp_port, is_for_udp_port_in, is_in, is_not, is_not_in,
+    leaves_by, load, look_up, meta, nat_hook, protocol, redirect_to, refuse, source,
 };
-use super::sets::{self, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS};
+use super::sets::{self, CHOSEN_PORT, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS};
 use crate::family::{Family, octets};
 use crate::overlay_path::{OverlayPath, VXLAN_PORT, WIREGUARD_PORT};
 use crate::sys::nft::{Batch, Expression, R1, W0, W1};
@@ -81,6 +81,13 @@ pub(crate) fn host_rules(table: &str, uplink: &str, dataplane: IpAddr) -> Batch 
         b.rule(chain, &[&is_for_host[..], &published, &redirect].concat());
         b.rule(chain, &[&is_for_host[..], &bound, &redirect].concat());
     }
+    rewrite_sources(&mut b, uplink, dataplane);
+    b
+}
+
+/// Adds the rules that rewrite source addresses to which the receiver could not send answers.
+fn rewrite_sources(b: &mut Batch, uplink: &str, dataplane: IpAddr) {
+    let family = Family::of(dataplane);
     if family == Family::V4 {
         // A packet from 127.0.0.0/8 needs another source, or its answer does not come back.
         let from_loopback = [
@@ -104,7 +111,16 @@ pub(crate) fn host_rules(table: &str, uplink: &str, dataplane: IpAddr) -> Batch 
             Expression::Masquerade,
         ],
     );
-    b
+    // A container that keeps its own source address asked for such a port. The answers must pass the host too.
+    b.rule(
+        SOURCE,
+        &[
+            &comes_from(uplink)[..],
+            &leaves_by(uplink),
+            &[Expression::Masquerade],
+        ]
+        .concat(),
+    );
 }
 
 /// Adds the rules for packets whose connections the kernel does not track yet.
@@ -117,25 +133,13 @@ fn filter_early(b: &mut Batch, uplink: &str, dataplane: IpAddr) {
     b.base_chain(SENT, &filter_hook(libc::NF_INET_LOCAL_OUT, BEFORE_TRACKING));
     // Hosts reach each other over IPv4.
     if family == Family::V4 {
-        // Other programs of this machine may use the same port with other VNIs.
-        let [_, vni @ ..] = OverlayPath::Plain.vni().to_be_bytes();
-        let from_strangers = [
-            // The VNI follows the UDP header and four bytes.
-            Expression::Payload {
-                base: libc::NFT_PAYLOAD_TRANSPORT_HEADER,
-                offset: 12,
-                len: 3,
-                to: W0,
-            },
-            is(W0, &vni),
-            source(family, W0),
-            is_not_in(HOST_PEERS, W0),
-            Expression::Drop,
-        ];
-        b.rule(
-            RECEIVED,
-            &[&is_for_udp_port(VXLAN_PORT)[..], &from_strangers].concat(),
-        );
+        let from_strangers = [source(family, W0), is_not_in(HOST_PEERS, W0), Expression::Drop];
+        for is_for_port in [is_for_udp_port(VXLAN_PORT), is_for_udp_port_in(CHOSEN_PORT)] {
+            b.rule(
+                RECEIVED,
+                &[&is_for_port[..], &has_plain_vni(), &from_strangers].concat(),
+            );
+        }
     }
     // Only published ports lead to the dataplane. At its own address they would also be open if they are published on another
     // address only.
@@ -152,12 +156,33 @@ fn filter_early(b: &mut Batch, uplink: &str, dataplane: IpAddr) {
     refuse_guarded_ports(b, uplink, family);
     if family == Family::V4 {
         for chain in [RECEIVED, SENT] {
+            let untracked = [Expression::NotTracked, Expression::Accept];
             for port in [VXLAN_PORT, WIREGUARD_PORT] {
-                let untracked = [Expression::NotTracked, Expression::Accept];
                 b.rule(chain, &[&is_for_udp_port(port)[..], &untracked].concat());
             }
+            // The kernel may also give a chosen port to outgoing connections, whose answers must be tracked.
+            b.rule(
+                chain,
+                &[&is_for_udp_port_in(CHOSEN_PORT)[..], &has_plain_vni(), &untracked].concat(),
+            );
         }
     }
+}
+
+/// The rule continues only if a VXLAN packet belongs to the plain path. Other programs of this machine may use the same port with other
+/// VNIs.
+fn has_plain_vni() -> [Expression; 2] {
+    let [_, vni @ ..] = OverlayPath::Plain.vni().to_be_bytes();
+    [
+        // The VNI follows the UDP header and four bytes.
+        Expression::Payload {
+            base: libc::NFT_PAYLOAD_TRANSPORT_HEADER,
+            offset: 12,
+            len: 3,
+            to: W0,
+        },
+        is(W0, &vni),
+    ]
 }
 
 /// Adds the rules that refuse connections of containers to ports that only hosts may use, on this host and on other

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::sets::{
-    ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS, INTERNAL,
-    MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements, VIPS, address_of,
-    host_sets, port_key, port_of, port_word, ranges, word,
+    CHOSEN_PORT, ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS,
+    INTERNAL, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements,
+    UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of, port_word, ranges, word,
 };
 use super::slots;
 use crate::family::{Family, octets};
@@ -36,7 +36,12 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
     for (address, endpoint) in &wanted.endpoints {
         let (family, key) = (Family::of(*address), octets(*address));
         let network = endpoint.network.to_ne_bytes();
-        put((family, MEMBERS), [&network[..], &key].concat(), None);
+        if !wanted.isolated.contains(address) {
+            put((family, MEMBERS), [&network[..], &key].concat(), None);
+        }
+        if wanted.unmasqueraded.contains(address) {
+            put((family, UNMASQUERADED), key.clone(), None);
+        }
         put((family, SELVES), [&key[..], &key].concat(), None);
         if endpoint.internal {
             put((family, INTERNAL), key.clone(), None);
@@ -68,10 +73,23 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
             put((Family::of(end), SUBNETS), octets(end), Some(Vec::new()));
         }
     }
+    if let Some(port) = wanted.overlay.port {
+        for family in Family::ALL {
+            put((*family, CHOSEN_PORT), port_word(port).to_vec(), None);
+        }
+    }
     if let Some(own) = wanted.overlay.own {
         let key = octets(Family::V4.unspecified());
         put((Family::V4, FACE), key, Some(own.octets().to_vec()));
     }
+    put_ports(wanted, now, put);
+    all
+}
+
+/// Gives `put` the elements for the published ports that the kernel balances.
+fn put_ports(wanted: &Wanted, now: &Elements, mut put: impl FnMut(Set, Vec<u8>, Option<Vec<u8>>)) {
+    let empty = BTreeMap::new();
+    let current = |set: Set| now.get(&set).unwrap_or(&empty);
     let ports = wanted.ports.iter();
     for ((protocol, port), backends) in
         ports.filter(|((protocol, port), _)| !wanted.is_proxied(*protocol, *port))
@@ -90,7 +108,6 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
             }
         }
     }
-    all
 }
 
 /// Assigns backends to the slots of a virtual address or a published port. Returns the key and the value for each slot.
@@ -139,6 +156,9 @@ pub(crate) fn wanted_host_elements(
     }
     for host in hosts {
         put((Family::V4, HOST_PEERS), host.octets().to_vec());
+    }
+    if let Some(port) = wanted.overlay.port {
+        put((Family::V4, CHOSEN_PORT), port_word(port).to_vec());
     }
     for port in &wanted.guarded {
         for family in Family::ALL {
@@ -208,6 +228,12 @@ fn ranges_missing_in(other: &SetElements, elements: &SetElements) -> Vec<Element
 pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Changes {
     let addresses: BTreeSet<IpAddr> = differing_keys(&old.endpoints, &new.endpoints)
         .chain(differing_keys(&old.overlay.remote, &new.overlay.remote))
+        .chain(old.isolated.symmetric_difference(&new.isolated).copied())
+        .chain(
+            old.unmasqueraded
+                .symmetric_difference(&new.unmasqueraded)
+                .copied(),
+        )
         .collect();
     let vips: BTreeSet<IpAddr> = differing_keys(&old.vips, &new.vips).collect();
     let proxied = differing_keys(&old.proxied, &new.proxied);
@@ -226,10 +252,13 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
         encrypts: false,
         guarded: BTreeSet::new(),
         open_to_host: BTreeSet::new(),
+        isolated: &of.isolated & &addresses,
+        unmasqueraded: &of.unmasqueraded & &addresses,
         gateways: BTreeSet::new(),
         zone: Zone::default(),
         overlay: Overlay {
             own: of.overlay.own.filter(|_| old.overlay.own != new.overlay.own),
+            port: of.overlay.port,
             remote: select(&of.overlay.remote, &addresses),
             ..Overlay::default()
         },
@@ -577,7 +606,7 @@ mod tests {
             encrypted: false,
         };
         type Edit = fn(&mut Wanted, &dyn Fn(u8) -> IpAddr);
-        let edits: [(&str, Edit); 15] = [
+        let edits: [(&str, Edit); 18] = [
             ("nothing", |_, _| {}),
             ("a network comes", |w, ip| w.subnets.extend([(ip(0), 24)])),
             ("a network that touches it comes", |w, _| {
@@ -590,6 +619,11 @@ mod tests {
             ("a port comes", |w, ip| {
                 drop(w.ports.insert((Protocol::Udp, 53), vec![(ip(3), 5353)]))
             }),
+            ("a container is isolated", |w, ip| w.isolated.extend([ip(2)])),
+            ("a container keeps its address", |w, ip| {
+                w.unmasqueraded.extend([ip(3)])
+            }),
+            ("the hosts use another port", |w, _| w.overlay.port = Some(5789)),
             ("a port goes", |w, _| w.ports.clear()),
             ("a port is proxied", |w, _| w.proxied.extend([(80, vec![])])),
             ("the host has another address", |w, _| {

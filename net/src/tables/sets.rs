@@ -29,13 +29,15 @@ pub(crate) const OPEN: &str = "open";
 pub(crate) const PORTS: &str = "ports";
 /// The number of the network for each container address.
 pub(crate) const NETS: &str = "nets";
-/// Pairs of a network and the address of a container in it.
+/// Pairs of a network and the address of a container to which the other containers of the network can connect.
 pub(crate) const MEMBERS: &str = "members";
 /// The addresses of this host's containers in internal networks, which have no connection to addresses outside the
 /// cluster.
 pub(crate) const INTERNAL: &str = "internal";
 /// The addresses of this host's containers in encrypted networks.
 pub(crate) const SECRET: &str = "secret";
+/// The addresses of this host's containers that stay the source of packets which leave the host.
+pub(crate) const UNMASQUERADED: &str = "unmasqueraded";
 /// A map with one element: the key 0.0.0.0 has the address at which other hosts reach this host.
 pub(crate) const FACE: &str = "face";
 /// For each container of this host, a key with the container's address twice. It matches packets that a container sends
@@ -43,6 +45,8 @@ pub(crate) const FACE: &str = "face";
 pub(crate) const SELVES: &str = "selves";
 /// The backends on this host that may get clients of published ports from other hosts.
 pub(crate) const PUBLISHED: &str = "published";
+/// The UDP port of the plain networks, if it is not the default one. The host's IPv4 table has this set too.
+pub(crate) const CHOSEN_PORT: &str = "vxlan";
 /// The subnets of the networks on this host. Only this set contains address ranges.
 pub(crate) const SUBNETS: &str = "subnets";
 
@@ -59,9 +63,11 @@ pub(crate) const SETS: &[(&str, Layout, Option<Layout>)] = &[
     (MEMBERS, (1, 4), None),
     (INTERNAL, (1, 0), None),
     (SECRET, (1, 0), None),
+    (UNMASQUERADED, (1, 0), None),
     (FACE, (1, 0), Some((1, 0))),
     (SELVES, (2, 0), None),
     (PUBLISHED, (1, 8), None),
+    (CHOSEN_PORT, (0, 4), None),
     // The start of a range has no value, and its end has an empty one.
     (SUBNETS, (1, 0), None),
 ];
@@ -87,6 +93,7 @@ pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, Layout
             (HOST_INNER, (1, 8)),
             (HOST_GUARDED, (0, 4)),
             (HOST_PEERS, (1, 0)),
+            (CHOSEN_PORT, (0, 4)),
         ],
         Family::V6 => &[
             (HOST_PORTS, (0, 8)),

@@ -178,6 +178,7 @@ impl Bed {
                     address: *address,
                     subnets: vec![subnet(*address)],
                     internal: at == 0 && first_is_internal,
+                    interface: net::Interface::default(),
                 })
                 .collect(),
             upstream: Vec::new(),
@@ -247,6 +248,7 @@ pub(crate) fn wanted(host: u8, hosts: u8, all: &[(u8, u8, u32)]) -> Wanted {
             .collect(),
         overlay: Overlay {
             own: Some(TestLan::address(host)),
+            port: None,
             hosts: (1..=hosts).map(TestLan::address).collect(),
             keys: BTreeMap::new(),
             remote: (all.iter())

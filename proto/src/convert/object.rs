@@ -47,6 +47,7 @@ impl From<&m::Cluster> for w::Cluster {
             heartbeat_ns: nanos(c.heartbeat),
             address_pools: c.address_pools.iter().map(ToString::to_string).collect(),
             subnet_prefix: c.subnet_prefix.into(),
+            data_path_port: c.data_path_port.map_or(0, u32::from),
             security: Some((&c.security).into()),
             level: c.level.number(),
         }
@@ -177,6 +178,7 @@ impl TryFrom<w::Cluster> for m::Cluster {
             heartbeat: Duration::from_nanos(c.heartbeat_ns),
             address_pools: nets(&c.address_pools, "address_pools")?,
             subnet_prefix: small(c.subnet_prefix, "subnet_prefix")?,
+            data_path_port: Some(small(c.data_path_port, "data_path_port")?).filter(|port| *port != 0),
             security: c.security.unwrap_or_default().into(),
             level: Level::new(c.level),
         })
@@ -278,6 +280,7 @@ impl From<&m::NodeDescription> for w::NodeDescription {
             ports_in_use: Some(d.ports_in_use.iter().cloned().collect()),
             disk_is_short: d.disk_is_short,
             volumes: (!d.volumes.is_empty()).then(|| (&d.volumes).into()),
+            volume_disk_bytes: d.volume_disk.0,
         }
     }
 }
@@ -299,6 +302,7 @@ impl From<w::NodeDescription> for m::NodeDescription {
             ports_in_use: d.ports_in_use.map(w::PortsInUse::into_set).unwrap_or_default(),
             disk_is_short: d.disk_is_short,
             volumes: d.volumes.unwrap_or_default().into(),
+            volume_disk: Bytes(d.volume_disk_bytes),
         }
     }
 }

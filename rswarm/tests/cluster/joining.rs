@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until, within};
 
 /// `node ls` names five nodes that are Ready ten seconds after `swarm init`, each joined by the line it printed.
-/// The first is told where others reach it by the name of an interface.
+/// The first is told where others reach it by the name of an interface, and chooses the port of the networks.
 pub(crate) fn five_hosts_join_by_the_printed_line(bed: &Bed) -> Outcome {
     let began = Instant::now();
-    let text = bed.ok(1, "swarm init --advertise-addr eth0")?;
+    let text = bed.ok(1, "swarm init --advertise-addr eth0 --data-path-port 5789")?;
     let line = (text.lines().map(str::trim))
         .find_map(|l| l.strip_prefix("rswarm "))
         .ok_or("no line to join by")?
@@ -23,11 +23,28 @@ pub(crate) fn five_hosts_join_by_the_printed_line(bed: &Bed) -> Outcome {
     within("five hosts joined", began.elapsed(), Duration::from_secs(10))?;
     equal("nodes", bed.ok(1, "node ls -q")?.lines().count(), 5)?;
     bed.load_images()?;
+    bed.refused(
+        1,
+        "service create -q --name dns --publish 5789:53/udp web:v1",
+        "data path port",
+    )?;
+    until("a host without tasks knows the port", PATIENCE, || {
+        let run = bed.types(2, "run --rm --publish 5789:53/udp web:v1 sh -c exit")?;
+        Ok(is(run.all().contains("already allocated"), true))
+    })?;
     // One that leaves is listed no more, and what it ran goes elsewhere.
     bed.ok(1, "service create -q --name web --replicas 5 web:v1")?;
     let tasks = bed.runs(1, "web", 5)?;
     let nodes: std::collections::BTreeSet<_> = tasks.iter().map(|t| t.node.clone()).collect();
     equal("hosts that run a task", nodes.len(), 5)?;
+    for number in 1..=5 {
+        until("the host listens at the data path port", PATIENCE, || {
+            let sockets = bed
+                .host(number)
+                .inside(|| std::fs::read_to_string("/proc/thread-self/net/udp"))??;
+            Ok(is(sockets.contains(&format!(":{:04X} ", 5789)), true))
+        })?;
+    }
     bed.ok(5, "swarm leave")?;
     until("h5 is listed no more", PATIENCE, || {
         Ok(is(bed.nodes(1)?.contains_key("h5"), false))

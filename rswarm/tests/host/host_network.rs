@@ -61,6 +61,104 @@ pub(super) fn chosen_mtu(host: &mut Host) -> Result<(), Failed> {
     host.types("network rm lab").map(drop)
 }
 
+/// The first line that a server of the containers answers. Waits until the server listens.
+fn status_of(address: &str) -> Result<String, Failed> {
+    let ask = || -> std::io::Result<String> {
+        let mut server = TcpStream::connect(address)?;
+        server.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+        std::io::read_to_string(server)
+    };
+    until("the server answers", || Ok(ask().is_ok()))?;
+    Ok(ask()?.lines().next().unwrap_or_default().to_owned())
+}
+
+/// With `enable_icc=false` only published ports lead from one container to another. With `enable_ip_masquerade=false` a program outside
+/// sees the address of the container.
+pub(super) fn bridge_options(host: &mut Host) -> Result<(), Failed> {
+    let option = "-o com.docker.network.bridge.enable";
+    host.types(&format!(
+        "network create --driver bridge --subnet 10.77.0.0/24 {option}_icc=false {option}_ip_masquerade=false lab"
+    ))?;
+    host.types("run -d --name web --network lab --ip 10.77.0.2 -p 18290:8080 web:v1")?;
+    host.types("run -d --name client --network lab --ip 10.77.0.3 web:v1 sleep 1d")?;
+    contains(&status_of("10.77.0.2:8080")?, "200")?;
+    let direct = ["exec", "client", "wget", "-qO-", "http://web:8080/"];
+    contains(&host.code(&direct, 1)?, "can't connect")?;
+    equal(
+        host.types("exec client wget -qO- http://10.77.0.1:18290/")?
+            .as_str(),
+        "v1\n",
+    )?;
+    let listener = TcpListener::bind("10.77.0.1:0")?;
+    let address = listener.local_addr()?;
+    let program = std::thread::spawn(move || -> std::io::Result<()> {
+        let (mut client, from) = listener.accept()?;
+        let _ = client.read(&mut [0; 1024])?;
+        write!(client, "HTTP/1.0 200 OK\r\n\r\n{}", from.ip())
+    });
+    equal(
+        host.types(&format!("exec client wget -qO- http://{address}/"))?
+            .as_str(),
+        "10.77.0.3",
+    )?;
+    program.join().map_err(|_| "the program of the host failed")??;
+    host.types("rm -f web client")?;
+    host.types("network rm lab").map(drop)
+}
+
+/// Priorities, names of interfaces and their kernel settings follow `connect` and `disconnect`, and outlive restarts.
+pub(super) fn endpoint_options(host: &mut Host) -> Result<(), Failed> {
+    let option = "com.docker.network.endpoint";
+    for (name, subnet) in [("front", 77), ("back", 78), ("late", 79)] {
+        host.types(&format!(
+            "network create --driver bridge --subnet 10.{subnet}.0.0/24 {name}"
+        ))?;
+    }
+    host.types(&format!(
+        "run -d --name web -p 18291:8080 --network name=front,driver-opt={option}.ifname=wan0 \
+         --network name=back,gw-priority=5,driver-opt={option}.ifname=lan0,driver-opt={option}.sysctls=net.ipv4.conf.IFNAME.arp_ignore=2 web:v1"
+    ))?;
+    let check = |host: &Host, interfaces: &str, gateway: &str| -> Result<(), Failed> {
+        let links = host.types("exec web busybox ip -4 -o address")?;
+        let names: Vec<&str> = links
+            .lines()
+            .filter_map(|line| line.split_whitespace().nth(1))
+            .collect();
+        equal(names.join(" ").as_str(), interfaces)?;
+        let routes = host.types("exec web busybox ip route")?;
+        contains(
+            routes.lines().next().unwrap_or_default(),
+            &format!("default via 169.254.1.1 dev {gateway} "),
+        )?;
+        let settings =
+            "exec web cat /proc/sys/net/ipv4/conf/lan0/arp_ignore /proc/sys/net/ipv4/conf/wan0/arp_ignore";
+        equal(host.types(settings)?.as_str(), "2\n0\n")?;
+        for address in ["10.77.0.2:8080", "10.78.0.2:8080", "127.0.0.1:18291"] {
+            contains(&status_of(address)?, "200")?;
+        }
+        Ok(())
+    };
+    check(host, "lo lan0 wan0", "lan0")?;
+    host.types("restart -t 0 web")?;
+    let wrong = format!("--driver-opt={option}.sysctls=net.ipv4.conf.IFNAME.typo=1");
+    host.refused(
+        &["network", "connect", &wrong, "late", "web"],
+        &["net.ipv4.conf.eth0.typo"],
+    )?;
+    check(host, "lo lan0 wan0", "lan0")?;
+    host.types("network connect --gw-priority 9 late web")?;
+    host.kill_daemon()?;
+    host.boot()?;
+    check(host, "lo lan0 wan0 eth0", "eth0")?;
+    host.types("network disconnect late web")?;
+    check(host, "lo lan0 wan0", "lan0")?;
+    host.types("network disconnect back web")?;
+    equal(host.types("exec web cat /proc/net/dev")?.contains("lan0"), false)?;
+    contains(&status_of("127.0.0.1:18291")?, "200")?;
+    host.types("rm -f web")?;
+    host.types("network rm front back late").map(drop)
+}
+
 /// A container in the network of another one is reached again when that one has restarted.
 pub(super) fn shared_network(host: &mut Host) -> Result<(), Failed> {
     host.types("run -d --name vpn web:v1 sleep 1d")?;

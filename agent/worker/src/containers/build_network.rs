@@ -1,5 +1,6 @@
 //! Gives each `RUN` step of a build a network namespace of its own, in a network of this host.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -58,6 +59,7 @@ impl HostContainers {
             name: container.to_owned(),
             mac: None,
             addresses,
+            interfaces: BTreeMap::new(),
             ports: Vec::new(),
             has_own_resolvers: false,
         };

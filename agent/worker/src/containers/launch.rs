@@ -3,6 +3,7 @@
 //! The configuration of the runtime is made by the same code as for tasks. For this, the container is described as a task without a
 //! service.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -10,10 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use agent_core::host_network::{HostAddress, HostContainer, own_address, parse_mac};
+use agent_core::endpoint_options::{self, EndpointOptions};
+use agent_core::host_network::{HostAddress, HostContainer, parse_mac};
 use image::Image;
 use model::assignment::AssignmentSet;
-use model::object::Task;
+use model::object::{Network, Task};
 use model::spec::{ContainerSpec, NetworkAttachment, PortSpec, PublishMode, TaskSpec};
 use proto::host as w;
 use runtime::{ContainerConfig, ContainerState, NetworkNamespace, StartError, Started};
@@ -61,30 +63,53 @@ pub(super) fn place(config: &w::ContainerConfig) -> Result<Place, ContainerError
         Some(other) => return Ok(Place::Of(other.to_owned())),
         None => {}
     }
-    let name = if matches!(mode, "" | "default") {
-        DEFAULT_NETWORK
-    } else {
-        mode
+    let read = |n: proto::types::NetworkAttachment| {
+        NetworkAttachment::try_from(n).map_err(|e| ContainerError::Invalid(e.to_string()))
     };
-    let read = |n: &proto::types::NetworkAttachment| {
-        NetworkAttachment::try_from(n.clone()).map_err(|e| ContainerError::Invalid(e.to_string()))
+    let all = memberships(config).into_iter().map(read);
+    Ok(Place::Own(all.collect::<Result<_, _>>()?))
+}
+
+/// All networks of a container with a network namespace of its own. The default route leads through the first one that is not internal.
+pub(super) fn memberships(config: &w::ContainerConfig) -> Vec<proto::types::NetworkAttachment> {
+    let name = match config.network_mode.as_str() {
+        "" | "default" => DEFAULT_NETWORK,
+        mode => mode,
     };
-    let mut all: Vec<NetworkAttachment> = config.networks.iter().map(read).collect::<Result<_, _>>()?;
+    let mut all = config.networks.clone();
     for attachment in &mut all {
         if matches!(attachment.name.as_str(), "" | "default") {
             attachment.name = name.to_owned();
         }
     }
     // A container that left the network of its mode does not return to it.
-    if config.networks_complete {
-        return Ok(Place::Own(all));
+    if !config.networks_complete {
+        match all.iter().position(|n| n.name == name) {
+            Some(at) => all[..=at].rotate_right(1),
+            None => all.insert(0, (&to_network(name)).into()),
+        }
     }
-    // The default route leads through the network of the mode, so it comes first.
-    match all.iter().position(|n| n.name == name) {
-        Some(at) => all[..=at].rotate_right(1),
-        None => all.insert(0, to_network(name)),
-    }
-    Ok(Place::Own(all))
+    // Among equal priorities, the network of the mode stays the first.
+    all.sort_by_key(|n| Reverse(n.gw_priority));
+    all
+}
+
+/// The interface of a container in each of these networks.
+pub(super) fn interfaces(
+    networks: &[proto::types::NetworkAttachment],
+) -> Result<Vec<EndpointOptions>, ContainerError> {
+    let options = networks.iter().map(|n| (n.name.as_str(), &n.driver_options));
+    endpoint_options::read_all(options).map_err(ContainerError::Invalid)
+}
+
+/// The position of a network in a list of names, IDs and beginnings of IDs.
+fn position_of<'a>(
+    network: &Network,
+    mut references: impl Iterator<Item = &'a String> + Clone,
+) -> Option<usize> {
+    let id = network.id.to_string();
+    let by_name = references.clone().position(|name| *name == network.spec.name);
+    by_name.or_else(|| references.position(|start| id.starts_with(start)))
 }
 
 /// The membership in a network without any wishes.
@@ -319,7 +344,7 @@ fn host_networks(host: &HostContainers, wanted: &[NetworkAttachment]) -> Vec<Net
     wanted.iter().filter(is_here).cloned().collect()
 }
 
-/// Reserves the addresses of a container in all its networks, those of the first network first.
+/// Reserves the addresses of a container in all its networks, in the order of the networks.
 pub(super) async fn join(
     host: &HostContainers,
     entry: &Entry,
@@ -333,10 +358,9 @@ pub(super) async fn join(
     if of_host.len() < wanted.len() {
         let is_elsewhere = |n: &&NetworkAttachment| !of_host.iter().any(|h| h.name == n.name);
         let of_cluster: Vec<_> = wanted.iter().filter(is_elsewhere).cloned().collect();
-        let joined = host.join_cluster(entry, &of_cluster).await?;
-        let is_first = wanted.first().is_some_and(|n| is_elsewhere(&n));
-        let at = if is_first { 0 } else { addresses.len() };
-        addresses.splice(at..at, joined);
+        addresses.extend(host.join_cluster(entry, &of_cluster).await?);
+        addresses
+            .sort_by_key(|a| position_of(&a.network, wanted.iter().map(|n| &n.name)).unwrap_or(wanted.len()));
         host.networks.set_addresses(&entry.id, addresses.clone());
     }
     Ok(addresses)
@@ -386,7 +410,14 @@ async fn register(
     let upstream: Vec<SocketAddr> = (task.spec.container.dns.upstream())
         .map(|server| (server, 53).into())
         .collect();
+    let networks = memberships(&entry.config());
+    let options = interfaces(&networks)?;
+    let interface = |a: &HostAddress| {
+        let at = position_of(&a.network, networks.iter().map(|n| &n.name))?;
+        Some((a.network.id, options.get(at)?.clone()))
+    };
     let container = HostContainer {
+        interfaces: addresses.iter().filter_map(interface).collect(),
         id: entry.number(),
         name: entry.config().name.clone(),
         mac: mac(&entry.config())?,
@@ -479,7 +510,8 @@ async fn choose_ports(
             port.published = taken
                 .choose(port.protocol)
                 .ok_or_else(|| ContainerError::Conflict("all ports for any port are in use".into()))?;
-        } else if let Some(free) = range.find(|free| taken.is_free(port.protocol, *free, own_address(port))) {
+        } else if let Some(free) = range.find(|free| taken.is_free(port.protocol, *free, port.own_address()))
+        {
             port.published = free;
         } else {
             let address = if port.host_ip.is_empty() {
@@ -492,7 +524,7 @@ async fn choose_ports(
                 port.published
             )));
         }
-        taken.add(port.protocol, port.published, own_address(port));
+        taken.add(port.protocol, port.published, port.own_address());
     }
     Ok(ports)
 }

@@ -348,7 +348,17 @@ impl TaskNetwork {
             frees_dns_port: has_name_server(ports),
             ..host_endpoint(&container, upstream)
         };
-        let path = self.plane.attach(config).await?;
+        let former = (self.inputs.lock().host_containers.get(&container.id))
+            .map(|former| host_endpoint(former, Vec::new()));
+        if let Some(former) = &former {
+            self.plane.release(former.clone(), config.clone()).await?;
+        }
+        let attached = self.plane.attach(config.clone()).await;
+        if let Some(former) = former.filter(|_| attached.is_err()) {
+            // The first error says more than a second one.
+            let _ = self.plane.release(config, former).await;
+        }
+        let path = attached?;
         if let Some(mtu) = container.mtu() {
             self.plane.set_mtu(container.id.to_string(), mtu).await?;
         }
@@ -403,6 +413,9 @@ impl TaskNetwork {
             taken.add(protocol, listener.port, listener.address);
         }
         let wanted = self.inputs.lock().wanted(self.node());
+        if let Some(port) = wanted.data_path_port {
+            taken.add(Protocol::Udp, port, None);
+        }
         for port in &wanted.node_ports {
             taken.add(Protocol::Tcp, *port, None);
         }

@@ -8,7 +8,7 @@ use agent_core::network::{WantedNetwork, subnets};
 use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::{NetworkId, spec};
-use net::{Endpoint, EndpointAddress, EndpointConfig, Overlay, Protocol, Remote, Wanted, Zone};
+use net::{Endpoint, EndpointAddress, EndpointConfig, Interface, Overlay, Protocol, Remote, Wanted, Zone};
 
 /// The configuration of a task's network namespace: its addresses and name servers.
 pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
@@ -20,6 +20,7 @@ pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
             address: *address,
             subnets,
             internal: network.is_some_and(|n| n.spec.internal),
+            interface: Interface::default(),
         }
     };
     EndpointConfig {
@@ -38,10 +39,19 @@ pub(super) fn host_endpoint(container: &HostContainer, upstream: Vec<SocketAddr>
     let address = |a: &HostAddress| {
         let mut subnets = subnets(&a.network);
         subnets.retain(|(subnet, _)| subnet.is_ipv4() == a.address.is_ipv4());
+        let options = container
+            .interfaces
+            .get(&a.network.id)
+            .cloned()
+            .unwrap_or_default();
         EndpointAddress {
             address: a.address,
             subnets,
             internal: a.network.spec.internal,
+            interface: Interface {
+                name: options.interface,
+                sysctls: options.sysctls,
+            },
         }
     };
     EndpointConfig {
@@ -96,6 +106,8 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
             .filter_map(|(address, p, port)| Some((address, protocol(p)?, port)))
             .collect(),
         open_to_host: net.open_to_host,
+        isolated: net.isolated,
+        unmasqueraded: net.unmasqueraded,
         gateways: net.gateways,
         encrypts: net.encrypts,
         zone: Zone {
@@ -114,6 +126,7 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
         },
         overlay: Overlay {
             own: net.own,
+            port: net.data_path_port,
             hosts: net.hosts,
             keys: net.keys,
             remote: (net.remote.into_iter())

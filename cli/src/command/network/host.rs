@@ -27,6 +27,17 @@ pub(crate) struct ConnectArgs {
     /// IPv6 address of the container in this network [default: a free one]
     #[arg(long, value_name = "IP")]
     ip6: Option<Ipv6Addr>,
+    /// Set the priority of this network; the highest one has the default route and the published ports
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        default_value_t = 0,
+        allow_negative_numbers = true
+    )]
+    gw_priority: i64,
+    /// Set an option of the container in this network, such as com.docker.network.endpoint.ifname=lan0 (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", value_parser = deploy::grammar::parse_driver_option)]
+    driver_opt: Vec<(String, String)>,
     /// Network to join, by name or ID
     network: String,
     /// Container, by name or ID
@@ -117,7 +128,11 @@ pub(super) async fn connect(client: &Client, args: ConnectArgs) -> Result<(), Fa
     };
     let request = ConnectContainerRequest {
         container: args.container,
-        network: Some((&network).into()),
+        network: Some(proto::types::NetworkAttachment {
+            gw_priority: args.gw_priority,
+            driver_options: args.driver_opt.into_iter().collect(),
+            ..(&network).into()
+        }),
         ..ConnectContainerRequest::default()
     };
     client.host().await?.connect_container(request).await?;

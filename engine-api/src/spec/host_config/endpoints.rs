@@ -125,12 +125,6 @@ pub(super) fn shown(parts: &Parts) -> Value {
 fn wanted(network: &str, json: EndpointSettingsJson) -> Result<WantedEndpoint, SpecError> {
     let what = |setting: &str| format!("{setting} for the network {network:.200}");
     refuse(
-        !json.driver_opts.is_empty(),
-        &what("DriverOpts"),
-        "set options when you create the network",
-    )?;
-    refuse(json.gw_priority != 0, &what("GwPriority"), "leave it out")?;
-    refuse(
         !json.ipam.link_local.is_empty(),
         &what("LinkLocalIPs"),
         "leave them out",
@@ -145,6 +139,8 @@ fn wanted(network: &str, json: EndpointSettingsJson) -> Result<WantedEndpoint, S
         network: NetworkAttachment {
             name: network.to_owned(),
             aliases: json.aliases,
+            gw_priority: json.gw_priority,
+            driver_options: json.driver_opts,
             address: address::<Ipv4Addr>(network, json.ipam.address)?,
             address6: address::<Ipv6Addr>(network, json.ipam.address6)?,
             ..NetworkAttachment::default()

@@ -1,5 +1,6 @@
 //! Creates the cluster, and changes its settings.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ const POOL_DEFAULT: &str = "10.0.0.0/8";
 /// Prefix length of the subnets from the address pool. A network of this size has addresses for 4,093 tasks and
 /// services; Docker's /24 is full at about 200.
 const PREFIX_DEFAULT: u8 = 20;
+/// The ports that a cluster can choose for its plain networks, as in Docker.
+const DATA_PATH_PORTS: RangeInclusive<u16> = 1024..=49_151;
 /// Default number of ended tasks that are kept for each slot, as in Docker.
 const HISTORY_DEFAULT: i32 = 5;
 /// Default time between two heartbeats of a node. With this value, a lost node is down within 6 s.
@@ -42,6 +45,8 @@ pub struct ClusterRequest {
     pub address_pools: Vec<IpNet>,
     /// Prefix length of the subnets from the address pools; 0: 20.
     pub subnet_prefix: u8,
+    /// UDP port of the plain networks between the nodes; 0: 4789.
+    pub data_path_port: u32,
     /// Whether the first node takes tasks.
     pub availability: Availability,
     /// The new certificate authority, join tokens and keys.
@@ -62,6 +67,7 @@ impl Default for ClusterRequest {
             heartbeat: Duration::ZERO,
             address_pools: Vec::new(),
             subnet_prefix: 0,
+            data_path_port: 0,
             availability: Availability::default(),
             security: Security::default(),
             identity: NodeIdentity::default(),
@@ -177,6 +183,25 @@ pub(super) fn edit_cluster(
     Ok(Admitted::new(scratch, vec![Key::Cluster]))
 }
 
+/// The port that a new cluster stores for its plain networks; `None` for the default one.
+fn data_path_port(request: &ClusterRequest) -> Result<Option<u16>, Refusal> {
+    let (asked, level) = (request.data_path_port, request.description.level);
+    match u16::try_from(asked) {
+        Ok(0 | Cluster::VXLAN_PORT) => Ok(None),
+        Ok(_) if level < Level::DATA_PATH_PORT => Err(Refusal::invalid(format!(
+            "E_LEVEL: a data path port needs level {}, but this host uses level {level}: leave the port out",
+            Level::DATA_PATH_PORT
+        ))),
+        Ok(port) if DATA_PATH_PORTS.contains(&port) && port != Cluster::WIREGUARD_PORT => Ok(Some(port)),
+        Ok(_) | Err(_) => Err(Refusal::invalid(format!(
+            "the data path port {asked} is not valid: choose one from {} to {}, but not {}, which encrypted networks use",
+            DATA_PATH_PORTS.start(),
+            DATA_PATH_PORTS.end(),
+            Cluster::WIREGUARD_PORT
+        ))),
+    }
+}
+
 /// Creates the cluster, its first node and the ingress network.
 ///
 /// # Errors
@@ -241,6 +266,7 @@ pub fn init_cluster(
         heartbeat,
         address_pools: pools,
         subnet_prefix: prefix,
+        data_path_port: data_path_port(request)?,
         security,
         level: request.description.level,
     };

@@ -457,6 +457,7 @@ mod tests {
             heartbeat: std::time::Duration::from_secs(1),
             address_pools: Vec::new(),
             subnet_prefix: 20,
+            data_path_port: None,
             level: Level::FIRST,
             security,
         };

@@ -16,7 +16,7 @@ const RANGE: RangeInclusive<u16> = 30_000..=*PortSpec::CHOSEN.end();
 /// more of them than a node can have tasks.
 const MORE: RangeInclusive<u16> = *PortSpec::CHOSEN.start()..=29_999;
 
-/// The port numbers in use by services, by the given tasks and by programs of the given nodes. Host ports of services
+/// The port numbers in use by the cluster, by services, by the given tasks and by programs of the given nodes. Host ports of services
 /// count on all nodes, because otherwise clients could not tell two services apart.
 fn used<'a>(
     state: &'a State,
@@ -30,6 +30,7 @@ fn used<'a>(
     let programs = nodes.flat_map(|n| &n.description.ports_in_use);
     (ports.filter(|p| p.protocol == protocol).map(|p| p.published))
         .chain(programs.filter(|p| p.protocol == protocol).map(|p| p.port))
+        .chain(state.data_path_port().filter(|_| protocol == Protocol::Udp))
         .collect()
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use manager_core::data_plane::{REVIEW_INTERVAL, ReachabilityMonitor, SAID_MAX};
 use manager_core::node_health::all_hear;
+use model::object::Cluster;
 use model::{Level, NodeId};
 use parking_lot::Mutex;
 
@@ -64,7 +65,9 @@ impl DataPlaneReports {
                     count => tracing::warn!(
                         %node,
                         "data_plane=degraded: the node sends heartbeats, but exchanges no network packets with {count} other nodes \
-                         (UDP 4789, 4790): see rswarm node inspect"
+                         (UDP {}, {}): see rswarm node inspect",
+                        state.data_path_port().unwrap_or(Cluster::VXLAN_PORT),
+                        Cluster::WIREGUARD_PORT
                     ),
                 }
             }

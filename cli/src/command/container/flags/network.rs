@@ -1,10 +1,11 @@
 //! Options for the networks, names and ports of a container.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use deploy::grammar;
-use model::spec::{NetworkAttachment, PublishMode};
-use proto::types::PortSpec;
+use model::spec::PublishMode;
+use proto::types::{NetworkAttachment, PortSpec};
 
 use super::Draft;
 use crate::client::Fail;
@@ -17,7 +18,8 @@ type ExposedPorts = Vec<String>;
 #[derive(clap::Args, Default)]
 pub(super) struct NetworkFlags {
     /// Connect the container to a network (repeatable); bridge: the default network of its host, host: the network of its host itself,
-    /// none: no network, container:NAME: the network of another container. The long form is name=NETWORK,alias=NAME [default: bridge]
+    /// none: no network, container:NAME: the network of another container. The long form is name=NETWORK,alias=NAME,gw-priority=NUMBER,driver-opt=NAME=VALUE
+    /// [default: bridge]
     #[arg(long, alias = "net", value_name = "NETWORK")]
     network: Vec<String>,
     /// Add a DNS name of the container in its first network (repeatable)
@@ -76,11 +78,15 @@ impl NetworkFlags {
         config.ports = self.publish.iter().flat_map(published).collect();
         config.publish_all = self.publish_all;
         config.exposed_ports = self.expose.concat();
-        let mut networks = parse_all(&self.network, grammar::parse_network)?;
+        let mut networks = parse_all(&self.network, network)?;
         if let Some(first) = networks.first_mut() {
             first.aliases.extend(self.network_alias.iter().cloned());
-            first.address = self.ip.or(first.address);
-            first.address6 = self.ip6.or(first.address6);
+            if let Some(ip) = self.ip {
+                first.address = ip.to_string();
+            }
+            if let Some(ip) = self.ip6 {
+                first.address6 = ip.to_string();
+            }
             config.network_mode.clone_from(&first.name);
         }
         if config.network_mode == "default" {
@@ -89,12 +95,40 @@ impl NetworkFlags {
         check(&networks)?;
         if let [only] = networks.as_slice()
             && (is_mode(&only.name) || is_default(&only.name))
+            && !has_options(only)
         {
             networks.clear();
         }
-        config.networks = networks.iter().map(Into::into).collect();
+        config.networks = networks;
         Ok(())
     }
+}
+
+/// Parses one `--network` option.
+fn network(text: &str) -> Result<NetworkAttachment, String> {
+    let (mut gw_priority, mut driver_options) = (0, BTreeMap::new());
+    let network = grammar::parse_network_with(text, |key, value| {
+        match key {
+            "gw-priority" => {
+                let number = value.parse();
+                gw_priority =
+                    number.map_err(|_| format!("gw-priority={value} is not valid: write a whole number"))?;
+            }
+            "driver-opt" => driver_options.extend([grammar::parse_driver_option(value)?]),
+            other => return Err(format!("there is no field {other}")),
+        }
+        Ok(())
+    })?;
+    Ok(NetworkAttachment {
+        gw_priority,
+        driver_options,
+        ..(&network).into()
+    })
+}
+
+/// Whether the container has a priority or driver options in a network.
+fn has_options(network: &NetworkAttachment) -> bool {
+    network.gw_priority != 0 || !network.driver_options.is_empty()
 }
 
 /// Whether this is no network, but a way to do without one of its own.
@@ -116,8 +150,13 @@ fn check(networks: &[NetworkAttachment]) -> Result<(), Fail> {
                 "--network {name} cannot be combined with other networks"
             )));
         }
+        if is_mode(name) && has_options(network) {
+            return Err(Fail::new(format!(
+                "--network {name}: gw-priority and driver-opt need a network with addresses, such as bridge"
+            )));
+        }
         let is_special =
-            !network.aliases.is_empty() || network.address.is_some() || network.address6.is_some();
+            !network.aliases.is_empty() || !network.address.is_empty() || !network.address6.is_empty();
         if is_special && (is_mode(name) || is_default(name)) {
             return Err(Fail::new(format!(
                 "--network {name}: names and addresses need a network that you created"
