@@ -469,6 +469,7 @@ const VOLUME: Shape = Shape::Object(&[
     used("name", Shape::Text),
     used("external", Shape::External),
     used("scope", Shape::Text),
+    used("size", Shape::Size),
     used("driver", Shape::Text),
     used("driver_opts", Shape::Pairs(false)),
     used("labels", Shape::Pairs(false)),

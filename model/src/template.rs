@@ -75,9 +75,14 @@ pub fn expand_without_node(text: &str, task: &Task) -> Result<String, String> {
 /// Fills in a text whose template fields are all plain, such as `{{.Task.Slot}}`. `None`: the text has a field without a value, or needs
 /// the parser.
 fn fill_in_fields(text: &str, value: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let (mut out, mut rest) = (String::new(), text);
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (name, after) = after.split_once("}}")?;
+    // Preparing a search for a word takes longer than a look at each byte of a name.
+    fn split_at_pair(text: &str, brace: u8) -> Option<(&str, &str)> {
+        let at = text.as_bytes().windows(2).position(|pair| pair == [brace; 2])?;
+        Some((&text[..at], &text[at + 2..]))
+    }
+    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some((before, after)) = split_at_pair(rest, b'{') {
+        let (name, after) = split_at_pair(after, b'}')?;
         out.push_str(before);
         out.push_str(&value(name.trim())?);
         rest = after;

@@ -346,6 +346,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         volumes::lost_files_need_an_operator,
     ),
     (
+        "a volume keeps its size",
+        Start::Cluster(1, 1),
+        volumes::a_volume_keeps_its_size,
+    ),
+    (
         "packets of networks are lost, and nothing else",
         Start::Cluster(3, 0),
         network::packets_of_networks_are_lost,

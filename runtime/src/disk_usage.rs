@@ -18,6 +18,11 @@ impl Runtime {
     pub fn written(&self, id: &str) -> u64 {
         below(&self.dir(id))
     }
+
+    /// Returns the disk usage in bytes of a folder that containers may change meanwhile, such as a volume.
+    pub fn used_below(folder: &Path) -> u64 {
+        below(folder)
+    }
 }
 
 /// Returns the disk usage of all files below a folder in bytes. A file with several hard links counts once, and a file

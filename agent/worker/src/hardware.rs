@@ -17,6 +17,12 @@ pub(crate) fn memory() -> Bytes {
     Bytes(kibibytes.unwrap_or(0) * 1024)
 }
 
+/// The size of the file system that has or will have this folder. Zero if it cannot be read.
+pub(crate) fn disk(folder: &std::path::Path) -> Bytes {
+    let found = folder.ancestors().find_map(|path| rustix::fs::statvfs(path).ok());
+    Bytes(found.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize)))
+}
+
 /// The time that all CPUs of the host have spent since its start, idle time included, in nanoseconds. Clients compare it with the CPU time
 /// of a container.
 pub(crate) fn cpu_time_ns() -> u64 {

@@ -56,6 +56,7 @@ pub(crate) struct SessionContext {
     pub(crate) usage: UsageMeter,
     /// The named volumes of this node. `None` until the agent has looked.
     pub(crate) volumes: watch::Receiver<Option<model::object::NodeVolumes>>,
+    pub(crate) volume_store: Arc<crate::volumes::Volumes>,
     /// The role that the managers give to this node. `None` until a manager has sent it.
     pub(crate) role: watch::Sender<Option<NodeRole>>,
 }
@@ -220,6 +221,11 @@ impl SessionContext {
             .collect();
         if let Err(error) = self.keychain.set_managers(managers, message.epoch) {
             tracing::warn!(%error, "cannot store the addresses of the managers");
+        }
+        if !message.adopted.is_empty() {
+            let volumes = self.volume_store.clone();
+            let claims = message.adopted.into_iter().map(Into::into);
+            tokio::task::spawn_blocking(move || claims.for_each(|claim| volumes.claim_late(&claim)));
         }
         let role = if message.manager {
             NodeRole::Manager

@@ -13,4 +13,4 @@ volumes:
       o: bind
       device: /srv/local
   memory: {driver_opts: {type: tmpfs, device: tmpfs, o: size=8m}}
-  plain: {driver_opts: {}, scope: node}
+  plain: {driver_opts: {}, scope: node, size: 1g}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::spec::Labels;
 
-use super::lookup::{flag, items, pairs, positioned, text};
+use super::lookup::{flag, items, pairs, parsed, positioned, text};
 use crate::node::{Position, Positioned, YamlEntry, YamlNode, YamlValue};
 
 /// The identity of a network, volume, secret or config.
@@ -74,6 +74,7 @@ pub(crate) struct ComposeVolume {
     pub driver: String,
     pub driver_opts: Option<Positioned<BTreeMap<String, String>>>,
     pub scope: Option<Positioned<String>>,
+    pub size: Option<model::Bytes>,
     pub labels: Labels,
 }
 
@@ -83,6 +84,7 @@ impl ComposeVolume {
         Self {
             object: ComposeObject::read(entry),
             driver: text(node, "driver"),
+            size: parsed(node, "size"),
             scope: node.get("scope").map(|scope| Positioned {
                 at: scope.at,
                 value: text(node, "scope"),

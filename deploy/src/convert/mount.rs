@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::spec::{
-    Mount, MountKind, TmpfsMount, VOLUME_SCOPE_LABEL, VolumeScope, is_local_driver, volume_mount,
+    Mount, MountKind, TmpfsMount, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, is_local_driver,
+    volume_mount,
 };
 
 use super::context::StackContext;
@@ -75,6 +76,11 @@ fn volume(
             labels.extend(volume.labels.clone());
             labels = stack.labels(&labels);
         }
+        labels.extend(
+            volume
+                .size
+                .map(|size| (VOLUME_SIZE_LABEL.into(), size.0.to_string())),
+        );
         if let Some(word) = &volume.scope {
             match VolumeScope::parse(&word.value) {
                 Ok(scope) => drop(labels.insert(VOLUME_SCOPE_LABEL.into(), scope.as_str().into())),

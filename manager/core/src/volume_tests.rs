@@ -1,9 +1,12 @@
 //! Tests of the homes of volumes, from requests of users to the nodes of tasks.
 
-use model::object::{Availability, NodeState, Task, VolumeContent, VolumeRole};
-use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VolumeScope};
+use model::object::{Availability, NodeDescription, NodeState, Task, VolumeContent, VolumeRole};
+use model::spec::{
+    Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL,
+    VolumeScope,
+};
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, NodeId};
+use model::{Bytes, Level, NodeId};
 
 use crate::admit::{self, ClusterChanges};
 use crate::orchestrate::shortfall;
@@ -70,9 +73,13 @@ impl Sim {
     }
 
     fn reports(&mut self, node: u128, name: &str, content: VolumeContent) {
+        self.describes(node, |about| about.volumes.extend([(name.into(), content)]));
+    }
+
+    fn describes(&mut self, node: u128, change: impl FnOnce(&mut NodeDescription)) {
         let known = self.state.node(NodeId(node)).unwrap();
         let mut description = known.description.clone();
-        description.volumes.insert(name.into(), content);
+        change(&mut description);
         self.commit(Txn {
             expect: Vec::new(),
             actions: vec![Action::NodeSeen {
@@ -435,4 +442,136 @@ fn a_new_service_waits_while_a_removed_one_runs_on_for_its_dependents() {
     );
     sim.run(10);
     assert_eq!(sim.host_of("web"), 1);
+}
+
+fn sized(name: &str, volume: &str, size: &str) -> ServiceSpec {
+    let mut spec = service(name, 1, &[volume]);
+    if let MountKind::Volume { labels, .. } = &mut spec.task.container.mounts[0].kind {
+        labels.insert(VOLUME_SIZE_LABEL.into(), size.into());
+    }
+    spec.task.container.mounts[0].target = "/data".into();
+    spec
+}
+
+#[test]
+fn a_volume_reserves_its_size_until_it_is_removed() {
+    let mut sim = Sim::new(2);
+    sim.describes(1, |about| about.volume_disk = Bytes(10 << 30));
+    sim.describes(2, |about| about.volume_disk = Bytes(30 << 30));
+    sim.create(sized("web", "data", "20g"));
+    assert_eq!(sim.host_of("web"), 2);
+    sim.create(sized("other", "more", "15g"));
+    let why = sim.waits("other");
+    assert!(
+        why.contains("insufficient disk space for volumes") && why.contains("more reserves 15GiB"),
+        "{why}"
+    );
+
+    // Another user of the volume neither reserves it again nor ends the reservation.
+    sim.create(service("reader", 1, &["data"]));
+    assert_eq!(
+        (sim.host_of("reader"), sim.state.reserved_disk(NodeId(2))),
+        (2, Bytes(20 << 30))
+    );
+    let gone = admit::remove_services(&sim.state, &["reader".into()]);
+    sim.admit(gone);
+
+    let larger = admit::update_service(&sim.state, "web", None, sized("web", "data", "40g"), sim.now);
+    assert!(sim.admit(larger).warnings[0].contains("the disk of n2 has 30GiB"));
+    sim.run(30);
+    assert_eq!(sim.host_of("web"), 2, "a volume with data stays on its home");
+    sim.remove_web();
+    sim.waits("other");
+    let gone = admit::remove_volumes(&sim.state, &["data".into()]);
+    sim.admit(gone);
+    sim.run(10);
+    assert_eq!(sim.host_of("other"), 2);
+}
+
+#[test]
+fn a_size_that_cannot_hold_is_refused() {
+    let mut sim = Sim::new(1);
+    sim.create(sized("web", "data", "1g"));
+    for (spec, why) in [
+        (sized("other", "data", "2g"), "service web gives it 1GiB"),
+        (sized("other", "more", "0"), "the size is 0"),
+        (sized("other", "more", "large"), "large"),
+        (sized("other", "", "1g"), "needs a named volume"),
+    ] {
+        let refusal = admit::create_service(&sim.state, spec, sim.now, &mut sim.ids).unwrap_err();
+        assert!(refusal.to_string().contains(why), "{why}: {refusal}");
+    }
+}
+
+#[test]
+fn names_that_differ_in_their_digits_have_other_ids() {
+    let names = [
+        "",
+        "0",
+        "a",
+        "a0",
+        "a00",
+        "a7",
+        "a07",
+        "b7",
+        "a999999999",
+        "a1999999999",
+        "a2999999999",
+    ];
+    let ids: std::collections::BTreeSet<_> = names.into_iter().map(crate::state::volume_id).collect();
+    assert_eq!(ids.len(), names.len());
+}
+
+/// A service with one task whose volume `data` is on a file server.
+fn on_file_server() -> ServiceSpec {
+    let mut spec = service("web", 1, &["data"]);
+    if let MountKind::Volume { options, .. } = &mut spec.task.container.mounts[0].kind {
+        options.extend(
+            [("type", "nfs"), ("device", ":/data"), ("o", "addr=files")].map(|(k, v)| (k.into(), v.into())),
+        );
+    }
+    spec
+}
+
+#[test]
+fn a_writer_on_shared_storage_waits_for_the_task_of_a_removed_service() {
+    let mut sim = Sim::new(2);
+    sim.create(on_file_server());
+    let gone = admit::remove_services(&sim.state, &["web".into()]);
+    sim.admit(gone);
+    let made = admit::create_service(&sim.state, on_file_server(), sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.settle();
+    assert!(
+        sim.waits("web")
+            .contains("of a removed service has left volume data")
+    );
+    sim.run(10);
+    sim.host_of("web");
+}
+
+#[test]
+fn a_spec_that_endangers_the_files_of_a_volume_gets_a_warning() {
+    let mut sim = Sim::new(2);
+    sim.create(service("db", 1, &["data"]));
+    let mut rolls_back = service("web", 1, &["more"]);
+    rolls_back.rollback.order = UpdateOrder::StartFirst;
+    let mut other_program = service("web", 1, &["data"]);
+    other_program.task.container.args = vec!["backup".into()];
+    for (spec, warning) in [
+        (
+            service("web", 1, &["data"]),
+            Some("the same program on volume data as service db"),
+        ),
+        (other_program, None),
+        (rolls_back, Some("with the rollback order start-first")),
+        (on_file_server(), Some("volume data is not the folder on n")),
+    ] {
+        let made = admit::create_service(&sim.state, spec, sim.now, &mut sim.ids).unwrap();
+        let said = made.warnings.join("\n");
+        assert!(
+            warning.map_or(said.is_empty(), |part| said.contains(part)),
+            "{warning:?}: {said}"
+        );
+    }
 }

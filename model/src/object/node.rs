@@ -125,6 +125,8 @@ pub struct NodeDescription {
     /// The named volumes that the node has, other than those whose home the node is known to be. At most
     /// [`NODE_VOLUMES_MAX`](crate::spec::NODE_VOLUMES_MAX).
     pub volumes: NodeVolumes,
+    /// Size of the file system with the volumes, of which they can reserve parts; zero: unknown.
+    pub volume_disk: Bytes,
 }
 
 impl NodeDescription {

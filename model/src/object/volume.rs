@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Meta;
 use crate::spec::VolumeScope;
-use crate::{NodeId, VolumeId};
+use crate::{Bytes, NodeId, VolumeId};
 
 /// A named volume of services whose files are on the disk of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +25,19 @@ pub struct Volume {
     pub role: VolumeRole,
     /// Whether the home may have data. Until then, the scheduler may choose another home.
     pub may_have_data: bool,
+    /// Space that the volume reserves on the disk of its home; zero: none.
+    pub size: Bytes,
+}
+
+impl Volume {
+    /// The claim of a task that goes to the home now.
+    pub fn claim(&self) -> VolumeClaim {
+        VolumeClaim {
+            name: self.name.clone(),
+            epoch: self.epoch,
+            role: self.role,
+        }
+    }
 }
 
 /// What the home of a volume does with its folder before a task starts.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Mount, MountKind, NameError, check_name};
+use crate::Bytes;
 
 /// Name of the driver for volumes on the node itself. An empty driver name means the same.
 pub const LOCAL_DRIVER: &str = "local";
@@ -15,6 +16,8 @@ pub fn is_local_driver(name: &str) -> bool {
 /// The label of a volume that sets its [`VolumeScope`]. Docker's clients can set a label, and keep it when they send a
 /// spec back.
 pub const VOLUME_SCOPE_LABEL: &str = "rswarm.volume.scope";
+/// The label of a volume that sets its size, such as `20g`: the home reserves this space, and stops tasks that use more.
+pub const VOLUME_SIZE_LABEL: &str = "rswarm.volume.size";
 
 /// Maximum number of volume names that a node reports. The names are part of the node's entry in the log.
 pub const NODE_VOLUMES_MAX: usize = 4096;
@@ -55,20 +58,34 @@ pub struct DiskVolume<'a> {
     pub name: &'a str,
     /// The scope that the user set; absent: the managers decide.
     pub scope: Option<VolumeScope>,
+    /// The size that the user set; absent: the volume may fill the disk.
+    pub size: Option<Bytes>,
 }
 
 impl DiskVolume<'_> {
     /// Whether the name is another one on each node or for each task, so that the volume can have no home.
     pub fn is_named_by_node_or_task(&self) -> bool {
-        let mentions = |field: &str| self.name.matches(field).count();
-        self.name.contains("{{")
-            && (mentions(".Node") > 0
-                || mentions(".ID") + mentions(".Name") > mentions(".Service.ID") + mentions(".Service.Name"))
+        self.fields().any(|(before, field)| {
+            let is_id = field.starts_with("ID") || field.starts_with("Name");
+            field.starts_with("Node") || (is_id && !before.ends_with(".Service"))
+        })
     }
 
     /// Whether each slot of a service has a volume of its own.
     pub fn is_named_by_slot(&self) -> bool {
-        self.name.contains(".Slot") && self.name.contains("{{")
+        self.fields().any(|(_, field)| field.starts_with("Slot"))
+    }
+
+    /// For each dot after the begin of the first template: the text before it, and the text after it.
+    fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        // The scheduler asks for every task, and a search for a word takes longer than a look at each byte.
+        let bytes = self
+            .name
+            .bytes()
+            .enumerate()
+            .skip_while(|(_, byte)| *byte != b'{');
+        let dots = bytes.filter(|(_, byte)| *byte == b'.');
+        dots.map(|(at, _)| (&self.name[..at], &self.name[at + 1..]))
     }
 }
 
@@ -86,8 +103,12 @@ impl Mount {
             return None;
         };
         let scope = || VolumeScope::parse(labels.get(VOLUME_SCOPE_LABEL)?).ok();
-        (!name.is_empty() && is_local_driver(driver) && options.is_empty())
-            .then(|| DiskVolume { name, scope: scope() })
+        let size = || labels.get(VOLUME_SIZE_LABEL)?.parse().ok();
+        (!name.is_empty() && is_local_driver(driver) && options.is_empty()).then(|| DiskVolume {
+            name,
+            scope: scope(),
+            size: size(),
+        })
     }
 
     /// Whether the container can write through this mount to files that another task may have, too.

@@ -21,6 +21,7 @@ impl From<&m::Volume> for w::Volume {
             epoch: v.epoch,
             role: w::VolumeRole::from(v.role).into(),
             may_have_data: v.may_have_data,
+            size_bytes: v.size.0,
         }
     }
 }
@@ -40,6 +41,7 @@ impl TryFrom<w::Volume> for m::Volume {
             home: v.home.map(|node| parse(&node, "home")).transpose()?,
             epoch: v.epoch,
             may_have_data: v.may_have_data,
+            size: model::Bytes(v.size_bytes),
         })
     }
 }

@@ -102,6 +102,10 @@ pub(crate) fn lost_files_need_an_operator(bed: &Bed) -> Outcome {
     scale(0)?;
     says(bed, "volume ls --cluster --format {{.Copies}}", "h1")?;
     bed.ok(1, "volume adopt data h1")?;
+    until("h1 knows that it is the home", PATIENCE, || {
+        Ok(is(folder(1).join("home.json").exists(), true))
+    })?;
+    bed.ok(1, "volume prune -a -f")?;
     scale(1)?;
     equal("the adopted host", host_of_db(bed)?, 1)?;
 
@@ -119,4 +123,30 @@ pub(crate) fn lost_files_need_an_operator(bed: &Bed) -> Outcome {
     bed.ok(1, "service rm db")?;
     bed.ok(1, "volume rm --cluster data")?;
     equal("the folder after the removal", folder(home).exists(), false)
+}
+
+/// A task whose volume grows beyond its size stops, and its successor waits until the size is raised.
+pub(crate) fn a_volume_keeps_its_size(bed: &Bed) -> Outcome {
+    let huge = format!("{CREATE},volume-size=1000t -d web:v1 sleep 1000000");
+    bed.ok(1, &huge)?;
+    says(bed, "service why db", "insufficient disk space for volumes")?;
+    let resize = |size: &str| {
+        bed.ok(
+            1,
+            &format!("service update -q --mount-add src=data,dst=/data,volume-size={size} db"),
+        )
+    };
+    resize("1m")?;
+    let home = host_of_db(bed)?;
+    says(bed, "volume ls --cluster --format {{.Size}}", "1MiB")?;
+    std::fs::write(
+        bed.host(home).data().join("volumes/data/_data/rows"),
+        vec![1; 2 << 20],
+    )?;
+    says(bed, "service why db", "waits, because volume data holds 2MiB")?;
+    until("no container of db runs", PATIENCE, || {
+        Ok(is(bed.all_containers("db")?.len(), 0))
+    })?;
+    resize("4m")?;
+    equal("host with the larger size", host_of_db(bed)?, home)
 }

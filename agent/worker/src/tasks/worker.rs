@@ -316,6 +316,9 @@ impl Worker {
             preparation = self.wait_for_former_writers().await;
         }
         if let Preparation::Done = preparation {
+            preparation = self.wait_for_volume_space().await;
+        }
+        if let Preparation::Done = preparation {
             preparation = self.make_container().await;
         }
         match preparation {
@@ -335,6 +338,22 @@ impl Worker {
             }
         }
         true
+    }
+
+    /// Reports the activity, and waits for `pause` or a new order. Returns the result of a preparation that must end.
+    async fn pause_preparation(&mut self, pause: Duration) -> Option<Preparation> {
+        self.report();
+        tokio::select! {
+            order = self.order.changed() => {
+                if order.is_err() {
+                    return Some(Preparation::AgentStops);
+                }
+                self.take_order();
+            }
+            () = tokio::time::sleep(pause) => {}
+        }
+        self.local.away_since = self.absence.borrow().since;
+        (!self.local.wanted(boottime())).then_some(Preparation::NotWanted)
     }
 
     /// Creates the network namespace, runs the pre_start hooks and creates the container.

@@ -111,7 +111,7 @@ impl Volumes {
         self.ensure(wanted).map_err(failed)
     }
 
-    /// Records the epoch of a volume whose task got its claim while it ran. From now on, a prune spares the volume.
+    /// Records the epoch of a volume whose files this node adopts, without the start of a task. From now on, a prune spares the volume.
     pub(crate) fn claim_late(&self, claim: &VolumeClaim) {
         let is_open = claim.role == VolumeRole::Adopt && !self.is_home(&claim.name);
         if let Some(record) = self.get(&claim.name).filter(|_| is_open)

@@ -18,9 +18,10 @@ pub(crate) async fn all(client: &Client) -> Result<Vec<ClusterVolume>, Fail> {
 /// Prints volumes with their scopes and homes.
 pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> {
     let row = |v: &ClusterVolume| {
+        let size = (v.size_bytes > 0).then(|| model::Bytes(v.size_bytes).to_string());
         json!({
             "ID": v.name, "Name": v.name, "Scope": v.scope, "Home": v.home, "State": v.state,
-            "Services": v.services.join(","), "Copies": v.copies.join(","),
+            "Services": v.services.join(","), "Copies": v.copies.join(","), "Size": size.unwrap_or_default(),
         })
     };
     let mut rows: Vec<Value> = volumes.iter().map(row).collect();
@@ -34,6 +35,7 @@ pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fa
         ("NAME", "Name"),
         ("SCOPE", "Scope"),
         ("HOME", "Home"),
+        ("SIZE", "Size"),
         ("STATE", "State"),
         ("SERVICES", "Services"),
         ("FILES ON OTHER NODES", "Copies"),

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use model::object::{Key, Meta, Object, Service, SlotKey, Task, Volume, VolumeRole};
 use model::spec::{
-    MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VolumeScope, check_name,
+    Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL,
+    VolumeScope, check_name,
 };
-use model::{Level, NodeId, ServiceId};
+use model::{Bytes, Level, NodeId, ServiceId};
 
 use super::{Admitted, Refusal, RefusalKind, level};
 use crate::schedule::{constraint, survey};
@@ -17,13 +18,10 @@ use crate::volumes::{self, host_name};
 /// Maximum number of volumes or services that one message names.
 const NAMED_MAX: usize = 10;
 
-/// Refuses a scope that is unknown, that cannot apply to its volume, or that another service contradicts.
-pub(super) fn check_scopes(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+/// Refuses a scope or a size that is malformed, or that cannot apply to its volume.
+pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     for mount in &spec.task.container.mounts {
         let MountKind::Volume { name, labels, .. } = &mount.kind else {
-            continue;
-        };
-        let Some(word) = labels.get(VOLUME_SCOPE_LABEL) else {
             continue;
         };
         let what = format!(
@@ -32,6 +30,20 @@ pub(super) fn check_scopes(state: &State, spec: &ServiceSpec) -> Result<(), Refu
             if name.is_empty() { &mount.target } else { name }
         );
         let refuse = |why: &str| Refusal::invalid(format!("{what}: {why}"));
+        if let Some(size) = labels.get(VOLUME_SIZE_LABEL) {
+            if size.parse::<Bytes>().map_err(|why| refuse(&why.to_string()))?.0 == 0 {
+                return Err(refuse("the size is 0: leave it out for a volume without a limit"));
+            }
+            level::require(state, Level::HOMES, &format!("{what}: a size"), "ignore it")?;
+            if mount.disk_volume().is_none() {
+                return Err(refuse(
+                    "a size needs a named volume without a driver or options: leave out the size",
+                ));
+            }
+        }
+        let Some(word) = labels.get(VOLUME_SCOPE_LABEL) else {
+            continue;
+        };
         let scope = VolumeScope::parse(word).map_err(|why| refuse(&why))?;
         if scope == VolumeScope::Cluster {
             level::require(
@@ -50,7 +62,7 @@ pub(super) fn check_scopes(state: &State, spec: &ServiceSpec) -> Result<(), Refu
     Ok(())
 }
 
-/// Refuses services that disagree about the scope of a volume, and warns about a volume that gets no home because of
+/// Refuses services that disagree about the scope or the size of a volume, and warns about a volume that gets no home because of
 /// its users. `state` contains the result of the whole request, so that a stack can change the scope for all its services
 /// at once.
 pub(super) fn check_agreement(
@@ -60,6 +72,9 @@ pub(super) fn check_agreement(
 ) -> Result<(), Refusal> {
     for service in services.into_iter().filter_map(|id| state.service(id)) {
         for (name, mount) in volumes::shared_by(service) {
+            if let Some(size) = mount.size {
+                check_size(state, service, (&name, size), warnings)?;
+            }
             let Some(scope) = mount.scope else {
                 let warning = homeless(state, &name).filter(|warning| !warnings.contains(warning));
                 warnings.extend(warning);
@@ -79,6 +94,37 @@ pub(super) fn check_agreement(
                     other.spec.name
                 )));
             }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a size that another service contradicts, and warns about one for which the home has no space.
+fn check_size(
+    state: &State,
+    service: &Service,
+    (name, size): (&str, Bytes),
+    warnings: &mut Vec<String>,
+) -> Result<(), Refusal> {
+    for other in state.services() {
+        let mut mounts = volumes::shared_by(other).filter(|(own, _)| own == name);
+        if let Some(differs) = mounts.find_map(|(_, v)| v.size.filter(|own| *own != size)) {
+            return Err(Refusal::invalid(format!(
+                "service {} gives volume {name} the size {size}, but service {} gives it {differs}: change the size for all services in one stack file, or give it in one service only",
+                service.spec.name, other.spec.name
+            )));
+        }
+    }
+    let known = state.volume(name).filter(|known| known.size < size);
+    if let Some((known, home)) = known.and_then(|v| Some((v, state.node(v.home?)?))) {
+        let others = Bytes(state.reserved_disk(home.id).0.saturating_sub(known.size.0));
+        let disk = home.description.volume_disk;
+        let warning = format!(
+            "volume {name} does not have {size} for sure: the disk of {} has {disk}, and other volumes reserve {others} of it",
+            home.description.hostname
+        );
+        if disk.0 > 0 && others.0.saturating_add(size.0) > disk.0 && !warnings.contains(&warning) {
+            warnings.push(warning);
         }
     }
     Ok(())
@@ -114,14 +160,27 @@ pub(super) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>
         ServiceMode::ReplicatedJob { .. } => false,
     };
     for mount in &spec.task.container.mounts {
+        warnings.extend(hidden_home(state, service, mount));
+        warnings.extend(twin(state, spec, mount).filter(|_| !is_many));
         let Some(volume) = mount.disk_volume().filter(|v| v.scope != Some(VolumeScope::Node)) else {
             continue;
         };
         let name = volume.name;
         let is_own = volume.is_named_by_slot() || (!is_many && !volume.is_named_by_node_or_task());
-        if spec.update.order == UpdateOrder::StartFirst && !mount.read_only && is_own {
+        let orders = [("update", spec.update.order), ("rollback", spec.rollback.order)];
+        let overlaps = orders
+            .into_iter()
+            .find(|(_, order)| *order == UpdateOrder::StartFirst);
+        if let Some((kind, _)) = overlaps.filter(|_| !mount.read_only && is_own) {
             warnings.push(format!(
-                "service {service}: with the update order start-first, the old and the new task write to volume {name} at the same time: a database needs stop-first"
+                "service {service}: with the {kind} order start-first, the old and the new task write to volume {name} at the same time: a database needs stop-first"
+            ));
+        }
+        let gets_home = volume.scope == Some(VolumeScope::Cluster)
+            && state.volume(name).is_some_and(|v| v.scope == VolumeScope::Node);
+        if gets_home && state.nodes_with_files(name).nth(1).is_some() {
+            warnings.push(format!(
+                "service {service}: several nodes have files in volume {name}: see in `rswarm volume ls --cluster` whether it gets the right home, and choose another with `rswarm volume adopt {name} NODE`"
             ));
         }
         let Some(home) = state
@@ -141,10 +200,48 @@ pub(super) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>
             ));
         } else if is_many {
             warnings.push(format!(
-                "service {service}: volume {name} is on {host}, so all tasks run there: with the scope node, each node has a folder of its own"
+                "service {service}: volume {name} is on {host}, so all tasks run there and use the same files: with the scope node, each node has a folder of its own"
             ));
         }
     }
+}
+
+/// A warning if a mount gives a driver or options to a volume that has files on its home.
+fn hidden_home(state: &State, service: &str, mount: &Mount) -> Option<String> {
+    let MountKind::Volume { name, .. } = &mount.kind else {
+        return None;
+    };
+    let known = state
+        .volume(name)
+        .filter(|v| v.may_have_data && mount.disk_volume().is_none())?;
+    Some(format!(
+        "service {service}: with a driver or options, volume {name} is not the folder on {} any more: copy its files to the new storage, and give the volume another name",
+        host_name(state, known.home?)
+    ))
+}
+
+/// A warning if another service runs the same program on the files of a mount, as after a service was renamed.
+fn twin(state: &State, spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+    let volume = mount
+        .disk_volume()
+        .filter(|v| !mount.read_only && !v.name.contains("{{"))?;
+    let own = &spec.task.container;
+    let is_twin = |other: &&Arc<Service>| {
+        let container = &other.spec.task.container;
+        let is_alike = |m: &Mount| {
+            !m.read_only && m.target == mount.target && m.disk_volume().is_some_and(|v| v.name == volume.name)
+        };
+        other.spec.name != spec.name
+            && other.spec.mode == ServiceMode::Replicated { replicas: 1 }
+            && (&container.image, &container.command, &container.args)
+                == (&own.image, &own.command, &own.args)
+            && container.mounts.iter().any(is_alike)
+    };
+    let other = state.services().find(is_twin)?;
+    Some(format!(
+        "service {} runs the same program on volume {} as service {}: if it replaces that service, remove the old one (stack deploy --prune)",
+        spec.name, volume.name, other.spec.name
+    ))
 }
 
 /// Tells which services cannot run while a node is drained.
@@ -244,9 +341,12 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         return Err(Refusal::new(
             RefusalKind::InUse,
             format!(
-                "volume {name} is in use by task {}: stop it first (rswarm service scale {}=0)",
+                "volume {name} is in use by task {}: stop it first ({})",
                 task.name(),
-                task.service_name
+                match task.slot {
+                    SlotKey::Replica(_) => format!("rswarm service scale {}=0", task.service_name),
+                    SlotKey::Node(_) => format!("rswarm service rm {}", task.service_name),
+                }
             ),
         ));
     }
@@ -261,6 +361,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
             epoch: known.map_or(1, |v| v.epoch + 1),
             role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
             may_have_data: home.is_some(),
+            size: known.map(|v| v.size).unwrap_or_default(),
         })));
         // A waiting task that gets a node meanwhile would use the former contents.
         for task in volumes::tasks_with(state, name) {

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::NodeId;
 use model::object::{Key, Meta, Object, Service, Task, Volume, VolumeClaim, VolumeRole};
 use model::spec::{DiskVolume, ServiceMode, VolumeScope};
 use model::task_state::TaskState;
+use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
 use crate::state::{Scratch, State, volume_id};
-use crate::volumes::{is_bound, of_task, services_with, writes_to};
+use crate::volumes::{is_bound, of_task, services_with, shared_by, writes_to};
 
 /// A volume as it will be stored when a task that uses it gets a node.
 #[derive(Debug, Clone)]
@@ -21,9 +21,16 @@ pub(crate) struct Survey {
     pub(crate) rivals: Vec<NodeId>,
 }
 
-/// Finds out what the cluster knows about the volume `name`, which `task` mounts as `mount`.
-pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume<'_>) -> Survey {
-    let known = state.volume(&name);
+/// Finds out what the cluster knows about the volume `name`, which `task` mounts as `mount`. `earlier` has the
+/// tasks of the same slot that got a node.
+pub(crate) fn survey(
+    state: &State,
+    (task, earlier): (&Task, &[&Arc<Task>]),
+    name: String,
+    mount: DiskVolume<'_>,
+) -> Survey {
+    let id = volume_id(&name);
+    let known = state.volume_by_id(id);
     // The spec of the service counts, so that tasks of two specs do not change the scope back and forth.
     let is_current = || {
         state
@@ -43,6 +50,11 @@ pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume
     if let Some(known) = known.filter(stands) {
         let mut volume = (**known).clone();
         volume.home = volume.home.filter(|_| is_bound(state, known));
+        if mount.size.is_some() || volume.size.0 > 0 {
+            volume.size = mount
+                .size
+                .unwrap_or_else(|| size_by_others(services_with(state, &name), &name));
+        }
         let rivals = Vec::new();
         return Survey { volume, rivals };
     }
@@ -51,8 +63,7 @@ pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume
     } else {
         services_with(state, &name).collect()
     };
-    let of_slot = state.tasks_of_slot(task.service, task.slot);
-    let tasks = of_slot.chain(users.iter().flat_map(|s| state.tasks_of_service(s.id)));
+    let tasks = (earlier.iter().copied()).chain(users.iter().flat_map(|s| state.tasks_of_service(s.id)));
     let used_on = nodes_of_last_use(tasks, &name);
     let fits_one_node = used_on.len() <= 1 && !is_mounted(None) && can_share_a_node(state, &users);
     let scope = mount.scope.unwrap_or(if fits_one_node {
@@ -69,7 +80,10 @@ pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume
     // A task that was only prepared may not have made the folder yet.
     let has_folder = home.is_some_and(|home| used_on.get(&home).is_none_or(|ran| *ran));
     let volume = Volume {
-        id: volume_id(&name),
+        id,
+        size: mount
+            .size
+            .unwrap_or_else(|| size_by_others(users.iter().copied(), &name)),
         meta: known.map_or_else(Meta::default, |v| v.meta),
         name,
         scope,
@@ -84,6 +98,18 @@ pub(crate) fn survey(state: &State, task: &Task, name: String, mount: DiskVolume
     };
     let rivals = holders;
     Survey { volume, rivals }
+}
+
+/// The size that one of these services gives to a volume; zero if none does.
+fn size_by_others<'a>(services: impl Iterator<Item = &'a Arc<Service>>, name: &str) -> Bytes {
+    let mut mounts = services.flat_map(|s| shared_by(s)).filter(|(own, _)| own == name);
+    mounts.find_map(|(_, mount)| mount.size).unwrap_or_default()
+}
+
+/// The tasks that got a node in the slot of `task`.
+pub(crate) fn earlier_tasks<'a>(state: &'a State, task: &Task) -> Vec<&'a Arc<Task>> {
+    let all = state.tasks_of_slot(task.service, task.slot);
+    all.filter(|t| t.node.is_some()).collect()
 }
 
 /// The nodes on which tasks write to a volume, each with whether a task has run there. If all tasks have ended, this is the
@@ -137,11 +163,11 @@ fn can_meet(state: &State, services: &[&Arc<Service>]) -> bool {
 
 /// Makes `node` the home of those surveyed volumes that have none. Returns the claims of the task that goes there.
 pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -> Vec<VolumeClaim> {
-    let mut claims = Vec::new();
+    let mut claims = Vec::with_capacity(surveys.len());
     for Survey { mut volume, .. } in surveys {
         if volume.scope == VolumeScope::Cluster {
             volume.home = Some(node);
-            claims.push(claim_of(&volume));
+            claims.push(volume.claim());
         }
         // A volume that an operator resets meanwhile must not be claimed with its old epoch.
         if volume.meta.version > 0 {
@@ -159,26 +185,15 @@ pub(crate) fn record_all(scratch: &mut Scratch) {
     let mut seen = BTreeSet::new();
     for task in &tasks {
         for (name, mount) in of_task(task).filter(|(name, _)| seen.insert(name.clone())) {
-            let Survey { volume, .. } = survey(scratch, task, name, mount);
+            let Survey { volume, .. } = survey(scratch, (task, &earlier_tasks(scratch, task)), name, mount);
             if volume.home.is_some() || volume.scope == VolumeScope::Node {
                 scratch.put(Object::Volume(Arc::new(volume)));
             }
         }
         let known = of_task(task).filter_map(|(name, _)| scratch.volume(&name));
-        let claims: Vec<VolumeClaim> = known
-            .filter(|v| v.home == task.node)
-            .map(|v| claim_of(v))
-            .collect();
+        let claims: Vec<VolumeClaim> = known.filter(|v| v.home == task.node).map(|v| v.claim()).collect();
         if !claims.is_empty() && task.running_at.is_some() && !task.status.state.is_terminal() {
             scratch.edit_task(task.id, |t| t.volumes = claims);
         }
-    }
-}
-
-fn claim_of(volume: &Volume) -> VolumeClaim {
-    VolumeClaim {
-        name: volume.name.clone(),
-        epoch: volume.epoch,
-        role: volume.role,
     }
 }

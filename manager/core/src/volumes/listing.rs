@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::NodeId;
 use model::object::{Availability, NodeState, Volume, VolumeRole};
 use model::spec::VolumeScope;
+use model::{Bytes, NodeId};
 
 use super::{host_name, of_task, shared_by};
 use crate::state::State;
@@ -18,6 +18,8 @@ pub struct VolumeRow {
     pub scope: VolumeScope,
     /// Id and host name of the home.
     pub home: Option<(NodeId, String)>,
+    /// The size that services give to the volume; zero: none.
+    pub size: Bytes,
     /// The condition of the volume in a few words, such as `in use`.
     pub state: &'static str,
     /// Names of the services that use the volume.
@@ -62,6 +64,7 @@ pub fn list(state: &State) -> Vec<VolumeRow> {
             scope: volume.map_or(VolumeScope::Node, |v| v.scope),
             home: home.map(|node| (node, host_name(state, node))),
             state: volume.and_then(|v| problem(state, v)).unwrap_or(usual),
+            size: volume.map(|v| v.size).unwrap_or_default(),
             services,
             copies,
         }

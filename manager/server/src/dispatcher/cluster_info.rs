@@ -1,13 +1,13 @@
 //! Data about the cluster that every node gets in addition to its tasks: managers, certificate authorities, the
-//! heartbeat period and the role of the node.
+//! heartbeat period, the role of the node and the volumes that it adopts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use manager_core::{State, admit};
-use model::object::{NodeRole, TunnelKey};
-use model::spec::GenericResources;
+use model::object::{NodeRole, TunnelKey, VolumeClaim};
+use model::spec::NODE_VOLUMES_MAX;
 use model::{Level, NodeId, Timestamp};
 use proto::{dispatch as wire, types};
 
@@ -32,6 +32,7 @@ pub(super) struct NodeInfo {
     cluster: Arc<ClusterInfo>,
     is_manager: bool,
     must_renew_certificate: bool,
+    adopted: Vec<VolumeClaim>,
 }
 
 impl NodeInfo {
@@ -44,6 +45,11 @@ impl NodeInfo {
             must_renew_certificate: known
                 .is_some_and(|n| !n.identity.issuer.is_empty() && n.identity.issuer != cluster.issuer),
             cluster: cluster.clone(),
+            adopted: state
+                .adopted_volumes(node)
+                .take(NODE_VOLUMES_MAX)
+                .map(|v| v.claim())
+                .collect(),
         }
     }
 }
@@ -88,12 +94,8 @@ impl Sessions {
         let mut nodes = self.nodes();
         let Nodes { watch, sessions } = &mut *nodes;
         sessions.retain(|node, session| {
-            let is_valid = !must_register_again(
-                &state,
-                *node,
-                session.tunnel_key.as_ref(),
-                session.has_generic_resources,
-            );
+            let is_valid =
+                !must_register_again(&state, *node, session.tunnel_key.as_ref(), session.withheld_until);
             if !is_valid {
                 watch.end(*node);
                 session.wake.notify_one();
@@ -115,7 +117,7 @@ fn must_register_again(
     state: &State,
     node: NodeId,
     tunnel_key: Option<&TunnelKey>,
-    has_generic_resources: bool,
+    withheld_until: Option<Level>,
 ) -> bool {
     let Some(known) = state.node(node) else {
         return true;
@@ -123,9 +125,7 @@ fn must_register_again(
     let written = state.level();
     let lacks_key = known.description.tunnel_key.is_none()
         && tunnel_key.is_some_and(|key| admit::level::may_say_key(state, node, key));
-    let lacks_resources = written >= Level::PLACEMENT
-        && has_generic_resources
-        && known.description.generic == GenericResources::default();
+    let lacks_resources = withheld_until.is_some_and(|level| written >= level);
     known.description.level < written || lacks_key || lacks_resources
 }
 
@@ -139,5 +139,6 @@ pub(super) fn session_message(info: &NodeInfo, now: Timestamp) -> wire::SessionM
         now_ms: now.0,
         epoch: info.cluster.epoch,
         renew: info.must_renew_certificate,
+        adopted: info.adopted.iter().map(Into::into).collect(),
     }
 }

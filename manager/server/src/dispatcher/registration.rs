@@ -38,9 +38,14 @@ impl Dispatcher {
             description.generic = GenericResources::default();
         }
         // A field is left out until all managers know it, because older builds would drop it.
-        let has_generic_resources = description.generic != GenericResources::default();
-        if written < Level::PLACEMENT {
-            description.generic = GenericResources::default();
+        let mut withheld_until = None;
+        if written < Level::HOMES && std::mem::take(&mut description.volume_disk).0 > 0 {
+            withheld_until = Some(Level::HOMES);
+        }
+        if written < Level::PLACEMENT
+            && std::mem::take(&mut description.generic) != GenericResources::default()
+        {
+            withheld_until = Some(Level::PLACEMENT);
         }
         let ports = (written < Level::PORTS).then(|| std::mem::take(&mut description.ports_in_use));
         description.disk_is_short &= written >= Level::DISK;
@@ -57,7 +62,7 @@ impl Dispatcher {
         };
         let messages = self
             .sessions
-            .open(&state, node, heartbeat, tunnel_key, has_generic_resources);
+            .open(&state, node, heartbeat, tunnel_key, withheld_until);
         self.descriptions.forget(node);
         if let Some(ports) = ports {
             self.descriptions.report_ports(node, ports);

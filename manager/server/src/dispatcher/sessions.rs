@@ -68,9 +68,8 @@ pub(super) struct NodeSession {
     /// Tunnel key that the agent reported. It is written to the cluster state as soon as the format level of the
     /// cluster allows that.
     pub(super) tunnel_key: Option<TunnelKey>,
-    /// Whether the agent reported generic resources. They are written to the cluster state as soon as the format level
-    /// of the cluster allows that.
-    pub(super) has_generic_resources: bool,
+    /// The lowest level that can store a part of the node's description which the state lacks.
+    pub(super) withheld_until: Option<model::Level>,
     /// Whether the node must stop all its tasks, because the cluster is being removed.
     leaving: bool,
 }
@@ -180,7 +179,7 @@ impl Sessions {
         node: NodeId,
         heartbeat: Duration,
         tunnel_key: Option<TunnelKey>,
-        has_generic_resources: bool,
+        withheld_until: Option<model::Level>,
     ) -> ResponseStream<wire::SessionMessage> {
         let id = format!("{:032x}", RandomIds.next_id());
         let (messages, stream) = mpsc::channel(MESSAGES_QUEUED);
@@ -199,7 +198,7 @@ impl Sessions {
             messages,
             sent: info,
             tunnel_key,
-            has_generic_resources,
+            withheld_until,
             leaving: false,
         };
         if let Some(old) = nodes.sessions.insert(node, session) {

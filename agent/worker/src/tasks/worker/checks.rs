@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use agent_core::Seen;
 use agent_core::health::{Health, ProbeCounter};
 use agent_core::readiness::WINDOW;
-use model::units::{Bytes, format_duration};
+use model::units::format_duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -38,8 +38,7 @@ impl Drop for RunningCheck {
 pub(super) enum CheckVerdict {
     Health(ProbeVerdict),
     Readiness(Health, String),
-    /// The container has written this many bytes to the disk, which is more than its limit.
-    TooMuchWritten(Bytes),
+    TooMuchWritten(disk_limit::Excess),
 }
 
 impl Checks {
@@ -116,7 +115,7 @@ impl Worker {
         self.checks = Checks {
             health: health.map(begin),
             readiness: readiness.map(begin),
-            disk: disk_limit::watch(&self.context.runtime, &self.task),
+            disk: disk_limit::watch(&self.context, &self.task),
         };
     }
 
@@ -148,15 +147,11 @@ impl Worker {
             CheckVerdict::Readiness(health, output) => {
                 self.judge_readiness(health == Health::Healthy, output)
             }
-            CheckVerdict::TooMuchWritten(written) => {
+            CheckVerdict::TooMuchWritten(excess) => {
                 // Otherwise the next successful health check would revoke this verdict.
                 self.checks.health = None;
                 self.local.seen = Seen::Running(Health::Unhealthy);
-                self.unhealthy = Some(format!(
-                    "the container wrote {written} to the disk of its host, and its limit is {} (--limit-disk, storage_opt): keep data in a volume, \
-                     or raise the limit",
-                    self.task.spec.resources.limits.disk
-                ));
+                self.unhealthy = Some(excess.to_string());
             }
         }
     }

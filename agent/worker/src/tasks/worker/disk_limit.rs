@@ -1,33 +1,111 @@
-//! Enforces the limit for the number of bytes that a container writes to the disk of its host.
+//! Enforces the limits for the bytes that a task writes to the disk of its host: in its container, and in its volumes.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::object::Task;
+use model::object::{Activity, Task};
+use model::template;
 use model::units::Bytes;
 use runtime::Runtime;
 use tokio::sync::{Semaphore, oneshot};
 
+use super::{Preparation, Worker};
 use crate::blocking::blocking;
+use crate::tasks::context::TaskContext;
 
 /// Allows only one measurement at a time on this host, because a measurement loads the disk.
 static SCANS: Semaphore = Semaphore::const_new(1);
-/// Shortest time between two measurements of the same container.
+/// Shortest time between two measurements of the same task.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Pause after a measurement, as a multiple of its duration: after a measurement of 1 s, the pause is 50 s.
 const PAUSE: u32 = 50;
 
-/// Receives the number of written bytes when a container has exceeded its limit. Dropping this value ends the
-/// measurements.
-pub(super) type DiskWatch = oneshot::Receiver<Bytes>;
+/// The most bytes that a task may have in one place.
+#[derive(Debug, Clone)]
+struct WriteLimit {
+    /// Name of the volume; absent: the files of the container.
+    volume: Option<String>,
+    most: Bytes,
+}
 
-/// Starts to measure how many bytes the container of a task has written. `None` if the task has no disk limit.
-pub(super) fn watch(runtime: &Runtime, task: &Task) -> Option<DiskWatch> {
-    let limit = task.spec.resources.limits.disk;
-    if limit == Bytes::default() {
+/// A limit that a task has exceeded.
+#[derive(Debug)]
+pub(super) struct Excess {
+    limit: WriteLimit,
+    used: Bytes,
+}
+
+impl fmt::Display for Excess {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (used, most) = (self.used, self.limit.most);
+        match &self.limit.volume {
+            Some(name) => write!(
+                out,
+                "volume {name} holds {used}, which is more than its size of {most}: raise the size, or delete files in its folder"
+            ),
+            None => write!(
+                out,
+                "the container wrote {used} to the disk of its host, and its limit is {most} (--limit-disk, storage_opt): keep data in a volume, \
+                 or raise the limit"
+            ),
+        }
+    }
+}
+
+/// Receives the first limit that a task exceeds. Dropping this value ends the measurements.
+pub(super) type DiskWatch = oneshot::Receiver<Excess>;
+
+/// The sizes of the volumes to which a task can write.
+fn volume_limits(context: &TaskContext, task: &Task) -> Vec<WriteLimit> {
+    let writable = task.spec.container.mounts.iter().filter(|mount| !mount.read_only);
+    let limits = writable.filter_map(|mount| {
+        let volume = mount.disk_volume()?;
+        let most = volume.size?;
+        let name = template::expand(volume.name, task, context.facts().for_templates()).ok()?;
+        model::spec::check_name("volume", &name).ok()?;
+        Some(WriteLimit {
+            volume: Some(name),
+            most,
+        })
+    });
+    limits.collect()
+}
+
+/// Returns the first limit that the task exceeds, and the time until the next measurement.
+async fn measure(
+    context: &Arc<TaskContext>,
+    task: &Task,
+    limits: &[WriteLimit],
+) -> (Option<Excess>, Duration) {
+    let (context, id, limits) = (context.clone(), task.id.to_string(), limits.to_vec());
+    let _turn = SCANS.acquire().await;
+    let began = Instant::now();
+    let excess = blocking(move || {
+        limits.into_iter().find_map(|limit| {
+            let used = Bytes(match &limit.volume {
+                Some(name) => Runtime::used_below(&context.volumes.path(name)),
+                None => context.runtime.written(&id),
+            });
+            (used > limit.most).then_some(Excess { limit, used })
+        })
+    });
+    (
+        excess.await.unwrap_or(None),
+        LOOK_EVERY.max(began.elapsed() * PAUSE),
+    )
+}
+
+/// Starts to measure how many bytes a task has written. `None` if the task has no limit.
+pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<DiskWatch> {
+    let mut limits = volume_limits(context, task);
+    let most = task.spec.resources.limits.disk;
+    limits.extend((most.0 > 0).then_some(WriteLimit { volume: None, most }));
+    if limits.is_empty() {
         return None;
     }
     let (mut sender, watch) = oneshot::channel();
-    let (runtime, id) = (runtime.clone(), task.id.to_string());
+    let (context, task) = (context.clone(), task.clone());
     tokio::spawn(async move {
         let mut rest = LOOK_EVERY;
         loop {
@@ -35,32 +113,51 @@ pub(super) fn watch(runtime: &Runtime, task: &Task) -> Option<DiskWatch> {
                 () = sender.closed() => return,
                 () = tokio::time::sleep(rest) => {}
             }
-            let (runtime, id) = (runtime.clone(), id.clone());
-            // Only one container of the host is measured at a time, because it loads the disk.
-            let _turn = SCANS.acquire().await;
-            let began = Instant::now();
-            let written = blocking(move || Bytes(runtime.written(&id))).await;
-            if let Ok(written) = written
-                && written > limit
-            {
-                let _ = sender.send(written);
-                return;
+            match measure(&context, &task, &limits).await {
+                (Some(excess), _) => return drop(sender.send(excess)),
+                (None, pause) => rest = pause,
             }
-            rest = LOOK_EVERY.max(began.elapsed() * PAUSE);
         }
     });
     Some(watch)
 }
 
-/// Waits until the container has exceeded its disk limit, and returns the number of written bytes. Waits for ever if
-/// there is no limit.
-pub(super) async fn exceeded(watch: &mut Option<DiskWatch>) -> Bytes {
+/// Waits until the task has exceeded a limit. Waits for ever if there is no limit.
+pub(super) async fn exceeded(watch: &mut Option<DiskWatch>) -> Excess {
     if let Some(told) = watch {
-        let written = told.await;
+        let excess = told.await;
         *watch = None;
-        if let Ok(written) = written {
-            return written;
+        if let Ok(excess) = excess {
+            return excess;
         }
     }
     std::future::pending().await
+}
+
+impl Worker {
+    /// Waits until no volume to which the task can write holds more than its size.
+    pub(super) async fn wait_for_volume_space(&mut self) -> Preparation {
+        let mut limits = volume_limits(&self.context, &self.task);
+        // A reset moves the present files aside.
+        let resets = self
+            .task
+            .volumes
+            .iter()
+            .filter(|c| c.role == model::object::VolumeRole::Reset);
+        limits.retain(|limit| {
+            !resets
+                .clone()
+                .any(|claim| limit.volume.as_ref() == Some(&claim.name))
+        });
+        while !limits.is_empty() {
+            let (Some(excess), pause) = measure(&self.context, &self.task, &limits).await else {
+                break;
+            };
+            self.set_activity(Activity::Other, format!("waits, because {excess}"));
+            if let Some(end) = self.pause_preparation(pause).await {
+                return end;
+            }
+        }
+        Preparation::Done
+    }
 }

@@ -10,7 +10,6 @@ use model::object::Activity;
 
 use super::{Preparation, Worker};
 use crate::blocking::blocking;
-use crate::clock::boottime;
 use crate::container_labels::NAME_LABEL;
 use crate::mount_table::{contains, mounts_of};
 
@@ -30,19 +29,8 @@ impl Worker {
                 Activity::Other,
                 format!("waits until {writer} has left volume {volume}"),
             );
-            self.report();
-            tokio::select! {
-                order = self.order.changed() => {
-                    if order.is_err() {
-                        return Preparation::AgentStops;
-                    }
-                    self.take_order();
-                }
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            self.local.away_since = self.absence.borrow().since;
-            if !self.local.wanted(boottime()) {
-                return Preparation::NotWanted;
+            if let Some(end) = self.pause_preparation(LOOK_EVERY).await {
+                return end;
             }
         }
         Preparation::Done
