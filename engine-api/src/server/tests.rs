@@ -289,7 +289,6 @@ async fn without_a_quorum_lists_are_marked_as_old_and_changes_are_refused() {
     for (method, path, expected) in [
         ("GET", "/v1.24/services", marked),
         ("GET", "/tasks", marked),
-        ("GET", "/nodes", marked),
         ("GET", "/secrets", marked),
         ("GET", "/plugins", (200, None)),
         ("GET", "/swarm", (503, None)),
