@@ -2195,7 +2195,6 @@ class Swarm(Case):
         self.refused(409, "not locked", swarm.unlock, swarm.get_unlock_key())
 
     def test_settings_that_a_swarm_does_not_have_are_refused(self):
-        self.refused(400, "data path port 4790", self.init, data_path_port=4790)
         self.refused(400, "Labels", self.init, labels={"l": "1"})
 
     def test_a_spec_that_is_sent_back_keeps_managers_locked(self):

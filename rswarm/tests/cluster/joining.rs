@@ -7,6 +7,11 @@ use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until, within};
 /// `node ls` names five nodes that are Ready ten seconds after `swarm init`, each joined by the line it printed.
 /// The first is told where others reach it by the name of an interface, and chooses the port of the networks.
 pub(crate) fn five_hosts_join_by_the_printed_line(bed: &Bed) -> Outcome {
+    bed.refused(
+        1,
+        "swarm init --advertise-addr eth0 --data-path-port 4790",
+        "data path port 4790",
+    )?;
     let began = Instant::now();
     let text = bed.ok(1, "swarm init --advertise-addr eth0 --data-path-port 5789")?;
     let line = (text.lines().map(str::trim))
