@@ -238,8 +238,17 @@ impl Runtime {
         }
         if let Ok(Some(mut identity)) = state_dir::identity(&dir) {
             // Without a record of its start, the container may still have processes.
-            identity.cgroups.outlives |= exit.is_none();
+            let found = exit.is_none().then(|| run_record::search(&dir).ok()).flatten();
+            let shim = found.and_then(|run| open_process(run.shim, run.shim_start));
+            if exit.is_none() {
+                identity.cgroups.outlives = true;
+                let _ = freezer::resume(&identity.cgroups);
+            }
             cgroup::remove(&identity.cgroups);
+            if let Some(shim) = shim {
+                // The shim writes the exit status into the folder.
+                let _ = tokio::time::timeout(KILL_TIMEOUT + SHIM_TIMEOUT, ended(shim)).await;
+            }
             if let Some(layout) = self.docker_layout() {
                 layout.remove(&identity.docker_id);
             }

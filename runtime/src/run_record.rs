@@ -64,7 +64,7 @@ fn repair(dir: &Path) -> Result<Option<RunningProcesses>, DamagedFile> {
 }
 
 /// Searches the first process of a container in its cgroup or, if that is unknown too, among the children of its shim.
-fn search(dir: &Path) -> io::Result<RunningProcesses> {
+pub(crate) fn search(dir: &Path) -> io::Result<RunningProcesses> {
     let oldest = |all: Vec<ProcessStatus>| all.into_iter().min_by_key(|p| (p.start, p.pid));
     let identity = state_dir::identity(dir).ok().flatten();
     if let Some(folder) = identity.as_ref().and_then(|found| found.cgroups.folders.first()) {
