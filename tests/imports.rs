@@ -18,6 +18,7 @@ const CRATES: &[&str] = &[
     "image",
     "net",
     "hosts",
+    "client",
     "engine-api",
     "daemon",
     "cli",

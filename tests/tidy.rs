@@ -39,7 +39,12 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
         ],
         false,
     ),
-    ("engine-api", &["deploy", "image", "model", "proto"], false),
+    ("client", &["deploy", "image", "model", "proto"], false),
+    (
+        "engine-api",
+        &["client", "deploy", "image", "model", "proto"],
+        false,
+    ),
     (
         "daemon",
         &[
@@ -62,6 +67,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
             "model",
             "proto",
             "deploy",
+            "client",
             "engine-api",
             "manager-server",
             "runtime",

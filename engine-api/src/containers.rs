@@ -3,22 +3,24 @@
 use axum::Router;
 use axum::routing::{delete, get, post};
 
+pub(crate) mod archive;
+pub(crate) mod attach;
 mod change;
 mod create;
+pub(crate) mod exec;
 mod filter;
 mod find;
 mod inspect;
-mod inspection;
 mod list;
-mod network_settings;
+pub(crate) mod logs;
 mod prune;
 mod remove;
-mod state;
+pub(crate) mod stats;
+pub(crate) mod top;
 mod update;
+pub(crate) mod wait;
 
 pub(crate) use find::find;
-pub use inspection::container_json;
-pub(crate) use list::{Sizes, shown};
 
 /// The endpoints of this module.
 pub(crate) fn routes() -> Router {

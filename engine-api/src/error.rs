@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tonic::Code;
 
-use crate::spec::SpecError;
+use client::spec::SpecError;
 
 /// An error response: an HTTP status, and the message that Docker's clients print.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -41,7 +41,7 @@ pub(crate) use self::repeated::Repeated;
 pub use self::search::filter_found_images;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{Params, Path};
+use crate::http::request::{Params, Path};
 
 /// Last parts of paths that are endpoints without the name of an image.
 const ENDPOINTS: [&str; 6] = ["json", "get", "create", "load", "prune", "search"];

@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::daemon::Daemon;
-use crate::docker;
 use crate::error::ApiError;
-use crate::predefined::predefined_id;
-use crate::request::{JsonBody, Params, Path};
-use crate::uninterrupted::uninterrupted;
+use crate::http::request::{JsonBody, Params, Path};
+use crate::http::uninterrupted::uninterrupted;
+use client::docker;
+use client::predefined::predefined_id;
 
 mod local;
 mod members;
@@ -159,7 +159,7 @@ async fn create(
     Extension(daemon): Extension<Daemon>,
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let wanted = crate::spec::network(&body)?;
+    let wanted = client::spec::network(&body)?;
     let (id, warnings) = match wanted.driver.as_str() {
         "overlay" => {
             let reply = daemon.create(spec::Spec::Network((&wanted).into())).await?;

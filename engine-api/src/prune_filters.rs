@@ -7,8 +7,8 @@ use proto::control::Filter;
 
 use crate::error::ApiError;
 use crate::filters::{boolean, unknown};
-use crate::request::has_label;
-use crate::time;
+use crate::http::request::has_label;
+use client::time;
 
 /// Filters that containers, networks and volumes share.
 #[derive(Debug, Default)]

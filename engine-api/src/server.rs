@@ -15,15 +15,14 @@ use proto::authz::User;
 use tower::ServiceExt;
 
 use crate::access::Access;
+use crate::cluster::service_texts::ServiceTexts;
+use crate::cluster::{files, nodes, services, swarm, tasks};
 use crate::daemon::{Daemon, Services};
 use crate::error::ApiError;
-use crate::hijack::{HijackIo, HijackListener};
+use crate::http::hijack::{HijackIo, HijackListener};
+use crate::http::request::{BODY_MAX, Version, take_version};
 use crate::old_state::OldState;
-use crate::request::{BODY_MAX, Version, take_version};
-use crate::service_texts::ServiceTexts;
-use crate::{
-    buildkit, containers, files, images, networks, nodes, services, streams, swarm, system, tasks, volumes,
-};
+use crate::{buildkit, containers, images, networks, streams, system, volumes};
 
 /// Maximum size of a body that is read before its request is handled, in bytes.
 const SHORT_BODY: usize = 64 << 10;

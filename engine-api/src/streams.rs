@@ -3,7 +3,15 @@
 use axum::Router;
 use axum::routing::{get, post};
 
-use crate::{archive, attach, events, exec, logs, service_logs, stats, top, wait};
+use crate::cluster::service_logs;
+use crate::containers::archive;
+use crate::containers::attach;
+use crate::containers::exec;
+use crate::containers::logs;
+use crate::containers::stats;
+use crate::containers::top;
+use crate::containers::wait;
+use crate::system::events;
 
 pub(crate) fn routes() -> Router {
     Router::new()

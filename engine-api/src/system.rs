@@ -9,16 +9,17 @@ use proto::host::{ListContainersRequest, ListImagesRequest};
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
-use crate::docker::address_without_port;
 use crate::error::ApiError;
+use crate::http::request::{Path, Version};
 use crate::platform::architecture;
-use crate::request::{Path, Version};
-use crate::time;
+use client::docker::address_without_port;
+use client::time;
 
 /// Maximum time that `/info` waits for a leader.
 const CLUSTER_LIMIT: Duration = Duration::from_secs(1);
 
 mod disk_use;
+pub(crate) mod events;
 
 pub(crate) use disk_use::disk_use;
 
@@ -106,7 +107,7 @@ pub(crate) async fn info(Extension(daemon): Extension<Daemon>) -> Result<Json<Va
     }
     if info.active && info.manager {
         // Without a leader, clients still want to know about this host.
-        let cluster = tokio::time::timeout(CLUSTER_LIMIT, crate::swarm::describe(&daemon)).await;
+        let cluster = tokio::time::timeout(CLUSTER_LIMIT, crate::cluster::swarm::describe(&daemon)).await;
         if let Ok(Ok((_, cluster))) = cluster {
             shown["Swarm"]["Cluster"] = cluster;
         }

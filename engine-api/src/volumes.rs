@@ -15,10 +15,10 @@ use tonic::Code;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::filters::{boolean, match_all, unknown};
-use crate::request::{JsonBody, Params, Path, has_label};
-use crate::spec::decode;
-use crate::time;
-use crate::uninterrupted::uninterrupted;
+use crate::http::request::{JsonBody, Params, Path, has_label};
+use crate::http::uninterrupted::uninterrupted;
+use client::spec::decode;
+use client::time;
 
 mod prune;
 

@@ -11,7 +11,7 @@ mod ssh;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use engine_api::build_requests;
+use client::build_requests;
 use image::{IgnoreRules, Repository};
 use model::spec::ImageRef;
 use proto::host::{

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use engine_api::docker;
+use client::docker;
 use model::object::Object;
 use model::spec::{CONFIG_MAX, ConfigSpec, Labels, SECRET_MAX, SecretSpec};
 use proto::control::{CreateRequest, Spec, spec};

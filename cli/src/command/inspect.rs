@@ -1,6 +1,6 @@
 //! `inspect`: shows any object of the cluster, or a container, by its name or id.
 
-use engine_api::docker;
+use client::docker;
 use model::object::Object;
 use proto::types::Kind;
 use tonic::Code;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine_api::log_streams::{Action, LogStreamPlan, NodeView, TaskView};
+use client::log_streams::{Action, LogStreamPlan, NodeView, TaskView};
 use model::object::{Key, NodeState, Object};
 use model::{NodeId, ServiceId, TaskId};
 use proto::control::{WatchEvent, WatchRequest};

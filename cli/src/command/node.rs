@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine_api::docker;
+use client::docker;
 use model::object::{Availability, Cluster, Drain, Node, NodeRole, NodeSpec, Object};
 use model::spec::UpdateOrder;
 use model::units::{format_duration, parse_duration};

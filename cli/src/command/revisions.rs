@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine_api::docker;
+use client::docker;
 use model::object::Revision;
 use model::spec::{ImageRef, ServiceSpec};
 use proto::control::GetRequest;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine_api::docker;
+use client::docker;
 use model::Timestamp;
 use model::object::{Object, Service};
 use model::spec::ServiceSpec;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine_api::docker;
+use client::docker;
 use model::object::{Activity, Object, SlotKey};
 use model::spec::{ImageRef, PublishMode, ServiceMode};
 use model::task_state::TaskState;

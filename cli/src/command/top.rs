@@ -1,6 +1,6 @@
 //! The command `top`, which lists the processes of a container on any node.
 
-use engine_api::process_table::process_table;
+use client::process_table::process_table;
 use proto::host::ContainerRequest;
 
 use crate::client::{Client, Fail};

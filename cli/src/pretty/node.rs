@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine_api::docker;
+use client::docker;
 use model::object::{Node, NodeRole};
 use proto::types::ManagerStatus;
 

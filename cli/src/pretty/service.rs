@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine_api::docker;
+use client::docker;
 use model::object::{Network, Service};
 use model::spec::{
     EndpointMode, HOST_NETWORK, Healthcheck, Hook, ImageRef, Limits, MountKind, NetProbe, OnDisconnect,

@@ -9,9 +9,9 @@ use serde_json::json;
 use tonic::Status;
 
 use super::results::IMAGE;
-use crate::build_requests;
 use crate::images::build_host;
-use crate::spec::step_limits;
+use client::build_requests;
+use client::spec::step_limits;
 
 /// Options that the daemon cannot follow, and what to do instead. Others have no effect on the image.
 const REFUSED: [(&str, &str); 2] = [

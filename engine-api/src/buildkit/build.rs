@@ -22,9 +22,9 @@ use super::jobs::Job;
 use super::progress::Progress;
 use super::session::Session;
 use super::{context, definition, output, ssh_agent};
-use crate::build_requests;
 use crate::daemon::Daemon;
 use crate::images::{RepositoryContext, fetch_repository, registry_of};
+use client::build_requests;
 
 /// Maximum number of messages that wait for the daemon.
 const QUEUE: usize = 4;

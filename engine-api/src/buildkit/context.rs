@@ -13,9 +13,9 @@ use tonic::Status;
 use super::folder::{ClientFolder, REQUESTS, Selection};
 use super::progress::Progress;
 use super::session::Session;
-use crate::build_requests::{file_lists, is_wanted};
 use crate::daemon::Daemon;
 use crate::go_mode;
+use client::build_requests::{file_lists, is_wanted};
 
 /// Maximum size of the data in one message, in bytes.
 const PIECE: usize = 512 << 10;

@@ -10,7 +10,7 @@ use super::attributes::DockerfileSource;
 use super::folder::{ClientFolder, Selection};
 use super::progress::Progress;
 use super::session::Session;
-use crate::archive::link_target;
+use crate::containers::archive::link_target;
 use crate::go_mode;
 
 /// Maximum size of a Dockerfile, in bytes.

@@ -13,9 +13,9 @@ use tonic::{Status, Streaming};
 
 use super::jobs::Job;
 use super::output;
-use crate::build_requests;
 use crate::daemon::Daemon;
 use crate::go_mode;
+use client::build_requests;
 
 /// Maximum number of messages that wait for the client.
 const QUEUE: usize = 4;

@@ -13,9 +13,9 @@ use tonic::{Request, Status};
 
 use super::files_output;
 use super::jobs::Job;
-use crate::build_requests;
 use crate::daemon::Daemon;
 use crate::images::registry_of;
+use client::build_requests;
 
 /// Maximum number of messages that wait for the client.
 const QUEUE: usize = 4;

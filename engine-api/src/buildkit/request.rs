@@ -22,8 +22,8 @@ use super::attributes::{Attributes, ContextSource, DockerfileSource};
 use super::{Shared, build as kit, output};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::request::Params;
 use crate::images::{self, Repeated};
-use crate::request::Params;
 
 /// Maximum number of lines that wait for the client.
 const QUEUE: usize = 16;

@@ -10,9 +10,9 @@ use proto::host::{
 use super::find;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{Params, Path};
-use crate::spec;
-use crate::uninterrupted::uninterrupted;
+use crate::http::request::{Params, Path};
+use crate::http::uninterrupted::uninterrupted;
+use client::spec;
 
 /// Changes a container, also if the client disconnects in the meantime.
 pub(super) async fn change(

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::request::{JsonBody, Params};
+use crate::http::uninterrupted::uninterrupted;
 use crate::platform::architecture;
-use crate::request::{JsonBody, Params};
-use crate::spec;
-use crate::uninterrupted::uninterrupted;
+use client::spec;
 
 /// `POST /containers/create`. The docker command pulls the image and tries again if the status is 404.
 pub(super) async fn create(

@@ -9,10 +9,10 @@ use proto::host::Container;
 use proto::types::PortSpec;
 use regex_lite::Regex;
 
-use super::state::{STATES, is_running};
 use crate::error::ApiError;
 use crate::filters::{boolean, unknown};
-use crate::request::has_label;
+use crate::http::request::has_label;
+use client::container_json::{STATES, is_running};
 
 /// The filters of a request. A container must match all filters, but only one of several values of the same filter. It must have all
 /// labels.

@@ -4,12 +4,12 @@ use axum::{Extension, Json};
 use serde_json::{Value, json};
 
 use super::find::find_details;
-use super::inspection;
 use super::list::sizes;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{Params, Path, Version};
-use crate::spec::is_zero;
+use crate::http::request::{Params, Path, Version};
+use client::container_json::inspection;
+use client::zero_value::is_zero;
 
 /// The fields that Docker shows as null if they are empty. The `rswarm` command keeps the empty lists, because its templates have no
 /// types by which they could print a null as one.
@@ -53,7 +53,7 @@ pub(super) async fn inspect(
     params: Params,
 ) -> Result<Json<Value>, ApiError> {
     let details = find_details(&daemon, &id).await?;
-    let mut shown = inspection::shown(&details, version)?;
+    let mut shown = inspection(&details, version)?;
     use_nulls(&mut shown);
     if params.is_set("size") {
         let sizes = sizes(&daemon).await?;

@@ -7,13 +7,13 @@ use tonic::Code;
 
 use super::find;
 use super::list::sizes;
-use super::state::is_running;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::request::Params;
+use crate::http::uninterrupted::uninterrupted;
 use crate::prune_filters::PruneFilters;
-use crate::request::Params;
-use crate::time;
-use crate::uninterrupted::uninterrupted;
+use client::container_json::is_running;
+use client::time;
 
 /// Whether a prune removes a container. The cluster removes the containers of its tasks itself: one that is only created is about to
 /// start.

@@ -7,8 +7,8 @@ use proto::host::RemoveContainerRequest;
 use super::find;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{Params, Path};
-use crate::uninterrupted::uninterrupted;
+use crate::http::request::{Params, Path};
+use crate::http::uninterrupted::uninterrupted;
 
 /// `DELETE /containers/{id}`.
 pub(super) async fn remove(

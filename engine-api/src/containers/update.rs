@@ -9,8 +9,8 @@ use super::change::change;
 use super::find;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{JsonBody, Path};
-use crate::spec;
+use crate::http::request::{JsonBody, Path};
+use client::spec;
 
 /// `POST /containers/{id}/update`.
 pub(super) async fn update(

@@ -18,7 +18,7 @@ use super::repeated::Repeated;
 use super::{answer, credentials, upload};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 pub(crate) async fn build(
     Extension(daemon): Extension<Daemon>,

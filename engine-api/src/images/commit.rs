@@ -13,7 +13,7 @@ use super::names;
 use super::repeated::Repeated;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{Params, WholeBody, json_problem};
+use crate::http::request::{Params, WholeBody, json_problem};
 
 /// Reads the body: a configuration that replaces settings of the container. Many clients send none.
 fn settings(body: &[u8]) -> Result<Changes, ApiError> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{image_error, inspect};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// The steps in Docker's form, newest first. Only the newest one has an ID and names, as steps are no images of their own.
 fn shown(history: &ImageHistoryReply, tags: &Value) -> Vec<Value> {

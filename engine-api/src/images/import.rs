@@ -9,7 +9,7 @@ use super::repeated::Repeated;
 use super::{answer, names, platform, upload};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 fn options(params: &Params, repeated: &Repeated) -> Result<ImportOptions, ApiError> {
     match params.text("fromSrc") {

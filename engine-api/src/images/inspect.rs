@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::{image_error, platform};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
-use crate::time::NEVER;
+use crate::http::request::Params;
+use client::time::NEVER;
 
 /// The description of an image, as the daemon stores it.
 pub(super) async fn describe(daemon: &Daemon, name: &str) -> Result<Value, ApiError> {

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::names;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::request::{Params, Version, has_label};
 use crate::name_pattern;
-use crate::request::{Params, Version, has_label};
-use crate::time;
+use client::time;
 
 /// Shortest beginning of an ID that identifies an image, in digits.
 const PREFIX_MIN: usize = 4;

@@ -10,7 +10,7 @@ use super::repeated::Repeated;
 use super::{answer, platform, upload};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// The lines about an event. Python's client finds the new images by the words of the last ones.
 fn lines(event: &ImageEvent, is_quiet: bool) -> Vec<Value> {

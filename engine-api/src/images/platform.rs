@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::error::ApiError;
-use crate::spec::decode;
+use client::spec::decode;
 
 /// Docker's JSON form of a platform. Newer endpoints use it.
 #[derive(Default, Deserialize)]

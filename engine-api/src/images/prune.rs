@@ -10,8 +10,8 @@ use super::list::boolean;
 use super::remove;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
-use crate::time;
+use crate::http::request::Params;
+use client::time;
 
 /// Limits for the size of the build cache, which the daemon does not have.
 const SIZE_LIMITS: [&str; 4] = [

@@ -11,7 +11,7 @@ use super::progress::{Direction, layer};
 use super::{answer, credentials, names, platform};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// Number of events before the answer begins. The first event only says that the daemon will ask the registry.
 const EARLY: usize = 2;

@@ -10,7 +10,7 @@ use super::progress::{Direction, layer};
 use super::{answer, credentials, inspect, names};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// The lines about an event. The last line about a tag has the digest for programs.
 fn lines(event: &ImageEvent) -> Vec<Value> {

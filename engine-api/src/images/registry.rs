@@ -10,7 +10,7 @@ use tonic::Code;
 use super::{credentials, names};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{JsonBody, Path};
+use crate::http::request::{JsonBody, Path};
 
 /// Media type of an image for several platforms. Most images in registries have it.
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";

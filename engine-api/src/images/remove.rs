@@ -9,7 +9,7 @@ use super::repeated::Repeated;
 use super::{image_error, inspect};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// Removed names and images, in Docker's form.
 pub(super) fn removed(untagged: &[String], deleted: &[String]) -> Vec<Value> {

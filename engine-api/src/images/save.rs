@@ -11,7 +11,7 @@ use super::repeated::Repeated;
 use super::{image_error, platform};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// `GET /images/get`.
 pub(super) async fn several(

@@ -10,7 +10,7 @@ use super::credentials;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::filters::{boolean, unknown};
-use crate::request::Params;
+use crate::http::request::Params;
 
 /// Removes the images that do not match the filters of a search: `is-official`, `is-automated`, and `stars`, the lowest number of
 /// stars.

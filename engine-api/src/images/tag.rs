@@ -6,7 +6,7 @@ use proto::host::TagImageRequest;
 use super::{image_error, names};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Params;
+use crate::http::request::Params;
 
 pub(super) async fn tag(daemon: &Daemon, name: &str, params: &Params) -> Result<StatusCode, ApiError> {
     if params.text("repo").is_empty() {

@@ -6,12 +6,12 @@ use proto::types::NetworkSpec;
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
-use crate::docker::host_subnets;
 use crate::error::ApiError;
 use crate::filters::{boolean, match_all, unknown};
-use crate::predefined::predefined_id;
-use crate::request::has_label;
-use crate::time;
+use crate::http::request::has_label;
+use client::docker::host_subnets;
+use client::predefined::predefined_id;
+use client::time;
 
 /// Names of the networks that every host has.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];

@@ -9,9 +9,9 @@ use super::{Found, find, local};
 use crate::containers;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::{JsonBody, Path};
-use crate::spec::{self, decode};
-use crate::uninterrupted::uninterrupted;
+use crate::http::request::{JsonBody, Path};
+use crate::http::uninterrupted::uninterrupted;
+use client::spec::{self, decode};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use super::{local, remove_from_host};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::request::Params;
+use crate::http::uninterrupted::uninterrupted;
 use crate::prune_filters::PruneFilters;
-use crate::request::Params;
-use crate::time;
-use crate::uninterrupted::uninterrupted;
+use client::time;
 
 /// Whether a prune removes a network of this host.
 fn is_unused(network: &HostNetwork, filters: &PruneFilters) -> bool {

@@ -10,11 +10,12 @@ use proto::host::{
 };
 use serde_json::{Value, json};
 
-use crate::containers::{self, Sizes};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::request::Version;
-use crate::{time, volumes};
+use crate::http::request::Version;
+use crate::volumes;
+use client::container_json::{Sizes, summary};
+use client::time;
 
 /// `GET /system/df`. Each `type` in the query asks for one kind of object; without any, the reply has all kinds.
 pub(crate) async fn disk_use(
@@ -54,9 +55,7 @@ pub(crate) async fn disk_use(
                 .collect(),
         };
         let now = time::now();
-        let each = containers
-            .iter()
-            .map(|c| containers::shown(c, Some(&sizes), now, version));
+        let each = containers.iter().map(|c| summary(c, Some(&sizes), now, version));
         shown["Containers"] = each.collect();
     }
     if has("volume") {

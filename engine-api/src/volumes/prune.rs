@@ -7,10 +7,10 @@ use tonic::Code;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::request::{Params, Version};
+use crate::http::uninterrupted::uninterrupted;
 use crate::prune_filters::PruneFilters;
-use crate::request::{Params, Version};
-use crate::time;
-use crate::uninterrupted::uninterrupted;
+use client::time;
 
 /// From this version on, a prune removes named volumes only if the client asks for it.
 const ANONYMOUS_ONLY: Version = Version(1, 42);

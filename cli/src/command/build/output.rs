@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use engine_api::build_requests;
+use client::build_requests;
 use tokio::signal::unix::Signal;
 
 use crate::client::{Client, Fail};

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use engine_api::build_requests;
+use client::build_requests;
 use image::{IgnoreRules, Repository};
 use proto::host::BuildOptions;
 

@@ -44,7 +44,8 @@ async fn value(mut located: Located, with_size: bool) -> Result<Value, Fail> {
         container: located.container,
     };
     let details = located.host.inspect_container(request).await?.into_inner();
-    let mut value = engine_api::container_json(&details).map_err(Fail::new)?;
+    let mut value = client::container_json::inspection(&details, client::api_version::Version::MAX)
+        .map_err(|e| Fail::new(e.to_string()))?;
     if with_size {
         let request = ImageRequest {
             reference: details.image_id.clone(),

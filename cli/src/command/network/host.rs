@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use engine_api::docker::host_subnets;
+use client::docker::host_subnets;
 use model::Timestamp;
 use model::spec::{NetworkAttachment, NetworkSpec};
 use proto::host::{

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use engine_api::docker;
+use client::docker;
 use model::object::{Network, Node, Object, Service, Task};
 use model::spec::Family;
 use model::{NetworkId, NodeId, ServiceId};

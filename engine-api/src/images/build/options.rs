@@ -10,10 +10,10 @@ use serde_json::{Map, Value};
 
 use super::super::platform;
 use super::super::repeated::Repeated;
-use crate::build_requests;
 use crate::error::ApiError;
-use crate::request::Params;
-use crate::spec::{decode, step_limits};
+use crate::http::request::Params;
+use client::build_requests;
+use client::spec::{decode, step_limits};
 
 /// Parameters of builds with BuildKit. Other builds cannot follow them.
 const BUILDKIT_ONLY: [(&str, &str); 2] = [

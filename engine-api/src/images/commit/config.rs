@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::error::ApiError;
-use crate::spec::decode;
+use client::spec::decode;
 
 /// The settings of an image. Others, such as the name of the host, belong to a container and have no effect on an image.
 #[derive(Default, Deserialize)]

@@ -1,0 +1,10 @@
+//! Containers in the JSON form of the Docker Engine API.
+
+mod inspection;
+mod network_settings;
+mod state;
+mod summary;
+
+pub use inspection::inspection;
+pub use state::{STATES, is_running};
+pub use summary::{Sizes, summary};

@@ -1,0 +1,65 @@
+//! Converts the JSON of Docker's clients to specs of the cluster. This is the way back of [`crate::docker`].
+//!
+//! Settings that the cluster does not have are refused with their name, unless they have the default value of Docker.
+//! Limits, names and combinations of settings are not checked here: the manager checks them for all clients alike.
+
+mod choice;
+mod container;
+mod decode;
+mod endpoint;
+mod file;
+mod health;
+mod host_config;
+mod job;
+mod mount;
+mod names;
+mod network;
+mod node;
+mod resources;
+mod rollout;
+mod service;
+mod task;
+#[cfg(test)]
+mod tests;
+
+pub use decode::{decode, field};
+pub use file::{config, secret};
+pub use host_config::{
+    Shown, WantedEndpoint, changed_limits, check_name, container, endpoint, port_bindings, port_name,
+    step_limits,
+};
+pub use names::Names;
+pub use network::network;
+pub use node::node;
+pub use service::service;
+
+/// The reason why a request cannot become a spec.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    /// The JSON has a wrong type, a wrong value, or a setting that the cluster does not have (HTTP status 400).
+    #[error("{0}")]
+    Invalid(String),
+    /// There is no object with this name or id (HTTP status 404).
+    #[error("{kind} {reference} not found")]
+    Missing {
+        /// The kind of object, such as `network`.
+        kind: &'static str,
+        /// The name or id in the request.
+        reference: String,
+    },
+}
+
+impl SpecError {
+    /// The refusal of a setting that the cluster does not have.
+    fn unsupported(setting: &str, remedy: &str) -> Self {
+        Self::Invalid(format!("{setting} is not supported: {remedy}"))
+    }
+}
+
+/// Refuses a setting that the cluster does not have, if the request has it.
+fn refuse(is_set: bool, setting: &str, remedy: &str) -> Result<(), SpecError> {
+    if is_set {
+        return Err(SpecError::unsupported(setting, remedy));
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! Endpoints about nodes.
+
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use model::object::{Cluster, Object};
+use proto::control::spec;
+use proto::identity::digest;
+use proto::types::{self, Kind};
+use serde_json::{Value, json};
+
+use crate::cluster::swarm::{self, tls_info};
+use crate::daemon::Daemon;
+use crate::error::ApiError;
+use crate::http::request::{JsonBody, Params, Path};
+use client::docker;
+
+/// A node in Docker's form, with its state as a manager.
+fn shown(object: types::Object, cluster: &Cluster) -> Result<Value, ApiError> {
+    let manager = match &object.object {
+        Some(types::object::Object::Node(node)) => node.manager.clone(),
+        _ => None,
+    };
+    match object.try_into()? {
+        Object::Node(node) => {
+            let mut shown = docker::node(&node, manager.as_ref());
+            // Clients take a node for one with an old certificate if its authority is another one.
+            let is_new = node.identity.issuer == digest(&cluster.security.signing().certificate);
+            shown["Description"]["TLSInfo"] = match is_new {
+                true => tls_info(cluster),
+                false => json!({"TrustRoot": node.identity.issuer}),
+            };
+            Ok(shown)
+        }
+        _ => Err(ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "the daemon returned an object that is not a node",
+        )),
+    }
+}
+
+/// `GET /nodes`.
+pub(crate) async fn list(
+    Extension(daemon): Extension<Daemon>,
+    params: Params,
+) -> Result<Json<Value>, ApiError> {
+    let nodes = daemon.list(Kind::Node, params.filters()?).await?;
+    let (cluster, _) = swarm::describe(&daemon).await?;
+    let shown = |node| shown(node, &cluster);
+    let all: Vec<Value> = nodes.into_iter().map(shown).collect::<Result<_, _>>()?;
+    Ok(Json(all.into()))
+}
+
+/// `GET /nodes/{id}`.
+pub(crate) async fn inspect(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+) -> Result<Json<Value>, ApiError> {
+    let node = daemon.get(Kind::Node, &id).await?;
+    let (cluster, _) = swarm::describe(&daemon).await?;
+    Ok(Json(shown(node, &cluster)?))
+}
+
+/// `POST /nodes/{id}/update`.
+pub(crate) async fn update(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+    params: Params,
+    JsonBody(body): JsonBody,
+) -> Result<StatusCode, ApiError> {
+    let Object::Node(stored) = daemon.get(Kind::Node, &id).await?.try_into()? else {
+        return Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            format!("node {id} not found"),
+        ));
+    };
+    let wanted = client::spec::node(&body, Some(&stored.spec))?;
+    let wanted = spec::Spec::Node((&wanted).into());
+    daemon
+        .update(stored.id.to_string(), params.version()?, wanted)
+        .await?;
+    Ok(StatusCode::OK)
+}
+
+/// `DELETE /nodes/{id}`.
+pub(crate) async fn remove(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+    params: Params,
+) -> Result<StatusCode, ApiError> {
+    daemon.remove(Kind::Node, id, params.is_set("force")).await?;
+    Ok(StatusCode::OK)
+}

@@ -1,0 +1,223 @@
+//! Endpoints about services.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use model::object::{Config, Network, Object, Secret};
+use model::spec::{ImageRef, SecretSpec};
+use prost::Message;
+use proto::control::{RollbackServiceRequest, spec};
+use proto::types::{self, Kind};
+use serde_json::{Value, json};
+
+use crate::cluster::service_texts::ServiceTexts;
+use crate::daemon::Daemon;
+use crate::error::ApiError;
+use crate::http::request::{JsonBody, Params, Path};
+use crate::http::uninterrupted::uninterrupted;
+use crate::images;
+use client::spec::Names;
+
+/// `GET /services`.
+pub(crate) async fn list(
+    Extension(daemon): Extension<Daemon>,
+    Extension(texts): Extension<ServiceTexts>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let mut networks = None;
+    let mut all = String::from("[");
+    for object in daemon.list(Kind::Service, params.filters()?).await? {
+        let Some(types::object::Object::Service(service)) = object.object else {
+            continue;
+        };
+        let (counts, tally) = (
+            service.status.unwrap_or_default(),
+            service.tally.unwrap_or_default(),
+        );
+        if all.len() > 1 {
+            all.push(',');
+        }
+        all.push_str(&texts.get(service, &daemon, &mut networks).await?);
+        if params.is_set("status") {
+            let status = json!({
+                "RunningTasks": counts.running, "DesiredTasks": counts.desired, "CompletedTasks": tally.completed,
+            });
+            // Another field of the service.
+            all.pop();
+            all.push_str(&format!(",\"ServiceStatus\":{status}}}"));
+        }
+    }
+    all.push(']');
+    Ok(text(all))
+}
+
+/// `GET /services/{id}`.
+pub(crate) async fn inspect(
+    Extension(daemon): Extension<Daemon>,
+    Extension(texts): Extension<ServiceTexts>,
+    Path(id): Path,
+) -> Result<Response, ApiError> {
+    match daemon.get(Kind::Service, &id).await?.object {
+        Some(types::object::Object::Service(service)) => {
+            let shown = texts.get(service, &daemon, &mut None).await?;
+            Ok(text(shown.to_string()))
+        }
+        _ => Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            format!("service {id} not found"),
+        )),
+    }
+}
+
+/// An answer that is JSON already.
+fn text(json: String) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], json).into_response()
+}
+
+/// The objects that a spec may name.
+#[derive(Default)]
+struct Known {
+    networks: Vec<Arc<Network>>,
+    secrets: Vec<Arc<Secret>>,
+    configs: Vec<Arc<Config>>,
+}
+
+impl Known {
+    fn names(&self) -> Names<'_> {
+        Names {
+            networks: &self.networks,
+            secrets: &self.secrets,
+            configs: &self.configs,
+        }
+    }
+}
+
+/// Whether a field with this name has a value anywhere in a request. As in Go, the case of names does not matter.
+fn has_field(request: &Value, name: &str) -> bool {
+    let is_given = |value: &Value| !(value.is_null() || value.as_array().is_some_and(Vec::is_empty));
+    match request {
+        Value::Object(fields) => (fields.iter()).any(|(field, value)| {
+            field.eq_ignore_ascii_case(name) && is_given(value) || has_field(value, name)
+        }),
+        Value::Array(values) => values.iter().any(|value| has_field(value, name)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
+}
+
+/// Fetches the objects that the spec of a service refers to. Most services refer to none.
+async fn known(daemon: &Daemon, spec: &Value) -> Result<Known, ApiError> {
+    let mut known = Known::default();
+    for (kind, fields) in [
+        (Kind::Network, &["Networks"][..]),
+        (Kind::Secret, &["Secrets"]),
+        (Kind::Config, &["Configs", "CredentialSpec"]),
+    ] {
+        if !fields.iter().any(|field| has_field(spec, field)) {
+            continue;
+        }
+        for object in daemon.list(kind, Vec::new()).await? {
+            match object.try_into()? {
+                Object::Network(network) => known.networks.push(network),
+                Object::Secret(secret) => known.secrets.push(secret),
+                Object::Config(config) => known.configs.push(config),
+                _ => {}
+            }
+        }
+    }
+    Ok(known)
+}
+
+/// Keeps the login that came with a service in the cluster, because all nodes need it to fetch the image.
+async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Result<(), ApiError> {
+    let Some(login) = images::login(headers) else {
+        return Ok(());
+    };
+    let secret = SecretSpec {
+        name: ImageRef::parse(image).login_secret(),
+        data: login.encode_to_vec(),
+        ..SecretSpec::default()
+    };
+    let daemon = daemon.clone();
+    uninterrupted(async move {
+        let wanted = || spec::Spec::Secret((&secret).into());
+        match daemon.create(wanted()).await {
+            Err(error) if error.status == StatusCode::CONFLICT => {}
+            created => return created.map(drop),
+        }
+        // The data of a secret never changes, so only the same login is accepted here. Nodes that fetch an image now keep it.
+        if daemon.update(secret.name.clone(), 0, wanted()).await.is_ok() {
+            return Ok(());
+        }
+        daemon.remove(Kind::Secret, secret.name.clone(), false).await?;
+        daemon.create(wanted()).await.map(drop)
+    })
+    .await
+}
+
+/// Tells a client that has disabled AppArmor for a service that the setting has no effect.
+fn apparmor_warning(body: &Value) -> Option<String> {
+    let mode = body
+        .pointer("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Mode")?
+        .as_str()?;
+    mode.eq_ignore_ascii_case("disabled").then(|| {
+        "Privileges.AppArmor is ignored: on a host with AppArmor, each task has the profile rswarm-default".to_owned()
+    })
+}
+
+/// `POST /services/create`.
+pub(crate) async fn create(
+    Extension(daemon): Extension<Daemon>,
+    headers: HeaderMap,
+    JsonBody(body): JsonBody,
+) -> Result<(StatusCode, Json<Value>), ApiError> {
+    let wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
+    share_login(&daemon, &headers, &wanted.task.container.image).await?;
+    let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
+    reply.warnings.extend(wanted.task.log.warning());
+    reply.warnings.extend(apparmor_warning(&body));
+    let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
+    Ok((StatusCode::CREATED, Json(shown)))
+}
+
+/// `POST /services/{id}/update`: a new spec, or the previous one with `rollback=previous`.
+pub(crate) async fn update(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+    params: Params,
+    headers: HeaderMap,
+    JsonBody(body): JsonBody,
+) -> Result<Json<Value>, ApiError> {
+    let version = params.version()?;
+    let reply = if params.text("rollback") == "previous" {
+        let request = RollbackServiceRequest {
+            reference: id,
+            version,
+            revision: 0,
+        };
+        match daemon.control().rollback_service(request).await {
+            Ok(reply) => reply.into_inner(),
+            Err(status) => return Err(daemon.explain(status).await),
+        }
+    } else {
+        let stored = daemon.service(&id).await?;
+        let wanted = client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
+        share_login(&daemon, &headers, &wanted.task.container.image).await?;
+        let spec = spec::Spec::Service((&wanted).into());
+        let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
+        reply.warnings.extend(wanted.task.log.warning());
+        reply.warnings.extend(apparmor_warning(&body));
+        reply
+    };
+    Ok(Json(json!({ "Warnings": reply.warnings })))
+}
+
+/// `DELETE /services/{id}`.
+pub(crate) async fn remove(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+) -> Result<StatusCode, ApiError> {
+    daemon.remove(Kind::Service, id, false).await?;
+    Ok(StatusCode::OK)
+}
