@@ -1,14 +1,16 @@
 //! Golden cases: each folder in `cases/` contains compose files and the expected result.
 //!
 //! The files `compose*.yaml` are loaded in the order of their names and converted to the stack `st`. `expected.txt` contains
-//! the warnings, and then either the problems or the long form and the specs. `UPDATE=1 cargo test -p deploy` writes the
-//! present results.
+//! the warnings, and then either the problems or the long form and the specs. The specs omit fields with default values, so
+//! that a new field changes no case. `UPDATE=1 cargo test -p deploy` writes the present results.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
 use deploy::{Source, StackEnvironment, load};
+use model::spec::{NetworkSpec, ServiceSpec, StackSpec};
 
 fn vars(name: &str) -> Option<String> {
     match name {
@@ -17,6 +19,72 @@ fn vars(name: &str) -> Option<String> {
         "TOKEN" => Some("from-env".into()),
         _ => None,
     }
+}
+
+/// A value in the output of `{:#?}`.
+struct Printed<'a> {
+    /// All its lines, without indentation.
+    text: String,
+    /// The type and the field, if the value is a field of a struct.
+    field: Option<(&'a str, &'a str)>,
+    lines: std::ops::Range<usize>,
+}
+
+/// The values that begin in each line of the output of `{:#?}`.
+fn values<'a>(lines: &[&'a str]) -> Vec<Printed<'a>> {
+    let depth = |line: &str| line.len() - line.trim_start().len();
+    let value = |(at, line): (usize, &&'a str)| {
+        let inside = lines[at + 1..].iter().take_while(|l| depth(l) > depth(line));
+        let inside = inside.count();
+        let range = at..at + 1 + inside + usize::from(inside > 0);
+        let parent = lines[..at].iter().rfind(|l| depth(l) < depth(line));
+        let of_type = parent.and_then(|l| l.strip_suffix(" {")?.rsplit(' ').next());
+        let of_type = of_type.filter(|name| name.starts_with(char::is_uppercase));
+        Printed {
+            text: lines[range.clone()].iter().map(|l| l.trim()).collect(),
+            field: of_type.zip(line.trim().split_once(": ").map(|(name, _)| name)),
+            lines: range,
+        }
+    };
+    lines.iter().enumerate().map(value).collect()
+}
+
+/// Prints a stack without the fields that have their default value. In types without a default, it omits empty fields.
+fn without_defaults(stack: &StackSpec) -> String {
+    const EMPTY: [&str; 6] = ["[],", "{},", "\"\",", "None,", "false,", "0,"];
+    let defaults = format!("{:#?}", (ServiceSpec::default(), NetworkSpec::default()));
+    let defaults = values(&defaults.lines().collect::<Vec<_>>());
+    let defaults: BTreeMap<_, _> = defaults
+        .iter()
+        .filter_map(|v| Some((v.field?, &v.text)))
+        .collect();
+    let text = format!("{stack:#?}");
+    let lines: Vec<&str> = text.lines().collect();
+    let (mut out, mut next) = (String::new(), 0);
+    for value in values(&lines) {
+        let is_default = value.field.is_some_and(|field| match defaults.get(&field) {
+            Some(default) => **default == value.text,
+            None => EMPTY.contains(&&value.text[field.1.len() + 2..]),
+        });
+        if is_default {
+            next = next.max(value.lines.end);
+        } else if value.lines.start >= next {
+            writeln!(out, "{}", lines[value.lines.start]).unwrap();
+        }
+    }
+    out
+}
+
+#[test]
+fn a_zero_is_shown_where_the_default_is_another_value() {
+    let mut stack = StackSpec::default();
+    stack.services.push(ServiceSpec::default());
+    stack.services[0].update.parallelism = 0;
+    let shown: String = without_defaults(&stack).split_whitespace().collect();
+    assert_eq!(
+        shown,
+        "StackSpec{services:[ServiceSpec{update:UpdateConfig{parallelism:0,},},],}"
+    );
 }
 
 fn run(folder: &Path) -> String {
@@ -82,7 +150,7 @@ fn run(folder: &Path) -> String {
                 writeln!(out, "{p}").unwrap();
             }
         }
-        Ok((yaml, stack)) => write!(out, "{yaml}\n---\n{stack:#?}\n").unwrap(),
+        Ok((yaml, stack)) => write!(out, "{yaml}\n---\n{}", without_defaults(&stack)).unwrap(),
     }
     out
 }
