@@ -5,64 +5,18 @@
 //! container and survives its caller. `wait` reads the exit status that the shim left on disk.
 #![deny(unsafe_code)]
 
-// The config of a container, and the plan for its start.
 pub mod config;
-mod limits;
-pub mod plan;
-
-// Building blocks: cgroups, devices, mounts, system call filter, terminals and users.
-mod apparmor;
-mod capabilities;
-mod cgroup;
-mod cgroup_parent;
-mod device_nodes;
-mod devices;
-mod docker_layout;
-mod freezer;
-mod hooks;
-mod mounts;
-mod seccomp;
-mod stats;
-mod terminal;
-mod user;
-
-// Files of a container, and its log.
-mod folder_changes;
-mod known_files;
-pub mod logs;
-pub mod merge;
-mod process_handle;
-mod run_record;
-mod state_dir;
-
-// Processes that carry out the plan: the shim and the first process of the container.
-mod clients;
-mod init;
-mod launch_failure;
-mod layered_mount;
-mod namespaces;
-mod pump;
-mod rootfs;
-mod shim;
-mod small_init;
-mod system_mounts;
-
-// The interface for callers, and everything they can do with a container.
-mod attach;
-mod changes;
-mod container;
-mod control;
 pub mod copy;
-mod creation;
-mod disk_usage;
-mod error;
-mod exec;
-mod probe_end;
-mod processes;
-mod update;
-
-// The interface for other programs.
+mod filesystem;
+mod hooks;
+mod launch;
+pub mod logs;
 pub mod oci;
+mod operations;
+pub mod plan;
+mod privileges;
+mod resources;
+mod state;
 
 #[allow(
     unsafe_code,
@@ -70,30 +24,32 @@ pub mod oci;
 )]
 mod sys;
 
-pub use apparmor::prepare_apparmor;
-pub use changes::{ChangeKind, FileChange};
 pub use config::{
     ContainerConfig, DeviceConfig, DiskLimits, FileMount, LogConfig, MountConfig, MountSource, NamespaceOf,
     NetworkNamespace, Resources, SeccompConfig, TmpfsOptions, Ulimit,
 };
-pub use container::{ContainerInfo, ContainerState, Runtime, RuntimeConfig, Started};
-pub use error::{CreateError, ExecError, OpenError, RemoveError, ResizeError, StartError, StopError};
-pub use exec::{ExecConfig, ExecSession};
+pub use filesystem::terminal::Terminal;
 pub use hooks::Hook;
-pub use limits::HostFacts;
 pub use logs::{LOG_LINE_MAX, LogLine, LogQuery, LogStream};
-pub use processes::Process;
-pub use state_dir::{DamagedFile, ExitStatus, boot_id};
-pub use stats::{InterfaceStats, Stats};
+pub use operations::changes::{ChangeKind, FileChange};
+pub use operations::container::{ContainerInfo, ContainerState, Runtime, RuntimeConfig, Started};
+pub use operations::error::{
+    CreateError, ExecError, OpenError, RemoveError, ResizeError, StartError, StopError,
+};
+pub use operations::exec::{ExecConfig, ExecSession};
+pub use operations::processes::Process;
+pub use privileges::apparmor::prepare_apparmor;
+pub use resources::limits::HostFacts;
+pub use resources::stats::{InterfaceStats, Stats};
+pub use state::state_dir::{DamagedFile, ExitStatus, boot_id};
 pub use sys::clock::is_clock_synchronized;
-pub use terminal::Terminal;
 
 /// Returns the filter for system calls (seccomp) of a container with the default capabilities. A benchmark uses it.
 #[doc(hidden)]
 pub fn default_filter() -> Vec<(u16, u8, u8, u32)> {
-    let kept = capabilities::choose(&[], &[], 0).unwrap_or_default();
+    let kept = privileges::capabilities::choose(&[], &[], 0).unwrap_or_default();
     let flat = |f: libc::sock_filter| (f.code, f.jt, f.jf, f.k);
-    seccomp::filter(&kept).into_iter().map(flat).collect()
+    privileges::seccomp::filter(&kept).into_iter().map(flat).collect()
 }
 
 /// Limits how much free memory this long-running process keeps. Call this function before the process starts threads.
@@ -116,8 +72,8 @@ pub fn trim_memory() {
 /// The `main` function of the binary must call this first, because the shim and the first process of a container
 /// are the same binary.
 pub fn run_hidden() {
-    if let Some(program) = small_init::program() {
-        std::process::exit(small_init::main(&program));
+    if let Some(program) = launch::small_init::program() {
+        std::process::exit(launch::small_init::main(&program));
     }
     let mut args = std::env::args_os().skip(1);
     let part = args.next();
@@ -125,8 +81,8 @@ pub fn run_hidden() {
         return;
     };
     let code = match part {
-        "__shim" => shim::main(args.next()),
-        "__exec" => exec::main(args.next()),
+        "__shim" => launch::shim::main(args.next()),
+        "__exec" => operations::exec::main(args.next()),
         _ => return,
     };
     std::process::exit(code);

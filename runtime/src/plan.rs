@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::capabilities;
 use crate::config::{
     ContainerConfig, FileMount, LogConfig, MountConfig, MountSource, NamespaceOf, NetworkNamespace,
     SeccompConfig, Ulimit,
 };
-use crate::device_nodes::DeviceNode;
-use crate::devices::{self, DeviceRule};
 use crate::hooks::Hook;
-pub use crate::limits::HostFacts;
-use crate::limits::{self, CgroupPlace, CgroupPlan, CgroupView, CpuSets};
-use crate::seccomp::{self, FilterPlan, Target};
+use crate::privileges::capabilities;
+use crate::privileges::seccomp::{self, FilterPlan, Target};
+use crate::resources::device_nodes::DeviceNode;
+use crate::resources::devices::{self, DeviceRule};
+pub use crate::resources::limits::HostFacts;
+use crate::resources::limits::{self, CgroupPlace, CgroupPlan, CgroupView, CpuSets};
 
 /// Folder with the files that a container has changed. Programs for Docker expect this name.
 pub(crate) const CHANGES: &str = "diff";

@@ -60,12 +60,7 @@ impl ContainerConfig {
                 "the name of the AppArmor profile has a control character or more than {PROFILE_NAME_MAX} bytes: name a loaded profile"
             ));
         }
-        crate::cgroup_parent::path(&self.cgroup_parent)?;
-        if self.uts_of_host && !self.domainname.is_empty() {
-            return Err(
-                "a container with the host name of the host cannot have a domain name of its own".into(),
-            );
-        }
+        crate::resources::cgroup_parent::path(&self.cgroup_parent)?;
         if self.layers.is_empty() || self.layers.len() > LAYERS_MAX {
             return Err(format!(
                 "the image has {} layers, but a container needs at least 1 and at most {LAYERS_MAX} layers",

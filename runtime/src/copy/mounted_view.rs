@@ -9,9 +9,11 @@ use rustix::fs::CWD;
 use rustix::mount::{MountAttrFlags, MountPropagationFlags, UnmountFlags};
 
 use crate::config::{MountConfig, MountSource};
-use crate::mounts::{Step, at, attach, clone_tree, file_system};
+use crate::filesystem::mounts::{Step, at, attach, clone_tree, file_system};
+use crate::filesystem::rootfs;
 use crate::plan::in_order;
-use crate::{rootfs, state_dir, sys};
+use crate::state::state_dir;
+use crate::sys;
 
 /// The root file system of a container that does not run, and its mounts.
 pub(super) struct MountedView<'a> {
@@ -95,7 +97,7 @@ impl MountedView<'_> {
             .iter()
             .filter(|m| matches!(m.source, MountSource::Tmpfs(_)))
         {
-            let folder = crate::mounts::folder_fd(root.as_fd(), &mount.target)?;
+            let folder = crate::filesystem::mounts::folder_fd(root.as_fd(), &mount.target)?;
             sys::mount_read_only(folder.as_fd(), false)
                 .map_err(at(format!("make {} read-only", mount.target)))?;
         }

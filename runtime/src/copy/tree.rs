@@ -12,7 +12,7 @@ use super::pack::OpenSource;
 use super::placement::{Destination, Placement, Shape, choose_placement};
 use super::unpack::{ContainerRoot, UnpackTarget};
 use super::{CopyError, NAME_MAX, io, shown};
-use crate::container::FilesInUse;
+use crate::operations::container::FilesInUse;
 
 /// How openat2(2) opens paths in a container: no link leads out of the root folder. The special links in /proc are
 /// refused, because they lead to files of other processes.

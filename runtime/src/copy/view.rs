@@ -11,11 +11,11 @@ use rustix::fs::{FlockOperation, Mode, OFlags};
 use super::mounted_view::MountedView;
 use super::{CopyError, CopyOptions, FileOwner, RootFolder, local, unpack};
 use crate::config::MountConfig;
-use crate::container::{ContainerState, Runtime};
-use crate::rootfs;
-use crate::run_record;
-use crate::state_dir;
-use crate::user::UserSpec;
+use crate::filesystem::rootfs;
+use crate::operations::container::{ContainerState, Runtime};
+use crate::privileges::user::UserSpec;
+use crate::state::run_record;
+use crate::state::state_dir;
 
 /// Maximum size in bytes of a text file that is read as a whole, such as /etc/passwd.
 const TEXT_MAX: u64 = 1 << 20;

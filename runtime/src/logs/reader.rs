@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::{LogLine, LogQuery, LogRecord, LogStream, file_of, now_ns};
-use crate::folder_changes::FolderChanges;
+use crate::state::folder_changes::FolderChanges;
 
 /// Maximum number of log lines that wait for a slow reader.
 const QUEUE: usize = 256;

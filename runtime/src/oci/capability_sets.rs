@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::spec::Capabilities;
-use crate::capabilities;
+use crate::privileges::capabilities;
 use crate::sys;
 
 /// The sets of a process. Each bit stands for the capability with this number.

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::spec::{BlockIo, Memory, Resources, ThrottledDevice};
-use crate::cgroup::ROOT;
-use crate::limits::{CPUSET, CgroupPlan};
+use crate::resources::cgroup::ROOT;
+use crate::resources::limits::{CPUSET, CgroupPlan};
 
 /// Range of CPU shares (cgroup v1), and the range of weights that replaces it (cgroup v2).
 const SHARES: (u64, u64) = (2, 262_144);

@@ -11,9 +11,9 @@ use super::device_access;
 use super::features::has_cgroup_v2;
 use super::host_root::is_host_root;
 use super::spec::{Linux, NamespaceKind};
-use crate::cgroup::{self, ROOT};
-use crate::freezer;
-use crate::limits::{CPUSET, CgroupPlan};
+use crate::resources::cgroup::{self, ROOT};
+use crate::resources::freezer;
+use crate::resources::limits::{CPUSET, CgroupPlan};
 
 /// Name of the folder with cgroup v2 on a host that uses cgroup v1 for its limits.
 const UNIFIED: &str = "unified";

@@ -7,7 +7,7 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::launch_failure::LaunchFailure;
+use crate::launch::launch_failure::LaunchFailure;
 
 /// Maximum size of a message in bytes. The longest ones contain the output of a failed hook.
 const MESSAGE_MAX: usize = 64 << 10;

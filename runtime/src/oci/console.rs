@@ -12,9 +12,9 @@ use rustix::net::{
 };
 
 use super::spec::ConsoleSize;
-use crate::mounts::{Step, at, attach, folder_fd, resolve};
+use crate::filesystem::mounts::{Step, at, attach, folder_fd, resolve};
+use crate::filesystem::terminal::{self, Terminal};
 use crate::sys;
-use crate::terminal::{self, Terminal};
 
 /// Maximum length of the name that comes with a terminal.
 const NAME_MAX: usize = 4096;

@@ -16,12 +16,12 @@ use super::create::start_address;
 use super::error::OciError;
 use super::spec::{self, CONFIG, Config, NamespaceKind};
 use super::store::{Container, ProcessId, START, Status, Store};
-use crate::cgroup;
-use crate::freezer;
 use crate::hooks;
-use crate::launch_failure::LaunchFailure;
-use crate::process_handle::open_process;
-use crate::state_dir;
+use crate::launch::launch_failure::LaunchFailure;
+use crate::resources::cgroup;
+use crate::resources::freezer;
+use crate::state::process_handle::open_process;
+use crate::state::state_dir;
 use crate::sys;
 
 /// Maximum time that a forced deletion waits for the end of the first process.

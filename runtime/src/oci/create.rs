@@ -17,8 +17,8 @@ use super::program::Program;
 use super::rfc3339;
 use super::spec::{self, CONFIG, Config};
 use super::store::{Container, ProcessId, Record, START, Store, absolute};
-use crate::rootfs::c_string;
-use crate::state_dir;
+use crate::filesystem::rootfs::c_string;
+use crate::state::state_dir;
 use crate::sys;
 
 /// Maximum number of file descriptors that a program inherits.
@@ -213,7 +213,7 @@ pub fn protect_program() -> Result<(), OciError> {
     if own.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
         return Ok(());
     }
-    let Ok(view) = crate::mounts::read_only_view(Path::new("/proc/self/exe")) else {
+    let Ok(view) = crate::filesystem::mounts::read_only_view(Path::new("/proc/self/exe")) else {
         // Users other than root cannot mount. Their containers cannot write to the file either, unless they own it.
         return Ok(());
     };

@@ -1,7 +1,7 @@
 //! Decides which device files a container may use: rules of `config.json` in their order, then the default devices.
 
 use super::spec::DeviceAccess;
-use crate::devices::{self, DeviceRule};
+use crate::resources::devices::{self, DeviceRule};
 
 /// All kinds of access to a device.
 const ALL: &str = "rwm";

@@ -1,6 +1,6 @@
 //! Why a command about a container failed.
 
-use crate::launch_failure::LaunchFailure;
+use crate::launch::launch_failure::LaunchFailure;
 
 /// Why a command about a container failed, as a sentence for the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

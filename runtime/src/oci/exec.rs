@@ -15,10 +15,10 @@ use super::relay;
 use super::run::Outcome;
 use super::spec::{self, Capabilities, NamespaceKind, Process};
 use super::store::{Container, ProcessId, Status, Store};
-use crate::cgroup::ROOT;
-use crate::exec::terminals;
-use crate::launch_failure::LaunchFailure;
-use crate::process_handle::open_process;
+use crate::launch::launch_failure::LaunchFailure;
+use crate::operations::exec::terminals;
+use crate::resources::cgroup::ROOT;
+use crate::state::process_handle::open_process;
 use crate::sys::{self, Cloned};
 
 /// A process for a container. Values that are not set come from its first process.

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::mount_options;
 use super::spec::VERSION;
-use crate::capabilities;
-use crate::cgroup;
 use crate::plan::{MASKED, READ_ONLY};
+use crate::privileges::capabilities;
+use crate::resources::cgroup;
 
 /// Returns the features as JSON.
 pub fn features() -> Value {

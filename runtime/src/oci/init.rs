@@ -11,7 +11,7 @@ use super::root::{Root, Sources};
 use super::spec::{Config, NamespaceKind};
 use super::store::{Container, Status};
 use crate::hooks;
-use crate::launch_failure::LaunchFailure;
+use crate::launch::launch_failure::LaunchFailure;
 use crate::sys;
 
 /// Everything that the first process needs. It inherits this from the process that creates the container.

@@ -14,7 +14,7 @@ use super::root::Sources;
 use super::spec::{Config, IdMapping, Linux, NamespaceKind};
 use super::store::Status;
 use crate::hooks;
-use crate::launch_failure::LaunchFailure;
+use crate::launch::launch_failure::LaunchFailure;
 use crate::plan::RlimitPlan;
 use crate::sys::{self, Cloned};
 

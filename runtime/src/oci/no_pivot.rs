@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
-use crate::mounts::{Step, at};
+use crate::filesystem::mounts::{Step, at};
 
 /// Moves the working directory of this process over the root of the host, which stays below it.
 ///

@@ -11,13 +11,13 @@ use super::capability_sets::CapabilitySets;
 use super::channel::{Channel, Continue, Report};
 use super::io_priority;
 use super::spec::Process;
-use crate::init::own_stdio;
-use crate::launch_failure::{LaunchFailure, NOT_FOUND, NOT_RUN};
+use crate::filesystem::rootfs::c_string;
+use crate::launch::init::own_stdio;
+use crate::launch::launch_failure::{LaunchFailure, NOT_FOUND, NOT_RUN};
 use crate::plan::{RlimitPlan, rlimit_number};
-use crate::rootfs::c_string;
-use crate::seccomp::{Filter, Target, translate};
+use crate::privileges::seccomp::{Filter, Target, translate};
+use crate::privileges::user::UserSpec;
 use crate::sys;
-use crate::user::UserSpec;
 
 /// Folders in which a program is searched if the environment has no PATH.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, SecondsFormat};
 
-use crate::state_dir;
+use crate::state::state_dir;
 
 /// Returns the current time in UTC, such as `2026-01-31T08:15:00.123Z`.
 pub fn now() -> String {

@@ -14,9 +14,9 @@ use super::no_pivot;
 use super::root_devices;
 use super::root_mounts::{self, Placed};
 use super::spec::{Config, NamespaceKind};
-use crate::limits::CgroupPlan;
-use crate::mounts::{Step, at, attach, clone_tree, open};
-use crate::rootfs;
+use crate::filesystem::mounts::{Step, at, attach, clone_tree, open};
+use crate::filesystem::rootfs;
+use crate::resources::limits::CgroupPlan;
 use crate::sys;
 
 /// The paths of the host that a container uses, opened as copies of their mounts.

@@ -6,7 +6,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, Uid};
 use rustix::io::Errno;
 
 use super::spec::DeviceFile;
-use crate::mounts::{Step, at, attach, clone_tree, folder_fd, reopen, resolve};
+use crate::filesystem::mounts::{Step, at, attach, clone_tree, folder_fd, reopen, resolve};
 use crate::sys;
 
 /// Device files that every container has, with their numbers.

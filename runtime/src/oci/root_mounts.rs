@@ -10,9 +10,9 @@ use super::cgroup_limits::is_of;
 use super::copy_up::copy_up;
 use super::mount_options::{self, MountOptions, Propagation, READ_ONLY};
 use super::spec::Mount;
-use crate::cgroup;
-use crate::limits::CgroupPlan;
-use crate::mounts::{Step, at, attach, clone_tree, file_system, folder_fd, resolve};
+use crate::filesystem::mounts::{Step, at, attach, clone_tree, file_system, folder_fd, resolve};
+use crate::resources::cgroup;
+use crate::resources::limits::CgroupPlan;
 use crate::sys;
 
 /// What remains to be done for a mount.

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::error::OciError;
 use super::spec::{self, CONFIG, Config};
-use crate::freezer;
-use crate::limits::CgroupPlan;
-use crate::state_dir;
+use crate::resources::freezer;
+use crate::resources::limits::CgroupPlan;
+use crate::state::state_dir;
 
 /// Maximum length of an ID. It is the name of a folder.
 const ID_MAX: usize = 255;

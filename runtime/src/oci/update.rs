@@ -6,7 +6,7 @@ use super::cgroup_limits;
 use super::error::OciError;
 use super::spec::{self, Resources};
 use super::store::{Status, Store};
-use crate::update;
+use crate::operations::update;
 
 impl Store {
     /// Changes limits of a container. `resources` is JSON in the format of `linux.resources`; missing values stay.

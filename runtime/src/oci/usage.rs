@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use super::cgroup_limits::folder;
 use super::error::OciError;
 use super::store::Store;
-use crate::cgroup;
-use crate::limits::CgroupPlan;
-use crate::stats;
+use crate::resources::cgroup;
+use crate::resources::limits::CgroupPlan;
+use crate::resources::stats;
 
 impl Store {
     /// Returns the resource usage of a running container. Times are in nanoseconds, sizes in bytes.

@@ -16,7 +16,7 @@ pub(crate) struct Linux {
     pub(crate) cgroups_path: String,
     pub(crate) namespaces: Vec<Namespace>,
     pub(crate) devices: Vec<DeviceFile>,
-    /// The filter for system calls. [`crate::seccomp::translate`] reads it.
+    /// The filter for system calls. [`crate::privileges::seccomp::translate`] reads it.
     pub(crate) seccomp: Option<Value>,
     pub(crate) rootfs_propagation: String,
     pub(crate) masked_paths: Vec<String>,

@@ -1,0 +1,355 @@
+//! Builds the root file system of a container. The first process of the container does this in its own mount
+//! namespace.
+//!
+//! Every path inside is opened with openat2(2) relative to the root folder, so a link in an image cannot redirect a
+//! mount to the host. All mounts are in the namespace of the container, so the host has nothing to unmount.
+
+use std::ffi::CString;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use overlayfs::{Overlay, Upper};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::mount::{MountAttrFlags, MountPropagationFlags, UnmountFlags};
+
+use serde_json::json;
+
+use crate::config::{FileMount, MountConfig, MountSource};
+use crate::filesystem::layered_mount::LayeredMount;
+use crate::filesystem::mounts::{
+    Step, at, attach, clone_beneath, clone_tree, detach, file_system, folder_fd, open, reopen, resolve,
+};
+use crate::filesystem::system_mounts::{GivenMounts, mount_system};
+use crate::hooks;
+use crate::plan::RootfsPlan;
+use crate::state::state_dir;
+use crate::sys;
+
+/// Builds the root file system of a container and makes it the root of this process.
+pub(crate) fn enter(plan: &RootfsPlan, given: GivenMounts) -> Step {
+    // Propagated mounts must be cloned before the next step, which separates the mounts of this process from the
+    // host.
+    let mut following = plan.mounts.iter().map(follows).collect::<Result<Vec<_>, _>>()?;
+    let nothing = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+    rustix::mount::mount_change("/", nothing).map_err(at("separate the mounts from the host"))?;
+    let root = overlay(plan)?;
+    mount_system(root.as_fd(), plan, given)?;
+    for (mount, tree) in plan.mounts.iter().zip(&mut following) {
+        place(root.as_fd(), mount, tree.take())?;
+    }
+    files(root.as_fd(), &plan.files)?;
+    mounted_list(root.as_fd())?;
+    run_hooks(plan)?;
+    rustix::process::fchdir(&root).map_err(at("enter the root file system"))?;
+    rustix::process::pivot_root(".", ".").map_err(at("replace the root of the host"))?;
+    rustix::mount::unmount(".", UnmountFlags::DETACH).map_err(at("unmount the root of the host"))?;
+    rustix::process::chdir("/").map_err(at("enter /"))
+}
+
+/// Runs the hooks of a container. They find its files with the help of `config.json`, as for every OCI runtime.
+fn run_hooks(plan: &RootfsPlan) -> Step {
+    let Some(bundle) = plan.target.parent().filter(|_| !plan.hooks.is_empty()) else {
+        return Ok(());
+    };
+    let version = "1.2.0";
+    let config = json!({"ociVersion": version, "root": {"path": plan.target}});
+    let path = bundle.join("config.json");
+    std::fs::write(&path, config.to_string()).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+    // This process is in a new process namespace, but /proc is still that of the host.
+    let pid = std::fs::read_link("/proc/self").ok();
+    let pid: Option<u32> = pid.and_then(|pid| pid.to_str()?.parse().ok());
+    let id = bundle.file_name().map(|name| name.to_string_lossy());
+    let state = json!({"ociVersion": version, "id": id, "status": "creating", "pid": pid, "bundle": bundle});
+    hooks::run(&plan.hooks, "createContainer", &state)
+}
+
+/// For a mount with propagation, opens a copy of the host path in which later mounts of the host also appear. Returns
+/// `None` for other mounts.
+fn follows(mount: &MountConfig) -> Result<Option<OwnedFd>, String> {
+    let MountSource::Propagated {
+        path,
+        recursive,
+        both_ways,
+    } = &mount.source
+    else {
+        return Ok(None);
+    };
+    let source = path.to_string_lossy();
+    let tree = clone_tree(rustix::fs::CWD, &source, *recursive)
+        .map_err(at(format!("open the host path {source}")))?;
+    if !both_ways {
+        sys::mount_follows(tree.as_fd(), *recursive)
+            .map_err(at(format!("set the mount propagation of {source}")))?;
+    }
+    Ok(Some(tree))
+}
+
+/// Hides the paths that show information about the host, and makes others read-only. Call this after the kernel
+/// settings in /proc/sys were written.
+pub(crate) fn seal(plan: &RootfsPlan) -> Step {
+    protect(&plan.masked, &plan.read_only_paths)?;
+    if plan.read_only {
+        let root = open("/", OFlags::PATH)?;
+        sys::mount_read_only(root.as_fd(), false).map_err(at("make the root file system read-only"))?;
+    }
+    Ok(())
+}
+
+/// Hides the paths in `masked`, and makes others read-only. Missing paths are left out.
+pub(crate) fn protect(masked: &[String], read_only: &[String]) -> Step {
+    let mut blank = None;
+    for path in masked {
+        mask(path, &mut blank)?;
+    }
+    for path in read_only {
+        let Ok(tree) = clone_tree(rustix::fs::CWD, path, true) else {
+            continue;
+        };
+        sys::mount_read_only(tree.as_fd(), true).map_err(at(format!("make {path} read-only")))?;
+        attach(tree.as_fd(), rustix::fs::CWD, path)?;
+    }
+    Ok(())
+}
+
+/// Hides a path of the container with an empty file or folder. `blank` is a folder that is already hidden: all hidden
+/// folders share one empty file system.
+fn mask<'a>(path: &'a str, blank: &mut Option<&'a str>) -> Step {
+    let Ok(stat) = rustix::fs::statat(rustix::fs::CWD, path, AtFlags::SYMLINK_NOFOLLOW) else {
+        return Ok(());
+    };
+    if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+        let null = clone_tree(rustix::fs::CWD, "/dev/null", false).map_err(at(format!("hide {path}")))?;
+        return attach(null.as_fd(), rustix::fs::CWD, path);
+    }
+    let empty = match blank {
+        Some(other) => clone_tree(rustix::fs::CWD, other, false).map_err(at(format!("hide {path}")))?,
+        None => file_system(
+            "tmpfs",
+            &[("size", "0"), ("mode", "555")],
+            MountAttrFlags::MOUNT_ATTR_RDONLY,
+        )?,
+    };
+    attach(empty.as_fd(), rustix::fs::CWD, path)?;
+    *blank = Some(path);
+    Ok(())
+}
+
+fn overlay(plan: &RootfsPlan) -> Result<OwnedFd, String> {
+    let what = "mount the image layers";
+    // Missing folders are created in the upper folder directly. Through the overlay, each one would first copy the
+    // root folder.
+    for name in ["proc", "dev", "sys"] {
+        let there = |layer: &PathBuf| layer.join(name).symlink_metadata().is_ok();
+        if !plan.layers.iter().any(there) {
+            let folder = plan.upper.join(name);
+            let made = std::fs::DirBuilder::new().mode(0o755).create(&folder);
+            unless_exists(made).map_err(at(format!("create {}", folder.display())))?;
+        }
+    }
+    // Installers and other programs use this file to detect a container.
+    let mark = plan.upper.join(".dockerenv");
+    // A container that starts again may have replaced the file with a link to a file of the host.
+    let made = std::fs::File::create_new(&mark).map(drop);
+    unless_exists(made).map_err(at(format!("create {}", mark.display())))?;
+    let layers: Vec<&Path> = plan.layers.iter().map(PathBuf::as_path).collect();
+    let overlay = Overlay {
+        lower: &layers,
+        upper: Some(Upper {
+            changes: &plan.upper,
+            work: &plan.work,
+        }),
+    };
+    let mount = overlay.mount_alone(MountAttrFlags::empty()).map_err(at(what))?;
+    if !plan.hooks.is_empty() {
+        unless_exists(std::fs::DirBuilder::new().mode(0o755).create(&plan.target))
+            .map_err(at(format!("create {}", plan.target.display())))?;
+    }
+    attach(mount.as_fd(), rustix::fs::CWD, &plan.target.to_string_lossy())?;
+    Ok(mount)
+}
+
+/// Accepts that a file or folder exists already, because the container starts again.
+fn unless_exists(made: io::Result<()>) -> io::Result<()> {
+    match made {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        other => other,
+    }
+}
+
+/// Mounts the files of a container that is not running. The mount has no path, and disappears when its descriptor is
+/// closed.
+///
+/// If `write` is true, changes go to the folder with the changed files of the container, and only one such mount may exist at a time.
+pub(crate) fn view(layers: &[PathBuf], dir: &Path, write: bool) -> io::Result<OwnedFd> {
+    let (upper, work) = (state_dir::changes_folder(dir), dir.join("work"));
+    if layers.is_empty() {
+        let flags = OFlags::DIRECTORY | OFlags::PATH | OFlags::CLOEXEC;
+        return Ok(rustix::fs::open(&upper, flags, Mode::empty())?);
+    }
+    let mut attributes = MountAttrFlags::MOUNT_ATTR_NODEV | MountAttrFlags::MOUNT_ATTR_NOSUID;
+    let mut lower: Vec<&Path> = layers.iter().map(PathBuf::as_path).collect();
+    let upper = if write {
+        Some(Upper {
+            changes: &upper,
+            work: &work,
+        })
+    } else {
+        attributes |= MountAttrFlags::MOUNT_ATTR_RDONLY;
+        lower.insert(0, &upper);
+        None
+    };
+    let overlay = Overlay { lower: &lower, upper };
+    overlay.mount(attributes)
+}
+
+/// Opens the root folder of an image, without the changes by a container. Closing the descriptor removes the mount.
+pub(crate) fn image_view(layers: &[PathBuf]) -> io::Result<OwnedFd> {
+    if let [only, others @ ..] = layers
+        && others.iter().all(|layer| layer == only)
+    {
+        let flags = OFlags::DIRECTORY | OFlags::PATH | OFlags::CLOEXEC;
+        return Ok(rustix::fs::open(only, flags, Mode::empty())?);
+    }
+    let lower: Vec<&Path> = layers.iter().map(PathBuf::as_path).collect();
+    let overlay = Overlay {
+        lower: &lower,
+        upper: None,
+    };
+    overlay.mount(MountAttrFlags::MOUNT_ATTR_RDONLY)
+}
+
+/// Creates /etc/mtab as a link to /proc/mounts if the image has no such file, because older programs such as `df` read
+/// it.
+fn mounted_list(root: BorrowedFd<'_>) -> Step {
+    let folder = folder_fd(root, "/etc")?;
+    if rustix::fs::statat(&folder, "mtab", AtFlags::SYMLINK_NOFOLLOW).is_ok() {
+        return Ok(());
+    }
+    let folder = reopen(folder.as_fd()).map_err(at("open /etc"))?;
+    rustix::fs::symlinkat("/proc/mounts", &folder, "mtab").map_err(at("create /etc/mtab"))
+}
+
+/// Mounts a copy of the mounts at the host path `source` into the container.
+fn bind(root: BorrowedFd<'_>, mount: &MountConfig, tree: &OwnedFd, source: &str, recursive: bool) -> Step {
+    let target_path = mount.target.as_str();
+    if mount.read_only {
+        sys::mount_read_only(tree.as_fd(), recursive).map_err(at(format!("make {target_path} read-only")))?;
+    }
+    let stat = rustix::fs::fstat(tree).map_err(at(format!("read the attributes of {source}")))?;
+    let is_file = FileType::from_raw_mode(stat.st_mode) != FileType::Directory;
+    let target = resolve(root, target_path, is_file)?;
+    attach(tree.as_fd(), target.as_fd(), "").map_err(at(format!("mount {source} at {target_path}")))
+}
+
+/// Adds a mount to the root file system of a container. `following` is its source if that is open already.
+pub(crate) fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option<OwnedFd>) -> Step {
+    let target_path = mount.target.as_str();
+    match &mount.source {
+        MountSource::Bind { path, recursive } | MountSource::Propagated { path, recursive, .. } => {
+            let source = path.to_string_lossy();
+            let tree = match following {
+                Some(tree) => tree,
+                None => clone_tree(rustix::fs::CWD, &source, *recursive)
+                    .map_err(at(format!("open the host path {source}")))?,
+            };
+            bind(root, mount, &tree, &source, *recursive)
+        }
+        MountSource::Beneath { folder, path } => bind(root, mount, &clone_beneath(folder, path)?, path, true),
+        MountSource::Layers {
+            layers,
+            path,
+            scratch,
+        } => {
+            let mount = LayeredMount {
+                layers,
+                path,
+                scratch,
+                target: target_path,
+                read_only: mount.read_only,
+            };
+            mount.place(root)
+        }
+        MountSource::Tmpfs(tmpfs) => {
+            let (size, mode) = (tmpfs.size.to_string(), format!("{:o}", tmpfs.mode));
+            let (uid, gid) = (tmpfs.uid.to_string(), tmpfs.gid.to_string());
+            let mut options = vec![("mode", mode.as_str()), ("uid", &uid), ("gid", &gid)];
+            if tmpfs.size > 0 {
+                options.push(("size", size.as_str()));
+            }
+            let mut attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
+            if !tmpfs.exec {
+                attributes |= MountAttrFlags::MOUNT_ATTR_NOEXEC;
+            }
+            if mount.read_only {
+                attributes |= MountAttrFlags::MOUNT_ATTR_RDONLY;
+            }
+            let tmpfs = file_system("tmpfs", &options, attributes)?;
+            let target = folder_fd(root, target_path)?;
+            attach(tmpfs.as_fd(), target.as_fd(), "")
+                .map_err(at(format!("mount a file system in memory at {target_path}")))
+        }
+    }
+}
+
+/// Creates files with given content in a container, such as configs and secrets. All of them are in one file system in
+/// memory, and each file is mounted at its own path.
+fn files(root: BorrowedFd<'_>, files: &[FileMount]) -> Step {
+    if files.is_empty() {
+        return Ok(());
+    }
+    let quiet = MountAttrFlags::MOUNT_ATTR_NOSUID
+        | MountAttrFlags::MOUNT_ATTR_NODEV
+        | MountAttrFlags::MOUNT_ATTR_NOEXEC;
+    // Secrets must not be swapped out. Kernels before 6.4 do not have this option, so a second attempt omits it.
+    let store = file_system("tmpfs", &[("mode", "700"), ("noswap", "")], quiet)
+        .or_else(|_| file_system("tmpfs", &[("mode", "700")], quiet))?;
+    // The file system must be attached before its files can be bound. /dev/shm serves as a temporary mount point.
+    let shelf = folder_fd(root, "/dev/shm")?;
+    attach(store.as_fd(), shelf.as_fd(), "")?;
+    for (number, file) in files.iter().enumerate() {
+        let name = number.to_string();
+        write_file(store.as_fd(), &name, file).map_err(at(format!("write {}", file.target)))?;
+        let tree = clone_tree(store.as_fd(), &name, false).map_err(at(format!("mount {}", file.target)))?;
+        if file.mode & 0o111 != 0 {
+            sys::mount_executable(tree.as_fd()).map_err(at(format!("make {} executable", file.target)))?;
+        }
+        if !file.writable {
+            sys::mount_read_only(tree.as_fd(), false)
+                .map_err(at(format!("make {} read-only", file.target)))?;
+        }
+        let target = resolve(root, &file.target, true)?;
+        attach(tree.as_fd(), target.as_fd(), "").map_err(at(format!("mount {}", file.target)))?;
+    }
+    let shelf = resolve(root, "/dev/shm", false)?;
+    detach(shelf.as_fd())
+}
+
+fn write_file(store: BorrowedFd<'_>, name: &str, file: &FileMount) -> io::Result<()> {
+    use std::io::Write;
+    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+    let fd = rustix::fs::openat(store, name, flags, Mode::from(0o600))?;
+    let mut out = std::fs::File::from(fd);
+    out.write_all(&file.content)?;
+    rustix::fs::fchown(
+        &out,
+        Some(rustix::fs::Uid::from_raw(file.uid)),
+        Some(rustix::fs::Gid::from_raw(file.gid)),
+    )?;
+    rustix::fs::fchmod(&out, Mode::from(file.mode))?;
+    Ok(())
+}
+
+/// Changes to the working directory of the program, and creates it if it is missing. Call this when the container is
+/// already the root.
+pub(crate) fn work_in(path: &str) -> Step {
+    let root = open("/", OFlags::PATH | OFlags::DIRECTORY)?;
+    let folder = folder_fd(root.as_fd(), path)?;
+    rustix::process::fchdir(&folder).map_err(at(format!("enter the working directory {path}")))
+}
+
+/// Converts a text to a C string for the kernel.
+pub(crate) fn c_string(text: &str) -> Result<CString, String> {
+    CString::new(text).map_err(|_| format!("{text:?} contains a NUL byte, which is not allowed"))
+}

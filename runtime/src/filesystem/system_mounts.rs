@@ -1,0 +1,185 @@
+//! Mounts /proc, /dev and /sys into the root file system of a container, and creates its device files.
+
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, FileType, Mode};
+use rustix::mount::{MountAttrFlags, OpenTreeFlags};
+
+use crate::filesystem::mounts::{Step, at, attach, clone_tree, file_system, folder_fd, reopen, resolve};
+use crate::filesystem::terminal;
+use crate::plan::RootfsPlan;
+use crate::resources::cgroup;
+use crate::resources::device_nodes::DeviceNode;
+use crate::resources::limits::CgroupView;
+use crate::sys;
+
+/// File systems that the shim has opened for a container.
+#[derive(Default)]
+pub(crate) struct GivenMounts {
+    /// The file system with the terminal of the container, which is also standard input. `None` if the container has no
+    /// terminal.
+    pub(crate) terminals: Option<OwnedFd>,
+    /// The folder /dev/shm of the host or of another container. `None`: the container gets its own.
+    pub(crate) shared_memory: Option<OwnedFd>,
+}
+
+/// Mounts /proc, /dev and /sys into the root file system of a container.
+pub(crate) fn mount_system(root: BorrowedFd<'_>, plan: &RootfsPlan, given: GivenMounts) -> Step {
+    let quiet = MountAttrFlags::MOUNT_ATTR_NOSUID
+        | MountAttrFlags::MOUNT_ATTR_NODEV
+        | MountAttrFlags::MOUNT_ATTR_NOEXEC;
+    let put = |mount: OwnedFd, path: &str| -> Step {
+        let target = folder_fd(root, path)?;
+        attach(mount.as_fd(), target.as_fd(), "")
+    };
+    put(file_system("proc", &[], quiet)?, "/proc")?;
+    let dev = file_system(
+        "tmpfs",
+        &[("mode", "755"), ("size", "65536k")],
+        MountAttrFlags::MOUNT_ATTR_NOSUID,
+    )?;
+    devices(dev.as_fd())?;
+    put(dev, "/dev")?;
+    more_devices(root, &plan.devices)?;
+    match given.terminals {
+        None => put(terminal::new_file_system()?, "/dev/pts")?,
+        Some(own) => {
+            put(own, "/dev/pts")?;
+            let flags = OpenTreeFlags::OPEN_TREE_CLONE
+                | OpenTreeFlags::OPEN_TREE_CLOEXEC
+                | OpenTreeFlags::AT_EMPTY_PATH;
+            let terminal = rustix::mount::open_tree(rustix::stdio::stdin(), "", flags)
+                .map_err(at("open the terminal"))?;
+            let console = resolve(root, "/dev/console", true)?;
+            attach(terminal.as_fd(), console.as_fd(), "").map_err(at("create /dev/console"))?;
+        }
+    }
+    let shared_memory = match given.shared_memory {
+        Some(shared) => shared,
+        None => {
+            let size = plan.shm_bytes.to_string();
+            file_system("tmpfs", &[("mode", "1777"), ("size", &size)], quiet)?
+        }
+    };
+    put(shared_memory, "/dev/shm")?;
+    if let Ok(mqueue) = file_system("mqueue", &[], quiet) {
+        put(mqueue, "/dev/mqueue")?;
+    }
+    let protected = if plan.writable_system {
+        quiet
+    } else {
+        quiet | MountAttrFlags::MOUNT_ATTR_RDONLY
+    };
+    put(file_system("sysfs", &[], protected)?, "/sys")?;
+    // Some hosts have no cgroups in sysfs, and so no such folder.
+    let Ok(target) = folder_fd(root, "/sys/fs/cgroup") else {
+        return Ok(());
+    };
+    if plan.cgroups.is_empty() {
+        if let Ok(own) = file_system("cgroup2", &[], protected) {
+            attach(own.as_fd(), target.as_fd(), "")?;
+        }
+        return Ok(());
+    }
+    cgroup_folders(target.as_fd(), plan, quiet)
+}
+
+/// Mounts the container's own cgroup folders at /sys/fs/cgroup (cgroup v1), usually read-only. Controllers that the host
+/// mounts together, such as `cpu,cpuacct`, have one folder with this name, and a link for each controller.
+fn cgroup_folders(target: BorrowedFd<'_>, plan: &RootfsPlan, quiet: MountAttrFlags) -> Step {
+    let what = "mount the cgroups of the container";
+    let shelf = file_system("tmpfs", &[("mode", "755")], quiet)?;
+    let mut shown = Vec::new();
+    let protect = |mount: BorrowedFd<'_>| -> Step {
+        if plan.writable_system {
+            return Ok(());
+        }
+        sys::mount_read_only(mount, false).map_err(at(what))
+    };
+    for CgroupView { controller, folder } in &plan.cgroups {
+        let hierarchy = std::fs::canonicalize(Path::new(cgroup::ROOT).join(controller)).map_err(at(what))?;
+        let name = hierarchy
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        if name != *controller {
+            rustix::fs::symlinkat(&name, &shelf, controller).map_err(at(what))?;
+        }
+        if !shown.iter().any(|(other, _)| *other == name) {
+            rustix::fs::mkdirat(&shelf, &name, Mode::from(0o755)).map_err(at(what))?;
+            shown.push((name, folder));
+        }
+    }
+    protect(shelf.as_fd())?;
+    attach(shelf.as_fd(), target, "")?;
+    for (name, folder) in shown {
+        let tree = clone_tree(rustix::fs::CWD, &folder.to_string_lossy(), false).map_err(at(what))?;
+        protect(tree.as_fd())?;
+        attach(tree.as_fd(), shelf.as_fd(), &name)?;
+    }
+    Ok(())
+}
+
+fn devices(dev: BorrowedFd<'_>) -> Step {
+    sys::umask(0);
+    for (name, major, minor) in [
+        ("null", 1, 3),
+        ("zero", 1, 5),
+        ("full", 1, 7),
+        ("random", 1, 8),
+        ("urandom", 1, 9),
+        ("tty", 5, 0),
+    ] {
+        let number = rustix::fs::makedev(major, minor);
+        rustix::fs::mknodat(dev, name, FileType::CharacterDevice, Mode::from(0o666), number)
+            .map_err(at(format!("create /dev/{name}")))?;
+    }
+    for (name, target) in [
+        ("ptmx", "pts/ptmx"),
+        ("fd", "/proc/self/fd"),
+        ("stdin", "/proc/self/fd/0"),
+        ("stdout", "/proc/self/fd/1"),
+        ("stderr", "/proc/self/fd/2"),
+    ] {
+        rustix::fs::symlinkat(target, dev, name).map_err(at(format!("create /dev/{name}")))?;
+    }
+    for name in ["pts", "shm", "mqueue"] {
+        rustix::fs::mkdirat(dev, name, Mode::from(0o755)).map_err(at(format!("create /dev/{name}")))?;
+    }
+    sys::umask(0o022);
+    Ok(())
+}
+
+/// Creates the device files that the container has in addition to the default ones.
+fn more_devices(root: BorrowedFd<'_>, nodes: &[DeviceNode]) -> Step {
+    for node in nodes {
+        let what = format!("create the device file {}", node.path);
+        let (parent, name) = node.path.rsplit_once('/').unwrap_or(("", &node.path));
+        let folder = reopen(folder_fd(root, parent)?.as_fd()).map_err(at(&what))?;
+        let kind = if node.rule.block {
+            FileType::BlockDevice
+        } else {
+            FileType::CharacterDevice
+        };
+        let number = rustix::fs::makedev(node.rule.major.unwrap_or(0), node.rule.minor.unwrap_or(0));
+        let make = || rustix::fs::mknodat(&folder, name, kind, Mode::from(node.mode), number);
+        make()
+            .or_else(|error| {
+                // A default device, or a device of an earlier run outside of /dev.
+                rustix::fs::unlinkat(&folder, name, AtFlags::empty()).map_err(|_| error)?;
+                make()
+            })
+            .map_err(at(&what))?;
+        let owner = (
+            rustix::fs::Uid::from_raw(node.uid),
+            rustix::fs::Gid::from_raw(node.gid),
+        );
+        let no_link = AtFlags::SYMLINK_NOFOLLOW;
+        rustix::fs::chownat(&folder, name, Some(owner.0), Some(owner.1), no_link).map_err(at(&what))?;
+        // The umask of this process does not apply to this call.
+        rustix::fs::chmodat(&folder, name, Mode::from(node.mode), AtFlags::empty()).map_err(at(&what))?;
+    }
+    Ok(())
+}

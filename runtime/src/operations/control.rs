@@ -1,0 +1,275 @@
+//! Controls containers that were started: waits for their end, sends signals, pauses, stops and removes them.
+
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use crate::operations::container::Runtime;
+use crate::operations::error::{RemoveError, StopError};
+use crate::resources::cgroup;
+use crate::resources::freezer;
+use crate::state::process_handle::{ended, open_process};
+use crate::state::run_record;
+use crate::state::state_dir::{self, EXIT, ExitStatus, RunningProcesses};
+use crate::sys;
+
+/// Maximum time between SIGKILL and the end of the container.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time that the shim needs to write the exit status after its container has ended.
+const SHIM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two checks whether the shim has written the exit status of its ended container.
+const STATUS_PAUSE: Duration = Duration::from_millis(1);
+
+impl Runtime {
+    /// Waits for the end of a started container and returns its exit status.
+    ///
+    /// # Errors
+    /// [`StopError::Unknown`] when the container does not exist or was never started.
+    pub async fn wait(&self, id: &str) -> Result<ExitStatus, StopError> {
+        let unknown = || StopError::Unknown { id: id.into() };
+        let dir = self.dir(id);
+        if let Some(exit) = run_record::exit(&dir) {
+            return Ok(exit);
+        }
+        let running = run_record::try_running(&dir)?.ok_or_else(unknown)?;
+        let container = open_process(running.pid, running.pid_start);
+        let copy = container
+            .as_ref()
+            .and_then(|c| rustix::io::fcntl_dupfd_cloexec(c, 3).ok());
+        if let Some(container) = container {
+            ended(container).await;
+        }
+        // The shim writes the exit status immediately and cleans up afterwards.
+        while state_dir::alive(running.shim, running.shim_start) {
+            if let Some(exit) = self.exit_of(id, &running) {
+                return Ok(exit);
+            }
+            tokio::time::sleep(STATUS_PAUSE).await;
+        }
+        if let Some(exit) = self.exit_of(id, &running) {
+            return Ok(exit);
+        }
+        // The shim was killed, and the container continued without it.
+        let code = copy.and_then(|fd| sys::exit_info(fd.as_fd())).map(sys::decode);
+        if !dir.exists() {
+            return Err(unknown());
+        }
+        // A power cut may have emptied the identity. The container has ended all the same.
+        let cgroups = state_dir::identity(&dir)
+            .ok()
+            .flatten()
+            .map(|known| known.cgroups);
+        let exit = ExitStatus {
+            code: code.map(|(c, _)| c),
+            signal: code.and_then(|(_, s)| s),
+            oom_killed: cgroups.as_ref().is_some_and(cgroup::oom_killed),
+            finished_ms: state_dir::now_ms(),
+        };
+        let _ = state_dir::write(&dir, EXIT, &exit, true);
+        cgroups.iter().for_each(cgroup::remove);
+        Ok(exit)
+    }
+
+    /// Returns the exit status of one run of a container, also after [`Runtime::renew`] has deleted its file. `None` if
+    /// it is not recorded yet.
+    fn exit_of(&self, id: &str, run: &RunningProcesses) -> Option<ExitStatus> {
+        let last = self
+            .last_runs()
+            .get(id)
+            .filter(|last| last.processes == *run)
+            .map(|last| last.exit);
+        last.or_else(|| run_record::exit(&self.dir(id)))
+    }
+
+    /// Sends a signal to the first process of a container. Does nothing if the container has ended. SIGKILL also ends a
+    /// paused container; other signals arrive when it continues.
+    ///
+    /// # Errors
+    /// [`StopError`] when the container does not exist or the kernel refuses.
+    pub fn signal(&self, id: &str, signal: i32) -> Result<(), StopError> {
+        self.deliver(id, signal)?;
+        if signal == libc::SIGKILL {
+            self.resume(id)?;
+        }
+        Ok(())
+    }
+
+    /// Lets the processes of a container continue if they are paused. A signal that was sent before arrives first.
+    fn resume(&self, id: &str) -> Result<(), StopError> {
+        let known = state_dir::identity(&self.dir(id))
+            .ok()
+            .flatten()
+            .map(|known| known.cgroups);
+        let Some(cgroups) = known.or_else(|| self.present_freezer(id)) else {
+            return Ok(());
+        };
+        freezer::resume(&cgroups).map_err(|source| StopError::Freeze {
+            id: id.into(),
+            action: "continue",
+            source,
+        })
+    }
+
+    /// Pauses all processes of a container, or lets them continue. Does nothing if the container already is in the wanted
+    /// state. This blocks the calling thread for up to 2 seconds, usually for less than a millisecond.
+    ///
+    /// # Errors
+    /// [`StopError`] if the container is not running, or if the kernel cannot pause all processes. They continue then.
+    pub fn freeze(&self, id: &str, frozen: bool) -> Result<(), StopError> {
+        let dir = self.dir(id);
+        let unknown = || StopError::Unknown { id: id.into() };
+        if !dir.exists() {
+            return Err(unknown());
+        }
+        let check_runs = || {
+            let running = run_record::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
+            running
+                .map(drop)
+                .ok_or_else(|| StopError::NotRunning { id: id.into() })
+        };
+        check_runs()?;
+        let done = if frozen {
+            let identity = state_dir::identity(&dir)?.ok_or_else(unknown)?;
+            freezer::pause(&identity.cgroups).map_err(|source| StopError::Freeze {
+                id: id.into(),
+                action: "pause",
+                source,
+            })
+        } else {
+            self.resume(id)
+        };
+        // The cgroups of a container that ends at the same time vanish.
+        done.or_else(|error| check_runs().and(Err(error)))
+    }
+
+    fn deliver(&self, id: &str, signal: i32) -> Result<(), StopError> {
+        let dir = self.dir(id);
+        let Some(running) = run_record::try_running(&dir)? else {
+            return if dir.exists() {
+                Ok(())
+            } else {
+                Err(StopError::Unknown { id: id.into() })
+            };
+        };
+        match open_process(running.pid, running.pid_start) {
+            None => Ok(()),
+            Some(fd) => match sys::pidfd_signal(fd.as_fd(), signal) {
+                Err(e) if e.raw_os_error() == Some(libc::ESRCH) => Ok(()),
+                other => other.map_err(|source| StopError::Kernel {
+                    id: id.into(),
+                    source,
+                }),
+            },
+        }
+    }
+
+    /// Sends `signal` to a container and waits until it ends. If the container still runs after `grace`, it is killed
+    /// with SIGKILL. A paused container continues before.
+    ///
+    /// Returns the exit status, also for a container that had already ended. Returns `None` for a container that was
+    /// never started; it must be renewed before a start.
+    ///
+    /// # Errors
+    /// [`StopError::Stuck`] if the container does not end in time after SIGKILL.
+    pub async fn stop(
+        &self,
+        id: &str,
+        signal: i32,
+        grace: Duration,
+    ) -> Result<Option<ExitStatus>, StopError> {
+        let dir = self.dir(id);
+        if run_record::try_running(&dir)?.is_none() {
+            self.waiting().remove(id);
+            return if dir.exists() {
+                Ok(None)
+            } else {
+                Err(StopError::Unknown { id: id.into() })
+            };
+        }
+        if !grace.is_zero() {
+            self.deliver(id, signal)?;
+            self.resume(id)?;
+            if let Ok(exit) = tokio::time::timeout(grace, self.wait(id)).await {
+                return exit.map(Some);
+            }
+        }
+        self.signal(id, libc::SIGKILL)?;
+        match tokio::time::timeout(KILL_TIMEOUT + SHIM_TIMEOUT, self.wait(id)).await {
+            Ok(exit) => exit.map(Some),
+            Err(_) => Err(StopError::Stuck {
+                id: id.into(),
+                seconds: KILL_TIMEOUT.as_secs() + SHIM_TIMEOUT.as_secs(),
+            }),
+        }
+    }
+
+    /// Stops a container as [`Runtime::stop`] does, because the host shuts down. Its exit code is recorded as lost, because the
+    /// program did not end by itself: 0 would mean that its work is done.
+    ///
+    /// # Errors
+    /// Those of [`Runtime::stop`].
+    pub async fn interrupt(&self, id: &str, signal: i32, grace: Duration) -> Result<(), StopError> {
+        let Some(exit) = self.stop(id, signal, grace).await? else {
+            return Ok(());
+        };
+        let lost = ExitStatus { code: None, ..exit };
+        // If this fails, the real exit code stays.
+        let _ = state_dir::write(&self.dir(id), EXIT, &lost, true);
+        Ok(())
+    }
+
+    /// Removes a container and its files. A running container is killed first. A missing container is not an error.
+    ///
+    /// # Errors
+    /// [`RemoveError`] when the container does not end or its folder cannot be removed.
+    pub async fn remove(&self, id: &str) -> Result<(), RemoveError> {
+        let dir = self.dir(id);
+        self.waiting().remove(id);
+        let last = self.last_runs().remove(id).map(|last| last.processes);
+        if !dir.exists() {
+            return Ok(());
+        }
+        let exit = self.stop(id, libc::SIGKILL, Duration::ZERO).await?;
+        for run in last.into_iter().chain(run_record::running(&dir)) {
+            if let Some(shim) = open_process(run.shim, run.shim_start) {
+                ended(shim).await;
+            }
+        }
+        if let Ok(Some(mut identity)) = state_dir::identity(&dir) {
+            // Without a record of its start, the container may still have processes.
+            let found = exit.is_none().then(|| run_record::search(&dir).ok()).flatten();
+            let shim = found.and_then(|run| open_process(run.shim, run.shim_start));
+            if exit.is_none() {
+                identity.cgroups.outlives = true;
+                let _ = freezer::resume(&identity.cgroups);
+            }
+            cgroup::remove(&identity.cgroups);
+            if let Some(shim) = shim {
+                // The shim writes the exit status into the folder.
+                let _ = tokio::time::timeout(KILL_TIMEOUT + SHIM_TIMEOUT, ended(shim)).await;
+            }
+            if let Some(layout) = self.docker_layout() {
+                layout.remove(&identity.docker_id);
+            }
+        }
+        let path = dir.clone();
+        let removed = tokio::task::spawn_blocking(move || fs::remove_dir_all(&path)).await;
+        match removed {
+            Ok(Err(source)) if source.kind() != io::ErrorKind::NotFound => Err(RemoveError::Folder {
+                id: id.into(),
+                path: dir,
+                source,
+            }),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Deletes the changed files of an ended container. The log and the exit status of the container stay.
+    pub fn trim(&self, id: &str) {
+        let dir = self.dir(id);
+        for folder in [state_dir::changes_folder(&dir), dir.join("work")] {
+            let _ = fs::remove_dir_all(folder);
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! Creates containers, renews and starts them.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::config::{ContainerConfig, NamespaceOf, SeccompConfig};
+use crate::launch::launch_failure::LaunchFailure;
+use crate::operations::container::{FilesInUse, LastRun, Runtime, Started};
+use crate::operations::error::{CreateError, StartError};
+use crate::plan::{self, CHANGES, Findings, JoinPlan, LaunchPlan};
+use crate::privileges::apparmor;
+use crate::privileges::capabilities;
+use crate::resources::cgroup;
+use crate::resources::cgroup_parent;
+use crate::resources::device_nodes;
+use crate::resources::devices;
+use crate::resources::limits::{CPUSET, CgroupPlace, CgroupPlan, cgroup_name};
+use crate::state::process_handle::{ended, open_process};
+use crate::state::run_record;
+use crate::state::state_dir::{
+    self, ContainerIdentity, EXIT, ExitStatus, IDENTITY, OLD_CHANGES, RUNNING, RunningProcesses,
+};
+
+/// Maximum size in bytes of the message in which a shim reports whether the container started.
+const ANSWER_MAX: u64 = 64 << 10;
+
+/// Maximum time that a start waits for a copy into the container, and the time between two checks.
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+const COPY_PAUSE: Duration = Duration::from_millis(10);
+
+impl Runtime {
+    /// Plans the start of a container. Devices and other containers are looked up only if it starts now, because they may
+    /// change until then.
+    fn plan(&self, config: &ContainerConfig, starts: bool) -> Result<LaunchPlan, String> {
+        let (facts, chosen) = (self.facts(), chosen_parent(config)?);
+        if let Some(parent) = &chosen {
+            config.check()?;
+            cgroup::prepare_chosen_parent(facts, parent)?;
+        }
+        let parent = chosen.as_deref().unwrap_or(self.cgroup_parent());
+        let extra = cgroup::extra_controllers(facts, config);
+        let mut found = Findings {
+            devices: devices::rules(&config.mounts),
+            ..Findings::default()
+        };
+        if starts {
+            apparmor::check(&config.apparmor)?;
+            found.nodes = device_nodes::find(config)?;
+            found.pid = self.owner(config.pid)?;
+            found.ipc = self.owner(config.ipc)?;
+        }
+        if config.privileged || config.cap_add.iter().any(|name| name.eq_ignore_ascii_case("all")) {
+            found.held = capabilities::held();
+        }
+        if extra.contains(&CPUSET) || config.resources.limits_cpu_set() {
+            found.cpu_sets = cgroup::cpu_sets(facts, parent);
+        }
+        if let SeccompConfig::Profile(_) = config.seccomp {
+            found.kernel = kernel();
+        }
+        let place = CgroupPlace {
+            root: Path::new(cgroup::ROOT),
+            parent,
+            id: cgroup_name(&config.id, &config.docker_id),
+            extra: &extra,
+        };
+        let dir = self.dir(&config.id);
+        let mut plan = plan::plan(config, facts, &found, &dir, place)?;
+        plan.rootfs.upper = state_dir::changes_folder(&dir);
+        Ok(plan)
+    }
+
+    /// Finds the process whose namespace a container joins.
+    fn owner(&self, of: NamespaceOf) -> Result<JoinPlan, String> {
+        let pid = match of {
+            NamespaceOf::Own => return Ok(JoinPlan::New),
+            NamespaceOf::Host => return Ok(JoinPlan::Host),
+            NamespaceOf::Process(pid) => pid,
+        };
+        let folders = fs::read_dir(self.root()).into_iter().flatten().flatten();
+        let runs = |r: &RunningProcesses| r.pid == pid && state_dir::alive(r.pid, r.pid_start);
+        let found = folders
+            .filter_map(|entry| run_record::running(&entry.path()))
+            .find(runs);
+        found.map(|r| JoinPlan::Process { pid, start: r.pid_start }).ok_or_else(|| {
+            format!("the container whose namespace it uses is not running: there is no container with the process {pid}")
+        })
+    }
+
+    /// Creates the folder of a container. [`Runtime::start`] starts its processes.
+    ///
+    /// # Errors
+    /// [`CreateError`]. The container then leaves no files on the host.
+    pub fn create(&self, mut config: ContainerConfig) -> Result<(), CreateError> {
+        config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
+        let id = config.id.clone();
+        let plan = self.plan(&config, false).map_err(|problem| CreateError::Config {
+            id: id.clone(),
+            problem,
+        })?;
+        let dir = self.dir(&id);
+        if dir.exists() {
+            return Err(CreateError::Exists { id });
+        }
+        let made = self.write_folder(&config, plan, None);
+        if made.is_err() {
+            let _ = fs::remove_dir_all(&dir);
+        }
+        made?;
+        self.waiting().insert(id, config);
+        Ok(())
+    }
+
+    /// Replaces the config of a container that is not running, so that [`Runtime::start`] can start it again. The changed
+    /// files, the log and the creation time of the container stay. The record of its last run is deleted.
+    ///
+    /// # Errors
+    /// [`CreateError`] if the container does not exist or is running, or if the config is invalid.
+    pub fn renew(&self, mut config: ContainerConfig) -> Result<(), CreateError> {
+        config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
+        let id = config.id.clone();
+        let plan = self.plan(&config, false).map_err(|problem| CreateError::Config {
+            id: id.clone(),
+            problem,
+        })?;
+        let dir = self.dir(&id);
+        // A power cut may have emptied this record. The config has all that a new one needs.
+        let old = state_dir::identity(&dir).ok().flatten();
+        if old.is_none() && !state_dir::changes_folder(&dir).exists() {
+            return Err(CreateError::Unknown { id });
+        }
+        let running = run_record::try_running(&dir)?;
+        let cgroups = old.as_ref().map_or(&plan.cgroups, |old| &old.cgroups);
+        // The record of a running container may have been deleted. The shim of the last run ends its processes by itself.
+        let has_processes = |folder: &PathBuf| !cgroup::processes(folder).is_empty();
+        let is_ending = |last: &LastRun| state_dir::alive(last.processes.shim, last.processes.shim_start);
+        if running.is_none()
+            && !self.last_runs().get(&id).is_some_and(is_ending)
+            && cgroups.folders.first().is_some_and(has_processes)
+        {
+            return Err(CreateError::Unrecorded {
+                id,
+                path: dir.join(RUNNING),
+            });
+        }
+        if let Some(processes) = running {
+            let exit = run_record::exit(&dir);
+            let runs = |pid, start| state_dir::alive(pid, start);
+            if exit.is_none()
+                && (runs(processes.pid, processes.pid_start) || runs(processes.shim, processes.shim_start))
+            {
+                return Err(CreateError::Running { id });
+            }
+            let exit = exit.unwrap_or_else(|| {
+                // The shim was killed, or the host was restarted, and nobody has asked for the exit status yet.
+                cgroup::remove(cgroups);
+                ExitStatus::lost()
+            });
+            self.last_runs().insert(id.clone(), LastRun { processes, exit });
+        }
+        self.write_folder(&config, plan, old)?;
+        // In this order, the container never looks like a running one in between.
+        for file in [RUNNING, EXIT] {
+            match fs::remove_file(dir.join(file)) {
+                Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                    return Err(CreateError::Folder {
+                        id,
+                        path: dir,
+                        source,
+                    });
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+        self.waiting().insert(id, config);
+        Ok(())
+    }
+
+    /// Writes the folder of a container. `old` is its identity if it is renewed. Its folders then stay as they are.
+    fn write_folder(
+        &self,
+        config: &ContainerConfig,
+        plan: LaunchPlan,
+        old: Option<ContainerIdentity>,
+    ) -> Result<(), CreateError> {
+        let failed = |path: &Path| {
+            let (id, path) = (config.id.clone(), path.to_owned());
+            move |source| CreateError::Folder { id, path, source }
+        };
+        let (facts, parent) = (self.facts(), self.cgroup_parent());
+        if !cgroup::is_delegated(facts, parent) {
+            let path = Path::new(cgroup::ROOT).join(parent);
+            cgroup::delegate(facts, parent).map_err(failed(&path))?;
+        }
+        let chosen = chosen_parent(config).ok().flatten();
+        if config.resources.limits_cpu_set() && facts.cgroup_v2 {
+            let parent = chosen.as_deref().unwrap_or(parent);
+            cgroup::prepare_cpu_set(&plan.cgroups, parent).map_err(failed(Path::new(cgroup::ROOT)))?;
+        }
+        let dir = self.dir(&config.id);
+        let changes = state_dir::changes_folder(&dir);
+        for folder in [&dir, &changes, &dir.join("work")] {
+            make_folder(folder, *folder == changes).map_err(failed(&dir))?;
+        }
+        let link = dir.join(OLD_CHANGES);
+        if fs::symlink_metadata(&link).is_err() {
+            symlink(CHANGES, link).map_err(failed(&dir))?;
+        }
+        let created_ms = old.as_ref().map_or_else(state_dir::now_ms, |old| old.created_ms);
+        let mut mount_points = old.map(|old| old.mount_points).unwrap_or_default();
+        let mounts = config.mounts.iter().map(|mount| &mount.target);
+        let devices = config.devices.iter().map(|device| &device.container);
+        for path in mounts
+            .chain(config.files.iter().map(|file| &file.target))
+            .chain(devices)
+        {
+            if !path.is_empty() && !mount_points.contains(path) {
+                mount_points.push(path.clone());
+            }
+        }
+        let identity = ContainerIdentity {
+            id: config.id.clone(),
+            docker_id: config.docker_id.clone(),
+            created_ms,
+            mount_points,
+            cgroup_parent: chosen,
+            argv: config.argv.clone(),
+            labels: config.labels.clone(),
+            layers: config.layers.clone(),
+            cgroups: CgroupPlan {
+                // Only the start needs them.
+                devices: Vec::new(),
+                ..plan.cgroups
+            },
+            process: plan.process,
+        };
+        state_dir::write(&dir, IDENTITY, &identity, false).map_err(failed(&dir))?;
+        if let Some(layout) = self.docker_layout().filter(|_| !config.docker_id.is_empty()) {
+            // Only programs such as cAdvisor need this.
+            let _ = layout.add(&config.id, &config.docker_id);
+        }
+        Ok(())
+    }
+
+    /// Waits until no copy writes to the files of a container. `None` if this takes too long.
+    async fn wait_for_files(&self, id: &str) -> Option<FilesInUse> {
+        let began = Instant::now();
+        loop {
+            let files = self.use_files(id);
+            if files.is_some() || began.elapsed() > COPY_TIMEOUT {
+                return files;
+            }
+            tokio::time::sleep(COPY_PAUSE).await;
+        }
+    }
+
+    /// Runs the shim of a container with a launch plan, and returns its answer.
+    async fn run_shim(&self, id: &str, plan: &[u8]) -> io::Result<String> {
+        let mut child = self
+            .helper()
+            .arg("__shim")
+            .arg(id)
+            .env_clear()
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()?;
+        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        if let Some(mut stdin) = stdin {
+            // If the shim ended early, the missing answer shows it.
+            let _ = stdin.write_all(plan).await;
+        }
+        let mut answer = String::new();
+        if let Some(stdout) = stdout {
+            stdout.take(ANSWER_MAX).read_to_string(&mut answer).await?;
+        }
+        // The shim either outlives this process or is reaped by tokio. Its end is visible through its pidfd.
+        tokio::spawn(async move {
+            let _ = child.wait().await;
+        });
+        Ok(answer)
+    }
+
+    /// Starts a container. Returns when its program runs.
+    ///
+    /// # Errors
+    /// [`StartError`] with the step that failed. No process of the container runs then, and the container can only be
+    /// renewed or removed.
+    pub async fn start(&self, id: &str) -> Result<Started, StartError> {
+        let mut config = self
+            .waiting()
+            .remove(id)
+            .ok_or_else(|| StartError::Unknown { id: id.into() })?;
+        let step = |problem: LaunchFailure| StartError::Step {
+            id: id.into(),
+            problem: problem.text,
+            code: problem.code,
+        };
+        let files = self.wait_for_files(id).await;
+        let _files = files.ok_or_else(|| {
+            step(
+                "files are still being copied into it: try again later"
+                    .to_owned()
+                    .into(),
+            )
+        })?;
+        // The shim of the last run may still remove the cgroups, which usually have the same names.
+        let last = self.last_runs().get(id).map(|last| last.processes.clone());
+        if let Some(shim) = last.and_then(|last| open_process(last.shim, last.shim_start)) {
+            ended(shim).await;
+        }
+        // The default profile may have been unloaded while the container waited.
+        config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
+        let plan = self.plan(&config, true).map_err(|text| step(text.into()))?;
+        let text = serde_json::to_vec(&plan).map_err(|e| step(e.to_string().into()))?;
+        drop((plan, config));
+        let answer = self
+            .run_shim(id, &text)
+            .await
+            .map_err(|source| StartError::Shim {
+                id: id.into(),
+                source,
+            })?;
+        let silent = |_| {
+            step(
+                "the shim of the container, which starts the first process, ended without a result"
+                    .to_owned()
+                    .into(),
+            )
+        };
+        let answer: Result<RunningProcesses, LaunchFailure> =
+            serde_json::from_str(&answer).map_err(silent)?;
+        let running = answer.map_err(step)?;
+        Ok(Started {
+            pid: running.pid,
+            started_ms: running.started_ms,
+        })
+    }
+}
+
+/// Returns the parent of a container's cgroups, if its config has one.
+fn chosen_parent(config: &ContainerConfig) -> Result<Option<String>, String> {
+    let text = Some(config.cgroup_parent.as_str()).filter(|text| !text.is_empty());
+    text.map(cgroup_parent::path).transpose()
+}
+
+/// Creates a folder for files of a container, if it does not exist. `open`: all users of the container need access to
+/// it, whatever the umask of this process is.
+fn make_folder(path: &Path, open: bool) -> io::Result<()> {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Ok(()) if open => fs::set_permissions(path, fs::Permissions::from_mode(0o755)),
+        other => other,
+    }
+}
+
+/// Returns the major and minor version of the kernel.
+fn kernel() -> (u32, u32) {
+    let name = rustix::system::uname();
+    let release = name.release().to_string_lossy();
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map(|n| n.parse().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
