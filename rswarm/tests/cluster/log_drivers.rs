@@ -48,11 +48,12 @@ pub(crate) fn receivers_get_the_fields_of_docker(bed: &Bed) -> Outcome {
         "service create -d --log-driver syslog --log-opt syslog-facility=local9 web:v1",
         "no syslog facility",
     )?;
-    bed.refused(
+    let run = bed.types(
         1,
         "run --rm --log-driver syslog --log-opt syslog-address=tcp+tls://127.0.0.1:6514 --log-opt syslog-tls-ca-cert=/no/ca.pem web:v1 true",
-        "cannot use the file /no/ca.pem",
     )?;
+    contains(&run.all(), "cannot use the file /no/ca.pem")?;
+    equal("exit code of run", run.code, Some(125))?;
     let gelf = received(
         bed,
         "gelf",
