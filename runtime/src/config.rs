@@ -1,5 +1,6 @@
 //! The config of a new container.
 
+pub(crate) mod cgroup_parent;
 mod check;
 
 use std::collections::BTreeMap;

@@ -60,7 +60,7 @@ impl ContainerConfig {
                 "the name of the AppArmor profile has a control character or more than {PROFILE_NAME_MAX} bytes: name a loaded profile"
             ));
         }
-        crate::resources::cgroup_parent::path(&self.cgroup_parent)?;
+        crate::config::cgroup_parent::path(&self.cgroup_parent)?;
         if self.layers.is_empty() || self.layers.len() > LAYERS_MAX {
             return Err(format!(
                 "the image has {} layers, but a container needs at least 1 and at most {LAYERS_MAX} layers",

@@ -8,7 +8,6 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, Stat};
 use tar::{Builder, EntryType, Header};
 
 use super::placement::Shape;
-use super::tree::reopen;
 use super::{CopyError, ENTRIES_MAX, NAME_MAX, io, shown};
 
 /// Maximum depth of nested folders in one copy. The copy keeps file descriptors open for each level.
@@ -350,4 +349,10 @@ impl Read for Exact {
 /// Returns the path of a descriptor in /proc, for system calls that take only a path.
 pub(super) fn name_of(fd: BorrowedFd<'_>) -> String {
     format!("/proc/self/fd/{}", fd.as_raw_fd())
+}
+
+/// Opens the file of a descriptor again, for example to read a file that was opened with O_PATH.
+pub(super) fn reopen(fd: BorrowedFd<'_>, flags: OFlags) -> rustix::io::Result<OwnedFd> {
+    let path = format!("/proc/self/fd/{}", fd.as_raw_fd());
+    rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty())
 }

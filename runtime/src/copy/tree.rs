@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-use super::pack::OpenSource;
+use super::pack::{OpenSource, reopen};
 use super::placement::{Destination, Placement, Shape, choose_placement};
 use super::unpack::{ContainerRoot, UnpackTarget};
 use super::{CopyError, NAME_MAX, io, shown};
@@ -275,13 +275,6 @@ fn refused(path: &str, error: Errno) -> CopyError {
             source: error.into(),
         },
     }
-}
-
-/// Opens the file of a descriptor again, for example to read a file that was opened with O_PATH.
-pub(super) fn reopen(fd: BorrowedFd<'_>, flags: OFlags) -> rustix::io::Result<OwnedFd> {
-    use std::os::fd::AsRawFd;
-    let path = format!("/proc/self/fd/{}", fd.as_raw_fd());
-    rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty())
 }
 
 #[cfg(test)]

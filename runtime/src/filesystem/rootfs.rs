@@ -80,7 +80,7 @@ fn follows(mount: &MountConfig) -> Result<Option<OwnedFd>, String> {
     let tree = clone_tree(rustix::fs::CWD, &source, *recursive)
         .map_err(at(format!("open the host path {source}")))?;
     if !both_ways {
-        sys::mount_follows(tree.as_fd(), *recursive)
+        sys::mount_propagation(tree.as_fd(), *recursive, libc::MS_SLAVE)
             .map_err(at(format!("set the mount propagation of {source}")))?;
     }
     Ok(Some(tree))
@@ -313,7 +313,8 @@ fn files(root: BorrowedFd<'_>, files: &[FileMount]) -> Step {
         write_file(store.as_fd(), &name, file).map_err(at(format!("write {}", file.target)))?;
         let tree = clone_tree(store.as_fd(), &name, false).map_err(at(format!("mount {}", file.target)))?;
         if file.mode & 0o111 != 0 {
-            sys::mount_executable(tree.as_fd()).map_err(at(format!("make {} executable", file.target)))?;
+            sys::mount_attributes(tree.as_fd(), false, 0, libc::MOUNT_ATTR_NOEXEC)
+                .map_err(at(format!("make {} executable", file.target)))?;
         }
         if !file.writable {
             sys::mount_read_only(tree.as_fd(), false)
@@ -352,4 +353,9 @@ pub(crate) fn work_in(path: &str) -> Step {
 /// Converts a text to a C string for the kernel.
 pub(crate) fn c_string(text: &str) -> Result<CString, String> {
     CString::new(text).map_err(|_| format!("{text:?} contains a NUL byte, which is not allowed"))
+}
+
+/// Converts arguments or variables to C strings for the kernel.
+pub(crate) fn c_strings(texts: &[String]) -> Result<Vec<CString>, String> {
+    texts.iter().map(|text| c_string(text)).collect()
 }

@@ -14,6 +14,24 @@ use crate::resources::device_nodes::DeviceNode;
 use crate::resources::limits::CgroupView;
 use crate::sys;
 
+/// Device files that every container has, with their numbers.
+pub(crate) const DEVICES: [(&str, u32, u32); 6] = [
+    ("null", 1, 3),
+    ("zero", 1, 5),
+    ("full", 1, 7),
+    ("random", 1, 8),
+    ("urandom", 1, 9),
+    ("tty", 5, 0),
+];
+/// Links that every container has.
+pub(crate) const LINKS: [(&str, &str); 5] = [
+    ("ptmx", "pts/ptmx"),
+    ("fd", "/proc/self/fd"),
+    ("stdin", "/proc/self/fd/0"),
+    ("stdout", "/proc/self/fd/1"),
+    ("stderr", "/proc/self/fd/2"),
+];
+
 /// File systems that the shim has opened for a container.
 #[derive(Default)]
 pub(crate) struct GivenMounts {
@@ -46,13 +64,7 @@ pub(crate) fn mount_system(root: BorrowedFd<'_>, plan: &RootfsPlan, given: Given
         None => put(terminal::new_file_system()?, "/dev/pts")?,
         Some(own) => {
             put(own, "/dev/pts")?;
-            let flags = OpenTreeFlags::OPEN_TREE_CLONE
-                | OpenTreeFlags::OPEN_TREE_CLOEXEC
-                | OpenTreeFlags::AT_EMPTY_PATH;
-            let terminal = rustix::mount::open_tree(rustix::stdio::stdin(), "", flags)
-                .map_err(at("open the terminal"))?;
-            let console = resolve(root, "/dev/console", true)?;
-            attach(terminal.as_fd(), console.as_fd(), "").map_err(at("create /dev/console"))?;
+            show_console(root, rustix::stdio::stdin())?;
         }
     }
     let shared_memory = match given.shared_memory {
@@ -82,23 +94,40 @@ pub(crate) fn mount_system(root: BorrowedFd<'_>, plan: &RootfsPlan, given: Given
         }
         return Ok(());
     }
-    cgroup_folders(target.as_fd(), plan, quiet)
+    let read_only = if plan.writable_system {
+        0
+    } else {
+        libc::MOUNT_ATTR_RDONLY
+    };
+    show_cgroups(target.as_fd(), &plan.cgroups, quiet, (read_only, 0))
 }
 
-/// Mounts the container's own cgroup folders at /sys/fs/cgroup (cgroup v1), usually read-only. Controllers that the host
-/// mounts together, such as `cpu,cpuacct`, have one folder with this name, and a link for each controller.
-fn cgroup_folders(target: BorrowedFd<'_>, plan: &RootfsPlan, quiet: MountAttrFlags) -> Step {
+/// Shows a terminal as /dev/console.
+pub(crate) fn show_console(root: BorrowedFd<'_>, terminal: BorrowedFd<'_>) -> Step {
+    let flags =
+        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+    let tree = rustix::mount::open_tree(terminal, "", flags).map_err(at("open the terminal"))?;
+    let console = resolve(root, "/dev/console", true)?;
+    attach(tree.as_fd(), console.as_fd(), "").map_err(at("create /dev/console"))
+}
+
+/// Mounts the container's own cgroup folders (cgroup v1) in a new file system with the attributes `of_shelf`. Each folder gets the
+/// attributes `set` and loses `clear`. Controllers that the host mounts together, such as `cpu,cpuacct`, have one folder with this
+/// name, and a link for each controller.
+pub(crate) fn show_cgroups(
+    target: BorrowedFd<'_>,
+    views: &[CgroupView],
+    of_shelf: MountAttrFlags,
+    (set, clear): (u64, u64),
+) -> Step {
     let what = "mount the cgroups of the container";
-    let shelf = file_system("tmpfs", &[("mode", "755")], quiet)?;
+    let shelf = file_system("tmpfs", &[("mode", "755")], of_shelf)?;
     let mut shown = Vec::new();
-    let protect = |mount: BorrowedFd<'_>| -> Step {
-        if plan.writable_system {
-            return Ok(());
-        }
-        sys::mount_read_only(mount, false).map_err(at(what))
-    };
-    for CgroupView { controller, folder } in &plan.cgroups {
-        let hierarchy = std::fs::canonicalize(Path::new(cgroup::ROOT).join(controller)).map_err(at(what))?;
+    for CgroupView { controller, folder } in views {
+        let hierarchy = folder
+            .ancestors()
+            .find(|above| above.parent() == Some(Path::new(cgroup::ROOT)));
+        let hierarchy = std::fs::canonicalize(hierarchy.unwrap_or(folder)).map_err(at(what))?;
         let name = hierarchy
             .file_name()
             .unwrap_or_default()
@@ -112,11 +141,11 @@ fn cgroup_folders(target: BorrowedFd<'_>, plan: &RootfsPlan, quiet: MountAttrFla
             shown.push((name, folder));
         }
     }
-    protect(shelf.as_fd())?;
+    sys::mount_attributes(shelf.as_fd(), false, set & libc::MOUNT_ATTR_RDONLY, 0).map_err(at(what))?;
     attach(shelf.as_fd(), target, "")?;
     for (name, folder) in shown {
         let tree = clone_tree(rustix::fs::CWD, &folder.to_string_lossy(), false).map_err(at(what))?;
-        protect(tree.as_fd())?;
+        sys::mount_attributes(tree.as_fd(), false, set, clear).map_err(at(what))?;
         attach(tree.as_fd(), shelf.as_fd(), &name)?;
     }
     Ok(())
@@ -124,25 +153,12 @@ fn cgroup_folders(target: BorrowedFd<'_>, plan: &RootfsPlan, quiet: MountAttrFla
 
 fn devices(dev: BorrowedFd<'_>) -> Step {
     sys::umask(0);
-    for (name, major, minor) in [
-        ("null", 1, 3),
-        ("zero", 1, 5),
-        ("full", 1, 7),
-        ("random", 1, 8),
-        ("urandom", 1, 9),
-        ("tty", 5, 0),
-    ] {
+    for (name, major, minor) in DEVICES {
         let number = rustix::fs::makedev(major, minor);
         rustix::fs::mknodat(dev, name, FileType::CharacterDevice, Mode::from(0o666), number)
             .map_err(at(format!("create /dev/{name}")))?;
     }
-    for (name, target) in [
-        ("ptmx", "pts/ptmx"),
-        ("fd", "/proc/self/fd"),
-        ("stdin", "/proc/self/fd/0"),
-        ("stdout", "/proc/self/fd/1"),
-        ("stderr", "/proc/self/fd/2"),
-    ] {
+    for (name, target) in LINKS {
         rustix::fs::symlinkat(target, dev, name).map_err(at(format!("create /dev/{name}")))?;
     }
     for name in ["pts", "shm", "mqueue"] {

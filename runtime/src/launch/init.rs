@@ -9,19 +9,21 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::{FileType, Mode};
 
 use crate::config::NetworkNamespace;
+use crate::filesystem::mounts::{Step, at};
 use crate::filesystem::rootfs;
 use crate::filesystem::system_mounts::GivenMounts;
 use crate::launch::launch_failure::{LaunchFailure, NOT_FOUND};
 use crate::launch::small_init;
 use crate::plan::{JoinPlan, LaunchPlan, ProcessPlan};
 use crate::privileges::apparmor;
+use crate::privileges::capabilities;
 use crate::privileges::seccomp::Filter;
 use crate::privileges::user::UserSpec;
 use crate::resources::cgroup;
 use crate::sys;
 
 /// Search path for programs if the environment has no PATH, as in Docker.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Default soft and hard limit of open files for a container: the values of systemd, which Docker containers have. Some
 /// programs close every possible descriptor, so a larger soft limit makes them slow.
@@ -57,22 +59,13 @@ pub(crate) fn run(
 
 fn prepare(plan: &LaunchPlan, given: GivenMounts) -> Result<(), String> {
     cgroup::enter(&plan.cgroups)?;
-    // This comes after the process entered its cgroups, so that they are the root of the namespace.
-    if !plan.cgroups_of_host {
-        sys::unshare(libc::CLONE_NEWCGROUP)
-            .map_err(|e| format!("cannot create the cgroup namespace: {e}"))?;
-    }
-    if let Some(hostname) = &plan.hostname {
-        rustix::system::sethostname(hostname.as_bytes())
-            .map_err(|e| format!("cannot set the host name: {e}"))?;
-    }
-    if !plan.domainname.is_empty() {
-        rustix::system::setdomainname(plan.domainname.as_bytes())
-            .map_err(|e| format!("cannot set the domain name: {e}"))?;
-    }
-    if matches!(plan.network, NetworkNamespace::New) {
-        sys::loopback::up().map_err(|e| format!("cannot enable the loopback interface: {e}"))?;
-    }
+    let has_network = matches!(plan.network, NetworkNamespace::New);
+    prepare_namespaces(
+        !plan.cgroups_of_host,
+        has_network,
+        plan.hostname.as_deref(),
+        &plan.domainname,
+    )?;
     // The value that systemd set for the daemon must not apply to containers.
     let inherited = fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
     if inherited.trim() != plan.oom_score_adj.to_string() {
@@ -90,6 +83,28 @@ fn prepare(plan: &LaunchPlan, given: GivenMounts) -> Result<(), String> {
         rootfs::work_in(&plan.process.cwd)?;
     }
     rootfs::seal(&plan.rootfs)
+}
+
+/// Completes the new namespaces of this process. It must be in its cgroups already, so that they become the root of the cgroup namespace.
+pub(crate) fn prepare_namespaces(
+    new_cgroup: bool,
+    new_network: bool,
+    hostname: Option<&str>,
+    domainname: &str,
+) -> Step {
+    if new_cgroup {
+        sys::unshare(libc::CLONE_NEWCGROUP).map_err(at("create the cgroup namespace"))?;
+    }
+    if new_network {
+        sys::loopback::up().map_err(at("enable the loopback interface"))?;
+    }
+    if let Some(hostname) = hostname {
+        rustix::system::sethostname(hostname.as_bytes()).map_err(at("set the host name"))?;
+    }
+    if !domainname.is_empty() {
+        rustix::system::setdomainname(domainname.as_bytes()).map_err(at("set the domain name"))?;
+    }
+    Ok(())
 }
 
 /// Sets user, capabilities, limits, AppArmor profile and seccomp filter, and runs the program. If `init` contains the pipe for
@@ -112,13 +127,12 @@ fn take_on(
     filter: &mut Option<Filter>,
     init: Option<BorrowedFd<'_>>,
 ) -> Result<Never, LaunchFailure> {
-    let step = |what: &'static str| move |e: std::io::Error| format!("cannot {what}: {e}");
     apparmor::apply_at_exec(&process.apparmor)?;
     if !process.ulimits.iter().any(|l| l.resource == libc::RLIMIT_NOFILE) {
-        default_files().map_err(step("set the limit of open files"))?;
+        default_files().map_err(at("set the limit of open files"))?;
     }
     for limit in &process.ulimits {
-        sys::set_rlimit(limit.resource, limit.soft, limit.hard).map_err(step("set a resource limit"))?;
+        sys::set_rlimit(0, limit.resource, limit.soft, limit.hard).map_err(at("set a resource limit"))?;
     }
     let user = UserSpec::parse(&process.user).map_err(|e| e.to_string())?;
     let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -143,44 +157,32 @@ fn take_on(
         env.push("TERM=xterm".into());
     }
     let kept = process.capabilities.iter().fold(0u64, |set, c| set | 1 << c);
-    for capability in 0..64 {
-        // After the last capability the kernel returns an error.
-        if kept & 1 << capability == 0 && sys::prctl(libc::PR_CAPBSET_DROP, capability).is_err() {
-            break;
-        }
-    }
+    // A daemon without CAP_SETPCAP cannot change the bounding set.
+    let _ = capabilities::limit(kept);
     rootfs::work_in(&process.cwd)?;
     own_stdio(ids.uid);
     if process.no_new_privileges {
-        sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(step("forbid new privileges"))?;
+        sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(at("forbid new privileges"))?;
     }
     // The filter must be loaded while the process has CAP_SYS_ADMIN. Otherwise only a process with no_new_privs may
     // load one.
     if let Some(Filter { flags, program }) = filter {
-        sys::load_filter(program, *flags).map_err(step("load the filter for system calls (seccomp)"))?;
+        sys::load_filter(program, *flags).map_err(at("load the filter for system calls (seccomp)"))?;
     }
     let parent_dies = sys::parent_death_signal();
-    if ids.uid != 0 {
-        // Users other than root start without capabilities, as in Docker.
-        sys::set_ids(ids.uid, ids.gid, &groups).map_err(step("set the user"))?;
-        sys::set_capabilities(0, 0, 0).map_err(step("drop capabilities"))?;
-    } else {
-        sys::set_ids(ids.uid, ids.gid, &groups).map_err(step("set the user"))?;
-        sys::set_capabilities(kept, kept, 0).map_err(step("drop capabilities"))?;
-    }
+    sys::set_ids(ids.uid, ids.gid, &groups).map_err(at("set the user"))?;
+    // Users other than root start without capabilities, as in Docker.
+    let kept = if ids.uid == 0 { kept } else { 0 };
+    sys::set_capabilities(kept, kept, 0).map_err(at("drop capabilities"))?;
     // The kernel resets this signal when the user changes (prctl(2)). Without it, a probe that exceeds its time
     // limit would run forever.
     if let Ok(signal @ 1..) = u64::try_from(parent_dies) {
-        sys::prctl(libc::PR_SET_PDEATHSIG, signal).map_err(step("set the parent death signal"))?;
+        sys::prctl(libc::PR_SET_PDEATHSIG, signal).map_err(at("set the parent death signal"))?;
     }
-    sys::close_on_exec_from(3).map_err(step("close file descriptors"))?;
+    sys::close_on_exec_from(3).map_err(at("close file descriptors"))?;
     sys::umask(0o022);
-    let words = |list: &[String]| {
-        list.iter()
-            .map(|w| rootfs::c_string(w))
-            .collect::<Result<Vec<_>, _>>()
-    };
-    let (path, argv, env) = (rootfs::c_string(&program)?, words(&process.argv)?, words(&env)?);
+    let path = rootfs::c_string(&program)?;
+    let (argv, env) = (rootfs::c_strings(&process.argv)?, rootfs::c_strings(&env)?);
     if let Some(report) = init {
         return Err(small_init::become_init(report, &argv, &env));
     }
@@ -191,13 +193,13 @@ fn take_on(
 
 fn default_files() -> std::io::Result<()> {
     let (soft, hard) = FILES;
-    if sys::set_rlimit(libc::RLIMIT_NOFILE, soft, hard).is_ok() {
+    if sys::set_rlimit(0, libc::RLIMIT_NOFILE, soft, hard).is_ok() {
         return Ok(());
     }
     // If the daemon cannot raise its own hard limit, the container gets this lower limit.
     let own = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     let hard = own.unwrap_or(hard);
-    sys::set_rlimit(libc::RLIMIT_NOFILE, soft.min(hard), hard)
+    sys::set_rlimit(0, libc::RLIMIT_NOFILE, soft.min(hard), hard)
 }
 
 /// Makes the user the owner of standard input and output. Otherwise the user cannot open /dev/stdout and similar

@@ -88,6 +88,6 @@ fn shared_memory_of(owner: BorrowedFd<'_>) -> Result<OwnedFd, String> {
 
 fn copy(folder: BorrowedFd<'_>) -> std::io::Result<OwnedFd> {
     let tree = clone_tree(folder, ".", false)?;
-    sys::mount_private(tree.as_fd())?;
+    sys::mount_propagation(tree.as_fd(), false, libc::MS_PRIVATE)?;
     Ok(tree)
 }

@@ -168,7 +168,7 @@ impl Stdio {
         rustix::stdio::dup2_stderr(&self.theirs[2])?;
         let _ = rustix::process::setsid();
         if self.terminals.is_some() {
-            sys::take_terminal(rustix::stdio::stdin())?;
+            rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
         }
         Ok(self.terminals)
     }
@@ -219,7 +219,7 @@ fn watch(plan: LaunchPlan, mut child: Child) -> i32 {
     let exit = ExitStatus {
         code: Some(code),
         signal,
-        oom_killed: cgroup::oom_killed(&cgroups),
+        oom_killed: cgroup::oom_kills(&cgroups) > 0,
         finished_ms: state_dir::now_ms(),
     };
     let written = state_dir::write(&dir, EXIT, &exit, true);

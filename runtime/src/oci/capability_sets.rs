@@ -10,7 +10,7 @@ use crate::sys;
 /// The sets of a process. Each bit stands for the capability with this number.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct CapabilitySets {
-    bounding: u64,
+    pub(super) bounding: u64,
     effective: u64,
     inheritable: u64,
     permitted: u64,
@@ -45,21 +45,6 @@ impl CapabilitySets {
         sets
     }
 
-    /// Removes capabilities from the bounding set, so that no program in the container can get them back.
-    pub(super) fn limit(&self) -> io::Result<()> {
-        for capability in 0..64 {
-            if self.bounding & 1 << capability != 0 {
-                continue;
-            }
-            match sys::prctl(libc::PR_CAPBSET_DROP, capability) {
-                // The last capability was the one before.
-                Err(e) if e.raw_os_error() == Some(libc::EINVAL) => break,
-                other => other?,
-            }
-        }
-        Ok(())
-    }
-
     /// Uses the capabilities of the program, and keeps the others for later steps.
     pub(super) fn make_effective(&self) -> io::Result<()> {
         self.make_effective_with(0)
@@ -67,7 +52,7 @@ impl CapabilitySets {
 
     /// Uses some more capabilities than the program will have.
     pub(super) fn make_effective_with(&self, more: u64) -> io::Result<()> {
-        let held = sys::oci::permitted_capabilities()?;
+        let held = capabilities::held();
         sys::set_capabilities((self.effective | more) & held, held, self.inheritable & held)
     }
 

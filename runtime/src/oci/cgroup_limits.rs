@@ -23,8 +23,16 @@ pub(super) fn folder(plan: &CgroupPlan, controller: &str) -> Option<PathBuf> {
 
 /// Whether a folder belongs to the hierarchy of a controller (cgroup v1). One hierarchy may have several controllers.
 pub(super) fn is_of(folder: &Path, controller: &str) -> bool {
-    let hierarchy = folder.strip_prefix(ROOT).ok().and_then(|path| path.iter().next());
-    hierarchy.is_some_and(|name| name.to_string_lossy().split(',').any(|c| c == controller))
+    controllers_of(folder).any(|name| name == controller)
+}
+
+/// Returns the controllers of the hierarchy that contains a folder (cgroup v1).
+pub(super) fn controllers_of(folder: &Path) -> impl Iterator<Item = &str> {
+    let hierarchy = folder
+        .strip_prefix(ROOT)
+        .ok()
+        .and_then(|path| path.iter().next()?.to_str());
+    hierarchy.into_iter().flat_map(|name| name.split(','))
 }
 
 /// Collects the values for the files of a container.

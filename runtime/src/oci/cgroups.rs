@@ -12,6 +12,7 @@ use super::features::has_cgroup_v2;
 use super::host_root::is_host_root;
 use super::spec::{Linux, NamespaceKind};
 use crate::resources::cgroup::{self, ROOT};
+use crate::resources::devices;
 use crate::resources::freezer;
 use crate::resources::limits::{CPUSET, CgroupPlan};
 
@@ -158,24 +159,18 @@ pub(super) fn make(plan: &mut CgroupPlan, linux: &Linux) -> Result<(), String> {
     }
     cgroup::make(plan)?;
     if let Some(folder) = cgroup_limits::folder(plan, CPUSET).filter(|_| !plan.v2) {
-        fill_cpu_sets(&folder)?;
+        cgroup::share_cpu_sets(&folder, false)
+            .map_err(|e| format!("cannot prepare {}: {e}", folder.display()))?;
     }
     let mut values = Vec::new();
     if let Some(folder) = cgroup_limits::folder(plan, "devices").filter(|_| !plan.v2) {
-        let (deny, allow) = (folder.join("devices.deny"), folder.join("devices.allow"));
         match allowed {
-            None => values.push((allow, "a".to_owned())),
-            Some(rules) => {
-                values.push((deny, "a".to_owned()));
-                values.extend(rules.into_iter().map(|rule| (allow.clone(), rule.line())));
-            }
+            None => values.push((folder.join("devices.allow"), "a".to_owned())),
+            Some(rules) => values = devices::values(&folder, &rules),
         }
     }
     values.extend(cgroup_limits::values(&linux.resources, plan)?);
-    for (file, text) in values {
-        fs::write(&file, &text).map_err(|e| format!("cannot write {text} to {}: {e}", file.display()))?;
-    }
-    Ok(())
+    cgroup::write(&values)
 }
 
 /// Checks groups that exist before the container. Returns a sentence if they contain processes.
@@ -193,10 +188,7 @@ pub(super) fn inspect(plan: &CgroupPlan) -> Result<Option<String>, String> {
             "container's cgroup unexpectedly frozen: {folder}: resume it, or choose another linux.cgroupsPath"
         ));
     }
-    let number = plan
-        .folders
-        .first()
-        .map_or(0, |folder| cgroup::processes(folder).len());
+    let number = cgroup::members(plan).len();
     Ok((number > 0).then(|| format!("container's cgroup is not empty: {folder} has {number} processes")))
 }
 
@@ -297,27 +289,6 @@ fn enable_controllers(folder: &Path) {
             let _ = fs::write(parent.join("cgroup.subtree_control"), format!("+{controller}"));
         }
     }
-}
-
-/// Gives each new folder the CPUs and memory nodes of its parent folder (cgroup v1). The kernel creates it without any.
-fn fill_cpu_sets(folder: &Path) -> Result<(), String> {
-    let mut path: Vec<&Path> = folder
-        .ancestors()
-        .take_while(|path| path.starts_with(ROOT))
-        .collect();
-    path.reverse();
-    // The first one is the folder of all hierarchies.
-    for pair in path.windows(2).skip(1) {
-        for file in ["cpuset.cpus", "cpuset.mems"] {
-            let own = pair[1].join(file);
-            let what = |e| format!("cannot prepare {}: {e}", own.display());
-            if fs::read_to_string(&own).map_err(what)?.trim().is_empty() {
-                let all = fs::read(pair[0].join(file)).map_err(what)?;
-                fs::write(&own, all).map_err(what)?;
-            }
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

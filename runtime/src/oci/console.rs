@@ -1,57 +1,41 @@
 //! Creates the terminal of a process in a container, and passes its other end to the caller through a socket.
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use rustix::mount::OpenTreeFlags;
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags,
 };
 
 use super::spec::ConsoleSize;
-use crate::filesystem::mounts::{Step, at, attach, folder_fd, resolve};
+use crate::filesystem::mounts::{Step, at, folder_fd};
+use crate::filesystem::system_mounts::show_console;
 use crate::filesystem::terminal::{self, Terminal};
-use crate::sys;
 
 /// Maximum length of the name that comes with a terminal.
 const NAME_MAX: usize = 4096;
 
 /// Connects to the socket of a program that waits for a terminal, such as conmon or containerd.
 pub(super) fn connect(path: &Path) -> Result<OwnedFd, String> {
-    let step = |e: rustix::io::Errno| format!("cannot connect to the console socket {}: {e}", path.display());
-    let socket = rustix::net::socket_with(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )
-    .map_err(step)?;
-    rustix::net::connect(&socket, &SocketAddrUnix::new(path).map_err(step)?).map_err(step)?;
-    Ok(socket)
+    let what = format!("connect to the console socket {}", path.display());
+    Ok(UnixStream::connect(path).map_err(at(what))?.into())
 }
 
 /// Returns both ends of a connection for a caller that takes the terminal itself.
-pub(super) fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
-    Ok(rustix::net::socketpair(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?)
+pub(super) fn pair() -> Result<(OwnedFd, OwnedFd), String> {
+    let (a, b) = UnixStream::pair().map_err(at("create a socket"))?;
+    Ok((a.into(), b.into()))
 }
 
 /// Creates the terminal of the first process in /dev/pts of its new root file system, and shows it as /dev/console.
 pub(super) fn create(root: BorrowedFd<'_>, socket: &OwnedFd, size: Option<ConsoleSize>) -> Step {
     let terminals = folder_fd(root, "/dev/pts")?;
     let theirs = hand_over(terminals.as_fd(), socket, size)?;
-    let flags =
-        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-    let tree = rustix::mount::open_tree(&theirs, "", flags).map_err(at("open the terminal"))?;
-    let console = resolve(root, "/dev/console", true)?;
-    attach(tree.as_fd(), console.as_fd(), "").map_err(at("create /dev/console"))?;
+    show_console(root, theirs.as_fd())?;
     take_on(&theirs)
 }
 
@@ -106,9 +90,9 @@ pub(super) fn receive(socket: &OwnedFd) -> Result<OwnedFd, String> {
 
 /// Makes a terminal standard input and output of this process, and the controlling terminal of its session.
 pub(super) fn take_on(terminal: &OwnedFd) -> Step {
-    let step = |e: io::Error| format!("cannot use the terminal: {e}");
-    rustix::stdio::dup2_stdin(terminal).map_err(|e| step(e.into()))?;
-    rustix::stdio::dup2_stdout(terminal).map_err(|e| step(e.into()))?;
-    rustix::stdio::dup2_stderr(terminal).map_err(|e| step(e.into()))?;
-    sys::take_terminal(rustix::stdio::stdin()).map_err(step)
+    rustix::stdio::dup2_stdin(terminal)
+        .and_then(|()| rustix::stdio::dup2_stdout(terminal))
+        .and_then(|()| rustix::stdio::dup2_stderr(terminal))
+        .and_then(|()| rustix::process::ioctl_tiocsctty(terminal))
+        .map_err(at("use the terminal"))
 }

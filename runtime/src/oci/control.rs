@@ -1,21 +1,19 @@
 //! Starts, signals, pauses and deletes containers.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::mount::UnmountFlags;
-use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::cgroups;
-use super::create::start_address;
 use super::error::OciError;
 use super::spec::{self, CONFIG, Config, NamespaceKind};
-use super::store::{Container, ProcessId, START, Status, Store};
+use super::store::{Container, ProcessId, START, Status, Store, at_start_socket};
 use crate::hooks;
 use crate::launch::launch_failure::LaunchFailure;
 use crate::resources::cgroup;
@@ -62,7 +60,7 @@ impl Store {
         // Without a process namespace of its own, the others continue when the first one is killed.
         let shares_processes = container.record.cgroups.outlives;
         if all || shares_processes && signal == libc::SIGKILL {
-            let found = container.processes();
+            let found = cgroup::members(&container.record.cgroups);
             for pid in &found {
                 let _ = i32::try_from(*pid).map(|pid| sys::kill(pid, signal));
             }
@@ -145,34 +143,17 @@ impl Store {
     /// # Errors
     /// [`OciError`] if the container does not exist.
     pub fn processes(&self, id: &str) -> Result<Vec<u32>, OciError> {
-        Ok(self.find(id)?.processes().into_iter().collect())
-    }
-}
-
-impl Container {
-    fn processes(&self) -> BTreeSet<u32> {
-        self.record
-            .cgroups
-            .folders
-            .first()
-            .map(|folder| cgroup::processes(folder))
-            .unwrap_or_default()
+        Ok(cgroup::members(&self.find(id)?.record.cgroups)
+            .into_iter()
+            .collect())
     }
 }
 
 /// Lets the first process of a container run its program, and waits until it does.
 fn wake(container: &Container) -> Result<(), OciError> {
     let step = |e: io::Error| format!("cannot reach the first process of {}: {e}", container.record.id);
-    let socket = rustix::net::socket_with(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )
-    .map_err(|e| step(e.into()))?;
-    let (_folder, address) = start_address(&container.folder).map_err(step)?;
-    rustix::net::connect(&socket, &address).map_err(|e| step(e.into()))?;
-    match LaunchFailure::receive(socket) {
+    let socket = at_start_socket(&container.folder, UnixStream::connect).map_err(step)?;
+    match LaunchFailure::receive(socket.into()) {
         None => Ok(()),
         Some(failure) => Err(failure.into()),
     }

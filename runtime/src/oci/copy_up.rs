@@ -6,21 +6,14 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid};
 
+use crate::filesystem::mounts::reopen;
+
 /// Maximum depth of folders. Deeper ones would exhaust the stack.
 const DEPTH_MAX: u32 = 256;
 
 /// Copies folders, files and links with their owners, permissions and times. Other kinds of files are left out.
 pub(super) fn copy_up(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
     folder(&reopen(from)?, &reopen(to)?, DEPTH_MAX)
-}
-
-fn reopen(folder: BorrowedFd<'_>) -> rustix::io::Result<OwnedFd> {
-    rustix::fs::openat(
-        folder,
-        ".",
-        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
-        Mode::empty(),
-    )
 }
 
 fn folder(from: &OwnedFd, to: &OwnedFd, depth: u32) -> io::Result<()> {

@@ -2,9 +2,8 @@
 
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
-
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::cgroups;
 use super::check::check;
@@ -16,7 +15,7 @@ use super::launch::launch;
 use super::program::Program;
 use super::rfc3339;
 use super::spec::{self, CONFIG, Config};
-use super::store::{Container, ProcessId, Record, START, Store, absolute};
+use super::store::{Container, ProcessId, Record, Store, absolute, at_start_socket};
 use crate::filesystem::rootfs::c_string;
 use crate::state::state_dir;
 use crate::sys;
@@ -60,13 +59,11 @@ pub fn create(store: &Store, id: &str, options: &CreateOptions) -> Result<Vec<St
         (None, false) => None,
         (Some(_), false) => {
             return Err(
-                "--console-socket was given, but process.terminal is false: remove one of them"
-                    .to_owned()
-                    .into(),
+                "--console-socket was given, but process.terminal is false: remove one of them".into(),
             );
         }
         (None, true) => {
-            return Err("process.terminal is true: cannot allocate a terminal for a container that runs in the background without --console-socket".to_owned().into());
+            return Err("process.terminal is true: cannot allocate a terminal for a container that runs in the background without --console-socket".into());
         }
     };
     create_with(store, id, options, (config, &text), console).map(|created| created.warnings)
@@ -96,11 +93,7 @@ pub(super) fn create_with(
         program.keyring = Some(c_string(&format!("_ses.{id}"))?);
     }
     program.preserve(options.preserve_fds.min(PRESERVED_MAX));
-    let warnings = program
-        .unknown_capabilities()
-        .iter()
-        .map(|name| format!("the capability {name} does not exist"));
-    let mut warnings: Vec<String> = warnings.collect();
+    let mut warnings = program.warnings();
     if config.linux.resources.memory.kernel.is_some() {
         warnings.push(
             "linux.resources.memory.kernel has no effect: the kernel has no such limit any more".into(),
@@ -152,13 +145,13 @@ fn make(
     container.save()?;
     let mut cgroups = container.record.cgroups.clone();
     cgroups::make(&mut cgroups, &config.linux)?;
-    let start =
-        listen(&container.folder).map_err(|e| format!("cannot create the socket for the start: {e}"))?;
+    let start = at_start_socket(&container.folder, UnixListener::bind)
+        .map_err(|e| format!("cannot create the socket for the start: {e}"))?;
     let pid = launch(Launch {
         config,
         container,
         program,
-        start,
+        start: start.into(),
         console,
         no_pivot: options.no_pivot,
     })?;
@@ -175,30 +168,9 @@ pub(super) fn write_pid(file: Option<&Path>, pid: u32) -> Result<(), OciError> {
     let Some(file) = file else { return Ok(()) };
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let aside = file.with_file_name(format!(".{name}.new"));
-    let written = fs::write(&aside, pid.to_string()).and_then(|()| fs::rename(&aside, file));
+    let (text, kept) = (pid.to_string(), files::AfterPowerCut::Anything);
+    let written = files::replace(file, aside, files::ORDINARY, text.as_bytes(), kept);
     written.map_err(|e| format!("cannot write the PID to {}: {e}", file.display()).into())
-}
-
-/// Creates the socket on which the first process waits for its start.
-fn listen(folder: &Path) -> std::io::Result<OwnedFd> {
-    let socket = rustix::net::socket_with(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?;
-    let (_folder, address) = start_address(folder)?;
-    rustix::net::bind(&socket, &address)?;
-    rustix::net::listen(&socket, 1)?;
-    Ok(socket)
-}
-
-/// Returns the address of the socket for the start. The path of a socket has at most 108 bytes, so this one begins at a
-/// descriptor of the folder, which must stay open.
-pub(super) fn start_address(folder: &Path) -> std::io::Result<(fs::File, SocketAddrUnix)> {
-    let opened = fs::File::open(folder)?;
-    let address = SocketAddrUnix::new(format!("/proc/self/fd/{}/{START}", opened.as_raw_fd()))?;
-    Ok((opened, address))
 }
 
 /// Protects the program file of this process from containers, which could reach it through /proc. The process starts again

@@ -34,6 +34,12 @@ impl From<String> for OciError {
     }
 }
 
+impl From<&str> for OciError {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
 impl From<LaunchFailure> for OciError {
     fn from(failure: LaunchFailure) -> Self {
         failure.text.into()

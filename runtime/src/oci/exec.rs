@@ -9,7 +9,7 @@ use super::channel::{Channel, Continue, Report};
 use super::console;
 use super::create::write_pid;
 use super::error::OciError;
-use super::launch::{accompany, end, set_oom_score};
+use super::launch::{accompany, end, set_oom_score, through_helper};
 use super::program::Program;
 use super::relay;
 use super::run::Outcome;
@@ -17,7 +17,7 @@ use super::spec::{self, Capabilities, NamespaceKind, Process};
 use super::store::{Container, ProcessId, Status, Store};
 use crate::launch::launch_failure::LaunchFailure;
 use crate::operations::exec::terminals;
-use crate::resources::cgroup::ROOT;
+use crate::resources::cgroup::{self, ROOT};
 use crate::state::process_handle::open_process;
 use crate::sys::{self, Cloned};
 
@@ -81,11 +81,7 @@ pub fn exec(store: &Store, id: &str, options: &ExecOptions) -> Result<Outcome, O
     let process = process(config.process.unwrap_or_default(), options)?;
     let mut program = Program::new(&process, config.linux.seccomp.as_ref())?;
     program.preserve(options.preserve_fds);
-    let warnings = program
-        .unknown_capabilities()
-        .iter()
-        .map(|name| format!("the capability {name} does not exist"));
-    let warnings = warnings.collect();
+    let warnings = program.warnings();
     let (terminal, own_end) = terminal(init, &process, options)?;
     let joined = Joined {
         container: &container,
@@ -149,11 +145,7 @@ fn terminal(
 ) -> Result<(Option<OwnedFd>, Option<OwnedFd>), OciError> {
     if !process.terminal {
         return match &options.console_socket {
-            Some(_) => Err(
-                "--console-socket needs a process with a terminal: add --tty or remove it"
-                    .to_owned()
-                    .into(),
-            ),
+            Some(_) => Err("--console-socket needs a process with a terminal: add --tty or remove it".into()),
             None => Ok((None, None)),
         };
     }
@@ -161,13 +153,11 @@ fn terminal(
         (Some(path), _) => (None, console::connect(path)?),
         (None, true) => {
             return Err(
-                "cannot allocate a terminal for a process in the background without --console-socket"
-                    .to_owned()
-                    .into(),
+                "cannot allocate a terminal for a process in the background without --console-socket".into(),
             );
         }
         (None, false) => {
-            let (ours, theirs) = console::pair().map_err(|e| format!("cannot create a socket: {e}"))?;
+            let (ours, theirs) = console::pair()?;
             (Some(ours), theirs)
         }
     };
@@ -188,33 +178,9 @@ struct Joined<'a> {
 
 /// Starts the process through a helper, as for a new container. Returns its PID when its program runs.
 fn start(joined: &Joined<'_>, program: Program, terminal: Option<OwnedFd>) -> Result<u32, LaunchFailure> {
-    let (ours, theirs) = Channel::pair().map_err(|e| format!("cannot create a socket: {e}"))?;
     let rlimits = program.rlimits.clone();
     let oom_score = program.process.oom_score_adj;
-    let helper = match sys::clone_into(0).map_err(|e| format!("cannot create a process: {e}"))? {
-        Cloned::Child => {
-            drop(ours);
-            let code = match help(joined, program, terminal.as_ref(), &theirs) {
-                Ok(code) => code,
-                Err(problem) => {
-                    let _ = theirs.send(&Report::Failed(problem));
-                    1
-                }
-            };
-            std::process::exit(code);
-        }
-        Cloned::Parent(pid, _) => pid,
-    };
-    drop((theirs, terminal));
-    let started = ours.receive();
-    let _ = sys::wait(helper, true);
-    let pid = match started {
-        Ok(Report::Started { pid }) => pid,
-        Ok(Report::Failed(failure)) => return Err(failure),
-        Ok(Report::Mounted | Report::Limited | Report::Ready) | Err(_) => {
-            return Err("the new process has ended early".to_owned().into());
-        }
-    };
+    let (ours, pid) = through_helper(move |channel| help(joined, program, terminal.as_ref(), channel))?;
     let running = (|| {
         set_oom_score(pid, oom_score)?;
         accompany(&ours, pid, &rlimits, || Ok(()))?;
@@ -274,13 +240,7 @@ fn enter_that_of(other: ProcessId) -> Result<(), String> {
         .lines()
         .find_map(|line| line.strip_prefix("0::/"))
         .unwrap_or_default();
-    let file = Path::new(ROOT).join(path).join("cgroup.procs");
-    fs::write(&file, "0").map_err(|e| {
-        format!(
-            "cannot move the process into its cgroup by writing to {}: {e}",
-            file.display()
-        )
-    })
+    cgroup::enter_by(&Path::new(ROOT).join(path).join("cgroup.procs"))
 }
 
 /// Returns the kinds of namespaces that differ from those of this process. A process cannot join its own user namespace.

@@ -11,6 +11,7 @@ use super::root::{Root, Sources};
 use super::spec::{Config, NamespaceKind};
 use super::store::{Container, Status};
 use crate::hooks;
+use crate::launch::init::prepare_namespaces;
 use crate::launch::launch_failure::LaunchFailure;
 use crate::sys;
 
@@ -28,18 +29,10 @@ pub(super) struct Launch<'a> {
 
 impl Launch<'_> {
     /// Prepares the container, waits for its start, and runs the program. Returns only after an error.
-    pub(super) fn run(mut self, sources: Sources, channel: Channel) -> i32 {
-        let ready = match self.prepare(sources, &channel) {
-            Ok(ready) => ready,
-            Err(failure) => {
-                // If the creator is gone, nobody wants to know.
-                let _ = channel.send(&Report::Failed(failure));
-                return 1;
-            }
-        };
-        drop(channel);
+    pub(super) fn run(mut self, sources: Sources, channel: &Channel) -> Result<i32, LaunchFailure> {
+        let ready = self.prepare(sources, channel)?;
         let Some(caller) = wait_for_start(&self.start) else {
-            return 1;
+            return Ok(1);
         };
         let failure = match self.finish() {
             Ok(()) => self.program.run(&ready),
@@ -47,7 +40,7 @@ impl Launch<'_> {
         };
         let code = i32::from(failure.code);
         failure.send(caller);
-        code
+        Ok(code)
     }
 
     /// Does what remains between the start and the program. The hooks are programs of the container, so they have no more
@@ -92,22 +85,12 @@ impl Launch<'_> {
                 format!("cannot become root of the user namespace: {e}: map the container's user and group 0")
             })?;
         }
-        // This process is in its control groups already, so that they are the root of the namespace.
-        if linux.creates(NamespaceKind::Cgroup) {
-            sys::unshare(libc::CLONE_NEWCGROUP)
-                .map_err(|e| format!("cannot create the cgroup namespace: {e}"))?;
-        }
-        if linux.creates(NamespaceKind::Network) {
-            sys::loopback::up().map_err(|e| format!("cannot enable the loopback interface: {e}"))?;
-        }
-        if !self.config.hostname.is_empty() {
-            rustix::system::sethostname(self.config.hostname.as_bytes())
-                .map_err(|e| format!("cannot set the host name: {e}"))?;
-        }
-        if !self.config.domainname.is_empty() {
-            rustix::system::setdomainname(self.config.domainname.as_bytes())
-                .map_err(|e| format!("cannot set the domain name: {e}"))?;
-        }
+        prepare_namespaces(
+            linux.creates(NamespaceKind::Cgroup),
+            linux.creates(NamespaceKind::Network),
+            Some(self.config.hostname.as_str()).filter(|name| !name.is_empty()),
+            &self.config.domainname,
+        )?;
         if let Some(personality) = &linux.personality {
             super::personality::set(personality)?;
         }

@@ -13,6 +13,7 @@ use super::init::Launch;
 use super::root::Sources;
 use super::spec::{Config, IdMapping, Linux, NamespaceKind};
 use super::store::Status;
+use crate::filesystem::mounts::at;
 use crate::hooks;
 use crate::launch::launch_failure::LaunchFailure;
 use crate::plan::RlimitPlan;
@@ -23,32 +24,10 @@ use crate::sys::{self, Cloned};
 /// # Errors
 /// [`LaunchFailure`] with the step that failed. The process has ended then.
 pub(super) fn launch(launch: Launch<'_>) -> Result<u32, LaunchFailure> {
-    let (ours, theirs) = Channel::pair().map_err(|e| format!("cannot create a socket: {e}"))?;
     let (config, container) = (launch.config, launch.container);
     let rlimits = launch.program.rlimits.clone();
     let oom_score = launch.program.process.oom_score_adj;
-    let helper = match sys::clone_into(0).map_err(|e| format!("cannot create a process: {e}"))? {
-        Cloned::Child => {
-            drop(ours);
-            std::process::exit(match start(launch, theirs) {
-                Ok(code) => code,
-                Err((problem, channel)) => {
-                    let _ = channel.send(&Report::Failed(problem.into()));
-                    1
-                }
-            });
-        }
-        Cloned::Parent(pid, _) => pid,
-    };
-    drop((theirs, launch));
-    let started = ours.receive();
-    let _ = sys::wait(helper, true);
-    let pid = match started {
-        Ok(Report::Started { pid }) => pid,
-        Ok(Report::Failed(failure)) => return Err(failure),
-        Ok(other) => return Err(format!("the new process has sent {other:?} too early").into()),
-        Err(e) => return Err(format!("the new process has ended early: {e}").into()),
-    };
+    let (ours, pid) = through_helper(|channel| start(launch, channel))?;
     let number = u32::try_from(pid).unwrap_or(0);
     let accompanied = (|| {
         prepare_from_outside(config, pid, oom_score)?;
@@ -59,6 +38,33 @@ pub(super) fn launch(launch: Launch<'_>) -> Result<u32, LaunchFailure> {
         })
     })();
     accompanied.map(|()| number).inspect_err(|_| end(pid))
+}
+
+/// Runs `help` in a helper process, which creates the new process. Both end with the result of `help`. Returns the connection
+/// to the new process, and its PID.
+pub(super) fn through_helper(
+    help: impl FnOnce(&Channel) -> Result<i32, LaunchFailure>,
+) -> Result<(Channel, i32), LaunchFailure> {
+    let (ours, theirs) = Channel::pair().map_err(|e| format!("cannot create a socket: {e}"))?;
+    let Cloned::Parent(helper, _) =
+        sys::clone_into(0).map_err(|e| format!("cannot create a process: {e}"))?
+    else {
+        drop(ours);
+        std::process::exit(help(&theirs).unwrap_or_else(|failure| {
+            // If the caller is gone, nobody wants to know.
+            let _ = theirs.send(&Report::Failed(failure));
+            1
+        }));
+    };
+    drop((theirs, help));
+    let started = ours.receive();
+    let _ = sys::wait(helper, true);
+    match started {
+        Ok(Report::Started { pid }) => Ok((ours, pid)),
+        Ok(Report::Failed(failure)) => Err(failure),
+        Ok(other) => Err(format!("the new process has sent {other:?} too early").into()),
+        Err(e) => Err(format!("the new process has ended early: {e}").into()),
+    }
 }
 
 /// Kills a child process and waits for its end.
@@ -90,7 +96,7 @@ pub(super) fn accompany(
             Ok(Report::Limited) => {
                 // The process may lack the right to raise its limits, and lower ones could disturb its preparation.
                 for limit in rlimits {
-                    sys::oci::set_rlimit_of(pid, limit.resource, limit.soft, limit.hard)
+                    sys::set_rlimit(pid, limit.resource, limit.soft, limit.hard)
                         .map_err(|e| format!("cannot set process.rlimits: {e}"))?;
                 }
                 go_on()?;
@@ -134,36 +140,18 @@ fn map(mappings: &[IdMapping]) -> String {
 }
 
 /// The helper process: enters the control groups and the existing namespaces, and creates the first process.
-fn start(launch: Launch<'_>, channel: Channel) -> Result<i32, (String, Channel)> {
+fn start(launch: Launch<'_>, channel: &Channel) -> Result<i32, LaunchFailure> {
     let record = &launch.container.record;
     let linux = &launch.config.linux;
-    let prepared = (|| {
-        cgroups::enter(&record.cgroups, &[])?;
-        let sources = Sources::open(launch.config, &record.bundle, &record.rootfs)?;
-        join(linux)?;
-        // The new mount namespace contains a copy of this folder, even if the users of the container cannot reach it.
-        rustix::process::chdir(&record.rootfs).map_err(|e| {
-            format!(
-                "cannot enter the root file system {}: {e}",
-                record.rootfs.display()
-            )
-        })?;
-        Ok(sources)
-    })();
-    let sources = match prepared {
-        Ok(sources) => sources,
-        Err(problem) => return Err((problem, channel)),
-    };
-    match sys::clone_into(new_namespaces(linux)) {
-        Ok(Cloned::Child) => Ok(launch.run(sources, channel)),
-        Ok(Cloned::Parent(pid, _)) => {
-            let sent = channel.send(&Report::Started { pid });
-            Ok(i32::from(sent.is_err()))
-        }
-        Err(e) => Err((
-            format!("cannot create the namespaces of the container: {e}"),
-            channel,
-        )),
+    cgroups::enter(&record.cgroups, &[])?;
+    let sources = Sources::open(launch.config, &record.bundle, &record.rootfs)?;
+    join(linux)?;
+    // The new mount namespace contains a copy of this folder, even if the users of the container cannot reach it.
+    let what = format!("enter the root file system {}", record.rootfs.display());
+    rustix::process::chdir(&record.rootfs).map_err(at(what))?;
+    match sys::clone_into(new_namespaces(linux)).map_err(at("create the namespaces of the container"))? {
+        Cloned::Child => launch.run(sources, channel),
+        Cloned::Parent(pid, _) => Ok(i32::from(channel.send(&Report::Started { pid }).is_err())),
     }
 }
 

@@ -1,6 +1,5 @@
 //! Turns the first process of a container, or that of `exec`, into its program: user, privileges, limits and filter.
 
-use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
 use std::io;
@@ -11,16 +10,16 @@ use super::capability_sets::CapabilitySets;
 use super::channel::{Channel, Continue, Report};
 use super::io_priority;
 use super::spec::Process;
-use crate::filesystem::rootfs::c_string;
-use crate::launch::init::own_stdio;
+use crate::filesystem::mounts::at;
+use crate::filesystem::rootfs::{c_string, c_strings};
+use crate::launch::init::{PATH, own_stdio};
 use crate::launch::launch_failure::{LaunchFailure, NOT_FOUND, NOT_RUN};
 use crate::plan::{RlimitPlan, rlimit_number};
+use crate::privileges::capabilities;
 use crate::privileges::seccomp::{Filter, Target, translate};
 use crate::privileges::user::UserSpec;
 use crate::sys;
 
-/// Folders in which a program is searched if the environment has no PATH.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Umask of a process whose configuration has none.
 const UMASK: u32 = 0o022;
 /// Number of the capability that may load a filter for system calls (`CAP_SYS_ADMIN`).
@@ -79,9 +78,12 @@ impl Program {
         self.preserved = number.saturating_add(listening);
     }
 
-    /// Names of capabilities that the kernel does not know. The process starts without them.
-    pub(super) fn unknown_capabilities(&self) -> &BTreeSet<String> {
-        &self.capabilities.unknown
+    /// Sentences about capabilities that the kernel does not know. The process starts without them.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let unknown = self.capabilities.unknown.iter();
+        unknown
+            .map(|name| format!("the capability {name} does not exist"))
+            .collect()
     }
 
     /// Takes on the identity of the program, and finds its file. Afterwards, [`Self::run`] can start it at any time.
@@ -90,33 +92,30 @@ impl Program {
     /// # Errors
     /// [`LaunchFailure`] with the setting that the kernel refused, or with the missing program.
     pub(super) fn take_on(&mut self, caller: &Channel) -> Result<ReadyProgram, LaunchFailure> {
-        let step = |what: &'static str| move |e: io::Error| format!("cannot {what}: {e}");
         if !self.rlimits.is_empty() {
             let asked = caller
                 .send(&Report::Limited)
                 .and_then(|()| caller.receive::<Continue>());
-            asked.map_err(step("get the resource limits"))?;
+            asked.map_err(at("get the resource limits"))?;
         }
         if let Some(name) = &self.keyring {
             match sys::oci::join_keyring(name) {
                 // The kernel was built without keyrings.
                 Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => {}
-                other => other.map_err(step(
+                other => other.map_err(at(
                     "create the session keyring (use --no-new-keyring to do without)",
                 ))?,
             }
         }
         if let Some(priority) = self.io_priority {
-            sys::oci::set_io_priority(priority).map_err(step("set process.ioPriority"))?;
+            sys::oci::set_io_priority(priority).map_err(at("set process.ioPriority"))?;
         }
         let home = home(self.process.user.uid);
-        self.capabilities
-            .limit()
-            .map_err(step("limit the capabilities"))?;
+        capabilities::limit(self.capabilities.bounding).map_err(at("limit the capabilities"))?;
         own_stdio(self.process.user.uid);
         // The folder may be open to root alone, or to the user alone, so both try.
         let entered = rustix::process::chdir(&*self.process.cwd);
-        self.become_user().map_err(step("set the user"))?;
+        self.become_user().map_err(at("set the user"))?;
         let cwd = &self.process.cwd;
         if entered.is_err() {
             rustix::process::chdir(&**cwd)
@@ -133,15 +132,11 @@ impl Program {
             env.push(format!("HOME={home}"));
         }
         let path = locate(&self.process, &env)?;
-        let words = |list: &[String]| {
-            list.iter()
-                .map(|word| c_string(word))
-                .collect::<Result<Vec<_>, _>>()
-        };
+
         Ok(ReadyProgram {
             path: c_string(&path)?,
-            argv: words(&self.process.args)?,
-            env: words(&env)?,
+            argv: c_strings(&self.process.args)?,
+            env: c_strings(&env)?,
         })
     }
 
@@ -184,7 +179,7 @@ impl Program {
         if self.process.no_new_privileges {
             sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1)?;
         }
-        let held = sys::oci::permitted_capabilities()?;
+        let held = capabilities::held();
         // The filter comes as late as possible, because it also applies to the calls below.
         if let Some(Filter { flags, program }) = &mut self.filter {
             if !self.process.no_new_privileges {

@@ -43,7 +43,7 @@ impl Sources {
         } else {
             origin.kind
         };
-        sys::oci::mount_propagation(root.as_fd(), true, first).map_err(at(what))?;
+        sys::mount_propagation(root.as_fd(), true, first).map_err(at(what))?;
         let open = |mount| {
             if opens_early(config, origin) {
                 root_mounts::open_bind(mount, bundle, origin)
@@ -184,12 +184,12 @@ impl<'a> Root<'a> {
         rootfs::protect(&linux.masked_paths, &linux.readonly_paths)?;
         let root = open("/", OFlags::PATH)?;
         if self.config.root.as_ref().is_some_and(|root| root.readonly) {
-            sys::oci::mount_attributes(root.as_fd(), false, READ_ONLY, 0)
+            sys::mount_attributes(root.as_fd(), false, READ_ONLY, 0)
                 .map_err(at("make the root file system read-only"))?;
         }
         let wanted = propagation_of_root(self.config)?;
         if !linux.rootfs_propagation.is_empty() {
-            sys::oci::mount_propagation(root.as_fd(), wanted.recursive, wanted.kind).map_err(at(format!(
+            sys::mount_propagation(root.as_fd(), wanted.recursive, wanted.kind).map_err(at(format!(
                 "set linux.rootfsPropagation to {}",
                 linux.rootfs_propagation
             )))?;

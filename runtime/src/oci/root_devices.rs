@@ -7,36 +7,21 @@ use rustix::io::Errno;
 
 use super::spec::DeviceFile;
 use crate::filesystem::mounts::{Step, at, attach, clone_tree, folder_fd, reopen, resolve};
+use crate::filesystem::system_mounts::{DEVICES, LINKS};
 use crate::sys;
 
-/// Device files that every container has, with their numbers.
-const DEVICES: [(&str, u32, u32); 6] = [
-    ("/dev/null", 1, 3),
-    ("/dev/zero", 1, 5),
-    ("/dev/full", 1, 7),
-    ("/dev/random", 1, 8),
-    ("/dev/urandom", 1, 9),
-    ("/dev/tty", 5, 0),
-];
-/// Links that every container has.
-const LINKS: [(&str, &str); 5] = [
-    ("ptmx", "pts/ptmx"),
-    ("fd", "/proc/self/fd"),
-    ("stdin", "/proc/self/fd/0"),
-    ("stdout", "/proc/self/fd/1"),
-    ("stderr", "/proc/self/fd/2"),
-];
 /// Permission bits of a device without `fileMode`.
 const MODE: u32 = 0o666;
 
 /// Creates the default devices, those of the configuration, and the links. A path that already exists stays.
 pub(super) fn create(root: BorrowedFd<'_>, configured: &[DeviceFile]) -> Step {
     sys::umask(0);
-    for (path, major, minor) in DEVICES {
+    for (name, major, minor) in DEVICES {
+        let path = format!("/dev/{name}");
         if !configured.iter().any(|device| device.path == path) {
             let device = DeviceFile {
                 kind: "c".into(),
-                path: path.into(),
+                path,
                 major,
                 minor,
                 ..DeviceFile::default()

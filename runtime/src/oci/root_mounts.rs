@@ -1,18 +1,18 @@
 //! Carries out one mount of `config.json` in the root file system of a container.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Mode};
+use rustix::fs::{AtFlags, FileType};
 use rustix::mount::MountAttrFlags;
 
-use super::cgroup_limits::is_of;
+use super::cgroup_limits::controllers_of;
 use super::copy_up::copy_up;
 use super::mount_options::{self, MountOptions, Propagation, READ_ONLY};
 use super::spec::Mount;
 use crate::filesystem::mounts::{Step, at, attach, clone_tree, file_system, folder_fd, resolve};
-use crate::resources::cgroup;
-use crate::resources::limits::CgroupPlan;
+use crate::filesystem::system_mounts::show_cgroups;
+use crate::resources::limits::{CgroupPlan, CgroupView};
 use crate::sys;
 
 /// What remains to be done for a mount.
@@ -49,7 +49,7 @@ pub(super) fn open_bind(
         } else {
             origin.kind
         };
-        sys::oci::mount_propagation(tree.as_fd(), true, kind).map_err(at(&what))?;
+        sys::mount_propagation(tree.as_fd(), true, kind).map_err(at(&what))?;
     }
     finish(&tree, &options).map_err(at(what))?;
     Ok(Some(tree))
@@ -59,11 +59,11 @@ pub(super) fn open_bind(
 fn finish(tree: &OwnedFd, options: &MountOptions) -> std::io::Result<()> {
     for (change, recursive) in [(options.attributes, false), (options.recursive, true)] {
         if !change.is_empty() {
-            sys::oci::mount_attributes(tree.as_fd(), recursive, change.set, change.clear)?;
+            sys::mount_attributes(tree.as_fd(), recursive, change.set, change.clear)?;
         }
     }
     for Propagation { kind, recursive } in &options.propagation {
-        sys::oci::mount_propagation(tree.as_fd(), *recursive, *kind)?;
+        sys::mount_propagation(tree.as_fd(), *recursive, *kind)?;
     }
     Ok(())
 }
@@ -154,44 +154,18 @@ fn refuse_link(root: BorrowedFd<'_>, target: &str) -> Step {
     }
 }
 
-/// Mounts the container's own control groups (cgroup v1): a folder for each hierarchy, and a link for each controller of
-/// a hierarchy with several ones.
+/// Mounts the container's own control groups (cgroup v1).
 fn groups(root: BorrowedFd<'_>, target: &str, options: &MountOptions, cgroups: &CgroupPlan) -> Step {
-    let what = "show the control groups";
-    let set = u32::try_from(options.attributes.set & !READ_ONLY).unwrap_or(0);
-    let shelf = file_system("tmpfs", &[("mode", "755")], MountAttrFlags::from_bits_retain(set))?;
-    let folder = folder_fd(root, target)?;
-    attach(shelf.as_fd(), folder.as_fd(), "")?;
-    // Programs take a folder with cgroup v2 for the sign that the host has nothing else.
-    for group in cgroups.folders.iter().filter(|group| !is_of(group, "unified")) {
-        let hierarchy = hierarchy(group);
-        let name = hierarchy
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
-        rustix::fs::mkdirat(&shelf, &name, Mode::from(0o755)).map_err(at(what))?;
-        for controller in name.split(',').filter(|controller| *controller != name) {
-            rustix::fs::symlinkat(&name, &shelf, controller).map_err(at(what))?;
-        }
-        let tree = clone_tree(rustix::fs::CWD, &group.to_string_lossy(), false).map_err(at(what))?;
-        sys::oci::mount_attributes(
-            tree.as_fd(),
-            false,
-            options.attributes.set,
-            options.attributes.clear,
-        )
-        .map_err(at(what))?;
-        attach(tree.as_fd(), shelf.as_fd(), &name)?;
+    let mut views = Vec::new();
+    for folder in &cgroups.folders {
+        // Programs take a folder with cgroup v2 for the sign that the host has nothing else.
+        let controllers = controllers_of(folder).filter(|controller| *controller != "unified");
+        views.extend(controllers.map(|controller| CgroupView {
+            controller: controller.to_owned(),
+            folder: folder.clone(),
+        }));
     }
-    if options.attributes.set & READ_ONLY != 0 {
-        sys::mount_read_only(shelf.as_fd(), false).map_err(at(what))?;
-    }
-    Ok(())
-}
-
-/// Returns the mounted hierarchy of a control group.
-fn hierarchy(group: &Path) -> PathBuf {
-    let below = group.strip_prefix(cgroup::ROOT).unwrap_or(group);
-    Path::new(cgroup::ROOT).join(below.iter().next().unwrap_or_default())
+    let mount_options::Attributes { set, clear } = options.attributes;
+    let of_shelf = MountAttrFlags::from_bits_retain(u32::try_from(set & !READ_ONLY).unwrap_or(0));
+    show_cgroups(folder_fd(root, target)?.as_fd(), &views, of_shelf, (set, clear))
 }

@@ -33,14 +33,12 @@ pub fn run(
     }
     if options.console_socket.is_some() {
         return Err(
-            "--console-socket is only for containers in the background: add --detach or remove it"
-                .to_owned()
-                .into(),
+            "--console-socket is only for containers in the background: add --detach or remove it".into(),
         );
     }
     let (config, text) = read(&options.bundle)?;
     let has_terminal = config.process.as_ref().is_some_and(|process| process.terminal);
-    let (ours, theirs) = console::pair().map_err(|e| format!("cannot create a socket: {e}"))?;
+    let (ours, theirs) = console::pair()?;
     let created = create_with(
         store,
         id,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -308,6 +309,16 @@ fn owner_name(uid: u32) -> String {
 /// Returns the absolute path of a folder without links.
 pub(super) fn absolute(path: &Path, what: &str) -> Result<PathBuf, OciError> {
     fs::canonicalize(path).map_err(|e| format!("cannot find {what} {}: {e}", path.display()).into())
+}
+
+/// Creates the socket for the start, or connects to it. The path of a socket has at most 108 bytes, so this one begins at a
+/// descriptor of the folder.
+pub(super) fn at_start_socket<T>(
+    folder: &Path,
+    open: fn(String) -> std::io::Result<T>,
+) -> std::io::Result<T> {
+    let opened = fs::File::open(folder)?;
+    open(format!("/proc/self/fd/{}/{START}", opened.as_raw_fd()))
 }
 
 #[cfg(test)]

@@ -59,22 +59,13 @@ impl Store {
             "network_interfaces": interfaces,
         }))
     }
-}
 
-impl Store {
     /// Returns how many processes of a container the kernel has killed because of its memory limit.
     ///
     /// # Errors
     /// [`OciError`] if the container does not exist.
     pub fn out_of_memory_kills(&self, id: &str) -> Result<u64, OciError> {
-        let plan = self.find(id)?.record.cgroups;
-        let file = if plan.v2 {
-            "memory.events"
-        } else {
-            "memory.oom_control"
-        };
-        let found = folder(&plan, "memory").and_then(|folder| cgroup::field(&folder.join(file), "oom_kill"));
-        Ok(found.unwrap_or(0))
+        Ok(cgroup::oom_kills(&self.find(id)?.record.cgroups))
     }
 }
 
@@ -131,34 +122,9 @@ fn disks(plan: &CgroupPlan) -> Value {
     json!({"ioServiceBytesRecursive": transfers(&text)})
 }
 
-/// Reads lines such as `8:0 rbytes=1 wbytes=2` (cgroup v2), or `8:0 Read 1` (cgroup v1).
 fn transfers(text: &str) -> Vec<Value> {
-    let mut found = Vec::new();
-    for line in text.lines() {
-        let mut words = line.split_whitespace();
-        let Some((major, minor)) = words.next().and_then(|disk| disk.split_once(':')) else {
-            continue;
-        };
-        let (Ok(major), Ok(minor)) = (major.parse::<u64>(), minor.parse::<u64>()) else {
-            continue;
-        };
-        let rest: Vec<&str> = words.collect();
-        let pairs: Vec<(&str, &str)> = match rest[..] {
-            [operation, value] if !operation.contains('=') => vec![(operation, value)],
-            _ => rest.iter().filter_map(|word| word.split_once('=')).collect(),
-        };
-        for (operation, value) in pairs {
-            let operation = match operation {
-                "rbytes" => "Read",
-                "wbytes" => "Write",
-                other => other,
-            };
-            if let Ok(value) = value.parse::<u64>() {
-                found.push(json!({"major": major, "minor": minor, "op": operation, "value": value}));
-            }
-        }
-    }
-    found
+    let one = |(major, minor, operation, value)| json!({"major": major, "minor": minor, "op": operation, "value": value});
+    stats::transfers(text).into_iter().map(one).collect()
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ impl Runtime {
         let exit = ExitStatus {
             code: code.map(|(c, _)| c),
             signal: code.and_then(|(_, s)| s),
-            oom_killed: cgroups.as_ref().is_some_and(cgroup::oom_killed),
+            oom_killed: cgroups.as_ref().is_some_and(|plan| cgroup::oom_kills(plan) > 0),
             finished_ms: state_dir::now_ms(),
         };
         let _ = state_dir::write(&dir, EXIT, &exit, true);

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::config::cgroup_parent;
 use crate::config::{ContainerConfig, NamespaceOf, SeccompConfig};
 use crate::launch::launch_failure::LaunchFailure;
 use crate::operations::container::{FilesInUse, LastRun, Runtime, Started};
@@ -17,7 +18,6 @@ use crate::plan::{self, CHANGES, Findings, JoinPlan, LaunchPlan};
 use crate::privileges::apparmor;
 use crate::privileges::capabilities;
 use crate::resources::cgroup;
-use crate::resources::cgroup_parent;
 use crate::resources::device_nodes;
 use crate::resources::devices;
 use crate::resources::limits::{CPUSET, CgroupPlace, CgroupPlan, cgroup_name};

@@ -477,7 +477,7 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
                 let _ = sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1);
             }
             if order.tty {
-                let _ = sys::take_terminal(rustix::stdio::stdin());
+                let _ = rustix::process::ioctl_tiocsctty(rustix::stdio::stdin());
             }
             // Only the start of a container makes its working directory.
             let problem = match fs::metadata(&order.process.cwd) {

@@ -114,10 +114,19 @@ pub(crate) fn choose(add: &[String], drop: &[String], held: u64) -> Result<Vec<u
 /// Returns the capabilities that this process can give to a container. Each bit stands for the capability with this number.
 /// A daemon in a container may lack some of them.
 pub(crate) fn held() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("CapPrm:"));
-    line.and_then(|set| u64::from_str_radix(set.trim(), 16).ok())
-        .unwrap_or(0)
+    rustix::thread::capabilities(None).map_or(0, |sets| sets.permitted.bits())
+}
+
+/// Removes all capabilities but `kept` from the bounding set, so that no program in the container can get them back.
+pub(crate) fn limit(kept: u64) -> std::io::Result<()> {
+    for capability in (0..64).filter(|capability| kept & 1 << capability == 0) {
+        match crate::sys::prctl(libc::PR_CAPBSET_DROP, capability) {
+            // The last capability was the one before.
+            Err(e) if e.raw_os_error() == Some(libc::EINVAL) => break,
+            other => other?,
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

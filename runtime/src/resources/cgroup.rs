@@ -124,7 +124,7 @@ pub(crate) fn is_delegated(facts: &HostFacts, parent: &str) -> bool {
 pub(crate) fn delegate(facts: &HostFacts, parent: &str) -> io::Result<()> {
     if !facts.cgroup_v2 {
         if facts.controllers.iter().any(|c| c == CPUSET) {
-            return share_cpu_sets(parent, true);
+            return share_cpu_sets(&Path::new(ROOT).join(CPUSET).join(parent), true);
         }
         return Ok(());
     }
@@ -141,7 +141,7 @@ pub(crate) fn delegate(facts: &HostFacts, parent: &str) -> io::Result<()> {
 pub(crate) fn prepare_chosen_parent(facts: &HostFacts, parent: &str) -> Result<(), String> {
     let prepared = match (facts.cgroup_v2, has_controller(CPUSET)) {
         (true, _) => delegate(facts, parent),
-        (false, true) => share_cpu_sets(parent, false),
+        (false, true) => share_cpu_sets(&Path::new(ROOT).join(CPUSET).join(parent), false),
         (false, false) => Ok(()),
     };
     prepared.map_err(|e| {
@@ -193,11 +193,12 @@ pub(crate) fn prepare_cpu_set(plan: &CgroupPlan, parent: &str) -> io::Result<()>
     own.try_for_each(fs::create_dir_all)
 }
 
-/// Creates the `cpuset` folder that all containers share (cgroup v1). Each new folder gets the CPUs and memory nodes of
+/// Creates a `cpuset` folder with the folders above it (cgroup v1). Each new folder gets the CPUs and memory nodes of
 /// its parent folder, because the kernel creates it without any. With `replaces`, existing folders get them too.
-fn share_cpu_sets(parent: &str, replaces: bool) -> io::Result<()> {
-    let mut folder = Path::new(ROOT).join(CPUSET);
-    for part in Path::new(parent) {
+pub(crate) fn share_cpu_sets(wanted: &Path, replaces: bool) -> io::Result<()> {
+    let mut parts = wanted.strip_prefix(ROOT).map_err(io::Error::other)?.iter();
+    let mut folder = Path::new(ROOT).join(parts.next().unwrap_or_default());
+    for part in parts {
         let above = folder.clone();
         folder.push(part);
         fs::create_dir_all(&folder)?;
@@ -218,9 +219,7 @@ pub(crate) fn make(plan: &CgroupPlan) -> Result<(), String> {
         fs::create_dir_all(folder)
             .map_err(|e| format!("cannot create the cgroup folder {}: {e}", folder.display()))?;
     }
-    for (file, text) in &plan.writes {
-        fs::write(file, text).map_err(|e| format!("cannot write {text} to {}: {e}", file.display()))?;
-    }
+    write(&plan.writes)?;
     if let (Some(folder), false) = (plan.folders.first(), plan.devices.is_empty()) {
         restrict_devices(folder, plan).map_err(|e| {
             format!(
@@ -230,6 +229,13 @@ pub(crate) fn make(plan: &CgroupPlan) -> Result<(), String> {
         })?;
     }
     Ok(())
+}
+
+/// Writes values to cgroup files, in their order.
+pub(crate) fn write(values: &[(PathBuf, String)]) -> Result<(), String> {
+    values.iter().try_for_each(|(file, text)| {
+        fs::write(file, text).map_err(|e| format!("cannot write {text} to {}: {e}", file.display()))
+    })
 }
 
 /// Attaches the eBPF program that controls the container's access to device files (cgroup v2). The kernel removes the
@@ -243,16 +249,19 @@ fn restrict_devices(folder: &Path, plan: &CgroupPlan) -> io::Result<()> {
 /// process, which takes milliseconds.
 pub(crate) fn enter(plan: &CgroupPlan) -> Result<(), String> {
     let name = if plan.v2 { "cgroup.procs" } else { "tasks" };
-    for folder in &plan.folders {
-        let file = folder.join(name);
-        fs::write(&file, "0").map_err(|e| {
-            format!(
-                "cannot move the process into its cgroup by writing to {}: {e}",
-                file.display()
-            )
-        })?;
-    }
-    Ok(())
+    plan.folders
+        .iter()
+        .try_for_each(|folder| enter_by(&folder.join(name)))
+}
+
+/// Moves the calling process into the cgroup whose list of processes is `file`.
+pub(crate) fn enter_by(file: &Path) -> Result<(), String> {
+    fs::write(file, "0").map_err(|e| {
+        format!(
+            "cannot move the process into its cgroup by writing to {}: {e}",
+            file.display()
+        )
+    })
 }
 
 /// Whether the host has this controller of cgroup v1.
@@ -321,7 +330,7 @@ fn late_folder(plan: &CgroupPlan, controller: &str) -> Option<PathBuf> {
 /// there were any: their children may have been created before they moved, so the caller repeats this.
 pub(crate) fn gather(plan: &CgroupPlan, folder: &Path, moved: &mut BTreeSet<u32>) -> io::Result<bool> {
     let there = processes(folder);
-    let mut missing = plan.folders.first().map(|f| processes(f)).unwrap_or_default();
+    let mut missing = members(plan);
     missing.retain(|pid| !there.contains(pid) && !moved.contains(pid));
     for pid in &missing {
         match fs::write(folder.join("cgroup.procs"), pid.to_string()) {
@@ -332,6 +341,11 @@ pub(crate) fn gather(plan: &CgroupPlan, folder: &Path, moved: &mut BTreeSet<u32>
     }
     moved.extend(&missing);
     Ok(!missing.is_empty())
+}
+
+/// Returns all processes of a container.
+pub(crate) fn members(plan: &CgroupPlan) -> BTreeSet<u32> {
+    plan.folders.first().map(|f| processes(f)).unwrap_or_default()
 }
 
 /// Returns the processes in a cgroup folder and in the folders below it, which only a privileged container creates.
@@ -403,8 +417,8 @@ pub(crate) fn kept_memory(plan: &CgroupPlan) -> Option<u64> {
     Some(field(&file, "anon")?.saturating_add(field(&file, "shmem")?))
 }
 
-/// Whether the kernel killed a process in the cgroups of a container because of the memory limit.
-pub(crate) fn oom_killed(plan: &CgroupPlan) -> bool {
+/// Returns how many processes of a container the kernel has killed because of the memory limit.
+pub(crate) fn oom_kills(plan: &CgroupPlan) -> u64 {
     let file = if plan.v2 {
         "memory.events"
     } else {
@@ -412,7 +426,8 @@ pub(crate) fn oom_killed(plan: &CgroupPlan) -> bool {
     };
     plan.folders
         .iter()
-        .any(|f| field(&f.join(file), "oom_kill").is_some_and(|n| n > 0))
+        .find_map(|f| field(&f.join(file), "oom_kill"))
+        .unwrap_or(0)
 }
 
 /// Returns a number from a cgroup file with lines such as `name 1`.

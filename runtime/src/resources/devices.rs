@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -181,6 +181,17 @@ fn look_into(folder: &Path, depth: usize, left: &mut usize, found: &mut BTreeSet
         }
         found.extend(rule(&meta).map(|rule| DeviceRule { minor: None, ..rule }));
     }
+}
+
+/// Returns the values that allow only these devices in a folder of cgroup v1.
+pub(crate) fn values(folder: &Path, rules: &[DeviceRule]) -> Vec<(PathBuf, String)> {
+    let allowed = rules
+        .iter()
+        .map(|rule| (folder.join("devices.allow"), rule.line()));
+    [(folder.join("devices.deny"), "a".to_owned())]
+        .into_iter()
+        .chain(allowed)
+        .collect()
 }
 
 /// Encodes an eBPF instruction (linux/bpf.h).

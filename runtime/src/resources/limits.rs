@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Resources;
-use crate::resources::devices::DeviceRule;
+use crate::resources::devices::{self, DeviceRule};
 
 /// Cgroup v1 controller that assigns CPUs to processes. It has one folder for all containers.
 pub(crate) const CPUSET: &str = "cpuset";
@@ -127,12 +127,7 @@ pub(crate) fn cgroups(
         let controllers = V1.iter().copied().filter(has).chain(place.extra.iter().copied());
         plan.folders = controllers.map(|c| place.folder(facts, c)).collect();
         if has(&"devices") && !devices.is_empty() {
-            let folder = place.folder(facts, "devices");
-            plan.writes.push((folder.join("devices.deny"), "a".into()));
-            let allowed = devices
-                .iter()
-                .map(|rule| (folder.join("devices.allow"), rule.line()));
-            plan.writes.extend(allowed);
+            plan.writes = devices::values(&place.folder(facts, "devices"), devices);
         }
     }
     plan.writes

@@ -1,7 +1,6 @@
 //! Gives a container its share of the host: control groups, their limits and figures, and device files.
 
 pub(crate) mod cgroup;
-pub(crate) mod cgroup_parent;
 pub(crate) mod device_nodes;
 pub(crate) mod devices;
 pub(crate) mod freezer;

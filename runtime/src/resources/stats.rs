@@ -59,25 +59,36 @@ pub struct InterfaceStats {
     pub sent_dropped: u64,
 }
 
-/// Returns the numbers of bytes read from and written to all disks. `text` has lines such as `8:0 rbytes=1 wbytes=2 …`
-/// on cgroup v2, and `8:0 Read 1` and `8:0 Write 2` on cgroup v1.
-fn disk(text: &str) -> (u64, u64) {
-    let (mut read, mut written) = (0u64, 0u64);
+/// Returns the figures of each disk: its major and minor number, an operation and a count. `text` has lines such as
+/// `8:0 rbytes=1 wbytes=2 …` on cgroup v2, and `8:0 Read 1` and `8:0 Write 2` on cgroup v1.
+pub(crate) fn transfers(text: &str) -> Vec<(u64, u64, &str, u64)> {
+    let mut found = Vec::new();
     for line in text.lines() {
-        let mut words = line.split_whitespace().skip(1);
-        while let Some(word) = words.next() {
-            let (key, value) = match word.split_once('=') {
-                Some((key, value)) => (key, value.parse()),
-                None => (word, words.next().unwrap_or_default().parse()),
+        let mut words = line.split([' ', ':', '=']).filter(|word| !word.is_empty());
+        let mut number = || words.next()?.parse().ok();
+        let (Some(major), Some(minor)) = (number(), number()) else {
+            continue;
+        };
+        while let (Some(operation), Some(count)) = (words.next(), words.next()) {
+            let operation = match operation {
+                "rbytes" => "Read",
+                "wbytes" => "Write",
+                other => other,
             };
-            match (key, value) {
-                ("rbytes" | "Read", Ok(n)) => read = read.saturating_add(n),
-                ("wbytes" | "Write", Ok(n)) => written = written.saturating_add(n),
-                _ => {}
-            }
+            found.extend(count.parse().map(|count| (major, minor, operation, count)));
         }
     }
-    (read, written)
+    found
+}
+
+/// Returns the numbers of bytes read from and written to all disks.
+fn disk(text: &str) -> (u64, u64) {
+    let all = transfers(text);
+    let sum = |wanted| {
+        let counts = all.iter().filter(|(_, _, operation, _)| *operation == wanted);
+        counts.map(|(.., count)| *count).fold(0, u64::saturating_add)
+    };
+    (sum("Read"), sum("Write"))
 }
 
 /// Returns the traffic of all interfaces except loopback. `text` has the format of /proc/net/dev.

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::RawFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
+use files::AfterPowerCut;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,15 @@ pub(crate) struct ListedIdentity {
     pub(crate) argv: Vec<String>,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) cgroups: CgroupPlan,
+    #[serde(default)]
+    pub(crate) process: ListedProcess,
+}
+
+/// The part of [`ProcessPlan`] that the inspection of a container shows.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct ListedProcess {
+    #[serde(default)]
+    pub(crate) apparmor: String,
 }
 
 /// Process IDs of a running container. The shim writes them to disk when the container starts.
@@ -219,18 +228,19 @@ pub fn boot_id() -> String {
 
 /// Writes a state file: writes a temporary file, syncs it to disk if `durable` is true, and renames it.
 pub(crate) fn write<T: Serialize>(dir: &Path, name: &str, value: &T, durable: bool) -> io::Result<()> {
-    let aside = dir.join(format!(".{name}.new"));
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&aside)?;
-    file.write_all(&serde_json::to_vec(value)?)?;
-    if durable {
-        file.sync_data()?;
-    }
-    fs::rename(&aside, dir.join(name))
+    let kept = if durable {
+        AfterPowerCut::OldOrNew
+    } else {
+        AfterPowerCut::Anything
+    };
+    let (path, temporary) = (dir.join(name), dir.join(format!(".{name}.new")));
+    files::replace(
+        &path,
+        temporary,
+        files::PRIVATE,
+        &serde_json::to_vec(value)?,
+        kept,
+    )
 }
 
 /// A running process (proc_pid_stat(5)).

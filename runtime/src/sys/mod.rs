@@ -9,6 +9,9 @@ use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags};
+use rustix::thread::{CapabilitySet, CapabilitySets};
+
 fn check(result: libc::c_long) -> io::Result<libc::c_long> {
     if result < 0 {
         Err(io::Error::last_os_error())
@@ -99,18 +102,20 @@ pub(crate) fn passed_on() -> OwnedFd {
 
 /// Opens a descriptor for the process with this PID (pidfd_open(2)).
 pub(crate) fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
-    // SAFETY: takes two integers; the result is a new descriptor that nobody else owns.
-    let fd = check(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
-    // SAFETY: as above.
-    Ok(unsafe { OwnedFd::from_raw_fd(RawFd::try_from(fd).unwrap_or(-1)) })
+    let pid = i32::try_from(pid)
+        .ok()
+        .and_then(Pid::from_raw)
+        .ok_or(rustix::io::Errno::INVAL)?;
+    Ok(rustix::process::pidfd_open(pid, PidfdFlags::empty())?)
 }
 
 /// Copies the file descriptor `number` of another process into this process (pidfd_getfd(2)).
 pub(crate) fn pidfd_getfd(pidfd: BorrowedFd<'_>, number: RawFd) -> io::Result<OwnedFd> {
-    // SAFETY: takes integers; the result is a new descriptor that nobody else owns.
-    let fd = check(unsafe { libc::syscall(libc::SYS_pidfd_getfd, pidfd.as_raw_fd(), number, 0) })?;
-    // SAFETY: as above.
-    Ok(unsafe { OwnedFd::from_raw_fd(RawFd::try_from(fd).unwrap_or(-1)) })
+    Ok(rustix::process::pidfd_getfd(
+        pidfd,
+        number,
+        PidfdGetfdFlags::empty(),
+    )?)
 }
 
 /// Sends a signal to the process of a pidfd (pidfd_send_signal(2)).
@@ -154,39 +159,31 @@ struct MountAttr {
 
 /// Makes a mount read-only. With `recursive`, this includes all mounts below it.
 pub(crate) fn mount_read_only(mount: BorrowedFd<'_>, recursive: bool) -> io::Result<()> {
-    let read_only = MountAttr {
-        set: 1, /* MOUNT_ATTR_RDONLY */
-        ..MountAttr::default()
-    };
-    mount_set(mount, recursive, &read_only)
+    mount_attributes(mount, recursive, libc::MOUNT_ATTR_RDONLY, 0)
 }
 
-/// Allows programs in a mount to be executed.
-pub(crate) fn mount_executable(mount: BorrowedFd<'_>) -> io::Result<()> {
-    let executable = MountAttr {
-        clear: 8, /* MOUNT_ATTR_NOEXEC */
+/// Sets and clears attributes of a mount (mount_setattr(2)). With `recursive`, this includes all mounts below it.
+pub(crate) fn mount_attributes(
+    mount: BorrowedFd<'_>,
+    recursive: bool,
+    set: u64,
+    clear: u64,
+) -> io::Result<()> {
+    let change = MountAttr {
+        set,
+        clear,
         ..MountAttr::default()
     };
-    mount_set(mount, false, &executable)
+    mount_set(mount, recursive, &change)
 }
 
-/// Makes a mount follow its original: file systems that are mounted in the original later also appear in this mount,
-/// but not the other way round.
-pub(crate) fn mount_follows(mount: BorrowedFd<'_>, recursive: bool) -> io::Result<()> {
-    let slave = MountAttr {
-        propagation: libc::MS_SLAVE,
+/// Sets how a mount exchanges later mounts with its original. `kind` is a flag such as `MS_SLAVE`.
+pub(crate) fn mount_propagation(mount: BorrowedFd<'_>, recursive: bool, kind: u64) -> io::Result<()> {
+    let change = MountAttr {
+        propagation: kind,
         ..MountAttr::default()
     };
-    mount_set(mount, recursive, &slave)
-}
-
-/// Separates a mount from its original: file systems that are mounted in one do not appear in the other.
-pub(crate) fn mount_private(mount: BorrowedFd<'_>) -> io::Result<()> {
-    let private = MountAttr {
-        propagation: libc::MS_PRIVATE,
-        ..MountAttr::default()
-    };
-    mount_set(mount, false, &private)
+    mount_set(mount, recursive, &change)
 }
 
 /// Changes the attributes of a mount (mount_setattr(2)).
@@ -224,16 +221,22 @@ pub(crate) fn prctl(option: i32, argument: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets the soft and hard limit of this process for a resource (setrlimit(2)).
-pub(crate) fn set_rlimit(resource: u32, soft: u64, hard: u64) -> io::Result<()> {
-    let limit = libc::rlimit {
+/// Sets the soft and hard limit of a process for a resource (prlimit(2)). The PID 0 means this process.
+pub(crate) fn set_rlimit(pid: i32, resource: u32, soft: u64, hard: u64) -> io::Result<()> {
+    let limit = libc::rlimit64 {
         rlim_cur: soft,
         rlim_max: hard,
     };
-    // SAFETY: the struct lives through the call.
-    check(libc::c_long::from(unsafe {
-        libc::setrlimit(resource as _, &limit)
-    }))?;
+    // SAFETY: the struct lives through the call, and a null pointer asks for no old value.
+    check(unsafe {
+        libc::syscall(
+            libc::SYS_prlimit64,
+            pid,
+            resource,
+            std::ptr::from_ref(&limit),
+            std::ptr::null::<libc::rlimit64>(),
+        )
+    })?;
     Ok(())
 }
 
@@ -249,34 +252,18 @@ pub(crate) fn set_ids(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
     Ok(())
 }
 
-#[repr(C)]
-struct CapHeader {
-    version: u32,
-    pid: i32,
-}
-
-#[repr(C)]
-struct CapData {
-    effective: u32,
-    permitted: u32,
-    inheritable: u32,
-}
-
 /// Sets the Linux capabilities of this process (capset(2)). Each bit stands for the capability with this number.
 pub(crate) fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> io::Result<()> {
-    let mut header = CapHeader {
-        version: 0x2008_0522,
-        pid: 0,
-    };
-    let half = |v: u64, high: bool| u32::try_from(if high { v >> 32 } else { v & 0xffff_ffff }).unwrap_or(0);
-    let data = [false, true].map(|high| CapData {
-        effective: half(effective, high),
-        permitted: half(permitted, high),
-        inheritable: half(inheritable, high),
-    });
-    // SAFETY: version 3 reads a header and two data structs, which live through the call.
-    check(unsafe { libc::syscall(libc::SYS_capset, std::ptr::from_mut(&mut header), data.as_ptr()) })?;
-    Ok(())
+    let [effective, permitted, inheritable] =
+        [effective, permitted, inheritable].map(CapabilitySet::from_bits_retain);
+    Ok(rustix::thread::set_capabilities(
+        None,
+        CapabilitySets {
+            effective,
+            permitted,
+            inheritable,
+        },
+    )?)
 }
 
 /// Loads a seccomp filter for this process (seccomp(2)), with flags of that call. The process needs `no_new_privs` or
@@ -374,15 +361,6 @@ pub(crate) fn reset_signals() {
 pub(crate) fn ignore(signal: i32) {
     // SAFETY: sets an action that runs no code.
     unsafe { libc::signal(signal, libc::SIG_IGN) };
-}
-
-/// Makes the terminal `fd` the controlling terminal of this session (TIOCSCTTY).
-pub(crate) fn take_terminal(fd: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: the request takes an integer.
-    check(libc::c_long::from(unsafe {
-        libc::ioctl(fd.as_raw_fd(), libc::TIOCSCTTY, 0)
-    }))?;
-    Ok(())
 }
 
 /// Sends a signal to a process (kill(2)).
