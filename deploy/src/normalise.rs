@@ -187,12 +187,7 @@ fn schedule(node: &YamlNode, path: &str, report: &mut Report) -> Option<YamlNode
         report.problem(at, path, message);
         return None;
     };
-    let cron = YamlEntry {
-        key: "cron".to_owned(),
-        at,
-        node: YamlNode::text(at, text),
-    };
-    Some(YamlNode::new(at, YamlValue::Map(vec![cron])))
+    Some(map(node, vec![("cron", text.to_owned())]))
 }
 
 fn scalar(node: &YamlNode) -> &str {
@@ -614,18 +609,7 @@ fn networks(node: &YamlNode, path: &str, report: &mut Report) -> Option<YamlNode
             normalise(n, &ATTACHMENT, path, report)
         });
     }
-    let texts = normalise(node, &Shape::Texts, path, report)?;
-    let mut all: Vec<YamlEntry> = Vec::new();
-    for name in texts.items() {
-        if all.iter().all(|e| e.key != scalar(name)) {
-            all.push(YamlEntry {
-                key: scalar(name).to_owned(),
-                at: name.at,
-                node: empty(name.at),
-            });
-        }
-    }
-    Some(YamlNode::new(node.at, YamlValue::Map(all)))
+    names(node, &[], path, report)
 }
 
 /// Brings `depends_on` into its long form: a list of names becomes a mapping.
@@ -641,23 +625,26 @@ fn depends_on(node: &YamlNode, path: &str, report: &mut Report) -> Option<YamlNo
             Some(long)
         });
     }
-    let names = normalise(node, &Shape::Texts, path, report)?;
+    let started = ("condition", DependencyCondition::Started.as_str().to_owned());
+    names(node, &[started], path, report)
+}
+
+/// Turns a list of names into a mapping. Each name occurs once there, and has the same settings.
+fn names(
+    node: &YamlNode,
+    settings: &[(&'static str, String)],
+    path: &str,
+    report: &mut Report,
+) -> Option<YamlNode> {
     let mut all: Vec<YamlEntry> = Vec::new();
-    for name in names.items() {
-        let key = name.scalar().unwrap_or_default();
-        if all.iter().any(|e| e.key == key) {
-            continue;
+    for name in normalise(node, &Shape::Texts, path, report)?.items() {
+        if all.iter().all(|e| e.key != scalar(name)) {
+            all.push(YamlEntry {
+                key: scalar(name).to_owned(),
+                at: name.at,
+                node: map(name, settings.to_vec()),
+            });
         }
-        let started = YamlEntry {
-            key: "condition".to_owned(),
-            at: name.at,
-            node: YamlNode::text(name.at, DependencyCondition::Started.as_str()),
-        };
-        all.push(YamlEntry {
-            key: key.to_owned(),
-            at: name.at,
-            node: YamlNode::new(name.at, YamlValue::Map(vec![started])),
-        });
     }
     Some(YamlNode::new(node.at, YamlValue::Map(all)))
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::netlink::{ACK, DUMP, Message, REQUEST, Socket, find, short};
+use super::netlink::{ACK, DUMP, Message, REQUEST, Socket, address_in, find, short};
 use crate::family::{Family, octets};
 
 /// Types of messages.
@@ -108,13 +108,13 @@ fn list(socket: &mut Socket, family: Family, request: Message) -> io::Result<Vec
     let read = |body: &Vec<u8>| {
         let all = body.get(HEADER..)?;
         let reply = find(all, CTA_TUPLE_REPLY)?;
-        let server = find(&find(&reply, CTA_TUPLE_IP)?, address_attributes(family).0)?;
+        let server = address_in(&find(&reply, CTA_TUPLE_IP)?, address_attributes(family).0)?;
         let proto = find(&reply, CTA_TUPLE_PROTO)?;
         let port = find(&proto, CTA_PROTO_SRC_PORT).and_then(|port| port.try_into().ok());
         let answered = find(all, CTA_STATUS).and_then(|status| Some(status.last()? & IPS_SEEN_REPLY != 0));
         Some(Flow {
             original: find(all, CTA_TUPLE_ORIG)?,
-            server: address_of(family, &server)?,
+            server,
             port: port.map_or(0, u16::from_be_bytes),
             answered: answered.unwrap_or(false),
             protocol: *find(&proto, CTA_PROTO_NUM)?.first()?,
@@ -155,7 +155,7 @@ pub(crate) fn original_ends(
         let (addresses, proto) = (find(&tuple, CTA_TUPLE_IP)?, find(&tuple, CTA_TUPLE_PROTO)?);
         let end = |address, port| {
             let port = find(&proto, port)?.try_into().ok()?;
-            let address = address_of(family, &find(&addresses, address)?)?;
+            let address = address_in(&addresses, address)?;
             Some(SocketAddr::new(address, u16::from_be_bytes(port)))
         };
         Some((
@@ -170,14 +170,6 @@ pub(crate) fn original_ends(
         .filter(|body| read(body, CTA_TUPLE_REPLY) == Some((to, from)));
     let found = same.find_map(|body| read(body, CTA_TUPLE_ORIG));
     found.ok_or_else(|| io::ErrorKind::InvalidData.into())
-}
-
-/// The address with these bytes.
-fn address_of(family: Family, bytes: &[u8]) -> Option<IpAddr> {
-    match family {
-        Family::V4 => <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from),
-        Family::V6 => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
-    }
 }
 
 /// Removes a flow from the kernel's table. If the flow has ended already, this succeeds.

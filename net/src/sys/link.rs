@@ -5,7 +5,8 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd;
 
-use super::netlink::{ACK, CREATE, DUMP, EXCL, Message, REQUEST, Socket, find};
+use super::check;
+use super::netlink::{ACK, CREATE, DUMP, EXCL, Message, REQUEST, Socket, find, number_in};
 
 /// Attributes of VXLAN devices (linux/if_link.h).
 const IFLA_VXLAN_ID: u16 = 1;
@@ -173,14 +174,12 @@ pub(crate) fn names(socket: &mut Socket) -> io::Result<Vec<String>> {
 
 /// The index of the other end of a veth pair, in the namespace of that end.
 pub(crate) fn peer(socket: &mut Socket, index: u32) -> io::Result<Option<u32>> {
-    let peer = find(&attributes_of(socket, index)?, libc::IFLA_LINK);
-    Ok(peer.and_then(|peer| Some(u32::from_ne_bytes(peer.try_into().ok()?))))
+    Ok(number_in(&attributes_of(socket, index)?, libc::IFLA_LINK))
 }
 
 /// The MTU of an interface.
 pub(crate) fn mtu(socket: &mut Socket, index: u32) -> io::Result<Option<u32>> {
-    let mtu = find(&attributes_of(socket, index)?, libc::IFLA_MTU);
-    Ok(mtu.and_then(|mtu| Some(u32::from_ne_bytes(mtu.try_into().ok()?))))
+    Ok(number_in(&attributes_of(socket, index)?, libc::IFLA_MTU))
 }
 
 /// Makes an interface a port of a bridge.
@@ -259,10 +258,7 @@ pub(crate) fn disable_gro(name: &str) -> io::Result<()> {
     }
     request.ifr_ifru.ifru_data = value.as_mut_ptr().cast();
     // SAFETY: the request and the value to which it points outlive the call.
-    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+    check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) })
 }
 
 #[cfg(test)]

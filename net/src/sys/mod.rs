@@ -23,10 +23,7 @@ use std::path::Path;
 /// Moves the calling thread into a network namespace. Only a dedicated thread may do this, never one of a thread pool.
 pub(crate) fn enter(namespace: &File) -> io::Result<()> {
     // SAFETY: setns(2) takes two integers and changes only the calling thread, which belongs to the caller.
-    if unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+    check(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) })
 }
 
 /// Makes a network namespace and keeps it alive by a bind mount at `path`.
@@ -37,9 +34,7 @@ pub(crate) fn make_namespace(path: &Path) -> io::Result<()> {
     let path = path.to_owned();
     let made = std::thread::spawn(move || -> io::Result<()> {
         // SAFETY: unshare(2) takes an integer and changes only this new thread, which ends below.
-        if unsafe { libc::unshare(libc::CLONE_NEWNET) } < 0 {
-            return Err(io::Error::last_os_error());
-        }
+        check(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
         keep_namespace(&path)
     });
     made.join()
@@ -62,5 +57,14 @@ pub(crate) fn drop_namespace(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
         Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Converts the result of a call of the C library that is negative after an error.
+fn check<T: Default + PartialOrd>(result: T) -> io::Result<()> {
+    if result < T::default() {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
     }
 }

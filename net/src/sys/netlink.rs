@@ -1,8 +1,11 @@
 //! Netlink messages (netlink(7)), written and read by hand.
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 use tokio::io::unix::AsyncFd;
 
 /// Flags of a request.
@@ -127,28 +130,18 @@ impl Socket {
 
     /// Opens a socket for a netlink protocol (`NETLINK_…`).
     pub(crate) fn open(protocol: i32) -> io::Result<Self> {
-        // SAFETY: socket(2) takes integers. Its result is a new descriptor that nobody else owns.
-        let raw = unsafe { libc::socket(libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_CLOEXEC, protocol) };
-        if raw < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: as above.
-        let fd = unsafe { OwnedFd::from_raw_fd(raw) };
+        let protocol = NonZeroU32::new(protocol.cast_unsigned()).map(Protocol::from_raw);
+        let fd = rustix::net::socket_with(
+            AddressFamily::NETLINK,
+            SocketType::RAW,
+            SocketFlags::CLOEXEC,
+            protocol,
+        )?;
         // A large batch has one answer for each refused message.
         let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&fd, 4 << 20);
         // One batch holds all elements of a table, which is more than the usual limit of a socket.
-        let bytes: libc::c_int = 4 << 20;
-        let size = libc::socklen_t::try_from(size_of::<libc::c_int>()).unwrap_or(4);
-        // SAFETY: the number outlives the call, and its size is given. A failure shows when a batch is sent.
-        unsafe {
-            libc::setsockopt(
-                fd.as_raw_fd(),
-                libc::SOL_SOCKET,
-                libc::SO_SNDBUFFORCE,
-                (&raw const bytes).cast(),
-                size,
-            );
-        }
+        // A failure shows when a batch is sent.
+        let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(&fd, 4 << 20);
         Ok(Self { fd, sequence: 1 })
     }
 
@@ -176,23 +169,14 @@ impl Socket {
     }
 
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
-        // SAFETY: the buffer outlives the call, and its length is given.
-        let sent = unsafe { libc::send(self.fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), 0) };
-        if sent < 0 {
-            Err(io::Error::last_os_error())
-        } else {
-            Ok(())
-        }
+        rustix::net::send(&self.fd, bytes, SendFlags::empty())?;
+        Ok(())
     }
 
     fn receive(&self) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0u8; ANSWER_MAX];
-        // SAFETY: the buffer outlives the call, and its length is given.
-        let got = unsafe { libc::recv(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), 0) };
-        if got < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        buffer.truncate(usize::try_from(got).unwrap_or(0));
+        let (length, _) = rustix::net::recv(&self.fd, &mut buffer[..], RecvFlags::empty())?;
+        buffer.truncate(length);
         Ok(buffer)
     }
 
@@ -250,16 +234,7 @@ impl Socket {
     /// Reads and discards all answers that have already arrived.
     fn discard_answers(&self) {
         let mut buffer = [0u8; 4096];
-        // SAFETY: the buffer outlives the call, and its length is given. The flag keeps the call from blocking.
-        while unsafe {
-            libc::recv(
-                self.fd.as_raw_fd(),
-                buffer.as_mut_ptr().cast(),
-                buffer.len(),
-                libc::MSG_DONTWAIT,
-            )
-        } > 0
-        {}
+        while let Ok((1.., _)) = rustix::net::recv(&self.fd, &mut buffer[..], RecvFlags::DONTWAIT) {}
     }
 
     /// Sends a request that lists objects, and returns the body of each answer.
@@ -344,4 +319,19 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> Vec<(u16, &[u8])> {
 pub(crate) fn find(bytes: &[u8], kind: u16) -> Option<Vec<u8>> {
     let found = attributes(bytes).into_iter().find(|(k, _)| *k == kind)?;
     Some(found.1.to_vec())
+}
+
+/// An attribute that is an address.
+pub(crate) fn address_in(bytes: &[u8], kind: u16) -> Option<IpAddr> {
+    let octets = find(bytes, kind)?;
+    match octets.len() {
+        4 => Some(IpAddr::from(<[u8; 4]>::try_from(octets).ok()?)),
+        16 => Some(IpAddr::from(<[u8; 16]>::try_from(octets).ok()?)),
+        _ => None,
+    }
+}
+
+/// An attribute that is a number.
+pub(crate) fn number_in(bytes: &[u8], kind: u16) -> Option<u32> {
+    Some(u32::from_ne_bytes(find(bytes, kind)?.try_into().ok()?))
 }

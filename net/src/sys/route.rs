@@ -6,28 +6,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 
 use super::link;
-use super::netlink::{ACK, CREATE, DUMP, EXCL, Message, REPLACE, REQUEST, Socket, find};
+use super::netlink::{
+    ACK, CREATE, DUMP, EXCL, Message, REPLACE, REQUEST, Socket, address_in, find, number_in,
+};
 use crate::family::{Family, octets};
 
 /// Bytes of the fixed headers: `ifaddrmsg`, `rtmsg` and `ndmsg`.
 const ADDRESS_HEADER: usize = 8;
 const ROUTE_HEADER: usize = 12;
 const NEIGHBOUR_HEADER: usize = 12;
-
-/// An attribute that is an address.
-fn address_in(bytes: &[u8], kind: u16) -> Option<IpAddr> {
-    let octets = find(bytes, kind)?;
-    match octets.len() {
-        4 => Some(IpAddr::from(<[u8; 4]>::try_from(octets).ok()?)),
-        16 => Some(IpAddr::from(<[u8; 16]>::try_from(octets).ok()?)),
-        _ => None,
-    }
-}
-
-/// An attribute that is a number.
-fn number_in(bytes: &[u8], kind: u16) -> Option<u32> {
-    Some(u32::from_ne_bytes(find(bytes, kind)?.try_into().ok()?))
-}
 
 /// Lists objects of a family.
 fn list(socket: &mut Socket, kind: u16, family: Family, header: usize) -> io::Result<Vec<Vec<u8>>> {

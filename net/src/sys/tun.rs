@@ -4,12 +4,13 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 
+use super::check;
 use super::netlink::short;
 
 /// Creates a device for Ethernet frames in the thread's namespace. The kernel deletes the device when the file is closed.
@@ -25,47 +26,33 @@ pub(crate) fn create_tap(name: &str, index: u32) -> io::Result<File> {
         .custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC)
         .open("/dev/net/tun")?;
     // SAFETY: the number outlives the call.
-    if unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFINDEX as _, &raw const index) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
+    check(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFINDEX as _, &raw const index) })?;
     // struct ifreq: name, then the flags in a union.
     let mut request = [0u8; 40];
     request[..name.len().min(15)].copy_from_slice(&name.as_bytes()[..name.len().min(15)]);
     request[16..18].copy_from_slice(&flags.to_ne_bytes());
     // SAFETY: the request outlives the call, and is as large as struct ifreq.
-    if unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF as _, request.as_mut_ptr()) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
+    check(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF as _, request.as_mut_ptr()) })?;
     // SAFETY: this request takes an integer.
-    if unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETOFFLOAD as _, offload) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
+    check(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETOFFLOAD as _, offload) })?;
     Ok(file)
 }
 
 /// Waits until something can be read; returns false after the time limit.
-pub(crate) fn readable(file: &impl AsRawFd, limit: Duration) -> io::Result<bool> {
-    // SAFETY: the owner of the descriptor is borrowed during the call, so the descriptor stays open.
-    let fd = unsafe { rustix::fd::BorrowedFd::borrow_raw(file.as_raw_fd()) };
-    let limit = Timespec {
-        tv_sec: i64::try_from(limit.as_secs()).unwrap_or(i64::MAX),
-        tv_nsec: limit.subsec_nanos().into(),
-    };
-    match rustix::event::poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&limit)) {
+pub(crate) fn readable(file: &impl AsFd, limit: Duration) -> io::Result<bool> {
+    let limit = Timespec::try_from(limit).ok();
+    match rustix::event::poll(&mut [PollFd::new(file, PollFlags::IN)], limit.as_ref()) {
         Ok(ready) => Ok(ready > 0),
         Err(rustix::io::Errno::INTR) => Ok(false),
         Err(e) => Err(e.into()),
     }
 }
 
-/// Sets a socket option that is a number.
-pub(crate) fn set_option(fd: RawFd, level: i32, name: i32, value: i32) -> io::Result<()> {
-    let size = libc::socklen_t::try_from(size_of::<i32>()).unwrap_or(4);
-    // SAFETY: the number outlives the call, and its size is given.
-    if unsafe { libc::setsockopt(fd, level, name, (&raw const value).cast(), size) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+/// Sets an option of a socket (setsockopt(2)). The value consists of integers.
+pub(crate) fn set_option<T: Copy>(fd: RawFd, level: i32, name: i32, value: T) -> io::Result<()> {
+    let size = libc::socklen_t::try_from(size_of::<T>()).map_err(io::Error::other)?;
+    // SAFETY: the value outlives the call, and its size is given.
+    check(unsafe { libc::setsockopt(fd, level, name, (&raw const value).cast(), size) })
 }
 
 /// Opens a UDP port in the thread's namespace. One call may receive several datagrams of the same sender.
@@ -74,7 +61,7 @@ pub(crate) fn open_udp(port: u16) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
     socket.set_nonblocking(true)?;
     let fd = socket.as_raw_fd();
-    set_option(fd, libc::SOL_UDP, libc::UDP_GRO, 1)?;
+    set_option(fd, libc::SOL_UDP, libc::UDP_GRO, 1_i32)?;
     // Routers may fragment packets that are too large for them.
     set_option(
         fd,
@@ -127,10 +114,7 @@ pub(crate) fn send(socket: &UdpSocket, bytes: &[u8], size: usize, to: SocketAddr
         }
     }
     // SAFETY: all parts of the message outlive the call.
-    if unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const message, 0) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+    check(unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const message, 0) })
 }
 
 /// Receives datagrams: the number of bytes, their sender, and the size of each datagram in the buffer.
