@@ -4,13 +4,16 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use files::TemporaryFile;
+
 use crate::client::Fail;
 
 /// The destination of an archive. A file gets its final name only when it is complete.
 pub(crate) enum ArchiveOutput {
     File {
         file: fs::File,
-        temporary: PathBuf,
+        /// `None` for a pipe or a device such as /dev/null, which cannot be replaced and is written directly.
+        temporary: Option<TemporaryFile>,
         path: PathBuf,
     },
     Standard,
@@ -21,21 +24,16 @@ impl ArchiveOutput {
         let Some(path) = path.filter(|p| p.as_os_str() != "-") else {
             return Ok(Self::Standard);
         };
-        let special = fs::metadata(&path).is_ok_and(|m| !m.is_file());
-        let temporary = if special {
-            // A pipe or a device such as /dev/null cannot be replaced, so it is written directly.
-            path.clone()
+        let opened = if fs::metadata(&path).is_ok_and(|m| !m.is_file()) {
+            fs::OpenOptions::new()
+                .write(true)
+                .open(&path)
+                .map(|file| (None, file))
         } else {
-            let mut name = path.file_name().unwrap_or_default().to_owned();
-            name.push(format!(".{}.part", std::process::id()));
-            path.with_file_name(name)
+            let temporary = path.with_added_extension(format!("{}.part", std::process::id()));
+            TemporaryFile::create(temporary, files::ORDINARY).map(|(temporary, file)| (Some(temporary), file))
         };
-        let opened = if special {
-            fs::OpenOptions::new().write(true).open(&temporary)
-        } else {
-            fs::File::create(&temporary)
-        };
-        let file = opened.map_err(|e| Fail::new(format!("write {}: {e}", path.display())))?;
+        let (temporary, file) = opened.map_err(|e| Fail::new(format!("write {}: {e}", path.display())))?;
         Ok(Self::File {
             file,
             temporary,
@@ -57,29 +55,18 @@ impl ArchiveOutput {
     /// Completes the archive and gives the file its final name.
     pub(crate) fn finish(mut self) -> Result<(), Fail> {
         match &mut self {
-            Self::File { temporary, path, .. } if temporary == path => Ok(()),
+            Self::File { temporary: None, .. } => Ok(()),
             Self::File {
                 file,
-                temporary,
+                temporary: Some(temporary),
                 path,
             } => file
                 .sync_all()
-                .and_then(|()| fs::rename(&*temporary, &*path))
+                .and_then(|()| temporary.rename(path))
                 .map_err(|e| Fail::new(format!("write {}: {e}", path.display()))),
             Self::Standard => io::stdout()
                 .flush()
                 .map_err(|e| Fail::new(format!("write the archive to standard output: {e}"))),
-        }
-    }
-}
-
-impl Drop for ArchiveOutput {
-    fn drop(&mut self) {
-        if let Self::File { temporary, path, .. } = self
-            && temporary != path
-        {
-            // A complete archive no longer has this name, so the error is ignored.
-            let _ = fs::remove_file(temporary);
         }
     }
 }

@@ -67,8 +67,14 @@ impl Contexts {
         }
         let text = serde_json::to_string_pretty(self).unwrap_or_default();
         let aside = path.with_extension("new");
-        fs::write(&aside, text).map_err(failed)?;
-        fs::rename(aside, &path).map_err(failed)
+        files::replace(
+            &path,
+            aside,
+            files::ORDINARY,
+            text.as_bytes(),
+            files::AfterPowerCut::Anything,
+        )
+        .map_err(failed)
     }
 
     /// The address of the daemon that a command uses. `asked` names a context; without it, the current one counts.

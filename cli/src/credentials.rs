@@ -1,22 +1,19 @@
 //! Logins to registries. They are in Docker's configuration file, or in the credential helper that the file names.
 
 use std::fs;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use client::images::{HUB, registry};
 use proto::host::RegistryAuth;
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 
 use crate::client::Fail;
 
-/// The registry of image names without a registry.
-pub(crate) const HUB: &str = "docker.io";
 /// Name of this registry in Docker's configuration file.
 const HUB_KEY: &str = "https://index.docker.io/v1/";
 /// User name in the response of a helper if the secret is a token.
@@ -28,17 +25,6 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct DockerConfig {
     path: PathBuf,
     content: Map<String, Value>,
-}
-
-/// Returns the registry in a text, as `host[:port]`, without its scheme and path. All names of Docker Hub become
-/// `docker.io`.
-pub(crate) fn registry(text: &str) -> String {
-    let bare = text.split_once("://").map_or(text, |(_, rest)| rest);
-    let host = bare.split('/').next().unwrap_or(bare).to_ascii_lowercase();
-    match host.as_str() {
-        "" | "docker.io" | "index.docker.io" | "registry-1.docker.io" => HUB.to_owned(),
-        _ => host,
-    }
 }
 
 /// Returns the name of a registry in the configuration file and for helpers.
@@ -230,15 +216,14 @@ impl DockerConfig {
             let folder = target.parent().unwrap_or(Path::new("/"));
             fs::create_dir_all(folder)?;
             let temporary = folder.join(format!(".config.json.{}", std::process::id()));
-            let mut file = fs::File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&temporary)?;
-            file.write_all(&serde_json::to_vec_pretty(&self.content)?)?;
-            file.sync_all()?;
-            fs::rename(&temporary, &target)
+            let text = serde_json::to_vec_pretty(&self.content)?;
+            files::replace(
+                &target,
+                temporary,
+                files::PRIVATE,
+                &text,
+                files::AfterPowerCut::OldOrNew,
+            )
         };
         write().map_err(|e| Fail::new(format!("write the login to {}: {e}", target.display())))
     }
@@ -283,20 +268,6 @@ async fn call(helper: &str, action: &str, input: &[u8]) -> Result<Option<Vec<u8>
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn registries_are_recognized_in_names_and_urls() {
-        for (text, want) in [
-            ("", HUB),
-            ("docker.io", HUB),
-            ("https://index.docker.io/v1/", HUB),
-            ("Registry.Example:5000", "registry.example:5000"),
-            ("https://registry.example/v2/", "registry.example"),
-            ("localhost:5000", "localhost:5000"),
-        ] {
-            assert_eq!(registry(text), want, "{text}");
-        }
-    }
 
     #[tokio::test]
     async fn logins_have_dockers_format_and_other_settings_stay() {

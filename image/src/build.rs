@@ -5,16 +5,11 @@
 
 // From the Dockerfile to a plan.
 mod budget;
-mod copy_spec;
 mod dockerfile;
-mod flags;
 mod ignore;
 mod needs;
 mod network;
-mod pattern;
 mod plan;
-mod run_spec;
-mod settings;
 mod words;
 
 // Files of a build.

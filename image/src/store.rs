@@ -18,7 +18,7 @@ mod unlisted_folders;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -141,12 +141,6 @@ struct StoreInner {
 fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.display().to_string();
     move |source| StoreError::Io { path, source }
-}
-
-/// Syncs the folder that contains `path` to disk, so that a rename to `path` survives a power failure.
-fn keep_names(path: &Path) -> io::Result<()> {
-    path.parent()
-        .map_or(Ok(()), |folder| fs::File::open(folder)?.sync_all())
 }
 
 /// Maximum number of image configs that the store keeps in memory. Few are longer than 20 kB.
@@ -324,7 +318,7 @@ impl ImageStore {
         match fs::rename(folder, &target) {
             // Another load was faster, and the content is the same.
             Err(_) if target.exists() => Ok(()),
-            other => other.and_then(|()| keep_names(&target)),
+            other => other.and_then(|()| files::sync_parent(&target)),
         }
     }
 
@@ -379,14 +373,7 @@ impl ImageStore {
     pub(crate) fn write(&self, path: &Path, content: &[u8]) -> Result<(), StoreError> {
         let scratch = self.scratch()?;
         let aside = scratch.path.join("file");
-        let write = || -> io::Result<()> {
-            let mut file = fs::File::create(&aside)?;
-            file.write_all(content)?;
-            file.sync_all()?;
-            fs::rename(&aside, path)?;
-            keep_names(path)
-        };
-        write().map_err(at(path))
+        files::replace(path, aside, files::ORDINARY, content, files::AfterPowerCut::New).map_err(at(path))
     }
 
     pub(crate) fn save_names(&self, references: &BTreeMap<String, String>) -> Result<(), StoreError> {
@@ -530,9 +517,20 @@ impl ImageStore {
     /// # Errors
     /// [`StoreError`] if the image is not on this host.
     pub fn image(&self, id: &str) -> Result<Image, StoreError> {
+        Ok(Image {
+            layers: self.layer_stack(&self.document(id)?.rootfs.diff_ids),
+            ..self.without_layers(id)?
+        })
+    }
+
+    /// Returns the settings of an image, for the description of a container. Only the search for the layers would need the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the image is not on this host.
+    pub fn without_layers(&self, id: &str) -> Result<Image, StoreError> {
         let document = self.document(id)?;
         Ok(Image {
-            layers: self.layer_stack(&document.rootfs.diff_ids),
+            layers: Vec::new(),
             config: document.config.clone().unwrap_or_default(),
             architecture: document.architecture.clone(),
             os: document.os.clone(),

@@ -127,13 +127,7 @@ fn load(store: &ImageStore, archive: &[u8]) -> Vec<LoadedImage> {
 
 fn refused(store: &ImageStore, archive: &[u8]) -> String {
     let error = load_as(store, archive, "linux/amd64").expect_err("a bad archive");
-    let mut text = error.to_string();
-    let mut source = std::error::Error::source(&error);
-    while let Some(inner) = source {
-        text = format!("{text}: {inner}");
-        source = inner.source();
-    }
-    text
+    causes::chain(error)
 }
 
 /// Builds a `docker save` archive of an old version, with one layer.

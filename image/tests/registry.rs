@@ -8,7 +8,6 @@ mod habits;
 mod server;
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -128,14 +127,7 @@ fn user(password: &str) -> Option<RegistryLogin> {
 }
 
 fn words(error: &RegistryError) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        text.push_str(": ");
-        text.push_str(&inner.to_string());
-        source = inner.source();
-    }
-    text
+    causes::chain(error)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -157,14 +157,7 @@ pub enum RemoteError {
 impl RemoteError {
     /// Returns the error with all its causes in one line.
     pub fn chain(&self) -> String {
-        let mut text = self.to_string();
-        let mut source = std::error::Error::source(self);
-        while let Some(inner) = source {
-            text.push_str(": ");
-            text.push_str(&inner.to_string());
-            source = inner.source();
-        }
-        text
+        causes::chain(self)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -710,22 +710,13 @@ impl Keychain {
 /// # Errors
 /// An I/O error; the file then keeps its old content.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = path.with_extension("new");
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&aside)?;
+    let (mut temporary, mut file) = files::TemporaryFile::create(path.with_extension("new"), files::PRIVATE)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     crash::point("identity.before_rename");
-    fs::rename(&aside, path)?;
+    temporary.rename(path)?;
     crash::point("identity.after_rename");
-    match path.parent() {
-        Some(folder) => fs::File::open(folder)?.sync_all(),
-        None => Ok(()),
-    }
+    files::sync_parent(path)
 }
 
 #[cfg(test)]

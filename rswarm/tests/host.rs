@@ -6,8 +6,8 @@
 mod apart;
 #[path = "common/begins.rs"]
 mod begins;
-#[path = "host/bollard.rs"]
-mod bollard_client;
+#[path = "host/buildkit_request.rs"]
+mod buildkit_request;
 #[path = "common/check.rs"]
 mod check;
 #[path = "host/clients.rs"]
@@ -34,6 +34,8 @@ mod proxy;
 mod repository;
 #[path = "host/safe_data.rs"]
 mod safe_data;
+#[path = "host/same_words.rs"]
+mod same_words;
 #[path = "host/ssh_agent.rs"]
 mod ssh_agent;
 #[path = "common/wait.rs"]
@@ -67,7 +69,7 @@ fn main() -> ExitCode {
     args.test_threads = args.test_threads.or(Some(apart::TOGETHER));
     let can_run = needs::has_root_and(&[]);
     // The longest are first: the others run beside them.
-    let with_programs: [(&str, Test, Needs); 6] = [
+    let with_programs: [(&str, Test, Needs); 7] = [
         (
             "docker-py manages everything of a daemon",
             docker_api::docker_py,
@@ -86,6 +88,11 @@ fn main() -> ExitCode {
         (
             "both clients treat a container in every state as Docker does",
             container_states::every_command,
+            Needs::Docker,
+        ),
+        (
+            "both clients filter, prune and mount alike",
+            same_words::same_results,
             Needs::Docker,
         ),
         (
@@ -122,8 +129,8 @@ fn main() -> ExitCode {
             docker_api::requests,
         ),
         (
-            "Rust's package for Docker manages and builds",
-            bollard_client::manages,
+            "a library builds with BuildKit through POST /build",
+            buildkit_request::builds,
         ),
         ("a name lookup loads no library", name_lookups::load_no_library),
         (

@@ -10,7 +10,6 @@
 mod blocking;
 mod chunk_streams;
 mod clock;
-mod error_chain;
 mod hardware;
 mod mount_table;
 mod random;
@@ -49,8 +48,9 @@ mod metrics;
 
 pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
-pub use error_chain::chain;
-pub use host_api::HostService;
+use causes as error_chain;
+pub use causes::chain;
+pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;
 pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;

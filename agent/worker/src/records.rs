@@ -9,10 +9,10 @@
 mod series;
 
 use std::fs;
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use files::{AfterPowerCut, sync_parent};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -183,30 +183,12 @@ fn replace(path: &Path, content: &[u8], is_synced: bool) -> io::Result<()> {
             content.len()
         )));
     }
-    in_place(|| {
-        let aside = path.with_extension("new");
-        let mut options = fs::File::options();
-        let mut file = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&aside)?;
-        file.write_all(content)?;
-        if !is_synced {
-            return fs::rename(&aside, path);
-        }
-        file.sync_data()?;
-        fs::rename(&aside, path)?;
-        sync_parent(path)
-    })
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    match path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        Some(folder) => fs::File::open(folder)?.sync_all(),
-        None => Ok(()),
-    }
+    let kept = if is_synced {
+        AfterPowerCut::New
+    } else {
+        AfterPowerCut::Anything
+    };
+    in_place(|| files::replace(path, path.with_extension("new"), files::PRIVATE, content, kept))
 }
 
 #[cfg(test)]

@@ -116,14 +116,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
 
 /// Returns an error whose message contains all causes.
 fn to_fail(error: &CopyError) -> Fail {
-    let mut text = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(inner) = source {
-        text.push_str(": ");
-        text.push_str(&inner.to_string());
-        source = inner.source();
-    }
-    Fail::new(text)
+    Fail::new(causes::chain(error))
 }
 
 /// Prints the result of a successful copy.

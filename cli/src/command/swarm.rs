@@ -273,7 +273,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 uses: uses.unwrap_or(0),
                 labels: allow_labels,
             };
-            let reply = client.control().await?.join_token(request).await?.into_inner();
+            let reply = client.control().join_token(request).await?.into_inner();
             if quiet {
                 render::line(&reply.token);
             } else {
@@ -299,12 +299,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 rotate_unlock_key: false,
                 level,
             };
-            let reply = client
-                .control()
-                .await?
-                .update_cluster(request)
-                .await?
-                .into_inner();
+            let reply = client.control().update_cluster(request).await?.into_inner();
             reply.warnings.iter().for_each(|w| render::warn(w));
             render::line("Swarm updated.");
             unlock_line(&reply.unlock_key);
@@ -335,7 +330,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         } => authority(client, rotate, ca_cert, ca_key, detach, quiet).await?,
         Command::Unlock => return crate::command::unlock::run(client).await,
         Command::UnlockKey { quiet, rotate } => {
-            let mut control = client.control().await?;
+            let mut control = client.control();
             let new = if rotate {
                 let request = UpdateClusterRequest {
                     rotate_unlock_key: true,
@@ -379,7 +374,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         } => restore(client, &file, key_file.as_deref(), listen_addr, advertise_addr).await?,
         Command::Leave { force } => {
             let request = LeaveClusterRequest { force };
-            let reply = client.control().await?.leave_cluster(request).await?.into_inner();
+            let reply = client.control().leave_cluster(request).await?.into_inner();
             render::line("Node left the swarm.");
             if !reply.warning.is_empty() {
                 render::warn(&reply.warning);
@@ -404,7 +399,7 @@ async fn init(client: &Client, args: InitArgs) -> Result<(), Fail> {
         autolock: args.autolock,
         force_new: args.force_new_cluster,
     };
-    let reply = client.control().await?.init_cluster(request).await?.into_inner();
+    let reply = client.control().init_cluster(request).await?.into_inner();
     render::line(format!(
         "Swarm initialized: current node ({}) is now a manager.\n",
         reply.node_id
@@ -426,7 +421,7 @@ async fn join(client: &Client, args: JoinArgs) -> Result<(), Fail> {
         availability: types::Availability::from(args.node.availability).into(),
         labels: labels(&args.node.label),
     };
-    let reply = client.control().await?.join_cluster(request).await?.into_inner();
+    let reply = client.control().join_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));
     render::line(format!(
         "This node joined a swarm as a {}.",
@@ -458,11 +453,11 @@ async fn backup(
             .map_err(file_error("read the key in", path))?
             .trim()
             .to_owned(),
-        None => manager_server::UnlockKey::random().to_string(),
+        None => proto::unlock_key::random().to_string(),
     };
-    let client = client.accepting_old();
+    let client = client.accepting_old(crate::render::warn);
     let request = client.read_request(BackupRequest { key: key.clone() });
-    let mut stream = client.read_reply(client.control().await?.backup(request).await?);
+    let mut stream = client.reply(client.control().backup(request).await).await?;
     let temporary = output.with_extension("partial");
     if output.exists() {
         return Err(Fail::new(format!(
@@ -470,9 +465,8 @@ async fn backup(
             output.display()
         )));
     }
-    // An interrupted backup may have left this file.
-    let _ = std::fs::remove_file(&temporary);
-    let mut file = create_private(&temporary).map_err(file_error("make", &temporary))?;
+    let (mut partial, mut file) = files::TemporaryFile::create(temporary.clone(), files::PRIVATE)
+        .map_err(file_error("make", &temporary))?;
     let mut bytes = 0;
     while let Some(piece) = stream.message().await? {
         bytes += piece.data.len();
@@ -480,7 +474,7 @@ async fn backup(
             .map_err(file_error("write", &temporary))?;
     }
     file.sync_all().map_err(file_error("write", &temporary))?;
-    std::fs::rename(&temporary, output).map_err(file_error("write", output))?;
+    partial.rename(output).map_err(file_error("write", output))?;
     render::line(format!(
         "Backup of {bytes} bytes written to {}.",
         output.display()
@@ -538,12 +532,7 @@ async fn restore(
         }
     });
     let stream = tokio_stream::wrappers::ReceiverStream::new(messages);
-    let reply = client
-        .control()
-        .await?
-        .restore_cluster(stream)
-        .await?
-        .into_inner();
+    let reply = client.control().restore_cluster(stream).await?.into_inner();
     render::line(format!(
         "Swarm restored: current node ({}) is now its only manager.\n",
         reply.node_id
@@ -605,7 +594,7 @@ async fn authority(
         certificate: read(certificate)?,
         key: read(key)?,
     };
-    client.control().await?.rotate_authority(request).await?;
+    client.control().rotate_authority(request).await?;
     if detach {
         return Ok(());
     }
@@ -665,12 +654,7 @@ fn level(text: &str) -> Result<u32, String> {
 }
 
 pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
-    let i = client
-        .control()
-        .await?
-        .get_info(GetInfoRequest {})
-        .await?
-        .into_inner();
+    let i = client.control().get_info(GetInfoRequest {}).await?.into_inner();
     let value = json!({
         "Name": i.hostname, "ServerVersion": i.engine_version, "RootDir": i.data_dir,
         "Swarm": {
@@ -717,9 +701,9 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
 
 pub(crate) async fn version(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     let own = proto::release::version();
-    let server = match client.control().await {
-        Ok(mut c) => Some(c.get_info(GetInfoRequest {}).await?.into_inner().engine_version),
-        Err(_) => None,
+    let server = match client.control().get_info(GetInfoRequest {}).await {
+        Err(status) if client::calls::is_unreachable(&status) => None,
+        reply => Some(reply?.into_inner().engine_version),
     };
     let value = json!({"Client": {"Version": own}, "Server": server.as_ref().map(|v| json!({"Version": v}))});
     match args.format {

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::Errno;
 
-use super::execute::Build;
 use crate::layer::file_tree::{self, FileTree, kind};
 use crate::layer::tar_writer::{self, OPAQUE};
+use crate::store::ImageStore;
 
 /// Prefix of the extended attributes that overlayfs sets on changed files.
 const OVERLAY: &str = "trusted.overlay.";
@@ -147,10 +147,11 @@ fn is_unchanged(upper: &Path, lower: &FileTree, path: &Path) -> io::Result<bool>
 }
 
 /// Moves the folder with the cleaned changes of a step into the store, as a layer. Returns the digest of the layer.
-pub(crate) fn keep(build: &Build<'_>, folder: &Path) -> io::Result<String> {
+/// `hold` protects a layer from removal, and tells whether it exists.
+pub(crate) fn keep(store: &ImageStore, folder: &Path, hold: impl Fn(&str) -> bool) -> io::Result<String> {
     let digest = tar_writer::digest(folder)?;
-    let target = build.store.layer_folder(&digest);
-    if build.hold(&digest) {
+    let target = store.layer_folder(&digest);
+    if hold(&digest) {
         return Ok(digest);
     }
     // A layer with its final name counts as complete forever, so its files must be on the disk before.
@@ -160,8 +161,6 @@ pub(crate) fn keep(build: &Build<'_>, folder: &Path) -> io::Result<String> {
         Err(_) if target.exists() => {}
         other => other?,
     }
-    if let Some(above) = target.parent() {
-        fs::File::open(above)?.sync_all()?;
-    }
+    files::sync_parent(&target)?;
     Ok(digest)
 }

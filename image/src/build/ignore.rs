@@ -1,6 +1,6 @@
 //! Rules of `.dockerignore`, which exclude files from the build context.
 
-use super::pattern::Pattern;
+use wildcards::Pattern;
 
 /// Maximum number of rules in a `.dockerignore`. Each rule is checked for every path.
 const RULES_MAX: usize = 10_000;

@@ -18,18 +18,8 @@ pub(crate) fn open(file: File) -> io::Result<Box<dyn Read>> {
 pub(crate) fn is_tar(file: File) -> bool {
     let mut header = [0u8; BLOCK];
     let read = open(file).and_then(|mut plain| plain.read_exact(&mut header));
-    // The checksum is the sum of all bytes. Its own field counts as spaces.
-    let sum: u32 = header
-        .iter()
-        .enumerate()
-        .map(|(i, b)| {
-            if (148..156).contains(&i) {
-                32
-            } else {
-                u32::from(*b)
-            }
-        })
-        .sum();
-    let header = tar::Header::from_byte_slice(&header);
-    read.is_ok() && header.cksum().is_ok_and(|wanted| wanted == sum) && sum > 256
+    let is_empty = header[..148].iter().chain(&header[156..]).all(|byte| *byte == 0);
+    read.is_ok()
+        && !is_empty
+        && crate::layer::tar_stream::has_valid_checksum(tar::Header::from_byte_slice(&header))
 }

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FileType, OFlags, Stat};
 
+use wildcards::Pattern;
+
 use super::ignore::{IgnoreRules, RuleMatches};
-use super::pattern::{self, Pattern};
 use crate::digest::Sha256;
 use crate::layer::file_tree::{self, FileTree, kind};
 use crate::store::build_contexts::ContextDigests;
@@ -71,7 +72,7 @@ impl SourceQuery<'_> {
             return self.with_parents(&top, &normal(below), source);
         }
         let clean = normal(above);
-        let paths = if pattern::has_wildcards(&clean) {
+        let paths = if wildcards::has_wildcards(&clean) {
             self.matching(Path::new(""), &clean)?
         } else {
             vec![PathBuf::from(unescaped(&clean))]
@@ -175,7 +176,7 @@ impl SourceQuery<'_> {
 
     /// Finds the files for a `COPY --parents`, together with their parent folders below `top`.
     fn with_parents(&self, top: &Path, text: &str, source: &str) -> Result<Vec<FoundSource>, String> {
-        let paths = if pattern::has_wildcards(text) {
+        let paths = if wildcards::has_wildcards(text) {
             self.matching(top, text)?
         } else {
             vec![PathBuf::from(unescaped(text))]

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use super::cache::{StepKey, StepResult, now};
 use super::commit;
 use super::copier::FileCopier;
-use super::copy_spec::{CopySpec, FileOrigin};
 use super::execute::{Build, BuiltStage};
 use super::ignore::IgnoreRules;
 use super::key;
 use super::local_archive;
 use super::owner;
+use super::plan::copy_spec::{CopySpec, FileOrigin};
 use super::plan::{PlannedStage, PlannedStep, StepAction};
 use super::repository::Repository;
 use super::source_files::{self, FoundSource, SourceQuery};
@@ -120,7 +120,9 @@ impl Build<'_> {
         let lower = self.tree(below)?;
         let changed =
             commit::clean(upper, &lower, mounted_at).map_err(text("read the changed files of the step"))?;
-        let layer = changed.then(|| commit::keep(self, upper).map_err(text("store the new layer")));
+        let layer = changed.then(|| {
+            commit::keep(self.store, upper, |layer| self.hold(layer)).map_err(text("store the new layer"))
+        });
         Ok(StepResult {
             layer: layer.transpose()?,
             time: now(),
@@ -220,10 +222,8 @@ impl Build<'_> {
         let folder = self.folder().map_err(text("create a temporary folder"))?;
         let file = open(from, archive).map_err(text(&format!("open the archive {name}")))?;
         let plain = local_archive::open(file).map_err(text(&format!("decompress the archive {name}")))?;
-        unpack::unpack(plain, &folder).map_err(|e| match std::error::Error::source(&e) {
-            Some(cause) => format!("cannot unpack the archive {name}: {e}: {cause}"),
-            None => format!("cannot unpack the archive {name}: {e}"),
-        })?;
+        unpack::unpack(plain, &folder)
+            .map_err(|e| format!("cannot unpack the archive {name}: {}", causes::chain(e)))?;
         let tree = FileTree::folder(&folder).map_err(text("open a temporary folder"))?;
         let query = SourceQuery {
             tree: &tree,

@@ -1,8 +1,9 @@
 //! Splits the text of an instruction into words, and replaces its variables. Quotes and escapes work as in shells and
 //! Docker.
 
+use wildcards::Pattern;
+
 use super::budget::PlanBudget;
-use super::pattern::Pattern;
 
 /// Maximum depth of variables inside variables, such as `${A:-${B:-…}}`.
 const DEPTH_MAX: usize = 50;

@@ -276,13 +276,7 @@ impl<R: Read> TarStream<R> {
             return Ok(None);
         };
         let header = tar::Header::from_byte_slice(&block).clone();
-        // The checksum field itself counts as spaces.
-        let sum: u32 = block
-            .iter()
-            .enumerate()
-            .map(|(at, byte)| u32::from(if (148..156).contains(&at) { b' ' } else { *byte }))
-            .sum();
-        if header.cksum().ok() != Some(sum) {
+        if !has_valid_checksum(&header) {
             return Err(malformed(
                 "a header in the archive has a wrong checksum: the file is not a tar archive, or it is damaged".into(),
             ));
@@ -535,4 +529,11 @@ fn unreadable(source: io::Error) -> UnpackError {
         entry: "the archive".into(),
         source,
     }
+}
+
+/// Whether the checksum of a header is the sum of its bytes. The checksum field itself counts as spaces.
+pub(crate) fn has_valid_checksum(header: &tar::Header) -> bool {
+    let bytes = header.as_bytes().iter().enumerate();
+    let counted = bytes.map(|(at, byte)| u32::from(if (148..156).contains(&at) { b' ' } else { *byte }));
+    header.cksum().ok() == Some(counted.sum())
 }

@@ -440,11 +440,7 @@ impl<'e> Attributes<'e> {
                     "the archive contains the extended attribute {name}, which is not allowed, because it would control overlayfs"
                 )));
             }
-            // Builders without root leave these behind. Only an overlay that is mounted with `userxattr` reads them.
-            if name.starts_with("user.overlay.") {
-                continue;
-            }
-            if name.starts_with("user.") || name == "security.capability" {
+            if super::file_tree::is_kept(name) {
                 xattrs.push((name.as_str(), value.as_slice()));
             }
         }

@@ -169,10 +169,7 @@ impl ImageStore {
             Err(error @ (UnpackError::Digest { .. } | UnpackError::Limit(_))) => Err(error),
             // A damaged layer counts as a wrong layer: another host must not offer it.
             Err(error) => {
-                let text = match std::error::Error::source(&error) {
-                    Some(cause) => format!("{error}: {cause}"),
-                    None => error.to_string(),
-                };
+                let text = causes::chain(error);
                 Err(if text.contains(compress::LIMIT) {
                     UnpackError::Limit(text)
                 } else {

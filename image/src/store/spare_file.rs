@@ -43,7 +43,7 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     spare.write_all(&padded)?;
     spare.sync_all()?;
     rustix::fs::renameat_with(CWD, &spare_path, CWD, path, RenameFlags::EXCHANGE)?;
-    super::keep_names(path)
+    files::sync_parent(path)
 }
 
 fn length(file: &fs::Metadata) -> usize {

@@ -147,10 +147,7 @@ impl Plugin {
             .header("Content-Type", PROTOCOL)
             .header("Accept", PROTOCOL)
             .body(body.to_string());
-        let reason = |e: reqwest::Error| {
-            let causes = std::iter::successors(std::error::Error::source(&e), |e| e.source());
-            failed(causes.last().map_or_else(|| e.to_string(), ToString::to_string))
-        };
+        let reason = |e: reqwest::Error| failed(causes::innermost(e));
         let mut answer = request.send().await.map_err(reason)?;
         let status = answer.status();
         let mut text = Vec::new();

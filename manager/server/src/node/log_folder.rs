@@ -1,6 +1,6 @@
 //! Removes and replaces the folder of the Raft log.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -35,10 +35,7 @@ pub(super) fn finish_replacement(dir: &Path) -> Result<(), ClusterError> {
     let replace = || -> io::Result<()> {
         remove_all(dir)?;
         fs::rename(&new, dir)?;
-        match dir.parent() {
-            Some(parent) => File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
+        files::sync_parent(dir)
     };
     replace().map_err(failed(dir))
 }

@@ -84,12 +84,7 @@ impl From<ClusterError> for Status {
             ClusterError::Open(_)
             | ClusterError::Keys(_)
             | ClusterError::Wipe { .. }
-            | ClusterError::Identity(_) => {
-                let cause = std::error::Error::source(&error)
-                    .map(|s| format!(": {s}"))
-                    .unwrap_or_default();
-                Self::internal(format!("{text}{cause}"))
-            }
+            | ClusterError::Identity(_) => Self::internal(causes::chain(&error)),
         }
     }
 }

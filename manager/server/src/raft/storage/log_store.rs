@@ -324,10 +324,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 /// are durable.
 pub(crate) fn exit_on_fatal() -> OnFatal {
     Box::new(|error| {
-        let mut text = error.to_string();
-        if let Some(source) = std::error::Error::source(error) {
-            text = format!("{text}: {source}");
-        }
+        let text = causes::chain(error);
         tracing::error!("the raft log failed and this manager stops: {text}");
         // The logger may be asynchronous, and an operator must see this line in any case.
         eprintln!("rswarm: the raft log failed and this manager stops: {text}");

@@ -1,8 +1,7 @@
 //! Writes small files in such a way that after a crash, either the old or the new file exists.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io;
 use std::path::Path;
 
 use super::error::{LogError, io_error};
@@ -14,32 +13,11 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<(), LogError> {
         .map_err(io_error("sync the folder", dir))
 }
 
-/// Creates an empty file that only its owner can read. An existing file is emptied.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
-}
-
 /// Replaces a file. After a crash, either the old or the new file exists.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), LogError> {
     let temporary = path.with_extension("tmp");
-    let write = || -> io::Result<()> {
-        let mut file = create_private(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, path)
-    };
-    write().map_err(|e| {
-        // On a full disk the incomplete file would only take space.
-        let _ = std::fs::remove_file(&temporary);
-        io_error("write", path)(e)
-    })?;
-    path.parent().map_or(Ok(()), sync_dir)
+    files::replace(path, temporary, files::PRIVATE, bytes, files::AfterPowerCut::New)
+        .map_err(io_error("write", path))
 }
 
 /// Removes a file if it exists.

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::{LogError, io_error};
 use super::key_ring::KeyRing;
-use super::replace::{create_private, remove_leftover, sync_dir};
+use super::replace::{remove_leftover, sync_dir};
 use crate::raft::crypto::seal::{Cipher, NONCE_BYTES, SALT_BYTES, TAG_BYTES};
 use crate::random::random_bytes;
 
@@ -410,19 +410,15 @@ impl ActiveSegment {
         let at = (HEADER_BYTES + frame.len()) as u64;
         let size = SEGMENT_BYTES.max(at + frame_len(room + SEAL_BYTES) as u64);
         let fill = || -> io::Result<File> {
-            let file = create_private(&temporary)?;
+            let (mut temporary, file) = files::TemporaryFile::create(temporary, files::PRIVATE)?;
             rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, size)?;
             file.write_all_at(&header.encode(), 0)?;
             file.write_all_at(&frame, HEADER_BYTES as u64)?;
             file.sync_all()?;
-            std::fs::rename(&temporary, &path)?;
+            temporary.rename(&path)?;
             Ok(file)
         };
-        let file = fill().map_err(|e| {
-            // On a full disk the incomplete file would only take space.
-            let _ = std::fs::remove_file(&temporary);
-            io_error("create a segment", &path)(e)
-        })?;
+        let file = fill().map_err(io_error("create a segment", &path))?;
         sync_dir(dir)?;
         Ok(Self {
             file,

@@ -10,9 +10,11 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use files::TemporaryFile;
+
 use super::error::{LogError, io_error};
 use super::key_ring::KeyRing;
-use super::replace::{create_private, remove_leftover, sync_dir};
+use super::replace::{remove_leftover, sync_dir};
 use crate::raft::crypto::seal::{Cipher, NONCE_BYTES, SALT_BYTES, TAG_BYTES};
 use crate::raft::types::SnapshotOf;
 use crate::random::random_bytes;
@@ -139,16 +141,6 @@ fn nonce(piece: u64, last: bool) -> [u8; NONCE_BYTES] {
     nonce
 }
 
-/// Temporary file that is removed when this value is dropped.
-struct TemporaryFile(PathBuf);
-
-impl Drop for TemporaryFile {
-    fn drop(&mut self) {
-        // If this fails, the next start removes the file.
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
 /// A complete snapshot on the disk, open for reading. If the snapshot was never installed, its file is removed when
 /// this value is dropped.
 pub(crate) struct SnapshotFile {
@@ -267,13 +259,13 @@ impl SnapshotFile {
             }
             return copy.finish()?.install(dir, keys);
         }
-        let Some(temporary) = &self.temporary else {
+        let Some(temporary) = &mut self.temporary else {
             return Ok(()); // This snapshot is installed already.
         };
         let path = path_in(dir);
         crash::point("snap.before_rename");
-        std::fs::rename(&temporary.0, &path)?;
-        std::mem::forget(self.temporary.take());
+        temporary.rename(&path)?;
+        self.temporary = None;
         self.path = path;
         crash::point("snap.before_dirsync");
         sync_dir(dir).map_err(io::Error::other)
@@ -319,7 +311,7 @@ impl std::fmt::Debug for SnapshotWriter {
         write!(
             out,
             "snapshot {}, piece {}",
-            self.temporary.0.display(),
+            self.temporary.path().display(),
             self.piece
         )
     }
@@ -339,8 +331,7 @@ impl SnapshotWriter {
             salt: random_bytes(),
         };
         let cipher = header.cipher(&path, keys).map_err(io::Error::other)?;
-        let mut file = create_private(&path)?;
-        let temporary = TemporaryFile(path);
+        let (temporary, mut file) = TemporaryFile::create(path, files::PRIVATE)?;
         let header = header.encode();
         file.write_all(&header)?;
         Ok(Self {
@@ -385,7 +376,7 @@ impl SnapshotWriter {
         self.seal(true)?;
         self.file.sync_all()?;
         Ok(SnapshotFile {
-            path: self.temporary.0.clone(),
+            path: self.temporary.path().to_owned(),
             len: self.file.metadata()?.len(),
             temporary: Some(self.temporary),
             file: self.file,

@@ -1,14 +1,17 @@
-//! Patterns with wildcards: for paths (`.dockerignore`, sources of `COPY`) and for variables (`${NAME#pattern}`).
+//! Patterns with wildcards: for paths (`.dockerignore`, sources of `COPY`), for names in filters, and for variables (`${NAME#pattern}`).
 //!
 //! Matching takes time proportional to the length of the pattern times the length of the text, so no pattern can
-//! block a build.
+//! block a build or a list.
 //!
 //! The crate `globset` differs from Docker: its `**` crosses folders only as a whole part of a path, `{a,b}` means
 //! alternatives, and `\` is no escape in brackets. It also cannot tell whether a path below a folder may match, or
 //! how long a match is.
+#![forbid(unsafe_code)]
 
 /// Memory that a compiled pattern needs for each character, in bytes.
-pub(crate) const BYTES_PER_CHAR: usize = size_of::<Part>();
+pub const BYTES_PER_CHAR: usize = size_of::<Part>();
+
+type Characters<'a> = std::iter::Peekable<std::str::Chars<'a>>;
 
 /// A part of a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,19 +29,21 @@ enum Part {
     Class {
         not: bool,
         ranges: Vec<(char, char)>,
+        /// Whether a slash may match.
+        slash: bool,
     },
 }
 
 /// A compiled pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pattern {
+pub struct Pattern {
     parts: Vec<Part>,
     /// Whether a slash is an ordinary character.
     plain: bool,
 }
 
 /// Whether a text has wildcards of a path pattern.
-pub(crate) fn has_wildcards(text: &str) -> bool {
+pub fn has_wildcards(text: &str) -> bool {
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match c {
@@ -53,12 +58,25 @@ pub(crate) fn has_wildcards(text: &str) -> bool {
 impl Pattern {
     /// Compiles a pattern for paths: `*` and `?` match within a name, `**` also matches slashes, and `[a-z]`
     /// matches one character of the range.
-    pub(crate) fn path(text: &str) -> Result<Self, String> {
+    ///
+    /// # Errors
+    /// A sentence that names the invalid pattern.
+    pub fn path(text: &str) -> Result<Self, String> {
+        Self::compile(text, false)
+    }
+
+    /// Compiles a pattern with the rules of Go's `path.Match`: `**` is the same as `*`, a class may match a slash, and `-` and `]` in a
+    /// class need a backslash. `None` if the pattern is invalid.
+    pub fn name(text: &str) -> Option<Self> {
+        Self::compile(text, true).ok()
+    }
+
+    fn compile(text: &str, is_name: bool) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut chars = text.chars().peekable();
         while let Some(c) = chars.next() {
             match c {
-                '*' if chars.peek() == Some(&'*') => {
+                '*' if !is_name && chars.peek() == Some(&'*') => {
                     chars.next();
                     chars.next_if_eq(&'/');
                     if chars.peek().is_none() {
@@ -69,7 +87,9 @@ impl Pattern {
                 }
                 '*' => parts.push(Part::AnyNumber),
                 '?' => parts.push(Part::AnyOne),
-                '[' => parts.push(class(&mut chars).ok_or_else(|| format!("{text}: a \"[\" is not closed"))?),
+                '[' => parts.push(
+                    class(&mut chars, is_name).ok_or_else(|| format!("{text}: a \"[\" is not closed"))?,
+                ),
                 '\\' => parts.push(Part::One(
                     chars
                         .next()
@@ -83,7 +103,7 @@ impl Pattern {
 
     /// Compiles a pattern for the value of a variable. It supports only `*` and `?`, and a slash is an ordinary
     /// character.
-    pub(crate) fn value(text: &str) -> Self {
+    pub fn value(text: &str) -> Self {
         let mut parts = Vec::new();
         let mut chars = text.chars();
         while let Some(c) = chars.next() {
@@ -98,20 +118,20 @@ impl Pattern {
     }
 
     /// Whether the whole text matches.
-    pub(crate) fn matches(&self, text: &str) -> bool {
+    pub fn matches(&self, text: &str) -> bool {
         let end = self.run(text.chars(), |_, _| {});
         end.last() == Some(&true)
     }
 
     /// Whether a path below this folder may match.
-    pub(crate) fn may_match_below(&self, folder: &str) -> bool {
+    pub fn may_match_below(&self, folder: &str) -> bool {
         let end = self.run(folder.chars().chain(['/']), |_, _| {});
         end.contains(&true)
     }
 
     /// Returns the possible lengths of a match at the start of the text, the smallest first, and the number of characters that were
     /// read to find them.
-    pub(crate) fn prefixes(&self, text: &[char]) -> (Vec<usize>, usize) {
+    pub fn prefixes(&self, text: &[char]) -> (Vec<usize>, usize) {
         let (mut found, mut read) = (Vec::new(), 0);
         self.run(text.iter().copied(), |count, done| {
             read = count;
@@ -144,9 +164,9 @@ impl Pattern {
                         next[i] = true;
                         next[i + 1] |= c == '/';
                     }
-                    Part::Class { not, ranges } => {
+                    Part::Class { not, ranges, slash } => {
                         let inside = ranges.iter().any(|(from, to)| (*from..=*to).contains(&c));
-                        next[i + 1] |= within && inside != *not;
+                        next[i + 1] |= (within || *slash) && inside != *not;
                     }
                 }
             }
@@ -174,26 +194,25 @@ impl Pattern {
     }
 }
 
-/// Parses the rest of `[a-z]` or `[^a-z]`. Returns nothing if the bracket is not closed.
-fn class(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Option<Part> {
+/// Parses the rest of `[a-z]` or `[^a-z]`. Returns nothing if the class is invalid.
+fn class(chars: &mut Characters<'_>, is_name: bool) -> Option<Part> {
+    let literal = |chars: &mut Characters<'_>| match chars.next()? {
+        '\\' => chars.next(),
+        '-' | ']' if is_name => None,
+        c => Some(c),
+    };
     let not = chars.next_if_eq(&'^').is_some();
     let mut ranges = Vec::new();
-    loop {
-        let from = match chars.next()? {
-            ']' if !ranges.is_empty() => return Some(Part::Class { not, ranges }),
-            '\\' => chars.next()?,
-            c => c,
-        };
-        let to = if chars.next_if_eq(&'-').is_some() {
-            match chars.next()? {
-                '\\' => chars.next()?,
-                c => c,
-            }
-        } else {
-            from
-        };
+    while ranges.is_empty() || chars.next_if_eq(&']').is_none() {
+        let from = literal(chars)?;
+        let to = chars.next_if_eq(&'-').map_or(Some(from), |_| literal(chars))?;
         ranges.push((from, to));
     }
+    Some(Part::Class {
+        not,
+        ranges,
+        slash: is_name,
+    })
 }
 
 #[cfg(test)]
@@ -253,5 +272,43 @@ mod tests {
             let compiled = Pattern::path(pattern).expect(pattern);
             assert_eq!(compiled.may_match_below(folder), want, "{pattern} {folder}");
         }
+    }
+
+    fn matches(pattern: &str, text: &str) -> bool {
+        Pattern::name(pattern).is_some_and(|pattern| pattern.matches(text))
+    }
+
+    #[test]
+    fn patterns_match_as_in_go() {
+        for (pattern, text, wanted) in [
+            ("busybox", "busybox", true),
+            ("busy*", "busybox", true),
+            ("*box", "busybox", true),
+            ("*", "", true),
+            ("*", "shop/web", false),
+            ("*/*", "shop/web", true),
+            ("shop/*:v?", "shop/web:v2", true),
+            ("shop/*:v?", "shop/web:v22", false),
+            ("we[a-b]", "web", true),
+            ("we[^a-b]", "web", false),
+            ("we[^a-b]", "wec", true),
+            ("we[\\]b]", "we]", true),
+            ("w\\*", "w*", true),
+            ("w\\*", "web", false),
+            ("*x*y*", "axbyc", true),
+            ("", "web", false),
+            ("we[", "web", false),
+            ("**", "shop/web", false),
+            ("a[^b]c", "a/c", true),
+            ("we[]b]", "web", false),
+            ("we\\", "we\\", false),
+        ] {
+            assert_eq!(matches(pattern, text), wanted, "{pattern} {text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_with_many_stars_ends_soon() {
+        assert!(!matches(&"a*".repeat(200), &format!("{}b/", "a".repeat(2_000))));
     }
 }
