@@ -1808,6 +1808,22 @@ class Services(Case):
         self.assertEqual((config["Hostname"], "SLOT=1" in config["Env"]), (service.name, True))
         self.assertEqual(self.docker.containers.list(filters={"volume": volume.name}), [container])
 
+    def test_the_container_of_a_task_has_health_and_events_like_any_other(self):
+        begin = int(time.time())
+        service = self.service(healthcheck=types.Healthcheck(test=["CMD", "true"], interval=50_000_000))
+        [task] = self.running(service, 1)
+        container = self.docker.containers.get(task["Status"]["ContainerStatus"]["ContainerID"])
+        health = container.attrs["State"]["Health"]
+        self.assertEqual((health["Status"], health["Log"][0]["ExitCode"]), ("healthy", 0))
+        self.refused(409, "container is running", container.remove)
+        events = self.docker.events(since=begin, filters={"container": container.id, "type": "container"}, decode=True)
+        container.kill()
+        found = [next(events) for _ in range(4)]
+        events.close()
+        self.assertEqual([e["Action"] for e in found], ["create", "start", "health_status: healthy", "die"])
+        died = found[3]["Actor"]["Attributes"]
+        self.assertEqual((died["exitCode"], died["execDuration"].isdigit()), ("137", True))
+
     def test_an_object_has_all_labels_of_a_filter(self):
         one, two = self.name(), self.name()
         both = self.service(labels={one: "", two: ""})

@@ -26,7 +26,7 @@ use crate::build_containers;
 use crate::container_labels::is_host_container;
 use crate::containers::{HostContainers, HostNetworks};
 use crate::events::EventLog;
-use crate::host_api::HostService;
+use crate::host_api::{ControlService, HostService};
 use crate::images::Images;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
@@ -35,8 +35,8 @@ use crate::network::HostNetwork;
 use crate::peers::Peers;
 use crate::session::{self, SessionContext, UsageMeter};
 use crate::tasks::{
-    AssignmentCache, Attachments, GRACE_MAX, HostSettings, Resolvers, StartLimits, StatusQueue, TaskContext,
-    stop_containers,
+    AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
+    StatusQueue, TaskContext, stop_containers,
 };
 use crate::volumes::{VolumeDrivers, Volumes};
 
@@ -131,9 +131,10 @@ struct Parts {
     runtime: Runtime,
     images: Arc<Images>,
     network: Arc<HostNetwork>,
-    volumes: Arc<Volumes>,
     tasks: Arc<TaskContext>,
     containers: Arc<HostContainers>,
+    /// The socket and the port share this service, so that its limits count once.
+    host_api: HostService,
     session: SessionContext,
 }
 
@@ -184,7 +185,7 @@ impl Agent {
             volumes: volumes.clone(),
             contact: contact.clone(),
             statuses: statuses.clone(),
-            health: Mutex::default(),
+            health: HealthReports::default(),
             attachments: Attachments::default(),
             events: events.clone(),
             logs: LogDelivery::new(
@@ -231,34 +232,33 @@ impl Agent {
             events,
         )
         .await;
-        Ok(Self {
-            parts: Arc::new(Parts {
-                runtime,
-                images,
-                network,
-                volumes,
-                tasks,
-                containers,
-                session,
-            }),
-        })
-    }
-
-    /// Adds the gRPC service for the operators of this host to others.
-    pub fn add_socket_services(&self, to: Routes) -> Routes {
-        let Parts {
-            runtime,
-            images,
-            volumes,
-            containers,
-            ..
-        } = &*self.parts;
-        let service = HostService::new(
+        let host_api = HostService::new(
             runtime.clone(),
             images.clone(),
             volumes.clone(),
             containers.clone(),
         );
+        Ok(Self {
+            parts: Arc::new(Parts {
+                runtime,
+                images,
+                network,
+                tasks,
+                containers,
+                host_api,
+                session,
+            }),
+        })
+    }
+
+    /// Lets prunes reach the networks of the cluster. Only the first call has an effect.
+    pub fn set_control(&self, control: ControlService) {
+        self.parts.host_api.control.get_or_init(|| control);
+    }
+
+    /// Adds the gRPC service for the operators of this host to others.
+    pub fn add_socket_services(&self, to: Routes) -> Routes {
+        let service = self.parts.host_api.clone();
         to.add_service(HostServer::new(service).max_decoding_message_size(HOST_REQUEST_MAX))
     }
 
@@ -330,10 +330,7 @@ impl Agent {
 
     /// Stops all containers of this host, because the host shuts down. Call this after [`Agent::run`] has returned.
     pub async fn stop_containers(&self) {
-        tokio::join!(
-            stop_containers(&self.parts.tasks),
-            self.parts.containers.stop_all()
-        );
+        stop_containers(&self.parts.tasks, self.parts.containers.running()).await;
     }
 
     /// Lets containers resolve names until the next daemon runs. Call this after [`Agent::run`] has returned.

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use model::object::Task;
+use agent_core::host_network::HostAddress;
+use agent_core::single::Event as ProgramEvent;
+use model::object::{Network, Task};
 use parking_lot::Mutex;
 use proto::host::Event;
 use tokio::sync::watch;
@@ -50,6 +52,36 @@ pub(crate) struct EventReader {
     past: VecDeque<Arc<Event>>,
 }
 
+/// A container about which there are events.
+pub(crate) trait EventSubject: Sync {
+    /// The ID for clients, and the name, image and labels as Docker reports them.
+    fn id_and_attributes(&self) -> (String, BTreeMap<String, String>);
+}
+
+impl<T: EventSubject + Send> EventSubject for Arc<T> {
+    fn id_and_attributes(&self) -> (String, BTreeMap<String, String>) {
+        T::id_and_attributes(self)
+    }
+}
+
+impl EventSubject for Task {
+    fn id_and_attributes(&self) -> (String, BTreeMap<String, String>) {
+        let node = self.node.map(|node| node.to_string());
+        let own = [
+            (TASK_LABEL, self.id.to_string()),
+            (NAME_LABEL, self.container_name()),
+            (SERVICE_LABEL, self.service_name.clone()),
+            (SERVICE_ID_LABEL, self.service.to_string()),
+            (NODE_LABEL, node.unwrap_or_default()),
+            ("image", self.spec.container.image.clone()),
+            ("name", self.container_name()),
+        ];
+        let mut attributes = self.spec.container.labels.clone();
+        attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
+        (self.id.container_id(), attributes)
+    }
+}
+
 impl EventLog {
     /// Continues the events in the file `path`.
     pub(crate) fn open(path: PathBuf) -> Arc<Self> {
@@ -73,33 +105,49 @@ impl EventLog {
         self.add_event(kind, action, id, attributes, false);
     }
 
-    /// Adds an event about the container of a task, with its name, image and labels as Docker reports them.
-    pub(crate) fn task<'a>(
-        &self,
-        task: &Task,
-        action: &str,
-        more: impl IntoIterator<Item = (&'a str, String)>,
-    ) {
-        let spec = &task.spec.container;
-        let mut attributes = spec.labels.clone();
-        for (key, value) in [
-            (TASK_LABEL, task.id.to_string()),
-            (NAME_LABEL, task.container_name()),
-            (SERVICE_LABEL, task.service_name.clone()),
-            (SERVICE_ID_LABEL, task.service.to_string()),
-            (
-                NODE_LABEL,
-                task.node.map(|node| node.to_string()).unwrap_or_default(),
+    /// Adds an event about a container. `more` has the attributes of this event alone.
+    pub(crate) fn container(&self, subject: &dyn EventSubject, action: &str, more: &[(&str, String)]) {
+        let (id, mut attributes) = subject.id_and_attributes();
+        attributes.extend(more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
+        self.add("container", action, &id, attributes);
+    }
+
+    /// Adds an event about the program of a container.
+    pub(crate) fn program(&self, subject: &dyn EventSubject, event: ProgramEvent) {
+        let (action, more) = match event {
+            ProgramEvent::Start => ("start", vec![]),
+            ProgramEvent::Kill { signal } => ("kill", vec![("signal", signal.to_string())]),
+            ProgramEvent::Die { code, seconds } => (
+                "die",
+                vec![
+                    ("exitCode", code.to_string()),
+                    ("execDuration", seconds.to_string()),
+                ],
             ),
-            ("image", spec.image.clone()),
-            ("name", task.container_name()),
-        ]
-        .into_iter()
-        .chain(more)
-        {
-            attributes.insert(key.to_owned(), value);
+            ProgramEvent::Oom => ("oom", vec![]),
+            ProgramEvent::Stop => ("stop", vec![]),
+            ProgramEvent::Restart => ("restart", vec![]),
+            ProgramEvent::Pause => ("pause", vec![]),
+            ProgramEvent::Unpause => ("unpause", vec![]),
+        };
+        self.container(subject, action, &more);
+    }
+
+    /// Adds an event about a network of this host, or about a container in it.
+    pub(crate) fn network(&self, network: &Network, action: &str, member: Option<&str>) {
+        let mut attributes = BTreeMap::from([
+            ("name".to_owned(), network.spec.name.clone()),
+            ("type".to_owned(), network.spec.driver.clone()),
+        ]);
+        attributes.extend(member.map(|id| ("container".to_owned(), id.to_owned())));
+        self.add("network", action, &network.id.to_string(), attributes);
+    }
+
+    /// Adds an event for each network in which a container begins or ends.
+    pub(crate) fn memberships(&self, container: &str, action: &str, addresses: &[HostAddress]) {
+        for of_network in addresses.chunk_by(|a, b| a.network.id == b.network.id) {
+            self.network(&of_network[0].network, action, Some(container));
         }
-        self.add("container", action, &task.id.container_id(), attributes);
     }
 
     /// Adds an event about an image. `id` is what Docker reports: the ID of the image, or its name in a pull or push.

@@ -10,23 +10,23 @@ mod exec;
 mod exec_registry;
 mod find;
 mod images;
+mod lifecycle;
+mod lists;
 mod logs;
 mod networks;
+mod prune;
 mod registry;
-mod single;
 mod ssh_agents;
 mod stats;
-mod task_containers;
 mod volumes;
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use image::StoreError;
 use proto::host as w;
 use proto::host::host_server::Host;
-use runtime::{ContainerInfo, ContainerState, Runtime};
+use runtime::Runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,12 +34,14 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::blocking::blocking;
 use crate::chunk_streams::ChunkReader;
-use crate::container_labels::is_host_container;
 use crate::containers::HostContainers;
 use crate::error_chain::chain;
 use crate::images::Images;
 use crate::volumes::Volumes;
 use exec_registry::ExecRegistry;
+use find::Named;
+use lists::filtered;
+pub use prune::ControlService;
 use ssh_agents::WaitingConnections;
 
 /// Maximum number of messages that wait for a slow client.
@@ -68,6 +70,8 @@ pub struct HostService {
     builds: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     ssh_connections: Arc<WaitingConnections>,
+    /// The way to the networks of the cluster, for a prune.
+    pub(crate) control: Arc<OnceLock<ControlService>>,
 }
 
 impl HostService {
@@ -88,6 +92,7 @@ impl HostService {
             builds: Arc::new(Semaphore::new(BUILDS_MAX)),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
             ssh_connections: Arc::default(),
+            control: Arc::default(),
         }
     }
 }
@@ -116,10 +121,6 @@ fn store_status(error: &StoreError) -> Status {
         }
         StoreError::Io { .. } => Status::internal(text),
     }
-}
-
-fn broken(text: String) -> Status {
-    Status::internal(text)
 }
 
 /// Runs a blocking job that changes images, and sends its progress to the client. The client gets the result only after
@@ -186,7 +187,7 @@ impl Host for HostService {
         &self,
         request: Request<w::ContainerConfig>,
     ) -> Result<Response<w::CreateContainerReply>, Status> {
-        single::create(self, request.into_inner())
+        lifecycle::create(self, request.into_inner())
             .await
             .map(Response::new)
     }
@@ -195,7 +196,7 @@ impl Host for HostService {
         &self,
         request: Request<w::ChangeContainerRequest>,
     ) -> Result<Response<w::ChangeContainerReply>, Status> {
-        single::change(self, request.into_inner())
+        lifecycle::change(self, request.into_inner())
             .await
             .map(Response::new)
     }
@@ -204,7 +205,7 @@ impl Host for HostService {
         &self,
         request: Request<w::RemoveContainerRequest>,
     ) -> Result<Response<w::RemoveContainerReply>, Status> {
-        single::remove(self, request.into_inner()).await?;
+        lifecycle::remove(self, request.into_inner()).await?;
         Ok(Response::new(w::RemoveContainerReply {}))
     }
 
@@ -212,14 +213,14 @@ impl Host for HostService {
         &self,
         request: Request<w::ContainerRequest>,
     ) -> Result<Response<w::ContainerDetails>, Status> {
-        single::inspect(self, &request.into_inner().container).map(Response::new)
+        lifecycle::inspect(self, &request.into_inner().container).map(Response::new)
     }
 
     async fn wait_container(
         &self,
         request: Request<w::WaitContainerRequest>,
     ) -> Result<Response<Self::WaitContainerStream>, Status> {
-        single::wait(self, request.into_inner())
+        lifecycle::wait(self, request.into_inner())
     }
 
     async fn create_exec(&self, request: Request<w::ExecStart>) -> Result<Response<w::ExecRequest>, Status> {
@@ -268,9 +269,9 @@ impl Host for HostService {
 
     async fn list_host_networks(
         &self,
-        _: Request<w::ListHostNetworksRequest>,
+        request: Request<w::ListHostNetworksRequest>,
     ) -> Result<Response<w::ListHostNetworksReply>, Status> {
-        Ok(Response::new(networks::list(self)))
+        networks::list(self, &request.get_ref().filters).map(filtered)
     }
 
     async fn remove_host_network(
@@ -301,7 +302,12 @@ impl Host for HostService {
         &self,
         request: Request<w::EventsRequest>,
     ) -> Result<Response<Self::EventsStream>, Status> {
-        Ok(events::stream(&self.containers.events, request.into_inner()))
+        let wanted = select::events::selection(&request.get_ref().filters)?;
+        Ok(filtered(events::stream(
+            &self.containers.events,
+            request.into_inner(),
+            wanted,
+        )))
     }
 
     async fn load_image(
@@ -357,14 +363,12 @@ impl Host for HostService {
         &self,
         request: Request<w::PruneBuildsRequest>,
     ) -> Result<Response<w::PruneBuildsReply>, Status> {
-        let images = self.images.store.clone();
-        let freed = blocking(move || match request.into_inner().unused_ms {
-            0 => images.prune_builds(),
-            unused => Ok(images.prune_old_builds(Duration::from_millis(unused))),
-        });
-        let freed = freed.await.map_err(broken)?;
-        let freed_bytes = freed.map_err(|e| store_status(&e))?;
+        let freed_bytes = prune::builds(self, request.into_inner()).await?;
         Ok(Response::new(w::PruneBuildsReply { freed_bytes }))
+    }
+
+    async fn prune(&self, request: Request<w::PruneRequest>) -> Result<Response<w::PruneReply>, Status> {
+        prune::prune(self, request).await.map(Response::new)
     }
 
     async fn pull_image(
@@ -403,16 +407,19 @@ impl Host for HostService {
         &self,
         request: Request<w::SearchImagesRequest>,
     ) -> Result<Response<w::SearchImagesReply>, Status> {
-        registry::search(&self.images.registries, request.into_inner())
-            .await
-            .map(Response::new)
+        let wanted = select::images::search_selection(&request.get_ref().filters)?;
+        let mut reply = registry::search(&self.images.registries, request.into_inner()).await?;
+        reply.images.retain(|image| wanted.matches(image));
+        Ok(filtered(reply))
     }
 
     async fn list_images(
         &self,
-        _: Request<w::ListImagesRequest>,
+        request: Request<w::ListImagesRequest>,
     ) -> Result<Response<w::ListImagesReply>, Status> {
-        images::list(self).await.map(Response::new)
+        let mut reply = images::list(self).await?;
+        select::images::keep(&mut reply.images, &request.get_ref().filters)?;
+        Ok(filtered(reply))
     }
 
     async fn image_history(
@@ -441,8 +448,7 @@ impl Host for HostService {
     ) -> Result<Response<w::InspectImageReply>, Status> {
         let (images, reference) = (self.images.store.clone(), request.into_inner().reference);
         let value = blocking(move || images.inspect(&reference))
-            .await
-            .map_err(broken)?
+            .await?
             .map_err(|e| store_status(&e))?;
         Ok(Response::new(w::InspectImageReply {
             json: value.to_string(),
@@ -459,7 +465,7 @@ impl Host for HostService {
             images.tag(&r.source, &r.target)?;
             images.resolve(&r.target)
         });
-        let image = tagged.await.map_err(broken)?.map_err(|e| store_status(&e))?;
+        let image = tagged.await?.map_err(|e| store_status(&e))?;
         self.containers.events.image("tag", &image.id, &target);
         self.images.wait_until_reported().await;
         Ok(Response::new(w::TagImageReply {}))
@@ -492,8 +498,7 @@ impl Host for HostService {
             }
             Ok::<_, StoreError>(all)
         })
-        .await
-        .map_err(broken)?
+        .await?
         .map_err(|e| store_status(&e))?;
         self.images.wait_until_reported().await;
         let (untagged, deleted) = images::reported(self, removed);
@@ -510,7 +515,10 @@ impl Host for HostService {
         &self,
         request: Request<w::ListVolumesRequest>,
     ) -> Result<Response<w::ListVolumesReply>, Status> {
-        volumes::list(self, request.into_inner()).await.map(Response::new)
+        let w::ListVolumesRequest { names, filters } = request.into_inner();
+        let mut reply = volumes::list(self, names).await?;
+        select::volumes::keep(&mut reply.volumes, &filters)?;
+        Ok(filtered(reply))
     }
 
     async fn remove_volumes(
@@ -526,28 +534,16 @@ impl Host for HostService {
         &self,
         request: Request<w::ListContainersRequest>,
     ) -> Result<Response<w::ListContainersReply>, Status> {
-        let all = request.into_inner().all;
-        let wanted = |c: &ContainerInfo| {
-            !is_host_container(&c.id) && (all || matches!(c.state, ContainerState::Running { .. }))
-        };
-        let of_tasks = self.runtime.list().into_iter().filter(wanted);
-        let mut containers: Vec<_> = of_tasks
-            .map(|info| task_containers::describe(self, info))
-            .collect();
-        let others = self.containers.list().into_iter();
-        let others = others.filter(|entry| all || entry.record().phase.is_listed());
-        containers.extend(others.map(|entry| self.containers.summary(&entry)));
-        Ok(Response::new(w::ListContainersReply { containers }))
+        lists::containers(self, request.get_ref()).map(filtered)
     }
 
     async fn find_container(
         &self,
         request: Request<w::ContainerRequest>,
     ) -> Result<Response<w::Container>, Status> {
-        let reference = request.into_inner().container;
-        let container = match self.containers.find(&reference) {
-            Ok(entry) => self.containers.summary(&entry),
-            Err(_) => task_containers::describe(self, self.find(&reference)?),
+        let container = match self.named(&request.into_inner().container)? {
+            Named::Single(entry) => self.containers.summary(&entry),
+            Named::OfTask(info) => self.containers.summary_of_task(info),
         };
         Ok(Response::new(container))
     }

@@ -5,14 +5,17 @@ mod attachments;
 pub(crate) mod container_config;
 mod container_files;
 mod context;
+mod described;
 mod devices;
 mod disconnect_guard;
+mod health;
 mod host_facts;
 mod host_resolver_copies;
 mod host_shutdown;
 pub(crate) mod probes;
 mod resolvers;
 mod status_queue;
+mod stop;
 mod volumes;
 mod worker;
 
@@ -29,17 +32,19 @@ use tokio::sync::watch;
 
 use crate::build_containers;
 use crate::container_labels::is_host_container;
-use worker::{TaskOrder, Worker};
+use worker::{TaskOrder, Worker, attachment};
 
 pub(crate) use assignment_cache::AssignmentCache;
 use attachments::is_attachment;
 pub(crate) use attachments::{Attachments, container_of};
 pub(crate) use context::{HostSettings, StartLimits, TaskContext};
+pub(crate) use described::{Described, Identity};
 pub use devices::check_devices;
-pub(crate) use host_facts::HostFacts;
+pub(crate) use health::HealthReports;
 pub(crate) use host_shutdown::{GRACE_MAX, stop_containers};
 pub(crate) use resolvers::{Resolvers, file as resolver_file};
 pub(crate) use status_queue::StatusQueue;
+pub(crate) use stop::StopOptions;
 
 /// The workers of all tasks of this host.
 pub(crate) struct Tasks {
@@ -198,11 +203,11 @@ impl Tasks {
 
     fn begin(&mut self, id: TaskId, order: TaskOrder, serving: bool) {
         let (sender, receiver) = watch::channel(order);
-        let attachment = receiver.borrow().task.as_ref().is_some_and(|t| is_attachment(t));
-        if attachment {
+        let has_no_container = receiver.borrow().task.as_ref().is_some_and(|t| is_attachment(t));
+        if has_no_container {
             self.context
                 .workers
-                .spawn(attachments::run(self.context.clone(), id, receiver));
+                .spawn(attachment::run(self.context.clone(), id, receiver));
         } else {
             let worker = Worker::new(self.context.clone(), id, receiver, serving);
             self.context.workers.spawn(worker.run());

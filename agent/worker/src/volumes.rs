@@ -47,6 +47,20 @@ pub(crate) struct VolumeRecord {
     pub(crate) mounts: bool,
 }
 
+/// Why a volume cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VolumeError {
+    /// The plugin is not installed, does not answer, or is not a volume driver.
+    #[error("{0}")]
+    NoDriver(String),
+    /// The plugin refuses the volume, for example because of its options.
+    #[error("{0}")]
+    Refused(String),
+    /// The disk of this host failed, or the stored description is damaged.
+    #[error(transparent)]
+    Disk(#[from] io::Error),
+}
+
 /// How a task uses a volume.
 #[derive(Debug, Clone)]
 pub(crate) struct VolumeUse {
@@ -165,10 +179,7 @@ impl Volumes {
     }
 
     /// Creates a volume, unless it exists already.
-    ///
-    /// # Errors
-    /// The volume cannot be written, its plugin fails, or its description is damaged.
-    pub(crate) fn ensure(&self, record: &VolumeRecord) -> io::Result<()> {
+    pub(crate) fn ensure(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
         let exists = || match self.read(&record.name) {
             Ok(found) => Ok(found.is_some()),
             Err(damage) => Err(io::Error::other(advice(&damage))),
@@ -181,10 +192,10 @@ impl Volumes {
             if exists()? {
                 return Ok(());
             }
-            let record = &self.drivers.provide(record).map_err(io::Error::other)?;
+            let record = &self.drivers.provide(record)?;
             records::create_folder(&self.path(&record.name))?;
             fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))?;
-            self.remember(record)
+            Ok(self.remember(record)?)
         })
     }
 

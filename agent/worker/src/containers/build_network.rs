@@ -8,8 +8,8 @@ use agent_core::host_network::HostContainer;
 use model::TaskId;
 use model::spec::DnsConfig;
 
-use super::launch::to_network;
 use super::networks::DEFAULT_NETWORK;
+use super::place::to_network;
 use super::{ContainerError, HostContainers};
 use crate::error_chain::chain;
 use crate::tasks::resolver_file;

@@ -1,85 +1,48 @@
-//! Changes of an existing container: its limits, its restart policy and its networks.
+//! Changes of an existing container: its name, its limits, its restart policy and its networks.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use agent_core::health::Health;
 use agent_core::host_network::HostAddress;
 use agent_core::single::{Input, Phase};
-use model::object::{Network, Task};
-use model::spec::{ContainerSpec, PortSpec};
-use model::{NetworkId, TaskId};
+use model::spec::PortSpec;
 use proto::host as w;
-use runtime::Resources;
 
-use super::create::{check_memory, policy};
-use super::launch::{self, Place};
-use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK, StopOptions, Turn};
+use super::create::{check_is_free, check_memory, check_name, policy};
+use super::launch;
+use super::place::{self, Place};
+use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK, Turn};
 use crate::blocking::blocking;
-use crate::tasks::probes::HealthReport;
+use crate::tasks::StopOptions;
+use crate::tasks::container_config;
 
 impl HostContainers {
-    /// The stop signal and the grace period of a container.
-    pub(crate) fn stop_options(&self, entry: &Entry) -> (i32, Duration) {
-        launch::stop_options(self, entry, StopOptions::default())
-    }
-
-    /// The spec of a container, also of one that belongs to a task.
-    pub(crate) fn spec(&self, container: &str) -> ContainerSpec {
-        let own = self.get(container).and_then(|entry| entry.as_task(&[]).ok());
-        let task = own.or_else(|| self.task(container));
-        task.map(|task| task.spec.container.clone()).unwrap_or_default()
-    }
-
-    /// The task that belongs to a container, if a manager assigned it to this host.
-    pub(crate) fn task(&self, container: &str) -> Option<Arc<Task>> {
-        let set = self.tasks.cache.current()?;
-        set.tasks.get(&container.parse().ok()?).cloned()
-    }
-
-    /// Like [`Self::task`], but asks the stored assignments while no manager has sent any.
-    pub(crate) fn last_known_task(&self, container: &str) -> Option<Arc<Task>> {
-        let cache = &self.tasks.cache;
-        let set = cache
-            .current()
-            .or_else(|| cache.load().map(|stored| Arc::new(stored.set)))?;
-        set.tasks.get(&container.parse().ok()?).cloned()
-    }
-
-    /// The health of a task's container, in the word of Docker; empty without a health check.
-    pub(crate) fn health_of_task(&self, task: TaskId) -> &'static str {
-        let health = self
-            .tasks
-            .health
-            .lock()
-            .get(&task)
-            .and_then(|report| report.health);
-        health.map(Health::word).unwrap_or_default()
-    }
-
-    /// The last results of a task's health check. `None` if it has none.
-    pub(crate) fn health_report(&self, task: TaskId) -> Option<HealthReport> {
-        self.tasks.health.lock().get(&task).cloned()
-    }
-
-    /// A network of the cluster in which this host has tasks.
-    pub(crate) fn cluster_network(&self, id: NetworkId) -> Option<Arc<Network>> {
-        self.tasks.cache.current()?.networks.get(&id).cloned()
-    }
-
-    /// A network of the cluster in which this host has tasks, by its name or ID.
-    pub(super) fn cluster_network_named(&self, name: &str) -> Option<Arc<Network>> {
-        let set = self.tasks.cache.current()?;
-        set.networks
-            .values()
-            .find(|network| network.spec.name == name || network.id.to_string() == name)
-            .cloned()
+    /// Gives a container another name.
+    pub(crate) async fn rename(&self, entry: &Entry, name: &str) -> Result<(), ContainerError> {
+        let name = name.trim_start_matches('/');
+        check_name(name)?;
+        let turn = entry.turn("rename").await?;
+        {
+            // The lock is held so that no other container gets the name at the same time.
+            let all = self.all.lock();
+            check_is_free(&all, name)?;
+            self.change_config(&turn, |config| name.clone_into(&mut config.name))?;
+        }
+        // Other containers of this host find it by its new name, and no longer by the old one. In networks of the cluster, this begins
+        // with its next start.
+        if self.cluster.addresses(&entry.id).is_empty()
+            && let Err(error) = self.change_network(&turn).await
+        {
+            tracing::warn!(%error, container = entry.id, "other containers find a renamed container by its old name");
+        }
+        Ok(())
     }
 
     /// Changes the limits and the restart policy of a container, also while it runs.
     pub(crate) async fn update(
         &self,
-        entry: &Arc<Entry>,
+        entry: &Entry,
         update: w::UpdateContainer,
     ) -> Result<(), ContainerError> {
         if entry.config().auto_remove && policy(update.restart) != policy(None) {
@@ -105,14 +68,16 @@ impl HostContainers {
         let mut wanted = (*before).clone();
         change_limits(&mut wanted, update);
         check_memory(&wanted)?;
+        let resources = container_config::resources(&wanted.spec()?).map_err(|error| {
+            ContainerError::Invalid(format!("Cannot update container {}: {error}", entry.id))
+        })?;
         self.change_config(turn, |config| *config = wanted)?;
         if !matches!(entry.record().phase, Phase::Running | Phase::Paused) {
             return Ok(());
         }
         let (runtime, id) = (self.tasks.runtime.clone(), entry.id.clone());
-        let resources = resources(&entry.config());
         let updated = blocking(move || runtime.update(&id, &resources)).await;
-        if let Err(error) = updated.and_then(|done| done) {
+        if let Err(error) = updated.unwrap_or_else(|e| Err(e.into())) {
             self.change_config(turn, |config| *config = (*before).clone())?;
             return Err(ContainerError::Invalid(format!(
                 "Cannot update container {}: {error}",
@@ -138,7 +103,7 @@ impl HostContainers {
         let network = self.networks.find(&reference).ok();
         wanted.name = network.as_ref().map_or(reference, |n| n.spec.name.clone());
         wanted.network.clear();
-        let Place::Own(networks) = launch::place(&entry.config())? else {
+        let Place::Own(networks) = place::place(&entry.config())? else {
             return Err(ContainerError::Forbidden(
                 "container sharing network namespace with another container or host cannot be connected to any other network".into(),
             ));
@@ -151,9 +116,9 @@ impl HostContainers {
             )));
         }
         let (before, name) = (entry.config(), wanted.name.clone());
-        let mut all = launch::memberships(&before);
+        let mut all = place::memberships(&before);
         all.push(wanted);
-        launch::interfaces(&all)?;
+        place::interfaces(&all)?;
         let links = super::links::additional(&before, links, entry.record().phase.has_program())?;
         self.change_config(&turn, |config| {
             config.options.get_or_insert_default().links.extend(links);
@@ -164,7 +129,7 @@ impl HostContainers {
             self.change_config(&turn, |config| *config = (*before).clone())?;
             // The container may have got a part of the new network, such as its address.
             if network.is_none() {
-                self.leave_cluster(&entry.id, &name).await;
+                self.cluster.leave(&entry.id, &name).await;
             }
             if let Err(error) = self.change_network(&turn).await {
                 tracing::warn!(%error, container = entry.id, "cannot give a container its former networks again");
@@ -172,7 +137,7 @@ impl HostContainers {
             return Err(error);
         }
         if let Some(network) = network {
-            self.report_network(&network, "connect", Some(entry));
+            self.events.network(&network, "connect", Some(&entry.id));
         }
         Ok(())
     }
@@ -183,7 +148,7 @@ impl HostContainers {
         let network = self.networks.find(reference).ok();
         let name = (network.as_ref()).map_or(reference.to_owned(), |n| n.spec.name.clone());
         let config = entry.config();
-        let Place::Own(networks) = launch::place(&config)? else {
+        let Place::Own(networks) = place::place(&config)? else {
             return Err(ContainerError::Forbidden(format!(
                 "container {} has no network of its own",
                 config.name
@@ -195,14 +160,14 @@ impl HostContainers {
                 entry.id
             )));
         }
-        let mut rest = launch::memberships(&config);
+        let mut rest = place::memberships(&config);
         rest.retain(|n| n.name != name);
         self.change_config(&turn, |config| {
             config.networks = rest;
             config.networks_complete = true;
         })?;
         if network.is_none() {
-            self.leave_cluster(&entry.id, &name).await;
+            self.cluster.leave(&entry.id, &name).await;
         }
         if entry.record().phase == Phase::Restarting {
             // The container keeps its addresses between two runs, and this one would keep the network from being removed.
@@ -212,18 +177,66 @@ impl HostContainers {
         }
         self.change_network(&turn).await?;
         if let Some(network) = network {
-            self.report_network(&network, "disconnect", Some(entry));
+            self.events.network(&network, "disconnect", Some(&entry.id));
         }
         Ok(())
     }
 
+    /// Gives running containers the addresses that managers choose later, and gives back those of containers that ended while no manager
+    /// answered. Never returns.
+    pub(crate) async fn follow_attachments(self: Arc<Self>) {
+        let mut attachments = self.tasks.attachments.follow();
+        loop {
+            let tasks = attachments.borrow_and_update().clone();
+            let mut containers: Vec<String> = (tasks.values())
+                .filter_map(|task| crate::tasks::container_of(task).cloned())
+                .collect();
+            containers.dedup();
+            for container in containers {
+                match self.get(&container) {
+                    Some(entry) if matches!(entry.record().phase, Phase::Running | Phase::Paused) => {
+                        self.take_new_addresses(&entry).await;
+                    }
+                    Some(entry) => self.cluster.leave_if_ended(&entry).await,
+                    None => self.cluster.leave(&container, "").await,
+                }
+            }
+            if attachments.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Changes the addresses of a running container if the managers chose other ones.
+    async fn take_new_addresses(&self, entry: &Entry) {
+        let addresses = |list: &[HostAddress]| -> BTreeSet<IpAddr> {
+            let of_cluster = list
+                .iter()
+                .filter(|a| a.network.vni < agent_core::host_network::FIRST_NUMBER);
+            of_cluster.map(|a| a.address).collect()
+        };
+        let (known, present) = (
+            self.networks.addresses(&entry.id),
+            self.cluster.addresses(&entry.id),
+        );
+        if addresses(&known) == addresses(&present) {
+            return;
+        }
+        let Ok(turn) = entry.turn("connect").await else {
+            return;
+        };
+        if let Err(error) = self.change_network(&turn).await {
+            tracing::warn!(%error, container = entry.id, "cannot give a container its new address in a network of the cluster");
+        }
+    }
+
     /// Gives a running container the networks of its changed configuration.
-    pub(super) async fn change_network(&self, Turn { entry, .. }: &Turn<'_>) -> Result<(), ContainerError> {
+    async fn change_network(&self, Turn { entry, .. }: &Turn<'_>) -> Result<(), ContainerError> {
         if !matches!(entry.record().phase, Phase::Running | Phase::Paused) {
             return Ok(());
         }
         let config = entry.config();
-        let Place::Own(networks) = launch::place(&config)? else {
+        let Place::Own(networks) = place::place(&config)? else {
             return Ok(());
         };
         let live = entry.live.lock().clone();
@@ -237,33 +250,6 @@ impl HostContainers {
         *entry.live.lock() = changed;
         let ports: Vec<PortSpec> = live.ports.into_iter().filter_map(|p| p.try_into().ok()).collect();
         launch::attach(self, entry, addresses, ports).await.map(drop)
-    }
-
-    /// Adds an event about a container, also about one that belongs to a task.
-    pub(crate) fn report(&self, container: &str, action: &str, more: &[(&str, String)]) {
-        if let Some(entry) = self.get(container) {
-            self.events.container(&entry, action, more);
-        } else if let Some(task) = self.task(container) {
-            self.events.task(&task, action, more.iter().cloned());
-        }
-    }
-
-    /// Adds an event for each network in which a container begins or ends.
-    pub(super) fn report_membership(&self, entry: &Entry, action: &str, addresses: &[HostAddress]) {
-        for of_network in addresses.chunk_by(|a, b| a.network.id == b.network.id) {
-            self.report_network(&of_network[0].network, action, Some(entry));
-        }
-    }
-
-    /// Adds an event about a network of this host.
-    pub(crate) fn report_network(&self, network: &Network, action: &str, member: Option<&Entry>) {
-        let mut attributes = std::collections::BTreeMap::from([
-            ("name".to_owned(), network.spec.name.clone()),
-            ("type".to_owned(), network.spec.driver.clone()),
-        ]);
-        attributes.extend(member.map(|entry| ("container".to_owned(), entry.id.clone())));
-        self.events
-            .add("network", action, &network.id.to_string(), attributes);
     }
 }
 
@@ -294,30 +280,4 @@ fn change_limits(config: &mut w::ContainerConfig, update: &w::UpdateContainer) {
     text(&mut options.cpuset_cpus, &update.cpuset_cpus);
     text(&mut options.cpuset_mems, &update.cpuset_mems);
     config.restart = update.restart.or(config.restart);
-}
-
-/// The limits of a container for the runtime, without those of single disks, which never change.
-pub(crate) fn resources(config: &w::ContainerConfig) -> Resources {
-    let limits = config
-        .task
-        .as_ref()
-        .and_then(|t| t.resources.as_ref()?.limits.clone());
-    let (limits, options) = (
-        limits.unwrap_or_default(),
-        config.options.clone().unwrap_or_default(),
-    );
-    Resources {
-        nano_cpus: limits.nano_cpus,
-        memory: limits.memory_bytes,
-        pids: limits.pids,
-        swap: limits.swap_bytes,
-        cpu_shares: options.cpu_shares,
-        cpuset_cpus: options.cpuset_cpus,
-        cpuset_mems: options.cpuset_mems,
-        memory_reservation: options.memory_reservation_bytes,
-        oom_kill_disable: options.oom_kill_disable,
-        swappiness: options.memory_swappiness.map(u64::from),
-        disk_weight: options.disk_weight.into(),
-        disks: Vec::new(),
-    }
 }

@@ -1,24 +1,43 @@
 //! Connects containers that belong to no service to networks of the cluster. A manager chooses their addresses.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::host_network::HostAddress;
-use agent_core::single::Phase;
-use model::object::Task;
+use model::NetworkId;
+use model::object::{Network, Task};
 use model::spec::NetworkAttachment;
 use proto::dispatch as w;
 
-use super::{ContainerError, Entry, HostContainers};
+use super::entry::Entry;
+use super::error::ContainerError;
 use crate::manager_session::ManagerSession;
+use crate::tasks::TaskContext;
 use crate::watching;
 
 /// Longest wait for a manager, and for the addresses that it chooses.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
-impl HostContainers {
+/// The networks of the cluster, as the containers of this host use them.
+pub(super) struct ClusterNetworks {
+    pub(super) tasks: Arc<TaskContext>,
+}
+
+impl ClusterNetworks {
+    /// A network of the cluster in which this host has tasks.
+    pub(super) fn get(&self, id: NetworkId) -> Option<Arc<Network>> {
+        self.tasks.cache.current()?.networks.get(&id).cloned()
+    }
+
+    /// A network of the cluster in which this host has tasks, by its name or ID.
+    pub(super) fn named(&self, name: &str) -> Option<Arc<Network>> {
+        let set = self.tasks.cache.current()?;
+        set.networks
+            .values()
+            .find(|network| network.spec.name == name || network.id.to_string() == name)
+            .cloned()
+    }
+
     /// A session with a manager. `network` is the network that needs it.
     async fn manager(&self, network: &str) -> Result<ManagerSession, ContainerError> {
         if self.tasks.host.keychain.node().is_none() {
@@ -35,12 +54,12 @@ impl HostContainers {
     }
 
     /// Connects a container to networks of the cluster, and waits for its addresses there.
-    pub(super) async fn join_cluster(
+    pub(super) async fn join(
         &self,
         entry: &Entry,
         wanted: &[NetworkAttachment],
     ) -> Result<Vec<HostAddress>, ContainerError> {
-        let (config, names) = (entry.config(), super::launch::names(entry, &entry.config()));
+        let (config, names) = (entry.config(), super::place::names(&entry.id, &entry.config()));
         let image = config.task.as_ref().and_then(|t| t.container.as_ref());
         let _change = entry.cluster_change.lock().await;
         let mut services = Vec::new();
@@ -89,7 +108,7 @@ impl HostContainers {
     }
 
     /// The addresses of a container in networks of the cluster.
-    pub(super) fn cluster_addresses(&self, container: &str) -> Vec<HostAddress> {
+    pub(super) fn addresses(&self, container: &str) -> Vec<HostAddress> {
         self.addresses_of(&self.tasks.attachments.of_container(container))
     }
 
@@ -97,7 +116,7 @@ impl HostContainers {
         let mut addresses = Vec::new();
         for task in attachments {
             for (network, address) in &task.addresses {
-                if let Some(network) = self.cluster_network(*network) {
+                if let Some(network) = self.get(*network) {
                     addresses.push(HostAddress {
                         network,
                         address: *address,
@@ -111,7 +130,7 @@ impl HostContainers {
     }
 
     /// Disconnects a container from a network of the cluster, or from all if `network` is empty.
-    pub(super) async fn leave_cluster(&self, container: &str, network: &str) {
+    pub(super) async fn leave(&self, container: &str, network: &str) {
         if self.tasks.attachments.of_container(container).is_empty() {
             return;
         }
@@ -133,62 +152,14 @@ impl HostContainers {
     }
 
     /// Disconnects a container from all networks of the cluster, unless it was started again in the meantime.
-    pub(super) async fn leave_cluster_if_ended(&self, entry: &Entry) {
+    pub(super) async fn leave_if_ended(&self, entry: &Entry) {
         let has_ended = || !entry.record().phase.is_listed();
         // A start holds the lock until it has its addresses, and other containers must not wait for that.
         if has_ended() {
             let _change = entry.cluster_change.lock().await;
             if has_ended() {
-                self.leave_cluster(&entry.id, "").await;
+                self.leave(&entry.id, "").await;
             }
-        }
-    }
-
-    /// Gives running containers the addresses that managers choose later, and gives back those of containers that ended while no manager
-    /// answered. Never returns.
-    pub(crate) async fn follow_attachments(self: Arc<Self>) {
-        let mut attachments = self.tasks.attachments.follow();
-        loop {
-            let tasks = attachments.borrow_and_update().clone();
-            let mut containers: Vec<String> = (tasks.values())
-                .filter_map(|task| crate::tasks::container_of(task).cloned())
-                .collect();
-            containers.dedup();
-            for container in containers {
-                match self.get(&container) {
-                    Some(entry) if matches!(entry.record().phase, Phase::Running | Phase::Paused) => {
-                        self.take_new_addresses(&entry).await;
-                    }
-                    Some(entry) => self.leave_cluster_if_ended(&entry).await,
-                    None => self.leave_cluster(&container, "").await,
-                }
-            }
-            if attachments.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Changes the addresses of a running container if the managers chose other ones.
-    async fn take_new_addresses(&self, entry: &Entry) {
-        let addresses = |list: &[HostAddress]| -> BTreeSet<IpAddr> {
-            let of_cluster = list
-                .iter()
-                .filter(|a| a.network.vni < agent_core::host_network::FIRST_NUMBER);
-            of_cluster.map(|a| a.address).collect()
-        };
-        let (known, present) = (
-            self.networks.addresses(&entry.id),
-            self.cluster_addresses(&entry.id),
-        );
-        if addresses(&known) == addresses(&present) {
-            return;
-        }
-        let Ok(turn) = entry.turn("connect").await else {
-            return;
-        };
-        if let Err(error) = self.change_network(&turn).await {
-            tracing::warn!(%error, container = entry.id, "cannot give a container its new address in a network of the cluster");
         }
     }
 }

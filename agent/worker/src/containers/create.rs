@@ -9,6 +9,7 @@ use model::spec::{Mount, MountKind};
 use parking_lot::MutexGuard;
 use proto::host as w;
 
+use super::place;
 use super::{
     CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, StoredContainer, launch, links, options,
     random_name, worker,
@@ -120,6 +121,35 @@ pub(super) fn policy(restart: Option<w::RestartPolicy>) -> RestartPolicy {
     }
 }
 
+/// Mounts the volumes and folders of other containers too (`--volumes-from`).
+fn add_volumes_of_others(
+    host: &HostContainers,
+    config: &mut w::ContainerConfig,
+) -> Result<(), ContainerError> {
+    let options = config.options.get_or_insert_default();
+    let others = std::mem::take(&mut options.volumes_from);
+    for text in &others {
+        let (name, how) = text.split_once(':').unwrap_or((text, ""));
+        // The docker command takes "not found" for a missing image, and would pull it.
+        let other = host
+            .find(name)
+            .map_err(|error| ContainerError::Invalid(error.to_string()))?;
+        let spec = config
+            .task
+            .get_or_insert_default()
+            .container
+            .get_or_insert_default();
+        for mut mount in host.mounts_to_share(&other)? {
+            mount.read_only |= how == "ro";
+            if !spec.mounts.iter().any(|own| own.target == mount.target) {
+                spec.mounts.push(mount);
+            }
+        }
+    }
+    config.options.get_or_insert_default().volumes_from = others;
+    Ok(())
+}
+
 impl HostContainers {
     /// Creates a container. Returns it with warnings for its creator.
     ///
@@ -130,9 +160,11 @@ impl HostContainers {
         mut config: w::ContainerConfig,
     ) -> Result<(Arc<Entry>, Vec<String>), ContainerError> {
         let task = config.task.get_or_insert_default();
-        // The policy of a service has no effect, but every task has one.
+        // The policy of a service has no effect, but earlier releases need one in the record.
         task.restart.get_or_insert_default();
         let spec = task.container.get_or_insert_default();
+        // A client may send the spec of a service. The record has the options where all releases read them.
+        config.options = config.options.or(spec.options.take().map(|options| *options));
         check_program(spec)?;
         let image = self.tasks.images.store.find(&spec.image).map_err(|e| match e {
             StoreError::NotFound(_) | StoreError::NoBlob(_) => ContainerError::NoImage {
@@ -156,9 +188,9 @@ impl HostContainers {
         }
         self.pin_namespaces(&mut config);
         let warnings = links::check(self, &config)?;
-        launch::mac(&config)?;
-        launch::interfaces(&launch::memberships(&config))?;
-        launch::add_volumes_of_others(self, &mut config)?;
+        place::mac(&config)?;
+        place::interfaces(&place::memberships(&config))?;
+        add_volumes_of_others(self, &mut config)?;
         super::image_mounts::pin(self, &mut config)?;
         self.add_volumes_of_image(&mut config);
         let id = format!("{:032x}{:032x}", random()?, random()?);
@@ -274,7 +306,7 @@ impl HostContainers {
     /// Writes the files of a new container.
     async fn make(self: &Arc<Self>, entry: &Arc<Entry>) -> Result<Vec<String>, ContainerError> {
         // A network that this host lacks may be one of the cluster, which shows at the start.
-        launch::place(&entry.config())?;
+        place::place(&entry.config())?;
         launch::create(self, entry).await?;
         let folder = self.folder.join(&entry.id);
         records::create_folder(&folder)
@@ -282,6 +314,9 @@ impl HostContainers {
         self.write_state(&entry.id, &entry.record())?;
         // The configuration comes last: a folder without it is the rest of an interrupted creation.
         self.write(&entry.id, CONFIG, &*entry.config())?;
-        Ok(options::warnings(&entry.config(), &self.tasks.runtime))
+        Ok(options::warnings(
+            &entry.config().spec()?.container.options,
+            &self.tasks.runtime,
+        ))
     }
 }

@@ -1,23 +1,23 @@
-//! Describes containers that belong to no service in replies to clients.
+//! Describes containers, with or without a service, in replies to clients.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::net::IpAddr;
 
-use agent_core::health::Health;
 use agent_core::host_addresses::HostSubnet;
 use agent_core::single::Phase;
-use image::{Image, ImageConfig};
+use image::Image;
 use ipnet::IpNet;
-use model::ServiceId;
-use model::object::Task;
+use model::TaskId;
 use model::spec::{ContainerSpec, Mount, MountKind};
 use proto::host as w;
-use runtime::ContainerState;
+use runtime::{ContainerInfo, ContainerState};
 
 use super::{ContainerError, Entry, HostContainers, LiveNetwork};
-use crate::events::EventLog;
+use crate::container_labels::{
+    IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, SERVICE_LABEL, TASK_LABEL, shown_id, without_own,
+};
 use crate::exposed_ports::add_exposed;
-use crate::tasks::container_config;
+use crate::tasks::{Described, container_config};
 
 /// The state of a container, in the words of Docker.
 pub(crate) fn state_word(phase: Phase) -> &'static str {
@@ -33,38 +33,24 @@ pub(crate) fn state_word(phase: Phase) -> &'static str {
 }
 
 impl HostContainers {
-    /// Finds a container by its name, its ID, or a unique beginning of its ID.
-    pub(crate) fn find(&self, reference: &str) -> Result<Arc<Entry>, ContainerError> {
-        let name = reference.trim_start_matches('/');
-        let all = self.list();
-        if let Some(found) = all.iter().find(|e| e.id == name || e.config().name == name) {
-            return Ok(found.clone());
-        }
-        let mut matching = all.iter().filter(|e| !name.is_empty() && e.id.starts_with(name));
-        match (matching.next(), matching.next()) {
-            (Some(found), None) => Ok(found.clone()),
-            (Some(_), Some(_)) => Err(ContainerError::Invalid(format!(
-                "multiple IDs found with provided prefix: {name}"
-            ))),
-            (None, _) => Err(ContainerError::NoContainer {
-                name: reference.to_owned(),
-            }),
-        }
-    }
-
-    fn image_and_task(&self, entry: &Entry) -> (Option<Image>, Option<Arc<Task>>) {
+    fn image_and_description(&self, entry: &Entry) -> (Option<Image>, Option<Described>) {
         let addresses = self.networks.addresses(&entry.id);
-        let image = self.tasks.images.store.image(&entry.config().image_id).ok();
-        (image, entry.as_task(&addresses).ok())
+        let image = self
+            .tasks
+            .images
+            .store
+            .without_layers(&entry.config().image_id)
+            .ok();
+        (image, entry.described(&addresses).ok())
     }
 
     /// A container, as lists show it.
     pub(crate) fn summary(&self, entry: &Entry) -> w::Container {
-        let (image, task) = self.image_and_task(entry);
-        self.summary_of(entry, image.as_ref(), task.as_deref())
+        let (image, of) = self.image_and_description(entry);
+        self.summary_of(entry, image.as_ref(), of.as_ref())
     }
 
-    fn summary_of(&self, entry: &Entry, image: Option<&Image>, task: Option<&Task>) -> w::Container {
+    fn summary_of(&self, entry: &Entry, image: Option<&Image>, of: Option<&Described>) -> w::Container {
         let (config, record) = (entry.config(), entry.record());
         let info = self.tasks.runtime.inspect(&entry.id);
         let pid = match info.as_ref().map(|info| info.state) {
@@ -93,12 +79,12 @@ impl HostContainers {
             labels,
             started_at_ms: record.started_ms,
             finished_at_ms: record.finished_ms,
-            health: entry.health().health.map(Health::word).unwrap_or_default().into(),
+            health: self.tasks.health.word(entry.number()),
             image_id: config.image_id.clone(),
             ports: ports(entry, image),
-            mounts: match (image, task) {
-                (Some(image), Some(task)) => {
-                    let own = self.mounts(task, image).into_iter();
+            mounts: match (image, of) {
+                (Some(image), Some(of)) => {
+                    let own = self.mounts(of, image).into_iter();
                     let own = own.map(|mount| with_mode_of_bind(mount, &config));
                     own.chain(super::image_mounts::shown(&config)).collect()
                 }
@@ -113,10 +99,10 @@ impl HostContainers {
     fn endpoints(&self, entry: &Entry) -> Vec<w::Endpoint> {
         let config = entry.config();
         let mut endpoints: BTreeMap<String, w::Endpoint> = BTreeMap::new();
-        if let Ok(super::launch::Place::Own(_)) = super::launch::place(&config) {
-            for network in super::launch::memberships(&config) {
+        if let Ok(super::place::Place::Own(_)) = super::place::place(&config) {
+            for network in super::place::memberships(&config) {
                 let known = self.networks.find(&network.name).ok();
-                let known = known.or_else(|| self.cluster_network_named(&network.name));
+                let known = known.or_else(|| self.cluster.named(&network.name));
                 let name = known.as_ref().map_or(network.name, |n| n.spec.name.clone());
                 let endpoint = w::Endpoint {
                     network: known.map(|n| n.id.to_string()).unwrap_or_default(),
@@ -129,7 +115,7 @@ impl HostContainers {
                 endpoints.insert(name, endpoint);
             }
         }
-        let mac = super::launch::mac(&config).ok().flatten();
+        let mac = super::place::mac(&config).ok().flatten();
         let mac = mac.unwrap_or_else(|| net::default_mac(&entry.number().to_string()));
         for joined in self.networks.addresses(&entry.id) {
             let Some(endpoint) = endpoints.get_mut(&joined.network.spec.name) else {
@@ -141,91 +127,174 @@ impl HostContainers {
                 .subnets
                 .iter()
                 .find(|s| s.contains(&joined.address));
-            let (address, prefix) = (joined.address.to_string(), subnet.map_or(0, IpNet::prefix_len));
             let gateway = subnet.map(|s| HostSubnet::new(&joined.network.spec, s).gateway.to_string());
-            let gateway = gateway.unwrap_or_default();
-            if joined.address.is_ipv4() {
-                (endpoint.address, endpoint.prefix, endpoint.gateway) = (address, prefix.into(), gateway);
-            } else {
-                (endpoint.address6, endpoint.prefix6, endpoint.gateway6) = (address, prefix.into(), gateway);
-            }
+            set_address(endpoint, joined.address, subnet, gateway.unwrap_or_default());
         }
         endpoints.into_values().collect()
     }
 
-    /// Everything about a container.
-    pub(crate) fn details(&self, entry: &Entry) -> w::ContainerDetails {
-        let (image, task) = self.image_and_task(entry);
-        let (config, record, health) = (entry.config(), entry.record(), entry.health());
-        let spec = task
-            .as_ref()
-            .map(|t| t.spec.container.clone())
-            .unwrap_or_default();
-        let of_image = image.as_ref().map(|i| i.config.clone()).unwrap_or_default();
-        let container = self.summary_of(entry, image.as_ref(), task.as_deref());
-        let (argv, env) = match &image {
-            Some(image) => (
-                super::launch::argv(&config, &spec, image),
-                container_config::env(&spec.env, &image.config.env),
-            ),
-            None => (container.command.clone(), spec.env.clone()),
+    /// The container of a task, as lists show it.
+    pub(crate) fn summary_of_task(&self, info: ContainerInfo) -> w::Container {
+        let label = |key: &str| info.labels.get(key).cloned().unwrap_or_default();
+        let (phase, pid, exit_code, finished_at_ms) = match info.state {
+            ContainerState::Created => (Phase::Created, 0, None, 0),
+            ContainerState::Running { pid } => (Phase::Running, pid, None, 0),
+            ContainerState::Exited(exit) => (Phase::Exited, 0, exit.code, exit.finished_ms),
+        };
+        let mut container = w::Container {
+            id: shown_id(&info.id),
+            name: label(NAME_LABEL),
+            image: label(IMAGE_LABEL),
+            image_id: label(IMAGE_ID_LABEL),
+            task: label(TASK_LABEL),
+            service: label(SERVICE_LABEL),
+            command: info.argv,
+            created_at_ms: info.created_ms,
+            state: state_word(phase).into(),
+            pid,
+            exit_code,
+            started_at_ms: info.started_ms,
+            finished_at_ms,
+            labels: without_own(info.labels),
+            ..w::Container::default()
+        };
+        let image = self.tasks.images.store.without_layers(&container.image_id).ok();
+        if let Some(task) = self.task(&info.id) {
+            if let Some(image) = &image {
+                container.mounts = self.mounts(&Described::of_task(&task), image);
+            }
+            for (network, address) in &task.addresses {
+                let known = self.cluster.get(*network);
+                let mut endpoint = w::Endpoint {
+                    network: network.to_string(),
+                    name: known.as_ref().map(|n| n.spec.name.clone()).unwrap_or_default(),
+                    ..w::Endpoint::default()
+                };
+                let subnet = known
+                    .iter()
+                    .flat_map(|n| &n.subnets)
+                    .find(|s| s.contains(address));
+                set_address(&mut endpoint, *address, subnet, String::new());
+                container.endpoints.push(endpoint);
+            }
+            if phase == Phase::Running {
+                container.health = self.tasks.health.word(task.id);
+            }
+            container.ports = task.host_ports.iter().map(Into::into).collect();
+        }
+        if phase == Phase::Running {
+            add_exposed(image.as_ref(), &[], &mut container.ports);
+        }
+        container
+    }
+
+    /// The details that come from the same places for all containers. `id` is the one in the runtime.
+    fn common_details(
+        &self,
+        id: &str,
+        number: TaskId,
+        container: w::Container,
+        spec: ContainerSpec,
+        image: Option<&Image>,
+    ) -> w::ContainerDetails {
+        let (tasks, health) = (&self.tasks, self.tasks.health.get(number));
+        let own_or = |own: String, of_image: Option<&String>| match of_image {
+            Some(of_image) if own.is_empty() => of_image.clone(),
+            _ => own,
         };
         w::ContainerDetails {
-            is_task: false,
-            apparmor_profile: self.tasks.runtime.apparmor_profile(&entry.id),
-            restarts: record.restarts,
-            error: record.error,
-            oom_killed: record.oom_killed,
-            image_id: config.image_id.clone(),
+            apparmor_profile: tasks.runtime.apparmor_profile(id),
+            log_path: tasks.runtime.log_path(id).display().to_string(),
+            health_log: health.log,
+            failing_streak: health.failures,
+            dir: own_or(spec.dir, image.map(|i| &i.config.working_dir)),
+            user: own_or(spec.user, image.map(|i| &i.config.user)),
+            hostname: spec.hostname,
+            env: spec.env,
+            argv: container.command.clone(),
+            image_config: tasks.images.store.inspect_config(&container.image_id).to_string(),
+            image_id: container.image_id.clone(),
             endpoints: container.endpoints.clone(),
             ports: container.ports.clone(),
             mounts: container.mounts.clone(),
-            health_log: health.log,
-            failing_streak: health.failures,
-            log_path: self.tasks.runtime.log_path(&entry.id).display().to_string(),
-            argv,
-            env,
-            hostname: spec.hostname.clone(),
-            dir: own_or(&spec, &of_image, |s| &s.dir, |i| &i.working_dir),
-            user: own_or(&spec, &of_image, |s| &s.user, |i| &i.user),
-            execs: Vec::new(),
-            image_config: self
-                .tasks
-                .images
-                .store
-                .inspect_config(&config.image_id)
-                .to_string(),
-            config: Some((*config).clone()),
             container: Some(container),
+            ..w::ContainerDetails::default()
         }
     }
 
-    /// The host name and the environment of a task's container. They are empty if the task has a malformed template: then it never ran.
-    pub(crate) fn texts_of_task(&self, task: &Task, image: &Image) -> (String, Vec<String>) {
-        let facts = self.tasks.facts();
-        (
-            container_config::hostname(task, &facts).unwrap_or_default(),
-            container_config::environment(task, image, &facts).unwrap_or_default(),
-        )
+    /// Everything about a container without a service.
+    pub(crate) fn details(&self, entry: &Entry) -> w::ContainerDetails {
+        let (image, of) = self.image_and_description(entry);
+        let (config, record) = (entry.config(), entry.record());
+        let container = self.summary_of(entry, image.as_ref(), of.as_ref());
+        let mut spec = of.map(|t| t.spec.container.clone()).unwrap_or_default();
+        let mut argv = container.command.clone();
+        if let Some(image) = &image {
+            argv = super::launch::argv(&config, &spec, image);
+            spec.env = container_config::env(&spec.env, &image.config.env);
+        }
+        w::ContainerDetails {
+            argv,
+            restarts: record.restarts,
+            error: record.error,
+            oom_killed: record.oom_killed,
+            config: Some((*config).clone()),
+            ..self.common_details(&entry.id, entry.number(), container, spec, image.as_ref())
+        }
+    }
+
+    /// Everything that this host knows about the container of a task.
+    pub(crate) fn details_of_task(&self, info: ContainerInfo) -> w::ContainerDetails {
+        let (id, task) = (info.id.clone(), self.task(&info.id));
+        let oom_killed = matches!(info.state, ContainerState::Exited(exit) if exit.oom_killed);
+        let container = self.summary_of_task(info);
+        let image = self.tasks.images.store.without_layers(&container.image_id).ok();
+        let mut spec = task
+            .as_ref()
+            .map(|t| t.spec.container.clone())
+            .unwrap_or_default();
+        if let (Some(task), Some(image)) = (&task, &image) {
+            // A task with a malformed template never ran.
+            let (of, facts) = (Described::of_task(task), self.tasks.facts());
+            spec.hostname = container_config::hostname(&of, &facts).unwrap_or_default();
+            spec.env = container_config::environment(&of, image, &facts).unwrap_or_default();
+        }
+        let mut config = w::ContainerConfig {
+            name: container.name.clone(),
+            ..w::ContainerConfig::default()
+        };
+        if let Some(task) = task {
+            config = config.with_spec(&task.spec);
+        }
+        w::ContainerDetails {
+            is_task: true,
+            oom_killed,
+            config: Some(config),
+            ..self.common_details(
+                &id,
+                id.parse().unwrap_or(TaskId(0)),
+                container,
+                spec,
+                image.as_ref(),
+            )
+        }
     }
 
     /// The mounts of a container, with the place of each source on this host.
-    pub(crate) fn mounts(&self, task: &Task, image: &Image) -> Vec<w::MountPoint> {
-        if task.spec.container.mounts.is_empty() && image.config.volumes.is_none() {
+    pub(crate) fn mounts(&self, of: &Described, image: &Image) -> Vec<w::MountPoint> {
+        if of.spec.container.mounts.is_empty() && image.config.volumes.is_none() {
             return Vec::new();
         }
-        let facts = crate::tasks::HostFacts {
-            // Only services have templates.
-            has_templates: task.service != ServiceId::NIL,
-            ..self.tasks.facts()
-        };
-        let volumes = container_config::volumes_of(task, image, &facts).unwrap_or_default();
+        let facts = self.tasks.facts();
+        let volumes = container_config::volumes_of(of, image, &facts).unwrap_or_default();
         let volumes = volumes.into_iter().map(|volume| {
             let record = volume.record;
-            let own =
-                task.spec.container.mounts.iter().find(|m| {
-                    container_config::template(&m.target, task, &facts).as_ref() == Ok(&volume.target)
-                });
+            let own = of
+                .spec
+                .container
+                .mounts
+                .iter()
+                .find(|m| of.expand(&m.target, &facts).as_ref() == Ok(&volume.target));
             let is_named =
                 own.is_some_and(|m| matches!(&m.kind, MountKind::Volume { name, .. } if !name.is_empty()));
             let is_local = ["", model::spec::LOCAL_DRIVER].contains(&record.driver.as_str());
@@ -251,7 +320,7 @@ impl HostContainers {
                 propagation: String::new(),
             }
         });
-        let others = task.spec.container.mounts.iter().filter_map(|mount| {
+        let others = of.spec.container.mounts.iter().filter_map(|mount| {
             let (kind, source, propagation) = match &mount.kind {
                 MountKind::Volume { .. } => return None,
                 MountKind::Bind {
@@ -273,13 +342,13 @@ impl HostContainers {
 
     /// The volumes and folders of a container, for another container that mounts them too.
     pub(super) fn mounts_to_share(&self, entry: &Entry) -> Result<Vec<proto::types::Mount>, ContainerError> {
-        let (Some(image), Some(task)) = self.image_and_task(entry) else {
+        let (Some(image), Some(of)) = self.image_and_description(entry) else {
             return Err(ContainerError::NoImage {
                 name: entry.config().image_id.clone(),
             });
         };
-        let shared = self.mounts(&task, &image).into_iter().filter_map(|mount| {
-            let own = task
+        let shared = self.mounts(&of, &image).into_iter().filter_map(|mount| {
+            let own = of
                 .spec
                 .container
                 .mounts
@@ -317,6 +386,20 @@ impl HostContainers {
     }
 }
 
+/// Writes an address into the fields of its family.
+fn set_address(endpoint: &mut w::Endpoint, address: IpAddr, subnet: Option<&IpNet>, gateway: String) {
+    let values = (
+        address.to_string(),
+        subnet.map_or(0, IpNet::prefix_len).into(),
+        gateway,
+    );
+    if address.is_ipv4() {
+        (endpoint.address, endpoint.prefix, endpoint.gateway) = values;
+    } else {
+        (endpoint.address6, endpoint.prefix6, endpoint.gateway6) = values;
+    }
+}
+
 /// Gives a mount the options that a client of Docker wrote for it in the form `SOURCE:TARGET:OPTIONS`.
 fn with_mode_of_bind(mut mount: w::MountPoint, config: &w::ContainerConfig) -> w::MountPoint {
     for bind in config.docker_form.iter().flat_map(|form| &form.binds) {
@@ -343,33 +426,4 @@ fn ports(entry: &Entry, image: Option<&Image>) -> Vec<proto::types::PortSpec> {
     let config = entry.config();
     add_exposed(image, &config.exposed_ports, &mut ports);
     ports
-}
-
-/// The value of the container, or that of its image if the container has none.
-fn own_or(
-    spec: &ContainerSpec,
-    image: &ImageConfig,
-    own: fn(&ContainerSpec) -> &String,
-    other: fn(&ImageConfig) -> &String,
-) -> String {
-    let own = own(spec);
-    if own.is_empty() { other(image) } else { own }.clone()
-}
-
-impl EventLog {
-    /// Adds an event about a container, with its name, image and labels as Docker reports them.
-    pub(crate) fn container(&self, entry: &Entry, action: &str, more: &[(&str, String)]) {
-        let config = entry.config();
-        let spec = config
-            .task
-            .as_ref()
-            .and_then(|t| t.container.clone())
-            .unwrap_or_default();
-        let mut attributes = entry.image_labels.clone();
-        attributes.extend(spec.labels);
-        attributes.insert("image".into(), spec.image);
-        attributes.insert("name".into(), config.name.clone());
-        attributes.extend(more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
-        self.add("container", action, &entry.id, attributes);
-    }
 }

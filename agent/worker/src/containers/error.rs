@@ -3,6 +3,8 @@
 use agent_core::single::Refusal;
 use tonic::Status;
 
+use crate::blocking::ThreadError;
+
 /// Why a request about a container or a network of this host is refused. The texts are those that Docker's clients expect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ContainerError {
@@ -56,6 +58,20 @@ pub(crate) enum ContainerError {
     Internal(String),
 }
 
+impl ContainerError {
+    /// The error for a request that the state of the container does not allow.
+    pub(crate) fn state(verb: &'static str, name: &str, why: Refusal) -> Self {
+        let name = name.to_owned();
+        Self::State { verb, name, why }
+    }
+}
+
+impl From<ThreadError> for ContainerError {
+    fn from(error: ThreadError) -> Self {
+        Self::Internal(error.into())
+    }
+}
+
 impl From<ContainerError> for Status {
     fn from(error: ContainerError) -> Self {
         let text = error.to_string();
@@ -71,5 +87,11 @@ impl From<ContainerError> for Status {
             | ContainerError::NoNetwork { .. } => Self::not_found(text),
             ContainerError::State { .. } => Self::failed_precondition(text),
         }
+    }
+}
+
+impl From<proto::convert::WireError> for ContainerError {
+    fn from(error: proto::convert::WireError) -> Self {
+        Self::Invalid(error.to_string())
     }
 }

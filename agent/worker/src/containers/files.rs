@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use model::object::Task;
-use model::{ServiceId, TaskId};
+use model::TaskId;
 use runtime::copy::{CopyError, RootFolder};
 use runtime::{ContainerConfig, ContainerState, MountConfig};
 
@@ -11,7 +10,7 @@ use super::create::random;
 use super::options::Moment;
 use super::{HostContainers, image_mounts};
 use crate::error_chain::chain;
-use crate::tasks::{HostFacts, TaskContext, container_config};
+use crate::tasks::{Described, TaskContext, container_config};
 
 /// The volumes that are mounted for a copy. Dropping this value unmounts those that no container uses.
 pub(crate) struct LentVolumes {
@@ -52,8 +51,8 @@ impl HostContainers {
             id: id.into(),
             problem,
         };
-        let task = self.described(id).map_err(failed)?;
-        let (mounts, lent) = self.lend_mounts(id, &task, write).map_err(failed)?;
+        let of = self.described(id).map_err(failed)?;
+        let (mounts, lent) = self.lend_mounts(id, &of, write).map_err(failed)?;
         let mut config = ContainerConfig {
             mounts,
             ..ContainerConfig::default()
@@ -62,41 +61,40 @@ impl HostContainers {
             image_mounts::apply(self, &entry, &mut config, Moment::Start)
                 .map_err(|e| failed(e.to_string()))?;
         }
-        let tree = runtime.mounted_tree(id, write, &config.mounts, task.spec.container.read_only)?;
+        let tree = runtime.mounted_tree(id, write, &config.mounts, of.spec.container.read_only)?;
         Ok((tree, Some(lent)))
     }
 
-    fn described(&self, id: &str) -> Result<Arc<Task>, String> {
+    fn described(&self, id: &str) -> Result<Described, String> {
         let Some(entry) = self.get(id) else {
             let unknown =
                 "its mounts are unknown, because no manager has sent its task to this node: try again later";
-            return self.last_known_task(id).ok_or_else(|| unknown.into());
+            return self
+                .last_known_task(id)
+                .map(|task| Described::of_task(&task))
+                .ok_or_else(|| unknown.into());
         };
         match entry.damage() {
             Some(damage) => Err(format!(
                 "its mounts are unknown, because {damage}: `rswarm export` writes its files without the mounts"
             )),
-            None => entry.as_task(&[]).map_err(|e| e.to_string()),
+            None => entry.described(&[]).map_err(|e| e.to_string()),
         }
     }
 
     fn lend_mounts(
         &self,
         id: &str,
-        task: &Task,
+        of: &Described,
         write: bool,
     ) -> Result<(Vec<MountConfig>, LentVolumes), String> {
         let context = &self.tasks;
         let image = context
             .images
             .store
-            .resolve(&task.spec.container.image)
+            .resolve(&of.spec.container.image)
             .map_err(chain)?;
-        let is_of_service = task.service != ServiceId::NIL;
-        let facts = HostFacts {
-            has_templates: is_of_service,
-            ..context.facts()
-        };
+        let facts = context.facts();
         let is_new = context
             .runtime
             .inspect(id)
@@ -106,7 +104,7 @@ impl HostContainers {
             user: TaskId(random().map_err(|e| e.to_string())?),
             names: Vec::new(),
         };
-        for wanted in container_config::volumes_of(task, &image, &facts)? {
+        for wanted in container_config::volumes_of(of, &image, &facts)? {
             let name = &wanted.record.name;
             let failed = |why: String| format!("volume {name}: {why}");
             let stored = context
@@ -114,7 +112,11 @@ impl HostContainers {
                 .get(name)
                 .ok_or_else(|| failed("it was removed".into()))?;
             // An ended task must not bring back the options that its service had earlier.
-            let record = if is_of_service { &stored } else { &wanted.record };
+            let record = if of.task().is_some() {
+                &stored
+            } else {
+                &wanted.record
+            };
             let mounted = context
                 .volumes
                 .mount(record, lent.user, &|at| context.is_mounted_elsewhere("", at));
@@ -131,7 +133,7 @@ impl HostContainers {
                 context.volumes.fill(name, fill).map_err(failed)?;
             }
         }
-        let mounts = container_config::mount_configs(task, &image, &context.volumes, &facts)?;
+        let mounts = container_config::mount_configs(of, &image, &context.volumes, &facts).map_err(chain)?;
         Ok((mounts, lent))
     }
 }

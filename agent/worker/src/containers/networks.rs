@@ -13,12 +13,9 @@ use model::spec::{NetworkAttachment, NetworkSpec};
 use model::{NetworkId, Timestamp};
 use parking_lot::Mutex;
 use proto::host as w;
-use runtime::ContainerState;
 
 use super::error::ContainerError;
-use super::{Entry, HostContainers};
 use crate::clock::now;
-use crate::error_chain::chain;
 use crate::network::TaskNetwork;
 use crate::records::{self, DamagedRecord};
 
@@ -250,12 +247,7 @@ impl HostNetworks {
                 if let Some(address) = asked {
                     check_address(&network, subnet, &known, address, &taken)?;
                 }
-                let again = || {
-                    last.iter()
-                        .copied()
-                        .find(|a| known.is_for_containers(a) && !taken.contains(a))
-                };
-                let address = asked.or_else(again).or_else(|| known.choose(&(&taken | fixed)));
+                let address = asked.or_else(|| known.choose_again(last, &taken, fixed));
                 let address = address.ok_or_else(|| {
                     ContainerError::Conflict(format!(
                         "network {}: all addresses of {subnet} are in use, or are fixed addresses of other containers",
@@ -309,36 +301,6 @@ impl HostNetworks {
                 self.file.display()
             ))
         })
-    }
-}
-
-impl HostContainers {
-    /// The addresses that the users chose for all containers except this one.
-    pub(super) fn fixed_addresses_of_others(&self, container: &str) -> BTreeSet<IpAddr> {
-        let mut fixed = BTreeSet::new();
-        for other in self.list().iter().filter(|other| other.id != container) {
-            let config = other.config();
-            let asked = config.networks.iter().flat_map(|n| [&n.address, &n.address6]);
-            fixed.extend(asked.filter_map(|address| address.parse::<IpAddr>().ok()));
-        }
-        fixed
-    }
-
-    /// Lets a container that is about to start continue in the network namespace of its last run, if other containers still run there
-    /// (`--network container:NAME`). In a new namespace it would leave them without a network.
-    pub(super) async fn return_to_shared_namespace(&self, entry: &Entry) -> Result<(), ContainerError> {
-        for other in self.list() {
-            let config = other.config();
-            let owner = config.network_mode.strip_prefix("container:");
-            if owner.is_some_and(|owner| self.find(owner).is_ok_and(|owner| owner.id == entry.id))
-                && let Some(ContainerState::Running { pid }) =
-                    self.tasks.runtime.inspect(&other.id).map(|info| info.state)
-            {
-                let reclaimed = self.networks.plane.reclaim_namespace(entry.number(), pid).await;
-                reclaimed.map_err(|e| ContainerError::Internal(chain(e)))?;
-            }
-        }
-        Ok(())
     }
 }
 

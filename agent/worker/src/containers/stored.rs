@@ -94,7 +94,7 @@ impl HostContainers {
             .map(|network| network.spec.name.clone())
             .collect();
         names.dedup();
-        let attachment = |name: &String| (&super::launch::to_network(name)).into();
+        let attachment = |name: &String| (&super::place::to_network(name)).into();
         w::ContainerConfig {
             name: label(NAME_LABEL).unwrap_or_else(|| id.to_owned()),
             image_id: label(IMAGE_ID_LABEL).unwrap_or_default(),

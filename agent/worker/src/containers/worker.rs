@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use agent_core::single::{Effect, Event, Found, Input, Phase, Refusal, next};
 use model::Timestamp;
-use runtime::StopError;
+use runtime::{ExitStatus, StopError};
 use tokio::sync::mpsc;
 
-use super::health::HealthWatch;
-use super::{ContainerError, Entry, Handled, HostContainers, Request, StopOptions, exit_of, launch};
+use super::{ContainerError, Entry, Handled, HostContainers, Request, exit_of, launch};
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
 use crate::error_chain::chain;
 use crate::records;
+use crate::tasks::StopOptions;
+use crate::tasks::probes::{Check, ProbeTarget};
 
 /// Longest wait of a removal until the container has left the networks of the cluster.
 const DETACH_LIMIT: Duration = Duration::from_secs(5);
@@ -27,7 +28,7 @@ pub(super) async fn run(host: Arc<HostContainers>, entry: Arc<Entry>, mut reques
         host,
         entry,
         ends,
-        health: HealthWatch::default(),
+        health: None,
         stop: StopOptions::default(),
     };
     while worker.entry.record().phase != Phase::Removing || worker.host.get(&worker.entry.id).is_some() {
@@ -47,9 +48,14 @@ pub(super) async fn run(host: Arc<HostContainers>, entry: Arc<Entry>, mut reques
                 // A client that left does not cancel its request.
                 let _ = reply.send(worker.handle(input).await);
             }
-            Some(input) = ended.recv() => worker.react(input).await,
+            Some(status) = ended.recv() => if let Some(status) = status {
+                worker.react(Input::Ended(exit_of(&status))).await;
+            },
             () = restart => worker.react(Input::RestartIsDue).await,
-            () = worker.health.changed(&worker.host, &worker.entry) => {}
+            verdict = Check::next(&mut worker.health) => {
+                let (tasks, entry) = (&worker.host.tasks, &worker.entry);
+                tasks.health.add(entry.number(), &verdict, &tasks.events, entry);
+            }
         }
     }
 }
@@ -58,8 +64,9 @@ struct Worker {
     host: Arc<HostContainers>,
     entry: Arc<Entry>,
     /// Reports the end of the program to this worker.
-    ends: mpsc::Sender<Input>,
-    health: HealthWatch,
+    ends: mpsc::Sender<Option<ExitStatus>>,
+    /// Unlike with services, an unhealthy container goes on running.
+    health: Option<Check>,
     /// How the present request wants the program to be stopped.
     stop: StopOptions,
 }
@@ -80,8 +87,7 @@ impl Worker {
         let (mut queue, mut changed, mut failure) = (VecDeque::from([input]), None, None);
         while let Some(input) = queue.pop_front() {
             if input == Input::DaemonStarted(Found::Running) {
-                self.watch_end();
-                self.health = HealthWatch::start(&self.host, &self.entry);
+                self.watch();
             }
             let decision =
                 next(&entry.record(), &input, boottime()).map_err(|why| entry.refused(verb, why))?;
@@ -111,8 +117,7 @@ impl Worker {
         match effect {
             Effect::Launch => match launch::launch(host, entry).await {
                 Ok(started) => {
-                    self.watch_end();
-                    self.health = HealthWatch::start(host, entry);
+                    self.watch();
                     return Some(Input::Launched {
                         at_ms: started.started_ms,
                     });
@@ -147,16 +152,26 @@ impl Worker {
             }
             Effect::Thaw => *failure = self.freeze(false).await.err(),
             Effect::Release => {
-                self.health = HealthWatch::default();
+                self.health = None;
                 self.release().await;
+            }
+            Effect::ReleaseRest => {
+                if host
+                    .tasks
+                    .network
+                    .namespaces()
+                    .contains(&entry.number().to_string())
+                {
+                    self.release().await;
+                }
             }
             Effect::FreeAddresses => {
                 host.networks.leave(&entry.id);
                 let (host, entry) = (host.clone(), entry.clone());
-                tokio::spawn(async move { host.leave_cluster_if_ended(&entry).await });
+                tokio::spawn(async move { host.cluster.leave_if_ended(&entry).await });
             }
             Effect::Remove { volumes } => return self.remove(volumes).await,
-            Effect::Emit(event) => self.emit(event),
+            Effect::Emit(event) => host.events.program(entry, event),
         }
         None
     }
@@ -165,7 +180,7 @@ impl Worker {
     async fn freeze(&self, frozen: bool) -> Result<(), ContainerError> {
         let (runtime, id) = (self.host.tasks.runtime.clone(), self.entry.id.clone());
         let done = blocking(move || runtime.freeze(&id, frozen)).await;
-        match done.map_err(ContainerError::Internal)? {
+        match done? {
             // The program has ended a moment ago. This worker learns that next.
             Err(StopError::NotRunning { .. }) if frozen => {
                 Err(self.entry.refused("pause", Refusal::NotRunning))
@@ -175,22 +190,24 @@ impl Worker {
         }
     }
 
-    /// Reports the end of the running program to this worker.
-    fn watch_end(&self) {
-        self.host.tasks.logs.start(&self.entry.id);
-        let (host, entry, ends) = (self.host.clone(), self.entry.clone(), self.ends.clone());
-        tokio::spawn(async move {
-            if let Ok(status) = host.tasks.runtime.wait(&entry.id).await {
-                let _ = ends.send(Input::Ended(exit_of(&status))).await;
-            }
-        });
+    /// Follows the running program: its end and its health.
+    fn watch(&mut self) {
+        let (host, id) = (&self.host, &self.entry.id);
+        host.tasks
+            .watch_end(id.clone(), self.ends.clone(), |status| status);
+        let target = ProbeTarget {
+            task: self.entry.number(),
+            container: id.clone(),
+            address: host.networks.addresses(id).first().map(|a| a.address),
+        };
+        self.health = Check::of_health(&host.tasks, target, &host.spec(id), false);
     }
 
     /// Sends the stop signal, and SIGKILL after the grace period, in the background.
     fn ask_to_end(&self) {
         let (host, entry) = (self.host.clone(), self.entry.clone());
-        let (signal, grace) = launch::stop_options(&host, &entry, self.stop);
-        self.emit(Event::Kill { signal });
+        let (signal, grace) = host.stop_options(&entry.id, self.stop);
+        host.events.program(&entry, Event::Kill { signal });
         tokio::spawn(async move {
             let stopped = host.tasks.runtime.stop(&entry.id, signal, grace);
             if let Err(error) = stopped.await {
@@ -206,9 +223,9 @@ impl Worker {
             tracing::warn!(%error, container = entry.id, "cannot remove the network of an ended container");
         }
         let addresses = host.networks.addresses(&entry.id);
-        host.report_membership(entry, "disconnect", &addresses);
-        if let Ok(task) = entry.as_task(&addresses) {
-            host.tasks.release_volumes(&task, &entry.id).await;
+        host.events.memberships(&entry.id, "disconnect", &addresses);
+        if let Ok(described) = entry.described(&addresses) {
+            host.tasks.release_volumes(&described, &entry.id).await;
         }
     }
 
@@ -224,7 +241,7 @@ impl Worker {
                 // The record goes last: after a crash, it tells the next daemon to complete the removal.
                 blocking(move || records::remove_folder(&folder))
                     .await
-                    .and_then(|done| done)
+                    .unwrap_or_else(|e| Err(e.into()))
             }
             Err(error) => Err(chain(error)),
         };
@@ -233,34 +250,13 @@ impl Worker {
             return Some(Input::RemovalFailed(error));
         }
         // Whoever removes a container may remove its network next. Without a manager, this is repeated later.
-        let _ = tokio::time::timeout(DETACH_LIMIT, host.leave_cluster(&entry.id, "")).await;
+        let _ = tokio::time::timeout(DETACH_LIMIT, host.cluster.leave(&entry.id, "")).await;
         host.events.container(entry, "destroy", &[]);
+        host.tasks.health.forget(entry.number());
         host.all.lock().remove(&entry.id);
         // Clients that wait for the removal look again.
         entry.record.send_modify(|_| {});
         None
-    }
-
-    fn emit(&self, event: Event) {
-        let events = &self.host.events;
-        let number = |name: &'static str, value: i64| (name, value.to_string());
-        let (action, attributes) = match event {
-            Event::Start => ("start", vec![]),
-            Event::Kill { signal } => ("kill", vec![number("signal", signal.into())]),
-            Event::Die { code, seconds } => (
-                "die",
-                vec![
-                    number("exitCode", code.into()),
-                    number("execDuration", i64::try_from(seconds).unwrap_or(i64::MAX)),
-                ],
-            ),
-            Event::Oom => ("oom", vec![]),
-            Event::Stop => ("stop", vec![]),
-            Event::Restart => ("restart", vec![]),
-            Event::Pause => ("pause", vec![]),
-            Event::Unpause => ("unpause", vec![]),
-        };
-        events.container(&self.entry, action, &attributes);
     }
 }
 

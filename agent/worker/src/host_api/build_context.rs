@@ -8,7 +8,6 @@ use image::{ContextFile, ImageStore};
 use proto::host as w;
 use tonic::{Status, Streaming};
 
-use super::broken;
 use crate::blocking::blocking;
 
 /// Maximum number of files in a build context.
@@ -37,7 +36,7 @@ pub(super) async fn compare(
     }
     let images = images.clone();
     let compared = blocking(move || images.compare_context(&name, files)).await;
-    let (context, wanted) = compared.map_err(broken)?.map_err(|error| match error.kind() {
+    let (context, wanted) = compared?.map_err(|error| match error.kind() {
         io::ErrorKind::InvalidInput => Status::invalid_argument(error.to_string()),
         _ => Status::internal(format!("cannot compare the build context: {error}")),
     })?;

@@ -6,7 +6,7 @@ use proto::host as w;
 use runtime::{ChangeKind, ContainerState, StopError};
 use tonic::Status;
 
-use super::{HostService, broken};
+use super::HostService;
 use crate::blocking::blocking;
 use crate::container_labels::IMAGE_ID_LABEL;
 use crate::error_chain::chain;
@@ -18,9 +18,7 @@ pub(super) async fn changes(host: &HostService, reference: &str) -> Result<w::Co
     use w::container_change::Kind;
     let (runtime, info) = (host.runtime.clone(), host.find(reference)?);
     let id = info.id.clone();
-    let found = blocking(move || runtime.changed_files(&info.id))
-        .await
-        .map_err(broken)?;
+    let found = blocking(move || runtime.changed_files(&info.id)).await?;
     let found = found.map_err(|e| {
         // Another client may have removed the container in the meantime.
         let failed = || Status::internal(format!("cannot read the files of the container: {e}"));
@@ -85,15 +83,14 @@ pub(super) async fn commit(
             _ => Status::invalid_argument(chain(error)),
         })
     };
-    let image_id = blocking(work).await.map_err(broken)??;
+    let image_id = blocking(work).await??;
     host.images.wait_until_reported().await;
     let events = &host.containers.events;
     if !name.is_empty() {
         events.image("tag", &image_id, &name);
     }
-    if let Some(entry) = host.containers.get(&info.id) {
-        events.container(&entry, "commit", &[("imageID", image_id.clone())]);
-    }
+    host.containers
+        .report(&info.id, "commit", &[("imageID", image_id.clone())]);
     Ok(w::CommitContainerReply { image_id })
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use super::{Events, HostService, admit, broken};
+use super::{Events, HostService, admit};
 use crate::blocking::blocking;
 use crate::chunk_streams::{ChunkReader, ChunkWriter};
 use crate::error_chain::chain;
@@ -78,7 +78,7 @@ pub(super) async fn from(
         all.name.clear();
         Ok::<_, CopyError>((all, None))
     };
-    let (source, volumes) = blocking(open).await.map_err(broken)?.map_err(|e| refused(&e))?;
+    let (source, volumes) = blocking(open).await?.map_err(|e| refused(&e))?;
     let (sender, receiver) = mpsc::channel(QUEUE);
     let first = w::CopySource {
         name: source.name.clone(),
@@ -170,7 +170,7 @@ pub(super) async fn to(
         let _ = std::io::copy(&mut data.take(PADDING_MAX), &mut std::io::sink());
         Ok::<_, CopyError>(outcome)
     });
-    let outcome = outcome.await.map_err(broken)?;
+    let outcome = outcome.await?;
     let outcome = outcome.map_err(|e| refused_write(&e, read_only))?;
     Ok(w::CopyToReply {
         bytes: outcome.bytes,

@@ -5,7 +5,7 @@ use proto::host as w;
 use runtime::{ContainerInfo, ContainerState, Runtime};
 use tonic::Status;
 
-use super::{HostService, broken};
+use super::HostService;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::mount_table::{self, MountLocation};
@@ -33,7 +33,7 @@ pub(super) async fn disk_use(host: &HostService) -> Result<w::DiskUseReply, Stat
         }
     })
     .await
-    .map_err(broken)
+    .map_err(Status::from)
 }
 
 fn share(found: DiskShare) -> w::DiskShare {

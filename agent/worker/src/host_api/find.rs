@@ -1,15 +1,22 @@
-//! Finds the container that a client names, and converts containers to the form in which replies contain them.
+//! Finds the container that a client names.
+
+use std::sync::Arc;
 
 use agent_core::single::Phase;
-use proto::host as w;
 use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
 
 use super::HostService;
-use crate::container_labels::{
-    IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, SERVICE_ID_LABEL, SERVICE_LABEL, TASK_LABEL, is_host_container,
-    shown_id, without_own,
-};
+use crate::container_labels::{NAME_LABEL, SERVICE_ID_LABEL, is_host_container, shown_id};
+use crate::containers::{ContainerError, Entry};
+
+/// A container that a client has named.
+pub(super) enum Named {
+    /// It belongs to no service.
+    Single(Arc<Entry>),
+    /// It belongs to a task.
+    OfTask(ContainerInfo),
+}
 
 impl HostService {
     /// The refusal of a command that needs the program of a container.
@@ -23,17 +30,28 @@ impl HostService {
         Status::failed_precondition(format!("container {id} is {state}"))
     }
 
+    /// Finds a container as the runtime knows it.
+    pub(super) fn find(&self, reference: &str) -> Result<ContainerInfo, Status> {
+        let name = reference.to_owned();
+        match self.named(reference)? {
+            Named::Single(entry) => Ok(self
+                .runtime
+                .inspect(&entry.id)
+                .ok_or(ContainerError::NoContainer { name })?),
+            Named::OfTask(info) => Ok(info),
+        }
+    }
+
     /// Finds a container by its ID, its name, its slot such as `web.1`, the ID of its service, or a unique beginning of
     /// its ID or name.
     ///
     /// # Errors
     /// NOT_FOUND if no container matches, and INVALID_ARGUMENT if several containers match.
-    pub(super) fn find(&self, reference: &str) -> Result<ContainerInfo, Status> {
-        if let Ok(entry) = self.containers.find(reference)
-            && let Some(info) = self.runtime.inspect(&entry.id)
-        {
-            return Ok(info);
-        }
+    pub(super) fn named(&self, reference: &str) -> Result<Named, Status> {
+        let missing = match self.containers.find(reference) {
+            Ok(entry) => return Ok(Named::Single(entry)),
+            Err(missing) => missing,
+        };
         let mut all = self.runtime.list();
         all.retain(|c| !is_host_container(&c.id));
         let label = |c: &ContainerInfo, key: &str| c.labels.get(key).cloned().unwrap_or_default();
@@ -41,7 +59,7 @@ impl HostService {
             .iter()
             .find(|c| c.id == reference || shown_id(&c.id) == reference || label(c, NAME_LABEL) == reference);
         if let Some(found) = exact {
-            return Ok(found.clone());
+            return Ok(Named::OfTask(found.clone()));
         }
         let running = |c: &&ContainerInfo| matches!(c.state, ContainerState::Running { .. });
         // `web.1` means the running container of this slot. During an update it means the newer one.
@@ -55,7 +73,7 @@ impl HostService {
             .filter(of_slot)
             .max_by_key(|c| (running(c), c.created_ms))
         {
-            return Ok(found.clone());
+            return Ok(Named::OfTask(found.clone()));
         }
         // `run -d` prints the ID of its service.
         let begin = |c: &&ContainerInfo| {
@@ -70,40 +88,12 @@ impl HostService {
             candidates.retain(running);
         }
         match candidates.as_slice() {
-            [one] => Ok((*one).clone()),
-            [] => Err(Status::not_found(format!("No such container: {reference}"))),
+            [one] => Ok(Named::OfTask((*one).clone())),
+            [] => Err(missing.into()),
             many => Err(Status::invalid_argument(format!(
                 "container {reference} is ambiguous: {} containers match, so give a longer part of the ID or name",
                 many.len()
             ))),
         }
-    }
-}
-
-/// Converts a container to the form in which replies contain it.
-pub(super) fn container(info: ContainerInfo) -> w::Container {
-    let label = |key: &str| info.labels.get(key).cloned().unwrap_or_default();
-    let (state, pid, exit_code, finished) = match info.state {
-        ContainerState::Created => ("created", 0, None, 0),
-        ContainerState::Running { pid } => ("running", pid, None, 0),
-        ContainerState::Exited(exit) => ("exited", 0, exit.code, exit.finished_ms),
-    };
-    w::Container {
-        name: label(NAME_LABEL),
-        image: label(IMAGE_LABEL),
-        task: label(TASK_LABEL),
-        service: label(SERVICE_LABEL),
-        command: info.argv,
-        created_at_ms: info.created_ms,
-        state: state.into(),
-        pid,
-        exit_code,
-        started_at_ms: info.started_ms,
-        finished_at_ms: finished,
-        health: String::new(),
-        image_id: label(IMAGE_ID_LABEL),
-        labels: without_own(info.labels),
-        id: shown_id(&info.id),
-        ..w::Container::default()
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use super::{Events, HostService, admit, broken, done, first, image_job, store_status};
+use super::{Events, HostService, admit, done, first, image_job, store_status};
 use crate::blocking::blocking;
 use crate::chunk_streams::{ChunkReader, ChunkWriter};
 use crate::error_chain::chain;
@@ -110,7 +110,7 @@ pub(super) async fn import(
 
 pub(super) async fn list(host: &HostService) -> Result<w::ListImagesReply, Status> {
     let images = host.images.store.clone();
-    let list = blocking(move || images.list()).await.map_err(broken)?;
+    let list = blocking(move || images.list()).await?;
     let image = |i: image::ImageSummary| w::Image {
         id: i.id,
         references: i.references,
@@ -127,8 +127,7 @@ pub(super) async fn list(host: &HostService) -> Result<w::ListImagesReply, Statu
 pub(super) async fn history(host: &HostService, reference: String) -> Result<w::ImageHistoryReply, Status> {
     let images = host.images.store.clone();
     let (id, lines) = blocking(move || images.history(&reference))
-        .await
-        .map_err(broken)?
+        .await?
         .map_err(|e| store_status(&e))?;
     let entry = |line: image::HistoryLine| w::HistoryEntry {
         created_at_ms: line.created_ms,
@@ -185,8 +184,7 @@ pub(super) async fn prune(
     let in_use = host.images.in_use().await?;
     let images = host.images.store.clone();
     let pruned = blocking(move || images.prune(&request, &in_use))
-        .await
-        .map_err(broken)?
+        .await?
         .map_err(|e| store_status(&e))?;
     host.images.wait_until_reported().await;
     let Pruned { removed, bytes } = pruned;

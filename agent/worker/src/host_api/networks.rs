@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use model::object::Network;
 use model::spec::NetworkSpec;
+use proto::control::Filter;
 use proto::host as w;
+use select::networks::{name, without_record};
 use tonic::Status;
 
-use super::{HostService, task_containers};
+use super::HostService;
+use super::find::Named;
+use super::lifecycle::belongs_to_service;
 use crate::containers::{Entry, HostContainers, network_message};
 
 /// Describes a network with its members.
@@ -38,30 +42,37 @@ fn with_members(containers: &HostContainers, network: &Network) -> w::HostNetwor
 pub(super) fn create(host: &HostService, spec: proto::types::NetworkSpec) -> Result<w::HostNetwork, Status> {
     let spec = NetworkSpec::try_from(spec).map_err(|e| Status::invalid_argument(e.to_string()))?;
     let network = host.containers.networks.create(spec)?;
-    host.containers.report_network(&network, "create", None);
+    host.containers.events.network(&network, "create", None);
     Ok(network_message(&network))
 }
 
-pub(super) fn list(host: &HostService) -> w::ListHostNetworksReply {
-    let networks = host.containers.networks.list();
-    let networks = networks.iter().map(|n| with_members(&host.containers, n));
-    w::ListHostNetworksReply {
-        networks: networks.collect(),
-    }
+pub(super) fn list(host: &HostService, filters: &[Filter]) -> Result<w::ListHostNetworksReply, Status> {
+    let stored = host.containers.networks.list();
+    let stored = stored.iter().map(|n| with_members(&host.containers, n));
+    let mut networks = stored.chain(without_record()).collect();
+    select::networks::keep(&mut networks, filters)?;
+    Ok(w::ListHostNetworksReply { networks })
 }
 
 pub(super) fn remove(host: &HostService, reference: &str) -> Result<(), Status> {
+    if let Some(network) = without_record()
+        .iter()
+        .find(|n| n.id == reference || name(n) == reference)
+    {
+        let message = format!("{} is a pre-defined network and cannot be removed", name(network));
+        return Err(Status::permission_denied(message));
+    }
     let network = host.containers.networks.remove(reference)?;
-    host.containers.report_network(&network, "destroy", None);
+    host.containers.events.network(&network, "destroy", None);
     Ok(())
 }
 
 /// Finds a container whose networks can be changed.
 fn find(host: &HostService, reference: &str) -> Result<Arc<Entry>, Status> {
-    host.containers.find(reference).map_err(|missing| {
-        let missing = missing.into();
-        task_containers::refuse_networks(host, reference, missing)
-    })
+    match host.named(reference)? {
+        Named::Single(entry) => Ok(entry),
+        Named::OfTask(info) => Err(belongs_to_service(&info, "chooses its networks (--network-add)")),
+    }
 }
 
 pub(super) async fn connect(host: &HostService, r: w::ConnectContainerRequest) -> Result<(), Status> {

@@ -4,7 +4,7 @@ use proto::host as w;
 use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
 
-use super::{HostService, broken};
+use super::HostService;
 use crate::blocking::blocking;
 use crate::container_labels::{NAME_LABEL, shown_id};
 use crate::hardware;
@@ -69,7 +69,7 @@ pub(super) async fn stats(host: &HostService, r: w::StatsRequest) -> Result<w::S
         }
     })
     .await
-    .map_err(broken)
+    .map_err(Status::from)
 }
 
 fn interface(found: runtime::InterfaceStats) -> w::InterfaceStats {
@@ -96,7 +96,7 @@ fn uptime_ns() -> u64 {
 pub(super) async fn top(host: &HostService, reference: &str) -> Result<w::TopReply, Status> {
     let (runtime, info) = (host.runtime.clone(), host.find(reference)?);
     let id = info.id.clone();
-    let processes = blocking(move || runtime.processes(&id)).await.map_err(broken)?;
+    let processes = blocking(move || runtime.processes(&id)).await?;
     let processes = processes.ok_or_else(|| host.not_running(&info.id))?;
     let process = |p: runtime::Process| w::Process {
         pid: p.pid,

@@ -3,12 +3,12 @@
 use proto::host as w;
 use tonic::Status;
 
-use super::{HostService, broken};
+use super::HostService;
 use crate::blocking::blocking;
 use crate::clock::now;
 use crate::container_labels::NAME_LABEL;
 use crate::mount_table;
-use crate::volumes::{VolumeRecord, Volumes};
+use crate::volumes::{VolumeError, VolumeRecord, Volumes};
 
 fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Volume {
     w::Volume {
@@ -53,13 +53,6 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         model::spec::volume_mount(&r.options)
             .map_err(|e| Status::invalid_argument(format!("volume {}: {e}", r.name)))?;
     }
-    if host.volumes.get(&r.name).is_none() {
-        let (volumes, wanted) = (host.volumes.clone(), driver.clone());
-        let checked = blocking(move || volumes.drivers.check(&wanted))
-            .await
-            .map_err(broken)?;
-        checked.map_err(|e| Status::not_found(format!("cannot create the volume {}: {e}", r.name)))?;
-    }
     let record = VolumeRecord {
         name: r.name.clone(),
         labels: r.labels,
@@ -71,22 +64,22 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
     };
     let (volumes, wanted) = (host.volumes.clone(), record.clone());
     blocking(move || volumes.ensure(&wanted))
-        .await
-        .map_err(broken)?
-        .map_err(|e| Status::internal(format!("cannot create the volume {}: {e}", r.name)))?;
+        .await?
+        .map_err(|error| {
+            let text = format!("cannot create the volume {}: {error}", r.name);
+            match error {
+                VolumeError::NoDriver(_) => Status::not_found(text),
+                VolumeError::Refused(_) | VolumeError::Disk(_) => Status::internal(text),
+            }
+        })?;
     let record = host.volumes.get(&r.name).unwrap_or(record);
     report(host, "create", &r.name);
     Ok(volume(&host.volumes, record, Vec::new()))
 }
 
-pub(super) async fn list(
-    host: &HostService,
-    r: w::ListVolumesRequest,
-) -> Result<w::ListVolumesReply, Status> {
+pub(super) async fn list(host: &HostService, names: Vec<String>) -> Result<w::ListVolumesReply, Status> {
     let host = host.clone();
-    blocking(move || describe(&host, &r.names))
-        .await
-        .map_err(broken)?
+    blocking(move || describe(&host, &names)).await?
 }
 
 /// Describes the volumes with these names, or all volumes. Blocks.
@@ -154,7 +147,7 @@ pub(super) async fn remove(
             .iter()
             .try_for_each(|name| host.volumes.alone(name, || remove_one(&host, name, r.force)))
     });
-    removed.await.map_err(broken)??;
+    removed.await??;
     Ok(w::RemoveVolumesReply {})
 }
 

@@ -65,6 +65,6 @@ impl Images {
             ids.extend(needed.iter().filter_map(|text| store.find(text).ok()));
             ids
         };
-        blocking(found).await.map_err(Status::internal)
+        Ok(blocking(found).await?)
     }
 }

@@ -69,7 +69,7 @@ impl Images {
                     let sent = manager.client.report_images(request).await;
                     sent.map(|_| version).map_err(|s| s.message().to_owned())
                 }
-                Err(error) => Err(error),
+                Err(error) => Err(error.into()),
             };
             match result {
                 Ok(version) => {

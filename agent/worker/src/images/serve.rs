@@ -109,9 +109,7 @@ impl Images for ImagesService {
             return Err(Status::invalid_argument("the reference of the image is too long"));
         }
         let (store, text) = (self.store.clone(), reference.clone());
-        let offer = blocking(move || store.offer(&text))
-            .await
-            .map_err(Status::internal)?;
+        let offer = blocking(move || store.offer(&text)).await?;
         let offer = offer.ok_or_else(|| {
             Status::not_found(format!("this node cannot send image {reference}: it does not have the image, or an older version of rswarm stored it"))
         })?;
@@ -146,15 +144,11 @@ impl Images for ImagesService {
             let sought = (offset <= bytes).then(|| file.seek(SeekFrom::Start(offset)));
             Ok::<_, StoreError>((file, bytes, sought))
         });
-        let (file, bytes, sought) =
-            opened
-                .await
-                .map_err(Status::internal)?
-                .map_err(|error| match &error {
-                    StoreError::NoBlob(_) => Status::not_found(error.to_string()),
-                    StoreError::Config(_) => Status::invalid_argument(error.to_string()),
-                    _ => Status::internal(chain(&error)),
-                })?;
+        let (file, bytes, sought) = opened.await?.map_err(|error| match &error {
+            StoreError::NoBlob(_) => Status::not_found(error.to_string()),
+            StoreError::Config(_) => Status::invalid_argument(error.to_string()),
+            _ => Status::internal(chain(&error)),
+        })?;
         match sought {
             Some(Ok(_)) => {}
             Some(Err(e)) => {

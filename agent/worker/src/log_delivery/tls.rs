@@ -36,7 +36,9 @@ impl TlsLink {
             ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
         let stream = resolver::connect(address).await?;
         let tls = tls.clone();
-        let config = blocking(move || client_config(&tls)).await.flatten();
+        let config = blocking(move || client_config(&tls))
+            .await
+            .map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::new(config.map_err(io::Error::other)?));
         let failed = |e: io::Error| io::Error::new(e.kind(), format!("TLS with {address}: {e}"));
         let began = Instant::now();

@@ -1,52 +1,63 @@
-//! Creates the configuration of a task's container from the task and its image. Where both specify a value, the rules
-//! of Docker apply.
+//! Creates the configuration of a container, with or without a service, from its spec and its image. Where both specify a value, the
+//! rules of Docker apply.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use image::{Image, ImageConfig};
 use model::Bytes;
 use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::{
-    ATTACHED_LABEL, ContainerSpec, Healthcheck, Hook, Mount, MountKind, OnDisconnect, resource_variable,
+    ATTACHED_LABEL, ContainerSpec, Healthcheck, Hook, Mount, MountKind, OnDisconnect, Seccomp,
+    SharedNamespace, TaskSpec, is_cdi_device, resource_variable,
 };
 use runtime::{
-    ContainerConfig, LogConfig, MountConfig, MountSource, NetworkNamespace, Resources, TmpfsOptions, Ulimit,
+    ContainerConfig, DeviceConfig, DiskLimits, LogConfig, MountConfig, MountSource, NamespaceOf,
+    NetworkNamespace, Resources, SeccompConfig, TmpfsOptions, Ulimit,
 };
+use rustix::fs::FileType;
 
 use super::container_files::files;
+use super::described::{Described, Identity};
 use super::devices;
 use super::host_facts::HostFacts;
 use crate::cdi;
 use crate::clock::now;
 use crate::container_labels::{
     IMAGE_ID_LABEL, IMAGE_LABEL, LOG_DRIVER_LABEL, NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL, SERVICE_LABEL,
-    STOP_AFTER_LABEL, TASK_LABEL,
+    STOP_AFTER_LABEL, TASK_LABEL, is_of_swarm,
 };
 use crate::log_delivery::{self, driver_label};
-use crate::volumes::{VolumeRecord, VolumeUse, Volumes};
+use crate::volumes::{VolumeError, VolumeRecord, VolumeUse, Volumes};
 
-/// Fills in template fields such as `{{.Service.Name}}`.
-///
-/// # Errors
-/// One sentence about a malformed template or an unknown field.
-pub(crate) fn template(text: &str, task: &Task, facts: &HostFacts<'_>) -> Result<String, String> {
-    if !facts.has_templates {
-        return Ok(text.to_owned());
+/// Why a container gets no configuration. Each text is one sentence.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    /// The spec asks for something that this host cannot give.
+    #[error("{0}")]
+    Spec(String),
+    /// This host failed, so the same spec may work later.
+    #[error("{0}")]
+    Host(String),
+}
+
+impl From<String> for ConfigError {
+    fn from(text: String) -> Self {
+        Self::Spec(text)
     }
-    model::template::expand(text, task, facts.for_templates())
 }
 
 /// Fills in the template fields in the values of a map.
 fn template_values(
     map: &BTreeMap<String, String>,
-    task: &Task,
+    of: &Described,
     facts: &HostFacts<'_>,
 ) -> Result<BTreeMap<String, String>, String> {
     let filled = map
         .iter()
-        .map(|(key, value)| Ok((key.clone(), template(value, task, facts)?)));
+        .map(|(key, value)| Ok((key.clone(), of.expand(value, facts)?)));
     filled.collect()
 }
 
@@ -138,127 +149,220 @@ pub(crate) fn stop_signal(spec: &ContainerSpec, image: Option<&Image>) -> i32 {
     model::signal::parse(&name).unwrap_or(TERM)
 }
 
-/// The host name of a task's container.
+/// The host name of a container.
 ///
 /// # Errors
 /// Its template is malformed.
-pub(crate) fn hostname(task: &Task, facts: &HostFacts<'_>) -> Result<String, String> {
-    let asked = &task.spec.container.hostname;
-    if !asked.is_empty() {
-        return template(asked, task, facts);
+pub(crate) fn hostname(of: &Described, facts: &HostFacts<'_>) -> Result<String, String> {
+    let spec = &of.spec.container;
+    if !spec.hostname.is_empty() {
+        return of.expand(&spec.hostname, facts);
     }
-    Ok(if task.spec.host_network {
+    Ok(if of.spec.host_network || spec.options.uts_of_host {
         facts.hostname.to_owned()
     } else {
-        task.id.hostname()
+        of.number().hostname()
     })
 }
 
-/// The environment of a task's container.
+/// The environment of a container.
 ///
 /// # Errors
 /// The template of a variable is malformed.
-pub(crate) fn environment(task: &Task, image: &Image, facts: &HostFacts<'_>) -> Result<Vec<String>, String> {
-    let spec = task.spec.container.env.iter();
-    let mut own = spec
-        .map(|e| template(e, task, facts))
-        .collect::<Result<Vec<_>, _>>()?;
-    own.extend(resource_env(task));
-    // This variable is the last one, so that no other value replaces it.
-    own.push(format!("RSWARM_FENCE={}", task.fence));
+pub(crate) fn environment(
+    of: &Described,
+    image: &Image,
+    facts: &HostFacts<'_>,
+) -> Result<Vec<String>, String> {
+    let spec = of.spec.container.env.iter();
+    let mut own = spec.map(|e| of.expand(e, facts)).collect::<Result<Vec<_>, _>>()?;
+    if let Some(task) = of.task() {
+        own.extend(resource_env(task));
+        // This variable is the last one, so that no other value replaces it.
+        own.push(format!("RSWARM_FENCE={}", task.fence));
+    }
     Ok(env(&own, &image.config.env))
 }
 
-/// Creates the configuration of a task's container.
+fn labels(of: &Described, image: &Image, facts: &HostFacts<'_>) -> BTreeMap<String, String> {
+    let mut labels = image.config.labels.clone().unwrap_or_default();
+    // The agent finds its containers by these labels, so neither an image nor the creator of a single container may set them.
+    labels.retain(|label, _| !is_of_swarm(label));
+    let own = of.spec.container.labels.clone().into_iter();
+    labels.extend(own.filter(|(label, _)| of.task().is_some() || !is_of_swarm(label)));
+    let mut ours = match &of.identity {
+        Identity::Task(task) => vec![
+            (TASK_LABEL, task.id.to_string()),
+            (NAME_LABEL, task.container_name()),
+            (SERVICE_LABEL, task.service_name.clone()),
+            (SERVICE_ID_LABEL, task.service.to_string()),
+            (NODE_LABEL, facts.node.to_string()),
+        ],
+        Identity::Single { name, .. } => vec![(NAME_LABEL, name.clone())],
+    };
+    ours.push((IMAGE_LABEL, of.spec.container.image.clone()));
+    ours.push((IMAGE_ID_LABEL, image.id.clone()));
+    if let (Some(_), OnDisconnect::StopAfter(after)) = (of.task(), of.spec.on_disconnect) {
+        ours.push((STOP_AFTER_LABEL, after.as_millis().to_string()));
+    }
+    ours.extend(driver_label(&of.spec.log).map(|driver| (LOG_DRIVER_LABEL, driver)));
+    labels.extend(ours.into_iter().map(|(label, value)| (label.to_owned(), value)));
+    labels
+}
+
+/// A configuration that has only the limits of a spec. The steps of a build have them too.
 ///
 /// # Errors
-/// One sentence for the operator: a missing bind source, a malformed template, or a missing secret or config.
+/// One sentence: an option has a wrong value, or this host lacks a disk.
+pub(crate) fn limited(spec: &TaskSpec) -> Result<ContainerConfig, String> {
+    let options = &spec.container.options;
+    let ulimit = |u: &model::spec::Ulimit| Ulimit {
+        name: u.name.clone(),
+        soft: u.soft,
+        hard: u.hard,
+    };
+    Ok(ContainerConfig {
+        resources: Resources {
+            disks: options.disks.iter().map(disk_limits).collect::<Result<_, _>>()?,
+            ..resources(spec)?
+        },
+        shm_bytes: options.shm_size.0,
+        ulimits: spec.container.ulimits.iter().map(ulimit).collect(),
+        ..ContainerConfig::default()
+    })
+}
+
+/// The limits of the cgroups, without those of single disks, which never change while a container runs.
+///
+/// # Errors
+/// One sentence: an option has a wrong value.
+pub(crate) fn resources(spec: &TaskSpec) -> Result<Resources, String> {
+    let (limits, options) = (&spec.resources.limits, &spec.container.options);
+    options.check()?;
+    Ok(Resources {
+        nano_cpus: limits.cpu.0,
+        memory: limits.memory.0,
+        pids: limits.pids,
+        swap: limits.swap.map(|s| s.0),
+        cpu_shares: options.cpu_shares,
+        cpuset_cpus: options.cpuset_cpus.clone(),
+        cpuset_mems: options.cpuset_mems.clone(),
+        memory_reservation: options.memory_reservation.0,
+        oom_kill_disable: options.oom_kill_disable,
+        swappiness: options.memory_swappiness.map(u64::from),
+        disk_weight: options.disk_weight.into(),
+        disks: Vec::new(),
+    })
+}
+
+/// Finds the disk whose traffic is limited.
+fn disk_limits(limits: &model::spec::DiskLimits) -> Result<DiskLimits, String> {
+    let path = &limits.path;
+    let invalid = |why: &str| {
+        format!(
+            "the traffic with {path} cannot be limited: {why}: name the device file of a whole disk, such as /dev/sda"
+        )
+    };
+    let found = rustix::fs::stat(path).map_err(|error| invalid(&error.to_string()))?;
+    if FileType::from_raw_mode(found.st_mode) != FileType::BlockDevice {
+        return Err(invalid("it is not a disk"));
+    }
+    Ok(DiskLimits {
+        device: (rustix::fs::major(found.st_rdev), rustix::fs::minor(found.st_rdev)),
+        weight: limits.weight,
+        read_bytes: limits.read_bytes,
+        write_bytes: limits.write_bytes,
+        read_operations: limits.read_operations,
+        write_operations: limits.write_operations,
+    })
+}
+
+/// Creates the configuration of a container. For a namespace of another container, the caller adds the process of that one.
+///
+/// # Errors
+/// One sentence for the operator: a missing bind source or device, a malformed template, or a missing secret or config.
 pub(crate) fn container(
-    task: &Task,
+    of: &Described,
     image: &Image,
     set: &AssignmentSet,
     volumes: &Volumes,
     facts: &HostFacts<'_>,
-    namespace: PathBuf,
-) -> Result<ContainerConfig, String> {
-    let spec = &task.spec.container;
-    let hostname = hostname(task, facts)?;
-    log_delivery::check_files(&task.spec.log)?;
-    let mut mounts = mount_configs(task, image, volumes, facts)?;
-    mounts.extend(devices::mounts(&task.granted)?);
-    let mut labels = image.config.labels.clone().unwrap_or_default();
-    // The agent finds its containers by these labels, so an image must not set them.
-    labels.retain(|k, _| !k.starts_with("com.docker.swarm.") && !k.starts_with("rswarm."));
-    labels.extend(spec.labels.clone());
-    labels.extend([
-        (TASK_LABEL.to_owned(), task.id.to_string()),
-        (NAME_LABEL.to_owned(), task.container_name()),
-        (SERVICE_LABEL.to_owned(), task.service_name.clone()),
-        (SERVICE_ID_LABEL.to_owned(), task.service.to_string()),
-        (NODE_LABEL.to_owned(), facts.node.to_string()),
-        (IMAGE_LABEL.to_owned(), spec.image.clone()),
-        (IMAGE_ID_LABEL.to_owned(), image.id.clone()),
-    ]);
-    if let OnDisconnect::StopAfter(after) = task.spec.on_disconnect {
-        labels.insert(STOP_AFTER_LABEL.to_owned(), after.as_millis().to_string());
-    }
-    if let Some(driver) = driver_label(&task.spec.log) {
-        labels.insert(LOG_DRIVER_LABEL.to_owned(), driver);
-    }
-    let limits = &task.spec.resources.limits;
+    network: NetworkNamespace,
+) -> Result<ContainerConfig, ConfigError> {
+    let (spec, options) = (&of.spec.container, &of.spec.container.options);
+    let limits = limited(&of.spec)?;
+    let hostname = hostname(of, facts)?;
+    log_delivery::check_files(&of.spec.log)?;
+    let mut mounts = mount_configs(of, image, volumes, facts)?;
+    let (id, docker_id) = match &of.identity {
+        Identity::Task(task) => {
+            mounts.extend(devices::mounts(&task.granted)?);
+            (task.id.to_string(), task.id.container_id())
+        }
+        Identity::Single { id, .. } => (id.clone(), id.clone()),
+    };
+    let namespace = |owner: &SharedNamespace| match owner {
+        SharedNamespace::Host => NamespaceOf::Host,
+        SharedNamespace::Own | SharedNamespace::Container(_) => NamespaceOf::Own,
+    };
     let mut config = ContainerConfig {
-        id: task.id.to_string(),
-        docker_id: task.id.container_id(),
-        files: files(task, set, &hostname, facts)?,
+        id,
+        docker_id,
+        files: files(of, set, &hostname, facts)?,
         hostname,
+        domainname: options.domainname.clone(),
         argv: argv(spec, image),
-        env: environment(task, image, facts)?,
-        cwd: if spec.dir.is_empty() {
-            image.config.working_dir.clone()
-        } else {
-            spec.dir.clone()
-        },
-        user: if spec.user.is_empty() {
-            image.config.user.clone()
-        } else {
-            spec.user.clone()
-        },
+        env: environment(of, image, facts)?,
+        cwd: given(spec.dir.clone(), image.config.working_dir.clone()),
+        user: given(spec.user.clone(), image.config.user.clone()),
         groups: spec.groups.clone(),
         layers: image.layers.clone(),
         read_only: spec.read_only,
         mounts,
-        network: NetworkNamespace::Path(namespace),
-        resources: Resources {
-            nano_cpus: limits.cpu.0,
-            memory: limits.memory.0,
-            pids: limits.pids,
-            swap: limits.swap.map(|s| s.0),
-            ..Resources::default()
-        },
+        network,
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
-        no_new_privileges: spec.no_new_privileges,
-        ulimits: spec
-            .ulimits
-            .iter()
-            .map(|u| Ulimit {
-                name: u.name.clone(),
-                soft: u.soft,
-                hard: u.hard,
-            })
-            .collect(),
+        no_new_privileges: spec.no_new_privileges || facts.no_new_privileges,
+        privileged: options.privileged,
+        device_rules: options.device_rules.clone(),
+        pid: namespace(&options.pid),
+        ipc: namespace(&options.ipc),
+        uts_of_host: options.uts_of_host,
+        cgroups_of_host: options.cgroups_of_host,
+        cgroup_parent: options.cgroup_parent.clone(),
+        seccomp: match &options.seccomp {
+            Seccomp::Default => SeccompConfig::Default,
+            Seccomp::Unconfined => SeccompConfig::Unconfined,
+            Seccomp::Profile(profile) => SeccompConfig::Profile(profile.clone()),
+        },
+        apparmor: options.apparmor.clone(),
+        unmasked: options.unmasked,
         sysctls: spec.sysctls.clone(),
         init: spec.init.unwrap_or(false),
         tty: spec.tty,
         stdin: spec.open_stdin,
         attached: spec.labels.contains_key(ATTACHED_LABEL),
         stdin_once: spec.labels.contains_key(ATTACHED_LABEL),
-        log: log(task)?,
+        log: log(of)?,
         oom_score_adj: spec.oom_score_adj,
-        labels,
-        ..ContainerConfig::default()
+        labels: labels(of, image, facts),
+        ..limits
     };
-    cdi::add_devices(&mut config, task.granted.values().flatten().map(String::as_str))?;
+    let granted = of
+        .task()
+        .into_iter()
+        .flat_map(|task| task.granted.values().flatten());
+    let names = granted.chain(options.devices.iter().map(|device| &device.host));
+    cdi::add_devices(&mut config, names.map(String::as_str))?;
+    let files = options
+        .devices
+        .iter()
+        .filter(|device| !is_cdi_device(&device.host));
+    config.devices.extend(files.map(|device| DeviceConfig {
+        host: (&device.host).into(),
+        container: device.container.clone(),
+        access: device.access.clone(),
+    }));
     Ok(config)
 }
 
@@ -277,9 +381,9 @@ pub(crate) fn step(
     volumes: &Volumes,
     facts: &HostFacts<'_>,
     namespace: PathBuf,
-) -> Result<ContainerConfig, String> {
-    let mut spec = (*task.spec).clone();
-    let c = &mut spec.container;
+) -> Result<ContainerConfig, ConfigError> {
+    let mut of = Described::of_task(task);
+    let c = &mut Arc::make_mut(&mut of.spec).container;
     (c.command, c.args) = (hook.command.clone(), Vec::new());
     (c.tty, c.open_stdin) = (false, false);
     c.labels.remove(ATTACHED_LABEL);
@@ -289,11 +393,7 @@ pub(crate) fn step(
             own.clone_from(of_step);
         }
     }
-    let task = Task {
-        spec: spec.into(),
-        ..task.clone()
-    };
-    let mut config = container(&task, image, set, volumes, facts, namespace)?;
+    let mut config = container(&of, image, set, volumes, facts, NetworkNamespace::Path(namespace))?;
     // Searches for the task must find only its main container.
     config.labels.remove(TASK_LABEL);
     let suffix = id.trim_start_matches(&task.id.to_string());
@@ -303,19 +403,19 @@ pub(crate) fn step(
     Ok(config)
 }
 
-fn log(task: &Task) -> Result<LogConfig, String> {
+fn log(of: &Described) -> Result<LogConfig, String> {
     let mut log = LogConfig {
-        discard: task.spec.log.name == "none",
+        discard: of.spec.log.name == "none",
         ..LogConfig::default()
     };
     // By default, the log may use half of the disk limit. Otherwise a service that only writes logs would exceed the
     // limit.
-    let disk = task.spec.resources.limits.disk.0;
+    let disk = of.spec.resources.limits.disk.0;
     if disk > 0 {
         let share = disk / 2 / u64::from(log.max_files);
         log.max_size = log.max_size.min(share).max(4096);
     }
-    for (key, value) in &task.spec.log.options {
+    for (key, value) in &of.spec.log.options {
         match key.as_str() {
             "max-size" => {
                 log.max_size = value
@@ -337,14 +437,14 @@ fn log(task: &Task) -> Result<LogConfig, String> {
 
 /// The mounts of a container: those in the spec, and an anonymous volume for each volume of the image that the spec
 /// does not mount.
-fn mounts_of(task: &Task, image: &Image, facts: &HostFacts<'_>) -> Vec<Mount> {
-    let spec = &task.spec.container;
+fn mounts_of(of: &Described, image: &Image, facts: &HostFacts<'_>) -> Vec<Mount> {
+    let spec = &of.spec.container;
     let path = |target: &str| target.trim_end_matches('/').to_owned();
     // The function that mounts them reports a malformed template.
     let own = spec
         .mounts
         .iter()
-        .filter_map(|m| template(&m.target, task, facts).ok());
+        .filter_map(|m| of.expand(&m.target, facts).ok());
     let own: Vec<String> = own.map(|target| path(&target)).collect();
     let has = |target: &String| own.contains(&path(target));
     let of_image = image.config.volumes.iter().flat_map(BTreeMap::keys);
@@ -365,28 +465,28 @@ fn mounts_of(task: &Task, image: &Image, facts: &HostFacts<'_>) -> Vec<Mount> {
     spec.mounts.iter().cloned().chain(anonymous).collect()
 }
 
-/// The volumes that a task uses, including anonymous ones.
+/// The volumes that a container uses, including anonymous ones.
 ///
 /// # Errors
 /// One sentence: the name of a volume contains a malformed template.
 pub(crate) fn volumes_of(
-    task: &Task,
+    of: &Described,
     image: &Image,
     facts: &HostFacts<'_>,
 ) -> Result<Vec<VolumeUse>, String> {
-    let mounts = mounts_of(task, image, facts);
-    let uses = mounts.iter().map(|mount| volume_use(mount, task, facts));
+    let mounts = mounts_of(of, image, facts);
+    let uses = mounts.iter().map(|mount| volume_use(mount, of, facts));
     uses.filter_map(Result::transpose).collect()
 }
 
-/// Names of the volumes in the spec of a task. Anonymous volumes are left out.
-pub(crate) fn names_of_volumes(task: &Task, facts: &HostFacts<'_>) -> Vec<String> {
-    let mounts = task.spec.container.mounts.iter();
-    let uses = mounts.filter_map(|mount| volume_use(mount, task, facts).ok().flatten());
+/// Names of the volumes in the spec of a container. Anonymous volumes are left out.
+pub(crate) fn names_of_volumes(of: &Described, facts: &HostFacts<'_>) -> Vec<String> {
+    let mounts = of.spec.container.mounts.iter();
+    let uses = mounts.filter_map(|mount| volume_use(mount, of, facts).ok().flatten());
     uses.map(|wanted| wanted.record.name).collect()
 }
 
-fn volume_use(mount: &Mount, task: &Task, facts: &HostFacts<'_>) -> Result<Option<VolumeUse>, String> {
+fn volume_use(mount: &Mount, of: &Described, facts: &HostFacts<'_>) -> Result<Option<VolumeUse>, String> {
     let MountKind::Volume {
         name,
         no_copy,
@@ -401,51 +501,51 @@ fn volume_use(mount: &Mount, task: &Task, facts: &HostFacts<'_>) -> Result<Optio
     let is_anonymous = name.is_empty();
     let name = if is_anonymous {
         let hash = (mount.target.bytes()).fold(5381u64, |h, b| h.wrapping_mul(33) ^ u64::from(b));
-        format!("{}-{hash:x}", task.id)
+        format!("{}-{hash:x}", of.number())
     } else {
-        template(name, task, facts)?
+        of.expand(name, facts)?
     };
     model::spec::check_name("volume", &name).map_err(|e| e.to_string())?;
     Ok(Some(VolumeUse {
         record: VolumeRecord {
             name,
-            labels: template_values(labels, task, facts)?,
+            labels: template_values(labels, of, facts)?,
             driver: VolumeRecord::driver(driver),
-            options: template_values(options, task, facts)?,
+            options: template_values(options, of, facts)?,
             created_ms: now().0,
-            anonymous_of: is_anonymous.then(|| task.id.to_string()),
+            anonymous_of: is_anonymous.then(|| of.number().to_string()),
             mounts: true,
         },
-        target: template(&mount.target, task, facts)?,
+        target: of.expand(&mount.target, facts)?,
         subpath: subpath.clone(),
         is_filled: !no_copy && subpath.is_empty(),
         read_only: mount.read_only,
     }))
 }
 
-/// The mounts of a task for the runtime. Missing volumes are created.
+/// The mounts of a container for the runtime. Missing volumes are created.
 ///
 /// # Errors
 /// One sentence that names the mount.
 pub(crate) fn mount_configs(
-    task: &Task,
+    of: &Described,
     image: &Image,
     volumes: &Volumes,
     facts: &HostFacts<'_>,
-) -> Result<Vec<MountConfig>, String> {
-    let mounts = mounts_of(task, image, facts);
+) -> Result<Vec<MountConfig>, ConfigError> {
+    let mounts = mounts_of(of, image, facts);
     mounts
         .iter()
-        .map(|mount| translate_mount(mount, task, volumes, facts))
+        .map(|mount| translate_mount(mount, of, volumes, facts))
         .collect()
 }
 
 fn translate_mount(
     mount: &Mount,
-    task: &Task,
+    of: &Described,
     volumes: &Volumes,
     facts: &HostFacts<'_>,
-) -> Result<MountConfig, String> {
+) -> Result<MountConfig, ConfigError> {
     let source = match &mount.kind {
         MountKind::Tmpfs(tmpfs) => MountSource::Tmpfs(TmpfsOptions {
             size: tmpfs.size.map_or(0, |s| s.0),
@@ -460,13 +560,14 @@ fn translate_mount(
             create_source,
             propagation,
         } => {
-            let path = PathBuf::from(template(source, task, facts)?);
+            let path = PathBuf::from(of.expand(source, facts)?);
             if !path.exists() {
                 if !create_source {
                     return Err(format!(
                         "invalid mount config: the bind source {} does not exist on this node",
                         path.display()
-                    ));
+                    )
+                    .into());
                 }
                 std::fs::create_dir_all(&path)
                     .map_err(|e| format!("cannot create the bind source {}: {e}", path.display()))?;
@@ -482,19 +583,25 @@ fn translate_mount(
             }
         }
         MountKind::Volume { .. } => {
-            let Some(wanted) = volume_use(mount, task, facts)? else {
-                return Err(format!(
-                    "the mount at {} in the container is not a volume",
-                    mount.target
-                ));
+            let Some(wanted) = volume_use(mount, of, facts)? else {
+                return Err(format!("the mount at {} in the container is not a volume", mount.target).into());
             };
             let name = &wanted.record.name;
-            if let Some(claim) = task.volumes.iter().find(|claim| claim.name == *name) {
+            if let Some(claim) = of
+                .task()
+                .into_iter()
+                .flat_map(|task| &task.volumes)
+                .find(|claim| claim.name == *name)
+            {
                 volumes.claim(&wanted.record, claim)?;
             }
-            volumes
-                .ensure(&wanted.record)
-                .map_err(|e| format!("cannot use the volume {name}: {e}"))?;
+            volumes.ensure(&wanted.record).map_err(|error| {
+                let text = format!("cannot use the volume {name}: {error}");
+                match error {
+                    VolumeError::NoDriver(_) | VolumeError::Refused(_) => ConfigError::Spec(text),
+                    VolumeError::Disk(_) => ConfigError::Host(text),
+                }
+            })?;
             match wanted.subpath.as_str() {
                 "" => MountSource::Bind {
                     path: volumes.path(name),
@@ -508,7 +615,7 @@ fn translate_mount(
         }
     };
     Ok(MountConfig {
-        target: template(&mount.target, task, facts)?,
+        target: of.expand(&mount.target, facts)?,
         source,
         read_only: mount.read_only,
     })

@@ -1,20 +1,18 @@
 //! The parts of the agent that the workers of all tasks share.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::TaskId;
 use parking_lot::Mutex;
 use proto::identity::Keychain;
-use runtime::Runtime;
-use tokio::sync::Semaphore;
+use runtime::{ExitStatus, Runtime};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::TaskTracker;
 
 use super::assignment_cache::AssignmentCache;
 use super::attachments::Attachments;
+use super::health::HealthReports;
 use super::host_facts::HostFacts;
 use super::host_resolver_copies;
-use super::probes::HealthReport;
 use super::resolvers::Resolvers;
 use super::status_queue::StatusQueue;
 use crate::blocking::blocking;
@@ -42,8 +40,7 @@ pub(crate) struct TaskContext {
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) contact: Arc<ManagerContact>,
     pub(crate) statuses: Arc<StatusQueue>,
-    /// The last results of the health checks of this host's tasks, also of those that have ended.
-    pub(crate) health: Mutex<BTreeMap<TaskId, HealthReport>>,
+    pub(crate) health: HealthReports,
     pub(crate) attachments: Attachments,
     pub(crate) logs: Arc<LogDelivery>,
     pub(crate) events: Arc<EventLog>,
@@ -93,9 +90,24 @@ impl TaskContext {
             address: self.network.host_address(),
             resolvers: self.host.resolvers.lock().clone(),
             has_ipv6: std::path::Path::new("/proc/net/if_inet6").exists(),
-            has_templates: true,
-            domainname: "",
+            no_new_privileges: self.host.no_new_privileges,
         }
+    }
+
+    /// Delivers the output of a running program, and sends its end to the worker of the container. The status is `None` if the runtime
+    /// does not know the program.
+    pub(crate) fn watch_end<T: Send + 'static>(
+        &self,
+        container: String,
+        worker: mpsc::Sender<T>,
+        message: fn(Option<ExitStatus>) -> T,
+    ) {
+        self.logs.start(&container);
+        let runtime = self.runtime.clone();
+        tokio::spawn(async move {
+            let status = runtime.wait(&container).await.ok();
+            let _ = worker.send(message(status)).await;
+        });
     }
 
     /// Reads the name servers of the host at regular intervals, because they may appear or change after the start of

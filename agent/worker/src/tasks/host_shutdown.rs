@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::Task;
+use model::spec::ContainerSpec;
 use runtime::ContainerState;
 use tokio::task::JoinSet;
 
-use super::container_config;
 use super::context::TaskContext;
+use super::stop::StopOptions;
 use super::worker::pre_stop;
 use crate::container_labels::is_host_container;
 
@@ -21,8 +22,9 @@ pub(crate) const GRACE_MAX: Duration = Duration::from_secs(600);
 /// Stops all containers side by side, each with its hooks, signal and grace period.
 ///
 /// No manager is told: the tasks count as interrupted, and are started again when the host is back, unless the managers have
-/// replaced them by then.
-pub(crate) async fn stop_containers(context: &Arc<TaskContext>) {
+/// replaced them by then. `singles` are the running containers without a service. Their records stay as they are, so that they
+/// start again with the host if their restart policy says so.
+pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(String, ContainerSpec)>) {
     let set = context.cache.load().unwrap_or_default().set;
     let mut stops = JoinSet::new();
     for container in context.runtime.list() {
@@ -35,7 +37,16 @@ pub(crate) async fn stop_containers(context: &Arc<TaskContext>) {
             .parse()
             .ok()
             .and_then(|id| set.tasks.get(&id).cloned());
-        stops.spawn(stop(context.clone(), container.id, task));
+        let spec = task.as_ref().map(|task| task.spec.container.clone());
+        stops.spawn(stop(
+            context.clone(),
+            container.id,
+            spec.unwrap_or_default(),
+            task,
+        ));
+    }
+    for (id, spec) in singles {
+        stops.spawn(stop(context.clone(), id, spec, None));
     }
     tracing::info!(
         containers = stops.len(),
@@ -44,13 +55,12 @@ pub(crate) async fn stop_containers(context: &Arc<TaskContext>) {
     stops.join_all().await;
 }
 
-async fn stop(context: Arc<TaskContext>, id: String, task: Option<Arc<Task>>) {
-    let task = task.unwrap_or_default();
-    let spec = &task.spec.container;
-    let image = context.images.store.resolve(&spec.image).ok();
-    let signal = container_config::stop_signal(spec, image.as_ref());
-    let grace = spec.stop_grace_or_default().min(GRACE_MAX);
-    let (grace, _) = pre_stop(&context, &task, grace).await;
+async fn stop(context: Arc<TaskContext>, id: String, spec: ContainerSpec, task: Option<Arc<Task>>) {
+    let (signal, grace) = StopOptions::default().or_those_of(&spec, &context.images.store);
+    let mut grace = grace.min(GRACE_MAX);
+    if let Some(task) = task {
+        (grace, _) = pre_stop(&context, &task, grace).await;
+    }
     if let Err(error) = context.runtime.interrupt(&id, signal, grace).await {
         tracing::warn!(%error, container = id, "cannot stop a container before the host shuts down");
     }

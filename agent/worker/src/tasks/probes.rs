@@ -1,21 +1,23 @@
 //! Runs the probes of health and readiness checks. A probe is a process in the container, or a connection to the
 //! container from its own network namespace.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter};
 use agent_core::http_probe::{HttpReply, read_reply, request};
 use model::TaskId;
-use model::spec::NetProbe;
-use proto::host as w;
+use model::spec::{ContainerSpec, NetProbe};
 use runtime::{ExecConfig, ExecSession};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::AbortHandle;
 
+use super::container_config;
 use super::context::TaskContext;
+use super::health::ProbeVerdict;
 use crate::clock::{boottime, now};
 use crate::error_chain::chain;
 
@@ -25,73 +27,83 @@ const LAST_WORDS: Duration = Duration::from_millis(100);
 /// If an HTTP reply means failure, the agent waits at most this time for the rest of the reply, which may contain the
 /// reason.
 const REST: Duration = Duration::from_millis(200);
-/// Number of results that are kept, as in Docker.
-const LOG_MAX: usize = 5;
 
 /// The container that the probes check.
+#[derive(Clone)]
 pub(crate) struct ProbeTarget {
     pub(crate) task: TaskId,
     /// ID of the container in the runtime.
     pub(crate) container: String,
-    /// The address of the container for HTTP and TCP probes.
-    pub(crate) address: IpAddr,
+    /// The address of the container for HTTP and TCP probes. Without one, they go to the loopback address.
+    pub(crate) address: Option<IpAddr>,
 }
 
-/// The result of a probe.
-#[derive(Debug, Clone)]
-pub(crate) struct ProbeVerdict {
-    /// The health of the container after the probe.
-    pub(crate) health: Health,
-    /// Whether this probe succeeded.
-    pub(crate) is_success: bool,
-    /// The output of the probe, or why it failed.
-    pub(crate) output: String,
-    /// Start of the probe, in milliseconds since 1970.
-    pub(crate) started_ms: u64,
-}
-
-/// The health of a container.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct HealthReport {
-    /// `None` if the container has no health check.
-    pub(crate) health: Option<Health>,
-    /// Number of failed probes in a row.
-    pub(crate) failures: u32,
-    /// The last results, the oldest first.
-    pub(crate) log: Vec<w::HealthResult>,
-}
-
-impl HealthReport {
-    /// Adds the result of a probe.
-    pub(crate) fn add(&mut self, verdict: &ProbeVerdict) {
-        self.health = Some(verdict.health);
-        self.failures = if verdict.is_success { 0 } else { self.failures + 1 };
-        if self.log.len() >= LOG_MAX {
-            self.log.remove(0);
-        }
-        self.log.push(w::HealthResult {
-            started_at_ms: verdict.started_ms,
-            ended_at_ms: now().0,
-            exit_code: i32::from(!verdict.is_success),
-            output: verdict.output.clone(),
-        });
+impl ProbeTarget {
+    fn at(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
     }
 }
 
-impl Default for ProbeVerdict {
-    fn default() -> Self {
-        Self {
-            health: Health::Starting,
-            is_success: false,
-            output: String::new(),
-            started_ms: 0,
+/// A running health or readiness check. Dropping this value stops its probes.
+pub(crate) struct Check {
+    verdict: watch::Receiver<ProbeVerdict>,
+    probes: AbortHandle,
+}
+
+impl Drop for Check {
+    fn drop(&mut self) {
+        self.probes.abort();
+    }
+}
+
+impl Check {
+    /// Starts the probes. `well` means that an earlier agent has already seen them succeed.
+    pub(super) fn start(
+        context: &Arc<TaskContext>,
+        target: ProbeTarget,
+        counter: ProbeCounter,
+        well: bool,
+    ) -> Self {
+        let counter = if well { counter.already_healthy() } else { counter };
+        let (sender, verdict) = watch::channel(ProbeVerdict::default());
+        let probes = tokio::spawn(run(context.clone(), target, counter, sender)).abort_handle();
+        Self { verdict, probes }
+    }
+
+    /// Starts the health check of a running container, if its spec or its image has one.
+    pub(crate) fn of_health(
+        context: &Arc<TaskContext>,
+        target: ProbeTarget,
+        spec: &ContainerSpec,
+        well: bool,
+    ) -> Option<Self> {
+        let image = context.images.store.resolve(&spec.image).ok()?;
+        let check = container_config::healthcheck(spec, &image.config)?;
+        let health = if well { Health::Healthy } else { Health::Starting };
+        context.health.begin(target.task, health);
+        Some(Self::start(
+            context,
+            target,
+            ProbeCounter::new(check, boottime()),
+            well,
+        ))
+    }
+
+    /// Waits for the next result. Waits for ever without a check.
+    pub(crate) async fn next(check: &mut Option<Self>) -> ProbeVerdict {
+        // The sender is dropped only together with the check.
+        if let Some(check) = check
+            && check.verdict.changed().await.is_ok()
+        {
+            return check.verdict.borrow_and_update().clone();
         }
+        std::future::pending().await
     }
 }
 
 /// Probes a container at the intervals of its check. After each probe, sends the present health and the output of the
 /// probe. Ends when the receiver is dropped.
-pub(crate) async fn run(
+async fn run(
     context: Arc<TaskContext>,
     target: ProbeTarget,
     mut counter: ProbeCounter,
@@ -141,7 +153,7 @@ async fn ask(context: &TaskContext, target: &ProbeTarget, probe: &NetProbe) -> R
         }
         NetProbe::Http { port, path, status } => {
             let stream = connect(context, target, *port).await?;
-            let address = SocketAddr::new(target.address, *port);
+            let address = target.at(*port);
             let said = get(stream, &request(address, path), status).await;
             said.map_err(|problem| format!("GET http://{address}{path}: {problem}"))?;
             Ok(String::new())
@@ -150,7 +162,7 @@ async fn ask(context: &TaskContext, target: &ProbeTarget, probe: &NetProbe) -> R
 }
 
 async fn connect(context: &TaskContext, target: &ProbeTarget, port: u16) -> Result<TcpStream, String> {
-    let address = SocketAddr::new(target.address, port);
+    let address = target.at(port);
     let connected = context.network.dial(target.task, address).await;
     connected.map_err(|e| format!("cannot connect to {address}: {e}"))
 }

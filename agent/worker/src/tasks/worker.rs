@@ -1,6 +1,7 @@
 //! The worker of one task. It repeats these steps: read the state of the container, let `agent-core` decide the next
 //! step, execute the step, and report the status.
 
+pub(super) mod attachment;
 mod checks;
 mod disk_limit;
 mod former_writers;
@@ -17,6 +18,7 @@ use agent_core::hooks::needs_post_start;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
 use agent_core::outbox::status_time;
 use agent_core::readiness::{Readiness, was_unready};
+use agent_core::single::{Event, LOST_EXIT};
 use agent_core::step::{RETRY, restart_at};
 use agent_core::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};
 use model::assignment::AssignmentSet;
@@ -29,6 +31,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::container_config;
 use super::context::TaskContext;
+use super::described::Described;
+use super::stop::StopOptions;
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
 use crate::error_chain::chain;
@@ -396,17 +400,17 @@ impl Worker {
         let (context, task) = (self.context.clone(), self.task.clone());
         let set = self.order.borrow().set.clone();
         blocking(move || {
-            let mut config = container_config::container(
-                &task,
+            let config = container_config::container(
+                &Described::of_task(&task),
                 &image,
                 &set,
                 &context.volumes,
                 &context.facts(),
-                namespace,
-            )?;
-            config.no_new_privileges |= context.host.no_new_privileges;
+                runtime::NetworkNamespace::Path(namespace),
+            )
+            .map_err(chain)?;
             context.runtime.create(config).map_err(chain)?;
-            context.events.task(&task, "create", None);
+            context.events.container(&task, "create", &[]);
             Ok(())
         })
         .await?
@@ -414,21 +418,26 @@ impl Worker {
 
     async fn start(&mut self) {
         let name = self.id.to_string();
-        if let Err(error) = self.context.prepare_volumes(&self.task, &name).await {
+        if let Err(error) = self
+            .context
+            .prepare_volumes(&Described::of_task(&self.task), &name)
+            .await
+        {
             self.local.seen = Seen::Failed {
                 error,
                 rejected: false,
             };
             return;
         }
-        self.context.report_volumes(&self.task, &name, "mount");
+        self.context
+            .report_volumes(&Described::of_task(&self.task), &name, "mount");
         let permit = self.context.start_limits.start.acquire().await;
         let result = self.context.runtime.start(&name).await;
         drop(permit);
         match result {
             Ok(started) => {
                 crash::point("agent.after_start");
-                self.context.events.task(&self.task, "start", None);
+                self.context.events.program(&self.task, Event::Start);
                 self.container = Some(ContainerStatus {
                     id: name,
                     pid: started.pid,
@@ -452,14 +461,8 @@ impl Worker {
         }
     }
 
-    /// Starts to wait for the end of the program in the background.
     fn watch_end(&self) {
-        self.context.logs.start(&self.id.to_string());
-        let (context, name, events) = (self.context.clone(), self.id.to_string(), self.events.0.clone());
-        tokio::spawn(async move {
-            let exit = context.runtime.wait(&name).await.ok();
-            let _ = events.send(ContainerEvent::Ended(exit)).await;
-        });
+        (self.context).watch_end(self.id.to_string(), self.events.0.clone(), ContainerEvent::Ended);
     }
 
     async fn serve(&mut self, serves: bool) {
@@ -501,14 +504,9 @@ impl Worker {
         }
         self.checks = Checks::default();
         self.end_post_start();
-        let image = self
-            .context
-            .images
-            .store
-            .resolve(&self.task.spec.container.image)
-            .ok();
-        let signal = container_config::stop_signal(&self.task.spec.container, image.as_ref());
-        let grace = (self.local).stop_grace(self.task.spec.container.stop_grace_or_default(), now);
+        let (signal, grace) =
+            StopOptions::default().or_those_of(&self.task.spec.container, &self.context.images.store);
+        let grace = self.local.stop_grace(grace, now);
         self.local.killed_by = Some(now + grace);
         crash::point("agent.before_stop");
         let (context, name) = (self.context.clone(), self.id.to_string());
@@ -527,9 +525,7 @@ impl Worker {
             // The hook may have ended the program.
             let state = context.runtime.inspect(&name).map(|info| info.state);
             if !hurried && matches!(state, Some(ContainerState::Running { .. })) {
-                context
-                    .events
-                    .task(&task, "kill", Some(("signal", signal.to_string())));
+                context.events.program(&task, Event::Kill { signal });
             }
             // `watch_end` reports the end of the program.
             if let Err(error) = context.runtime.stop(&name, signal, grace).await {
@@ -544,13 +540,28 @@ impl Worker {
         self.end_post_start();
         let code = exit.and_then(|e| e.code);
         let oom = exit.is_some_and(|e| e.oom_killed);
-        let exit_code = ("exitCode", code.unwrap_or(255).to_string());
-        if oom {
-            self.context.events.task(&self.task, "oom", None);
-        }
-        self.context.events.task(&self.task, "die", Some(exit_code));
-        if self.local.seen == Seen::Stopping {
-            self.context.events.task(&self.task, "stop", None);
+        let started_ms = self
+            .context
+            .runtime
+            .inspect(&self.id.to_string())
+            .map(|info| info.started_ms);
+        let ran_ms = exit
+            .zip(started_ms)
+            .map(|(exit, started)| exit.finished_ms.saturating_sub(started));
+        let die = Event::Die {
+            code: code.unwrap_or(LOST_EXIT),
+            seconds: ran_ms.unwrap_or(0) / 1000,
+        };
+        let was_stopped = self.local.seen == Seen::Stopping;
+        for event in [
+            oom.then_some(Event::Oom),
+            Some(die),
+            was_stopped.then_some(Event::Stop),
+        ]
+        .into_iter()
+        .flatten()
+        {
+            self.context.events.program(&self.task, event);
         }
         let reason = self.unhealthy.take().or_else(|| {
             oom.then(|| {
@@ -580,7 +591,7 @@ impl Worker {
         }
         crash::point("agent.mid_release");
         self.context
-            .release_volumes(&self.task, &self.id.to_string())
+            .release_volumes(&Described::of_task(&self.task), &self.id.to_string())
             .await;
         if self.local.seen == Seen::Prepared || matches!(self.local.seen, Seen::Failed { .. }) {
             // The program never ran, so there is no log to keep.
@@ -614,13 +625,13 @@ impl Worker {
     async fn forget(&mut self) {
         let name = self.id.to_string();
         let _ = self.context.network.detach(self.id).await;
-        self.context.health.lock().remove(&self.id);
+        self.context.health.forget(self.id);
         crash::point("agent.mid_forget");
         if let Err(error) = self.context.runtime.remove(&name).await {
             tracing::error!(%error, task = name, "cannot remove the container of a task");
         }
         self.context.logs.forget_if_removed(&name);
-        self.context.events.task(&self.task, "destroy", None);
+        self.context.events.container(&self.task, "destroy", &[]);
         self.context.remove_own_volumes(&name).await;
     }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::plugin::{Plugin, PluginVolume};
-use super::{VolumeRecord, Volumes};
+use super::{VolumeError, VolumeRecord, Volumes};
 use crate::blocking::in_place;
 
 /// Time limit of a question that goes to all plugins. A plugin that hangs must not stop lists or local volumes.
@@ -131,15 +131,15 @@ impl VolumeDrivers {
 
     /// Returns the description to store for a volume that is new to this host. The plugin that `wanted` names creates the volume.
     /// Without a driver and options, the name means the volume of a plugin if one has it, and never an empty folder beside it. Blocks.
-    ///
-    /// # Errors
-    /// One sentence: the plugin is not installed, does not answer, or refuses the options.
-    pub(super) fn provide(&self, wanted: &VolumeRecord) -> Result<VolumeRecord, String> {
+    pub(super) fn provide(&self, wanted: &VolumeRecord) -> Result<VolumeRecord, VolumeError> {
         let mut record = wanted.clone();
         if !wanted.driver.is_empty() {
-            self.ask(&wanted.driver, async |plugin| {
-                plugin.ensure(&wanted.name, &wanted.options).await
-            })?;
+            let created = self.ask(&wanted.driver, async |plugin| {
+                Ok(plugin.ensure(&wanted.name, &wanted.options).await)
+            });
+            created
+                .map_err(VolumeError::NoDriver)?
+                .map_err(VolumeError::Refused)?;
         } else if wanted.options.is_empty() && wanted.anonymous_of.is_none() {
             record.driver = self
                 .find(&wanted.name)
@@ -147,17 +147,6 @@ impl VolumeDrivers {
                 .unwrap_or_default();
         }
         Ok(record)
-    }
-
-    /// Checks that this host has a volume driver. Blocks.
-    ///
-    /// # Errors
-    /// One sentence: the plugin is not installed, does not answer, or is not a volume driver.
-    pub(crate) fn check(&self, driver: &str) -> Result<(), String> {
-        if driver.is_empty() {
-            return Ok(());
-        }
-        self.ask(driver, async |_| Ok(()))
     }
 }
 
@@ -239,6 +228,11 @@ mod tests {
             ("plain", "", "", "", false),
         ] {
             let error = volumes.ensure(&wanted(name, driver, option)).err();
+            assert_eq!(
+                matches!(error, Some(VolumeError::NoDriver(_))),
+                driver == "typo",
+                "{name}"
+            );
             let error = error.map(|e| e.to_string()).unwrap_or_default();
             assert!(
                 error.contains(refused) && error.is_empty() == refused.is_empty(),

@@ -108,7 +108,7 @@ impl Volumes {
                 Ok(()) | Err(_) => Ok(()),
             }
         })?;
-        self.ensure(wanted).map_err(failed)
+        self.ensure(wanted).map_err(|e| failed(io::Error::other(e)))
     }
 
     /// Records the epoch of a volume whose files this node adopts, without the start of a task. From now on, a prune spares the volume.

@@ -33,9 +33,7 @@ pub(super) async fn find(store: &ImageStore, digest: &str) -> Result<File, Statu
     let mut waited = Duration::ZERO;
     loop {
         let (images, wanted) = (store.clone(), digest.to_owned());
-        let found = blocking(move || images.open_packed(&wanted))
-            .await
-            .map_err(Status::internal)?;
+        let found = blocking(move || images.open_packed(&wanted)).await?;
         if let Some(file) = found {
             return Ok(File::from_std(file));
         }

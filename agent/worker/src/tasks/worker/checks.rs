@@ -1,37 +1,22 @@
 //! Starts the health check, the readiness check and the disk limit of a running container, and reacts to their results.
 
-use std::net::{IpAddr, Ipv4Addr};
-
 use agent_core::Seen;
 use agent_core::health::{Health, ProbeCounter};
 use agent_core::readiness::WINDOW;
 use model::units::format_duration;
-use tokio::sync::watch;
-use tokio::task::AbortHandle;
 
 use super::{Worker, disk_limit};
 use crate::clock::boottime;
-use crate::tasks::probes::{HealthReport, ProbeVerdict};
-use crate::tasks::{container_config, probes};
+use crate::tasks::container_config;
+use crate::tasks::health::ProbeVerdict;
+use crate::tasks::probes::{Check, ProbeTarget};
 
 /// The running checks of one container. A check that the service does not use is `None`.
 #[derive(Default)]
 pub(super) struct Checks {
-    health: Option<RunningCheck>,
-    readiness: Option<RunningCheck>,
+    health: Option<Check>,
+    readiness: Option<Check>,
     disk: Option<disk_limit::DiskWatch>,
-}
-
-/// A health or readiness check. Dropping this value stops its probes.
-struct RunningCheck {
-    verdict: watch::Receiver<ProbeVerdict>,
-    probes: AbortHandle,
-}
-
-impl Drop for RunningCheck {
-    fn drop(&mut self) {
-        self.probes.abort();
-    }
 }
 
 /// A new result of a check. For readiness, the text is the output of the last probe.
@@ -45,77 +30,43 @@ impl Checks {
     /// Waits for the next result of a check. Waits for ever if the container has no check.
     pub(super) async fn next(&mut self) -> CheckVerdict {
         tokio::select! {
-            verdict = next(&mut self.health) => CheckVerdict::Health(verdict),
-            verdict = next(&mut self.readiness) => CheckVerdict::Readiness(verdict.health, verdict.output),
+            verdict = Check::next(&mut self.health) => CheckVerdict::Health(verdict),
+            verdict = Check::next(&mut self.readiness) => CheckVerdict::Readiness(verdict.health, verdict.output),
             written = disk_limit::exceeded(&mut self.disk) => CheckVerdict::TooMuchWritten(written),
         }
     }
-}
-
-async fn next(check: &mut Option<RunningCheck>) -> ProbeVerdict {
-    // The sender is dropped only together with the check.
-    if let Some(check) = check
-        && check.verdict.changed().await.is_ok()
-    {
-        return check.verdict.borrow_and_update().clone();
-    }
-    std::future::pending().await
 }
 
 impl Worker {
     /// Starts the checks of a running container. `well` means that an earlier agent has already found it healthy and
     /// ready.
     pub(super) fn begin_checks(&mut self, well: bool) {
-        let image = self
-            .context
-            .images
-            .store
-            .resolve(&self.task.spec.container.image)
-            .ok();
-        let container = &self.task.spec.container;
-        let health = image
-            .as_ref()
-            .and_then(|i| container_config::healthcheck(container, &i.config));
-        let readiness = container.readiness.clone().map(|check| match &image {
-            Some(image) => container_config::with_shell(check, &image.config),
-            None => check,
-        });
-        let (health, readiness) = (
-            health.map(|check| ProbeCounter::new(check, boottime())),
-            readiness.map(|check| ProbeCounter::for_readiness(check, boottime())),
-        );
-        match &health {
-            None => self.local.seen = Seen::Running(Health::Healthy),
-            Some(_) => {
-                let state = if well { Health::Healthy } else { Health::Starting };
-                let report = HealthReport {
-                    health: Some(state),
-                    ..HealthReport::default()
-                };
-                self.context.health.lock().insert(self.id, report);
-            }
-        }
-        let begin = |counter: ProbeCounter| {
-            let counter = if well { counter.already_healthy() } else { counter };
-            let (sender, verdict) = watch::channel(ProbeVerdict {
-                health: counter.health,
-                ..ProbeVerdict::default()
-            });
-            let target = probes::ProbeTarget {
-                task: self.id,
-                container: self.id.to_string(),
-                address: (self.task.addresses.first()).map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |(_, a)| *a),
-            };
-            let probes = tokio::spawn(probes::run(self.context.clone(), target, counter, sender));
-            RunningCheck {
-                verdict,
-                probes: probes.abort_handle(),
-            }
+        let (context, spec) = (&self.context, &self.task.spec.container);
+        let target = ProbeTarget {
+            task: self.id,
+            container: self.id.to_string(),
+            address: self.task.addresses.first().map(|(_, address)| *address),
         };
+        let health = Check::of_health(context, target.clone(), spec, well);
+        if health.is_none() {
+            self.local.seen = Seen::Running(Health::Healthy);
+        }
+        let readiness = spec.readiness.clone().map(|check| {
+            let check = match context.images.store.resolve(&spec.image) {
+                Ok(image) => container_config::with_shell(check, &image.config),
+                Err(_) => check,
+            };
+            Check::start(
+                context,
+                target,
+                ProbeCounter::for_readiness(check, boottime()),
+                well,
+            )
+        });
         self.checks = Checks {
-            health: health.map(begin),
-            readiness: readiness.map(begin),
-            disk: disk_limit::watch(&self.context, &self.task),
+            health,
+            readiness,
+            disk: disk_limit::watch(context, &self.task),
         };
     }
 
@@ -123,15 +74,10 @@ impl Worker {
     pub(super) fn judge(&mut self, verdict: CheckVerdict) {
         match verdict {
             CheckVerdict::Health(verdict) => {
-                if let Some(report) = self.context.health.lock().get_mut(&self.id) {
-                    report.add(&verdict);
-                }
+                let context = &self.context;
+                context.health.add(self.id, &verdict, &context.events, &self.task);
                 let ProbeVerdict { health, output, .. } = verdict;
                 if let Seen::Running(seen) = &mut self.local.seen {
-                    if *seen != health {
-                        let action = format!("health_status: {}", health.word());
-                        self.context.events.task(&self.task, &action, None);
-                    }
                     *seen = health;
                     if health == Health::Unhealthy {
                         // The task stops in any case, so a later success must not give it connections again.

@@ -55,5 +55,6 @@ impl Worker {
             })
         })
         .await
+        .map_err(String::from)
     }
 }

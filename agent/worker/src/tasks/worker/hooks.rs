@@ -20,6 +20,7 @@ use crate::clock::boottime;
 use crate::error_chain::chain;
 use crate::tasks::container_config;
 use crate::tasks::context::TaskContext;
+use crate::tasks::described::Described;
 use crate::tasks::probes::outcome;
 
 /// While a pre_start hook runs, the agent checks at this interval whether the task may still run.
@@ -65,20 +66,15 @@ impl Worker {
             let (inner, hook, id) = (context.clone(), hook.clone(), name.to_owned());
             blocking(move || {
                 let facts = inner.facts();
-                let config = container_config::step(
-                    &task,
-                    &hook,
-                    id,
-                    &image,
-                    &set,
-                    &inner.volumes,
-                    &facts,
-                    namespace,
-                )?;
+                let config =
+                    container_config::step(&task, &hook, id, &image, &set, &inner.volumes, &facts, namespace)
+                        .map_err(chain)?;
                 inner.runtime.create(config).map_err(chain)
             })
             .await??;
-            context.prepare_volumes(&self.task, name).await?;
+            context
+                .prepare_volumes(&Described::of_task(&self.task), name)
+                .await?;
             context.runtime.start(name).await.map_err(chain)
         };
         if let Err(error) = begun.await {
@@ -202,7 +198,7 @@ async fn run(context: &TaskContext, task: &Task, hooks: &[Hook]) -> Result<(), S
         let env = hook
             .env
             .iter()
-            .map(|e| container_config::template(e, task, &facts));
+            .map(|e| model::template::expand(e, task, facts.for_templates()));
         let config = ExecConfig {
             argv: hook.command.clone(),
             env: env.collect::<Result<_, _>>()?,

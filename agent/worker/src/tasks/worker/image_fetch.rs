@@ -21,7 +21,7 @@ impl Worker {
             Ok(Ok(_)) => return Preparation::Done,
             Ok(Err(StoreError::NotFound(_))) => {}
             Ok(Err(error)) => return Preparation::Failed(chain(error)),
-            Err(error) => return Preparation::Failed(error),
+            Err(error) => return Preparation::Failed(error.into()),
         }
         let failed = |why: &str| Preparation::Failed(format!("cannot fetch image {reference}: {why}"));
         let login = registry_login(&self.order.borrow().set, &reference);

@@ -1,0 +1,110 @@
+//! Finds containers, with or without a service, and answers simple questions about them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent_core::single::Phase;
+use model::object::Task;
+use model::spec::ContainerSpec;
+use runtime::ContainerState;
+
+use super::{ContainerError, Entry, HostContainers};
+use crate::tasks::StopOptions;
+
+impl HostContainers {
+    /// Finds a container by its name, its ID, or a unique beginning of its ID.
+    pub(crate) fn find(&self, reference: &str) -> Result<Arc<Entry>, ContainerError> {
+        let name = reference.trim_start_matches('/');
+        let all = self.list();
+        if let Some(found) = all.iter().find(|e| e.id == name || e.config().name == name) {
+            return Ok(found.clone());
+        }
+        let mut matching = all.iter().filter(|e| !name.is_empty() && e.id.starts_with(name));
+        match (matching.next(), matching.next()) {
+            (Some(found), None) => Ok(found.clone()),
+            (Some(_), Some(_)) => Err(ContainerError::Invalid(format!(
+                "multiple IDs found with provided prefix: {name}"
+            ))),
+            (None, _) => Err(ContainerError::NoContainer {
+                name: reference.to_owned(),
+            }),
+        }
+    }
+
+    /// The task that belongs to a container, if a manager assigned it to this host.
+    pub(crate) fn task(&self, container: &str) -> Option<Arc<Task>> {
+        let set = self.tasks.cache.current()?;
+        set.tasks.get(&container.parse().ok()?).cloned()
+    }
+
+    /// Like [`Self::task`], but asks the stored assignments while no manager has sent any.
+    pub(crate) fn last_known_task(&self, container: &str) -> Option<Arc<Task>> {
+        let cache = &self.tasks.cache;
+        let set = cache
+            .current()
+            .or_else(|| cache.load().map(|stored| Arc::new(stored.set)))?;
+        set.tasks.get(&container.parse().ok()?).cloned()
+    }
+
+    /// The spec of a container, also of one that belongs to a task.
+    pub(crate) fn spec(&self, container: &str) -> ContainerSpec {
+        let own = self
+            .get(container)
+            .and_then(|entry| Some(entry.described(&[]).ok()?.spec));
+        let spec = own.or_else(|| Some(self.last_known_task(container)?.spec.clone()));
+        spec.map(|spec| spec.container.clone()).unwrap_or_default()
+    }
+
+    /// The signal and the grace period for the stop of a container, also of one that belongs to a task.
+    pub(crate) fn stop_options(&self, container: &str, asked: StopOptions) -> (i32, Duration) {
+        asked.or_those_of(&self.spec(container), &self.tasks.images.store)
+    }
+
+    /// The IDs and specs of the containers whose program runs.
+    pub(crate) fn running(&self) -> Vec<(String, ContainerSpec)> {
+        let mut all = self.list();
+        all.retain(|entry| matches!(entry.record().phase, Phase::Running | Phase::Paused));
+        all.iter()
+            .map(|entry| (entry.id.clone(), self.spec(&entry.id)))
+            .collect()
+    }
+
+    /// PID of the first process of a running container, also of a task.
+    pub(super) fn running_process(&self, reference: &str) -> Result<u32, ContainerError> {
+        let id = match self.find(reference) {
+            Ok(entry) => entry.id.clone(),
+            Err(_) => reference.to_owned(),
+        };
+        match self.tasks.runtime.inspect(&id).map(|info| info.state) {
+            Some(ContainerState::Running { pid }) => Ok(pid),
+            Some(ContainerState::Created | ContainerState::Exited(_)) => Err(ContainerError::Conflict(
+                format!("cannot join network of a non running container: {reference}"),
+            )),
+            None => Err(ContainerError::NoContainer {
+                name: reference.to_owned(),
+            }),
+        }
+    }
+
+    /// The addresses that the users chose for all containers except this one.
+    pub(super) fn fixed_addresses_of_others(&self, container: &str) -> BTreeSet<IpAddr> {
+        let mut fixed = BTreeSet::new();
+        for other in self.list().iter().filter(|other| other.id != container) {
+            let config = other.config();
+            let asked = config.networks.iter().flat_map(|n| [&n.address, &n.address6]);
+            fixed.extend(asked.filter_map(|address| address.parse::<IpAddr>().ok()));
+        }
+        fixed
+    }
+
+    /// Adds an event about a container, also about one that belongs to a task.
+    pub(crate) fn report(&self, container: &str, action: &str, more: &[(&str, String)]) {
+        if let Some(entry) = self.get(container) {
+            self.events.container(&entry, action, more);
+        } else if let Some(task) = self.task(container) {
+            self.events.container(&task, action, more);
+        }
+    }
+}
