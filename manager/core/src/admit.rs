@@ -4,6 +4,7 @@
 mod attachment;
 mod cluster;
 mod dependencies;
+mod duration;
 mod health;
 mod job;
 mod join;
@@ -43,9 +44,7 @@ pub use node::{remove_nodes, update_node};
 pub use pin::{Pinning, ResolveImage};
 pub use rebalance::rebalance_service;
 pub use rollout::{Steer, rollback_service, steer_rollout};
-pub use secrets_and_configs::{
-    create_config, create_secret, remove_configs, remove_secrets, update_config_labels, update_secret_labels,
-};
+pub use secrets_and_configs::{create_file, relabel_file};
 pub use service::{create_service, remove_services, scale_services, update_service};
 pub use stack::{deploy_stack, remove_stacks};
 pub use volume::{rehome_volume, remove_volumes};
@@ -153,6 +152,21 @@ impl Refusal {
         Self::new(RefusalKind::AlreadyExists, message)
     }
 
+    fn gone(kind: Kind, name: &str) -> Self {
+        Self::new(
+            RefusalKind::NotFound,
+            format!("{} {name} not found", kind.as_str()),
+        )
+    }
+
+    fn in_use(kind: Kind, name: &str, user: &str) -> Self {
+        let kind = kind.as_str();
+        let message = format!(
+            "{kind} {name} is in use by {user}: first remove that service, or update it so that it does not need the {kind}, and wait for the rollout"
+        );
+        Self::new(RefusalKind::InUse, message)
+    }
+
     fn outdated(kind: Kind, name: &str, expected: u64, found: u64) -> Self {
         let kind = kind.as_str();
         let message = format!(
@@ -221,4 +235,32 @@ fn user_of(state: &State, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
     let task = (state.tasks())
         .find(|t| !t.status.state.is_terminal() && state.service(t.service).is_some() && uses(&t.spec))?;
     Some(format!("task {}", task.name()))
+}
+
+/// The name of a service or task that refers to an object by its id.
+fn user_of_object(state: &State, key: Key) -> Option<String> {
+    user_of(state, |task| {
+        (task.networks.iter().map(|n| Key::Network(n.network)))
+            .chain(task.container.secrets.iter().map(|s| Key::Secret(s.id)))
+            .chain(task.container.configs.iter().map(|c| Key::Config(c.id)))
+            .any(|used| used == key)
+    })
+}
+
+/// Removes objects of a kind that has no rules of its own for that. If one of them cannot be removed, none is.
+///
+/// # Errors
+/// [`Refusal`] if one of the objects is missing or in use.
+pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result<Admitted, Refusal> {
+    let mut scratch = Scratch::new(state);
+    let mut keys = Vec::new();
+    for reference in references {
+        let key = scratch.find(kind, reference)?;
+        if let Some(user) = user_of_object(&scratch, key) {
+            return Err(Refusal::in_use(kind, reference, &user));
+        }
+        scratch.delete(key);
+        keys.push(key);
+    }
+    Ok(Admitted::new(scratch, keys))
 }

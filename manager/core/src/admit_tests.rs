@@ -58,7 +58,7 @@ impl Cluster {
             name: name.into(),
             ..ConfigSpec::default()
         };
-        admit::create_config(&self.state, spec, START, &mut self.ids)
+        admit::create_file(&self.state, spec, START, &mut self.ids)
     }
 
     fn create(&mut self, spec: ServiceSpec) -> Result<Admitted, Refusal> {
@@ -450,7 +450,8 @@ fn objects_of_a_possible_rollback_cannot_be_removed() {
     cluster.commit(made);
     let made = admit::update_service(&cluster.state, "web", None, with_config("web", "new"), START);
     cluster.commit(made);
-    let refused = admit::remove_configs(&cluster.state, &["old".into()]).expect_err("still in use");
+    let refused =
+        admit::remove_unused(&cluster.state, crate::Kind::Config, &["old".into()]).expect_err("still in use");
     assert_eq!(refused.kind(), RefusalKind::InUse);
     assert!(refused.to_string().contains("service web"), "{refused}");
 }
@@ -619,6 +620,11 @@ fn host_settings_of_a_container_are_checked_before_placement() {
         spec.task.container.env = vec![text.to_owned()];
         spec
     };
+    let options = |change: fn(&mut model::spec::ContainerOptions)| {
+        let mut spec = service("web");
+        change(&mut spec.task.container.options);
+        spec
+    };
     let mut executable = at("/x");
     executable.task.container.mounts[0].kind = MountKind::Tmpfs(TmpfsMount {
         exec: true,
@@ -630,6 +636,16 @@ fn host_settings_of_a_container_are_checked_before_placement() {
         (at("/proc/meminfo"), None),
         (at("/proc/sys"), Some("outside /proc")),
         (privileges, Some("E_LEVEL")),
+        (options(|o| o.privileged = true), Some("E_LEVEL")),
+        (options(|o| o.cpu_shares = 1), Some("the CPU weight 1 ")),
+        (
+            options(|o| o.ipc = "container:db".parse().unwrap()),
+            Some("--ipc container:NAME is only for"),
+        ),
+        (
+            options(|o| o.links = vec!["db:db".into()]),
+            Some("--link is only for"),
+        ),
         (env("A={{.Task.Slot}}"), None),
         (env("A={{.Task.Colour}}"), Some("the template A={{.Task.Colour}}")),
         (env("A={{if .Task.Slot}}1{{end}}"), Some("E_LEVEL")),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::object::{Availability, Node, NodeRole, NodeState, Object, Service};
 use model::spec::{ATTACHMENT_LABEL, ServiceMode};
 
-use crate::state::State;
+use crate::state::{Kind, State};
 use crate::txn::{Change, Changes};
 
 /// An event of the cluster.
@@ -59,18 +59,20 @@ fn node_facts(node: &Node) -> Facts {
         .into()
 }
 
-/// The kind, ID, name and facts of an object. `None` if Docker has no events about such objects.
-fn describe(object: &Object) -> Option<(&'static str, String, &str, Facts)> {
-    let is_hidden = |service: &Service| service.spec.labels.contains_key(ATTACHMENT_LABEL);
-    Some(match object {
-        Object::Service(o) if is_hidden(o) => return None,
-        Object::Service(o) => ("service", o.id.to_string(), &o.spec.name, service_facts(o)),
-        Object::Node(o) => ("node", o.id.to_string(), &o.description.hostname, node_facts(o)),
-        Object::Network(o) => ("network", o.id.to_string(), &o.spec.name, Vec::new()),
-        Object::Secret(o) => ("secret", o.id.to_string(), &o.spec.name, Vec::new()),
-        Object::Config(o) => ("config", o.id.to_string(), &o.spec.name, Vec::new()),
-        Object::Cluster(_) | Object::Task(_) | Object::Volume(_) => return None,
-    })
+/// Whether Docker has events about objects of a kind.
+fn has_events(kind: Kind) -> bool {
+    kind == Kind::Node || kind.is_named()
+}
+
+/// The facts of an object. `None` if users do not see the object.
+fn describe(object: &Object) -> Option<Facts> {
+    if let Object::Service(service) = object {
+        (!service.spec.labels.contains_key(ATTACHMENT_LABEL)).then(|| service_facts(service))
+    } else if let Object::Node(node) = object {
+        Some(node_facts(node))
+    } else {
+        Some(Facts::new())
+    }
 }
 
 /// Whether an operator sees that an object changed. Managers also write facts that events do not report.
@@ -79,22 +81,22 @@ fn is_visible(before: &Object, after: &Object) -> bool {
         (Object::Service(a), Object::Service(b)) => a.spec != b.spec,
         (Object::Node(a), Object::Node(b)) => a.spec != b.spec,
         (Object::Network(a), Object::Network(b)) => a.spec != b.spec,
-        (Object::Secret(a), Object::Secret(b)) => a.spec != b.spec,
-        (Object::Config(a), Object::Config(b)) => a.spec != b.spec,
-        // Both are the same object.
-        _ => false,
+        // Only the labels of other objects can change.
+        _ => before.heading().map(|h| h.labels) != after.heading().map(|h| h.labels),
     }
 }
 
 fn event(change: &Change) -> Option<ClusterEvent> {
     let (before, after) = (change.before.as_ref(), change.after.as_ref());
-    let (kind, id, name, facts) = describe(after.or(before)?)?;
-    let mut attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
+    let (kind, _) = change.key.parts().filter(|(kind, _)| has_events(*kind))?;
+    let object = after.or(before)?;
+    let facts = describe(object)?;
+    let mut attributes = BTreeMap::from([("name".to_owned(), object.name().to_owned())]);
     let action = match (before, after) {
         (None, Some(_)) => "create",
         (Some(_), None) => "remove",
         (Some(before), Some(after)) => {
-            let (.., old) = describe(before)?;
+            let old = describe(before)?;
             let changed = facts.iter().filter(|fact| !old.contains(fact));
             for (key, new) in changed {
                 let was = old.iter().find(|(other, _)| other == key);
@@ -112,9 +114,9 @@ fn event(change: &Change) -> Option<ClusterEvent> {
         (None, None) => return None,
     };
     Some(ClusterEvent {
-        kind,
+        kind: kind.as_str(),
         action,
-        id,
+        id: change.key.id_text(),
         attributes,
     })
 }
@@ -127,12 +129,8 @@ pub fn events(changes: &Changes) -> Vec<ClusterEvent> {
 /// The changes between two states, for a manager that received a newer state as a whole.
 pub fn changes_between(old: &State, new: &State) -> Changes {
     let objects = |state: &State| -> BTreeMap<_, Object> {
-        let services = state.services().cloned().map(Object::Service);
-        let all = services
-            .chain(state.nodes().cloned().map(Object::Node))
-            .chain(state.networks().cloned().map(Object::Network))
-            .chain(state.secrets().cloned().map(Object::Secret))
-            .chain(state.configs().cloned().map(Object::Config));
+        let kinds = Kind::ALL.iter().filter(|kind| has_events(**kind));
+        let all = kinds.flat_map(|kind| state.objects_of(*kind));
         all.map(|object| (object.key(), object)).collect()
     };
     let (mut before, after) = (objects(old), objects(new));

@@ -151,18 +151,12 @@ fn freed(before: Option<&Object>, after: Option<&Object>) -> bool {
 
 /// Whether a service released a virtual address. A task may be waiting for a free address.
 fn released_address(before: Option<&Object>, after: Option<&Object>) -> bool {
-    let vips = |o: Option<&Object>| match o {
-        Some(Object::Service(s)) => s.endpoint.vips.clone(),
-        Some(
-            Object::Cluster(_)
-            | Object::Node(_)
-            | Object::Task(_)
-            | Object::Network(_)
-            | Object::Secret(_)
-            | Object::Config(_)
-            | Object::Volume(_),
-        )
-        | None => Vec::new(),
+    let vips = |o: Option<&Object>| {
+        if let Some(Object::Service(s)) = o {
+            s.endpoint.vips.clone()
+        } else {
+            Vec::new()
+        }
     };
     let kept = vips(after);
     vips(before).iter().any(|v| !kept.contains(v))

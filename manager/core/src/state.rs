@@ -22,7 +22,8 @@ use sha2::{Digest, Sha256};
 
 use crate::txn::Answer;
 
-pub use find::{FindError, Kind};
+pub use find::FindError;
+pub use model::object::Kind;
 pub use node_loads::NodeReservations;
 pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
@@ -175,14 +176,23 @@ impl State {
 
     /// All objects of the state, for a snapshot.
     pub fn objects(&self) -> impl Iterator<Item = Object> + '_ {
-        (self.cluster.iter().cloned().map(Object::Cluster))
-            .chain(self.nodes.values().cloned().map(Object::Node))
-            .chain(self.networks.values().cloned().map(Object::Network))
-            .chain(self.secrets.values().cloned().map(Object::Secret))
-            .chain(self.configs.values().cloned().map(Object::Config))
-            .chain(self.volumes.values().cloned().map(Object::Volume))
-            .chain(self.services.values().cloned().map(Object::Service))
-            .chain(self.tasks.values().cloned().map(Object::Task))
+        // Services and tasks refer to the other kinds, so they come last.
+        const LAST: [Kind; 2] = [Kind::Service, Kind::Task];
+        let kinds = Kind::ALL.iter().filter(|kind| !LAST.contains(kind)).chain(&LAST);
+        (self.object(Key::Cluster).into_iter()).chain(kinds.flat_map(|kind| self.objects_of(*kind)))
+    }
+
+    /// All objects of one kind.
+    pub fn objects_of(&self, kind: Kind) -> Box<dyn Iterator<Item = Object> + '_> {
+        match kind {
+            Kind::Node => Box::new(self.nodes.values().cloned().map(Object::Node)),
+            Kind::Service => Box::new(self.services.values().cloned().map(Object::Service)),
+            Kind::Task => Box::new(self.tasks.values().cloned().map(Object::Task)),
+            Kind::Network => Box::new(self.networks.values().cloned().map(Object::Network)),
+            Kind::Secret => Box::new(self.secrets.values().cloned().map(Object::Secret)),
+            Kind::Config => Box::new(self.configs.values().cloned().map(Object::Config)),
+            Kind::Volume => Box::new(self.volumes.values().cloned().map(Object::Volume)),
+        }
     }
 
     /// The settings and keys of the cluster; `None` before the cluster was created.
@@ -475,6 +485,9 @@ impl State {
 
     fn put(&mut self, object: Object) {
         self.unindex(object.key());
+        if let Some((heading, (kind, id))) = object.heading().zip(object.key().parts()) {
+            self.names.insert(name_key(kind, heading.name), id);
+        }
         match object {
             Object::Cluster(o) => self.cluster = Some(o),
             Object::Node(o) => {
@@ -483,7 +496,6 @@ impl State {
                 self.nodes.insert(o.id, o);
             }
             Object::Service(o) => {
-                self.names.insert(name_key(Kind::Service, &o.spec.name), o.id.0);
                 for vip in &o.endpoint.vips {
                     self.addresses.insert(*vip, o.id.0);
                 }
@@ -497,18 +509,9 @@ impl State {
                 let old = self.tasks.get(&o.id).cloned();
                 self.put_task(old.as_deref(), o);
             }
-            Object::Network(o) => {
-                self.names.insert(name_key(Kind::Network, &o.spec.name), o.id.0);
-                self.networks.insert(o.id, o);
-            }
-            Object::Secret(o) => {
-                self.names.insert(name_key(Kind::Secret, &o.spec.name), o.id.0);
-                self.secrets.insert(o.id, o);
-            }
-            Object::Config(o) => {
-                self.names.insert(name_key(Kind::Config, &o.spec.name), o.id.0);
-                self.configs.insert(o.id, o);
-            }
+            Object::Network(o) => drop(self.networks.insert(o.id, o)),
+            Object::Secret(o) => drop(self.secrets.insert(o.id, o)),
+            Object::Config(o) => drop(self.configs.insert(o.id, o)),
             Object::Volume(o) => {
                 let entry = home_entry(&o);
                 let old = self.volumes.insert(o.id, o);
@@ -601,22 +604,14 @@ impl State {
                 self.index_files(id, &NodeVolumes::new());
                 self.nodes.remove(&id);
             }
-            Key::Service(id) => {
-                self.services.remove(&id);
-            }
+            Key::Service(id) => drop(self.services.remove(&id)),
             Key::Task(id) => {
                 let old = self.tasks.remove(&id);
                 self.index_task(old.as_deref(), None);
             }
-            Key::Network(id) => {
-                self.networks.remove(&id);
-            }
-            Key::Secret(id) => {
-                self.secrets.remove(&id);
-            }
-            Key::Config(id) => {
-                self.configs.remove(&id);
-            }
+            Key::Network(id) => drop(self.networks.remove(&id)),
+            Key::Secret(id) => drop(self.secrets.remove(&id)),
+            Key::Config(id) => drop(self.configs.remove(&id)),
             Key::Volume(id) => {
                 let old = self.volumes.remove(&id);
                 self.unindex_home(old);
@@ -625,34 +620,18 @@ impl State {
     }
 
     fn unindex(&mut self, key: Key) {
-        match key {
-            // These objects are written over their old version.
-            Key::Cluster | Key::Node(_) | Key::Task(_) | Key::Volume(_) => {}
-            Key::Service(id) => {
-                if let Some(old) = self.services.get(&id).cloned() {
-                    self.dependencies.remove_service(&old);
-                    self.with_affinity.remove(&id);
-                    release(&mut self.names, &name_key(Kind::Service, &old.spec.name), &id.0);
-                    for vip in &old.endpoint.vips {
-                        release(&mut self.addresses, vip, &id.0);
-                        self.released.release(*vip, self.time);
-                    }
-                }
-            }
-            Key::Network(id) => {
-                if let Some(old) = self.networks.get(&id) {
-                    release(&mut self.names, &name_key(Kind::Network, &old.spec.name), &id.0);
-                }
-            }
-            Key::Secret(id) => {
-                if let Some(old) = self.secrets.get(&id) {
-                    release(&mut self.names, &name_key(Kind::Secret, &old.spec.name), &id.0);
-                }
-            }
-            Key::Config(id) => {
-                if let Some(old) = self.configs.get(&id) {
-                    release(&mut self.names, &name_key(Kind::Config, &old.spec.name), &id.0);
-                }
+        // Objects of the other kinds are written over their old version.
+        let Some((kind, id)) = key.parts().filter(|(kind, _)| kind.is_named()) else {
+            return;
+        };
+        let Some(old) = self.object(key) else { return };
+        release(&mut self.names, &name_key(kind, old.name()), &id);
+        if let Object::Service(old) = old {
+            self.dependencies.remove_service(&old);
+            self.with_affinity.remove(&old.id);
+            for vip in &old.endpoint.vips {
+                release(&mut self.addresses, vip, &id);
+                self.released.release(*vip, self.time);
             }
         }
     }

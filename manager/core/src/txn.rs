@@ -75,6 +75,13 @@ pub enum StackVerdict {
     Removed,
 }
 
+impl StackVerdict {
+    /// The verdict for an object that existed before.
+    pub(crate) fn of_existing(is_same: bool) -> Self {
+        if is_same { Self::Unchanged } else { Self::Updated }
+    }
+}
+
 /// Identifies a request, also when the client repeats it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId {

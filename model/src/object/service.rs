@@ -236,6 +236,14 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// Whether both endpoints have the same host ports. If these change, the tasks must be replaced, unlike for ports that
+    /// are published on all nodes.
+    pub fn has_host_ports_of(&self, other: &Self) -> bool {
+        let ports =
+            |of: &Self| std::collections::BTreeSet::from_iter(of.host_ports().map(PortSpec::without_name));
+        ports(self) == ports(other)
+    }
+
     /// The ports that each task publishes on its own node.
     pub fn host_ports(&self) -> impl Iterator<Item = &PortSpec> {
         self.ports.iter().filter(|p| p.mode == PublishMode::Host)

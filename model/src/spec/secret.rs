@@ -7,37 +7,33 @@ pub const SECRET_MAX: usize = 500 * 1024 - 1;
 /// Maximum size of a config, in bytes.
 pub const CONFIG_MAX: usize = 1000 * 1024 - 1;
 
-/// A secret as the user gave it. The `Debug` output does not contain the data.
+/// A secret as the user gave it: 1 to [`SECRET_MAX`] bytes. The `Debug` output does not contain the data.
+pub type SecretSpec = FileSpec<true>;
+/// A config as the user gave it: 0 to [`CONFIG_MAX`] bytes.
+pub type ConfigSpec = FileSpec<false>;
+
+/// A secret or a config as the user gave it. The two are different types, so that a secret is never taken for a config.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct SecretSpec {
-    /// Name of the secret. It is unique in the cluster.
+pub struct FileSpec<const IS_SECRET: bool> {
+    /// Name of the file. It is unique in the cluster.
     pub name: String,
-    /// Labels of the secret. They can change; name and data cannot.
+    /// Labels of the file. They can change; name and data cannot.
     pub labels: Labels,
-    /// Content of the secret: 1 to [`SECRET_MAX`] bytes.
+    /// Content of the file.
     pub data: Vec<u8>,
     /// Whether the content is a template, which each task gets with its own values.
     pub is_template: bool,
 }
 
-impl std::fmt::Debug for SecretSpec {
+impl<const IS_SECRET: bool> std::fmt::Debug for FileSpec<IS_SECRET> {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("SecretSpec")
-            .field("name", &self.name)
-            .field("labels", &self.labels)
-            .finish_non_exhaustive()
+        let mut out = out.debug_struct(if IS_SECRET { "SecretSpec" } else { "ConfigSpec" });
+        out.field("name", &self.name).field("labels", &self.labels);
+        if IS_SECRET {
+            return out.finish_non_exhaustive();
+        }
+        out.field("data", &self.data)
+            .field("is_template", &self.is_template)
+            .finish()
     }
-}
-
-/// A config as the user gave it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ConfigSpec {
-    /// Name of the config. It is unique in the cluster.
-    pub name: String,
-    /// Labels of the config. They can change; name and data cannot.
-    pub labels: Labels,
-    /// Content of the config: 0 to [`CONFIG_MAX`] bytes.
-    pub data: Vec<u8>,
-    /// Whether the content is a template, which each task gets with its own values.
-    pub is_template: bool,
 }

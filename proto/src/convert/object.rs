@@ -854,21 +854,38 @@ impl TryFrom<w::Object> for m::Object {
     }
 }
 
+impl From<m::Kind> for w::Kind {
+    fn from(kind: m::Kind) -> Self {
+        match kind {
+            m::Kind::Node => Self::Node,
+            m::Kind::Service => Self::Service,
+            m::Kind::Task => Self::Task,
+            m::Kind::Network => Self::Network,
+            m::Kind::Secret => Self::Secret,
+            m::Kind::Config => Self::Config,
+            m::Kind::Volume => Self::Volume,
+        }
+    }
+}
+
+impl w::Kind {
+    /// The kind in the model. `None` for the cluster, which has neither a name nor an ID.
+    pub fn in_model(self) -> Option<m::Kind> {
+        m::Kind::ALL.iter().copied().find(|kind| self == (*kind).into())
+    }
+
+    /// Lower-case name of the kind.
+    pub fn word(self) -> &'static str {
+        self.in_model().map_or("cluster", m::Kind::as_str)
+    }
+}
+
 impl From<m::Key> for w::Key {
     fn from(k: m::Key) -> Self {
-        let (kind, id) = match k {
-            m::Key::Cluster => (w::Kind::Cluster, String::new()),
-            m::Key::Node(id) => (w::Kind::Node, id.to_string()),
-            m::Key::Service(id) => (w::Kind::Service, id.to_string()),
-            m::Key::Task(id) => (w::Kind::Task, id.to_string()),
-            m::Key::Network(id) => (w::Kind::Network, id.to_string()),
-            m::Key::Secret(id) => (w::Kind::Secret, id.to_string()),
-            m::Key::Config(id) => (w::Kind::Config, id.to_string()),
-            m::Key::Volume(id) => (w::Kind::Volume, id.to_string()),
-        };
+        let kind = k.parts().map_or(w::Kind::Cluster, |(kind, _)| kind.into());
         Self {
             kind: kind.into(),
-            id,
+            id: k.id_text(),
         }
     }
 }
@@ -876,15 +893,10 @@ impl From<m::Key> for w::Key {
 impl TryFrom<w::Key> for m::Key {
     type Error = WireError;
     fn try_from(k: w::Key) -> Result<Self, WireError> {
-        Ok(match k.kind() {
-            w::Kind::Cluster => Self::Cluster,
-            w::Kind::Node => Self::Node(parse(&k.id, "key.id")?),
-            w::Kind::Service => Self::Service(parse(&k.id, "key.id")?),
-            w::Kind::Task => Self::Task(parse(&k.id, "key.id")?),
-            w::Kind::Network => Self::Network(parse(&k.id, "key.id")?),
-            w::Kind::Secret => Self::Secret(parse(&k.id, "key.id")?),
-            w::Kind::Config => Self::Config(parse(&k.id, "key.id")?),
-            w::Kind::Volume => Self::Volume(parse(&k.id, "key.id")?),
+        Ok(match k.kind().in_model() {
+            None => Self::Cluster,
+            // The ids of all kinds have one form.
+            Some(kind) => kind.key(parse::<model::TaskId>(&k.id, "key.id")?.0),
         })
     }
 }

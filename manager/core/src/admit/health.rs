@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::spec::{ContainerSpec, HOOKS_MAX, Healthcheck, Hook, NetProbe, PROBE_PATH_MAX};
 use model::units::format_duration;
 
-use super::validate::duration;
+use super::duration::duration;
 
 /// Shortest duration for the interval, timeout and other times of a health check.
 const TIME_MIN: Duration = Duration::from_millis(1);

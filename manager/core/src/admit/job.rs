@@ -7,8 +7,8 @@ use model::job::JobStatus;
 use model::object::{Endpoint, Key, Service};
 use model::spec::{Concurrency, HISTORY_MAX, RUNS_ACTIVE_MAX, RestartCondition, ServiceSpec, UpdateConfig};
 
-use super::service::{host_ports, missing};
-use super::{Admitted, Refusal, RefusalKind, validate};
+use super::duration::duration;
+use super::{Admitted, Refusal, RefusalKind};
 use crate::orchestrate::{job, revision};
 use crate::state::{Kind, Scratch, State};
 
@@ -41,7 +41,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), String> {
             schedule.history
         ));
     }
-    validate::duration("schedule: starting deadline", schedule.starting_deadline)
+    duration("schedule: starting deadline", schedule.starting_deadline)
 }
 
 fn at(spec: &ServiceSpec, problem: &str) -> Refusal {
@@ -64,7 +64,7 @@ pub(super) fn change(
     endpoint: Endpoint,
     now: Timestamp,
 ) -> Result<(), Refusal> {
-    let other = spec.task != service.spec.task || host_ports(&endpoint) != host_ports(&service.endpoint);
+    let other = spec.task != service.spec.task || !endpoint.has_host_ports_of(&service.endpoint);
     let mut status = service.job.clone().unwrap_or_default();
     if spec.schedule != service.spec.schedule {
         status.next_at = job::next_of(&spec, now).map_err(|e| at(&spec, &e))?;
@@ -100,9 +100,11 @@ pub(super) fn change(
 pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitted, Refusal> {
     let key = state.find(Kind::Service, reference)?;
     let Key::Service(id) = key else {
-        return Err(missing(reference));
+        return Err(Refusal::gone(Kind::Service, reference));
     };
-    let service = state.service(id).ok_or_else(|| missing(reference))?;
+    let service = state
+        .service(id)
+        .ok_or_else(|| Refusal::gone(Kind::Service, reference))?;
     let name = &service.spec.name;
     let Some(mut status) = service.job.clone() else {
         return Err(Refusal::invalid(format!(

@@ -8,8 +8,7 @@ use model::object::{Key, Meta, Network, Object};
 use model::spec::{ENCRYPTED, Family, HOST_NETWORK, NetworkSpec, check_name, without_effect};
 use model::{Level, NetworkId, Timestamp};
 
-use super::secrets_and_configs::{gone, in_use};
-use super::{Admitted, Refusal, RefusalKind, check_version, level, owner, user_of, validate};
+use super::{Admitted, Refusal, RefusalKind, check_version, level, owner, user_of_object, validate};
 use crate::allocate;
 use crate::state::{Kind, Scratch, State};
 
@@ -283,7 +282,7 @@ pub fn update_network(
     let key = state.find(Kind::Network, reference)?;
     let mut scratch = Scratch::new(state);
     let Some(Object::Network(known)) = state.object(key) else {
-        return Err(gone("network", reference));
+        return Err(Refusal::gone(Kind::Network, reference));
     };
     let name = &known.spec.name;
     check_version(Kind::Network, name, expected, known.meta.version)?;
@@ -331,7 +330,7 @@ pub fn update_network(
 
 /// The name of a user of the network: a service, or a task that has not ended.
 pub fn network_user(state: &State, id: NetworkId) -> Option<String> {
-    user_of(state, |t| t.networks.iter().any(|n| n.network == id))
+    user_of_object(state, Key::Network(id))
 }
 
 /// Removes networks. If one of them cannot be removed, none is.
@@ -353,7 +352,7 @@ pub fn remove_networks(state: &State, references: &[String]) -> Result<Admitted,
             ));
         }
         if let Some(user) = network_user(&scratch, id) {
-            return Err(in_use("network", &network.spec.name, &user));
+            return Err(Refusal::in_use(Kind::Network, &network.spec.name, &user));
         }
         scratch.delete(key);
         keys.push(key);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use model::object::Key;
+use model::object::{ObjectKind, Service};
 use model::spec::{ImageId, ImageRef, ServiceSpec};
 
 use crate::state::{Kind, State};
@@ -44,20 +44,10 @@ impl Pinning {
             return None;
         }
         let parts = ImageRef::parse(image);
-        let existing = match state.named(Kind::Service, &spec.name) {
-            Some(Key::Service(id)) => state.service(id),
-            Some(
-                Key::Cluster
-                | Key::Node(_)
-                | Key::Task(_)
-                | Key::Network(_)
-                | Key::Secret(_)
-                | Key::Config(_)
-                | Key::Volume(_),
-            )
-            | None => None,
-        };
-        let kept = (existing.map(|s| s.spec.task.container.image.as_str()))
+        let existing = state
+            .named(Kind::Service, &spec.name)
+            .and_then(|key| Service::of(state.object(key)?));
+        let kept = (existing.as_ref().map(|s| s.spec.task.container.image.as_str()))
             .filter(|old| ImageRef::parse(old).key() == parts.key())
             .map(str::to_owned);
         let (pinned, warning) = match (self.when, kept, self.known.get(image.as_str())) {

@@ -7,16 +7,16 @@ use std::time::Duration;
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, Object, Service};
 use model::spec::{
-    ATTACHMENT_LABEL, HOST_NETWORK, Mount, MountKind, NetworkAttachment, OnDisconnect, PROGRESS_DEADLINE,
-    PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy, ServiceMode,
-    ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
+    ATTACHMENT_LABEL, ContainerOptions, HOST_NETWORK, Mount, MountKind, NetworkAttachment, OnDisconnect,
+    PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy,
+    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
 };
 use model::units::format_duration;
 use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, template};
 
 use super::{
-    Admitted, Refusal, RefusalKind, check_version, dependencies, health, job, level, network, owner,
-    spelling, validate, volume,
+    Admitted, Refusal, check_version, dependencies, health, job, level, network, owner, spelling, validate,
+    volume,
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
@@ -244,6 +244,14 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
 
 /// Refuses the uses of properties, resources and addresses of nodes that hosts with an older build do not know.
 fn check_level_of_nodes(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    if spec.task.container.options != ContainerOptions::default() {
+        let given = spec.task.container.options.given();
+        let flag = given
+            .first()
+            .map_or("an option of its containers", |(flag, _)| flag);
+        let what = format!("service {}: {flag}", spec.name);
+        level::require(state, Level::CONTAINER_OPTIONS, &what, "ignore it")?;
+    }
     if let Some(text) = spec.task.placement.spread.iter().find(|p| !spread::is_label(p)) {
         let what = format!("service {}: the spread over {text}", spec.name);
         level::require(state, Level::SPREAD, &what, "ignore it")?;
@@ -365,15 +373,13 @@ pub(super) fn named<'a>(
     expected: Option<u64>,
 ) -> Result<&'a Arc<Service>, Refusal> {
     let Key::Service(id) = state.find(Kind::Service, reference)? else {
-        return Err(missing(reference));
+        return Err(Refusal::gone(Kind::Service, reference));
     };
-    let service = state.service(id).ok_or_else(|| missing(reference))?;
+    let service = state
+        .service(id)
+        .ok_or_else(|| Refusal::gone(Kind::Service, reference))?;
     check_version(Kind::Service, &service.spec.name, expected, service.meta.version)?;
     Ok(service)
-}
-
-pub(super) fn missing(reference: &str) -> Refusal {
-    Refusal::new(RefusalKind::NotFound, format!("service {reference} not found"))
 }
 
 /// Replaces the spec of a service. Only a change of the task spec starts a rollout. Scaling and labels do not affect a
@@ -386,7 +392,7 @@ pub(super) fn change(
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
     let Some(service) = scratch.service(id).cloned() else {
-        return Err(missing(&spec.name));
+        return Err(Refusal::gone(Kind::Service, &spec.name));
     };
     check_reserved_label(&spec)?;
     owner::check_volumes(scratch, &spec)?;
@@ -425,7 +431,7 @@ pub(super) fn change(
     if spec.mode.is_job() {
         return job::change(scratch, &service, spec, endpoint, now);
     }
-    let rollout = spec.task != old.task || host_ports(&endpoint) != host_ports(&service.endpoint);
+    let rollout = spec.task != old.task || !endpoint.has_host_ports_of(&service.endpoint);
     scratch.edit_service(id, |s| s.endpoint = endpoint);
     if rollout {
         revision::begin(scratch, id, spec, now);
@@ -463,12 +469,6 @@ fn keep_scaled(spec: &mut ServiceSpec, old: &ServiceSpec, warnings: &mut Vec<Str
     }
 }
 
-/// The host ports of a service. If they change, the tasks must be replaced, unlike for ports that are published on all
-/// nodes.
-pub(super) fn host_ports(endpoint: &Endpoint) -> BTreeSet<PortSpec> {
-    endpoint.host_ports().map(PortSpec::without_name).collect()
-}
-
 /// Sets the number of replicas of several services in one transaction.
 ///
 /// # Errors
@@ -479,9 +479,11 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
     for (reference, replicas) in scales {
         let key = state.find(Kind::Service, reference)?;
         let Key::Service(id) = key else {
-            return Err(missing(reference));
+            return Err(Refusal::gone(Kind::Service, reference));
         };
-        let service = state.service(id).ok_or_else(|| missing(reference))?;
+        let service = state
+            .service(id)
+            .ok_or_else(|| Refusal::gone(Kind::Service, reference))?;
         let mode = match service.spec.mode {
             ServiceMode::Replicated { .. } => ServiceMode::Replicated { replicas: *replicas },
             ServiceMode::ReplicatedJob { max_concurrent, .. } => ServiceMode::ReplicatedJob {

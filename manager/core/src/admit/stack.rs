@@ -5,11 +5,12 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use model::Timestamp;
 use model::ids::IdSource;
-use model::object::{Config, Key, Network, Object, Secret};
+use model::object::{Key, Network, Object};
 use model::spec::{Family, HOST_NETWORK, NetworkSpec, StackSpec, check_name};
 
 use super::{
-    Admitted, Refusal, RefusalKind, dependencies, network, owner, secrets_and_configs, service, user_of,
+    Admitted, Refusal, RefusalKind, dependencies, network, owner, secrets_and_configs, service,
+    user_of_object,
 };
 use crate::state::{Kind, Scratch, State};
 use crate::txn::{StackChange, StackVerdict};
@@ -45,39 +46,13 @@ pub fn deploy_stack(
         deploy_network(&mut scratch, spec, now, ids, &mut out)?;
     }
     for spec in stack.secrets {
-        let (name, named) = (spec.name.clone(), scratch.named(Kind::Secret, &spec.name));
-        let Some((key, Object::Secret(old))) = named.and_then(|k| Some((k, scratch.object(k)?))) else {
-            let id = secrets_and_configs::add_secret(&mut scratch, spec, now, ids)?;
-            out.note(Key::Secret(id), name, StackVerdict::Created);
-            continue;
-        };
-        if (&old.spec.data, old.spec.is_template) != (&spec.data, spec.is_template) {
-            return Err(secrets_and_configs::labels_only("secret", &name));
-        }
-        let verdict = verdict(old.spec.labels == spec.labels);
-        let spec = Arc::new(spec);
-        scratch.put(Object::Secret(Arc::new(Secret {
-            spec,
-            ..(*old).clone()
-        })));
+        let name = spec.name.clone();
+        let (key, verdict) = secrets_and_configs::deploy(&mut scratch, spec, now, ids)?;
         out.note(key, name, verdict);
     }
     for spec in stack.configs {
-        let (name, named) = (spec.name.clone(), scratch.named(Kind::Config, &spec.name));
-        let Some((key, Object::Config(old))) = named.and_then(|k| Some((k, scratch.object(k)?))) else {
-            let id = secrets_and_configs::add_config(&mut scratch, spec, now, ids)?;
-            out.note(Key::Config(id), name, StackVerdict::Created);
-            continue;
-        };
-        if (&old.spec.data, old.spec.is_template) != (&spec.data, spec.is_template) {
-            return Err(secrets_and_configs::labels_only("config", &name));
-        }
-        let verdict = verdict(old.spec.labels == spec.labels);
-        let spec = Arc::new(spec);
-        scratch.put(Object::Config(Arc::new(Config {
-            spec,
-            ..(*old).clone()
-        })));
+        let name = spec.name.clone();
+        let (key, verdict) = secrets_and_configs::deploy(&mut scratch, spec, now, ids)?;
         out.note(key, name, verdict);
     }
     let names: Vec<String> = stack.services.iter().map(|s| s.name.clone()).collect();
@@ -91,22 +66,19 @@ pub fn deploy_stack(
             // A stack file does not know how often `service update --force` replaced the tasks.
             spec.task.force_update = before.as_ref().map_or(0, |s| s.spec.task.force_update);
             service::change(&mut scratch, id, spec, now, &mut out.warnings)?;
-            let verdict = verdict(before == scratch.service(id).cloned());
+            let verdict = StackVerdict::of_existing(before == scratch.service(id).cloned());
             out.note(Key::Service(id), name, verdict);
         } else {
             let id = service::add(&mut scratch, spec, now, ids, &mut out.warnings)?;
             out.note(Key::Service(id), name, StackVerdict::Created);
         }
     }
-    let services = out.changes.iter().filter_map(|c| match c.key {
-        Key::Service(id) => Some(id),
-        Key::Cluster
-        | Key::Node(_)
-        | Key::Task(_)
-        | Key::Network(_)
-        | Key::Secret(_)
-        | Key::Config(_)
-        | Key::Volume(_) => None,
+    let services = (out.changes.iter()).filter_map(|c| {
+        if let Key::Service(id) = c.key {
+            Some(id)
+        } else {
+            None
+        }
     });
     super::volume::check_agreement(&scratch, services.clone(), &mut out.warnings)?;
     dependencies::check(state, &scratch, services)?;
@@ -121,14 +93,6 @@ fn claim_names(state: &State, stack: &mut StackSpec) -> Result<(), Refusal> {
     let configs = (stack.configs.iter_mut()).map(|s| (Kind::Config, &s.name, &mut s.labels));
     let mut all = services.chain(networks).chain(secrets).chain(configs);
     all.try_for_each(|(kind, name, labels)| owner::claim(state, &stack.namespace, kind, name, labels))
-}
-
-fn verdict(same: bool) -> StackVerdict {
-    if same {
-        StackVerdict::Unchanged
-    } else {
-        StackVerdict::Updated
-    }
 }
 
 #[derive(Default)]
@@ -209,7 +173,7 @@ fn deploy_network(
         ));
     }
     // Only the labels may differ.
-    let verdict = verdict(spec.labels == old.spec.labels);
+    let verdict = StackVerdict::of_existing(spec.labels == old.spec.labels);
     let spec = NetworkSpec {
         labels: spec.labels,
         ..old.spec.clone()
@@ -243,23 +207,14 @@ pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, R
     let mut out = Out::default();
     for namespace in namespaces {
         let before = out.changes.len();
-        let mut gone: Vec<(Key, String)> = Vec::new();
-        gone.extend(
-            state
-                .services()
-                .map(|s| (Key::Service(s.id), s.spec.name.clone())),
-        );
-        gone.extend(state.secrets().map(|s| (Key::Secret(s.id), s.spec.name.clone())));
-        gone.extend(state.configs().map(|s| (Key::Config(s.id), s.spec.name.clone())));
-        gone.extend(
-            state
-                .networks()
-                .map(|n| (Key::Network(n.id), n.spec.name.clone())),
-        );
-        gone.retain(|(key, _)| owner::belongs(state, *key, namespace));
-        for (key, name) in gone {
-            scratch.delete(key);
-            out.note(key, name, StackVerdict::Removed);
+        // The users of objects come first, and networks last, as in the output of Docker.
+        let mut kinds = Kind::ALL.to_vec();
+        kinds.retain(|kind| kind.is_named());
+        kinds.sort_by_key(|kind| *kind == Kind::Network);
+        let all = kinds.into_iter().flat_map(|kind| state.objects_of(kind));
+        for object in all.filter(|object| object.stack() == Some(namespace.as_str())) {
+            scratch.delete(object.key());
+            out.note(object.key(), object.name().to_owned(), StackVerdict::Removed);
         }
         if out.changes.len() == before {
             return Err(Refusal::new(
@@ -269,24 +224,12 @@ pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, R
         }
     }
     for change in &out.changes {
-        let (kind, user) = match change.key {
-            Key::Secret(id) => (
-                "secret",
-                user_of(&scratch, |t| t.container.secrets.iter().any(|r| r.id == id)),
-            ),
-            Key::Config(id) => (
-                "config",
-                user_of(&scratch, |t| t.container.configs.iter().any(|r| r.id == id)),
-            ),
-            Key::Network(id) => (
-                "network",
-                user_of(&scratch, |t| t.networks.iter().any(|n| n.network == id)),
-            ),
-            Key::Service(_) | Key::Cluster | Key::Node(_) | Key::Task(_) | Key::Volume(_) => continue,
-        };
-        if let Some(user) = user {
+        if let Some((kind, _)) = change.key.parts()
+            && kind != Kind::Service
+            && let Some(user) = user_of_object(&scratch, change.key)
+        {
             let user = format!("{user}, which is outside the stack");
-            return Err(secrets_and_configs::in_use(kind, &change.name, &user));
+            return Err(Refusal::in_use(kind, &change.name, &user));
         }
     }
     Ok(out.finish(scratch))

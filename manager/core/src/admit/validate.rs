@@ -13,6 +13,7 @@ use model::spec::{
 use model::units::format_duration;
 use model::{Bytes, Level, NanoCpus, template};
 
+use super::duration::duration;
 use super::{Refusal, dependencies, job};
 use crate::schedule::affinity::{self, AFFINITIES_MAX};
 use crate::schedule::constraint::{self, CONSTRAINTS_MAX};
@@ -36,8 +37,6 @@ const WORDS_MAX: usize = 1 << 20;
 /// Maximum number of restarts that a restart policy may allow. The managers count restarts on the ended tasks of a
 /// slot, and keep only a limited number of these tasks.
 const RESTARTS_MAX: u64 = Cluster::HISTORY_MAX as u64 - 1;
-/// Longest duration that any setting accepts: a year.
-const DURATION_MAX: std::time::Duration = std::time::Duration::from_secs(365 * 86_400);
 
 pub(super) fn labels(kind: &str, name: &str, labels: &Labels) -> Result<(), Refusal> {
     if labels.len() > LABELS_MAX {
@@ -250,6 +249,12 @@ fn container(c: &ContainerSpec) -> Result<(), String> {
                 "\"{word}\" is not a search domain or resolver option: write each one without spaces"
             ));
         }
+    }
+    c.options.check()?;
+    if let Some(flag) = c.options.not_for_services().first() {
+        return Err(format!(
+            "{flag} is only for containers without a service, because the tasks of a service change and move between nodes: leave it out, or use `rswarm run`"
+        ));
     }
     super::health::check(c)?;
     targets(c)
@@ -480,14 +485,6 @@ fn update(what: &str, config: &UpdateConfig) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-pub(super) fn duration(what: &str, d: std::time::Duration) -> Result<(), String> {
-    if d > DURATION_MAX {
-        Err(format!("the {what} is longer than a year"))
-    } else {
-        Ok(())
-    }
 }
 
 /// UDP ports that all hosts use for the networks between them: VXLAN (IANA) and encrypted networks.

@@ -206,27 +206,12 @@ fn fenced(object: Object, was: Option<&Object>, index: u64) -> Object {
     Object::Task(task)
 }
 
-fn stamped(object: Object, version: u64, created_at: Timestamp, updated_at: Timestamp) -> Object {
+fn stamped(mut object: Object, version: u64, created_at: Timestamp, updated_at: Timestamp) -> Object {
     let meta = Meta {
         version,
         created_at,
         updated_at,
     };
-    macro_rules! stamp {
-        ($variant:ident, $o:expr) => {{
-            let mut object = $o;
-            Arc::make_mut(&mut object).meta = meta;
-            Object::$variant(object)
-        }};
-    }
-    match object {
-        Object::Cluster(o) => stamp!(Cluster, o),
-        Object::Node(o) => stamp!(Node, o),
-        Object::Service(o) => stamp!(Service, o),
-        Object::Task(o) => stamp!(Task, o),
-        Object::Network(o) => stamp!(Network, o),
-        Object::Secret(o) => stamp!(Secret, o),
-        Object::Config(o) => stamp!(Config, o),
-        Object::Volume(o) => stamp!(Volume, o),
-    }
+    object.set_meta(meta);
+    object
 }

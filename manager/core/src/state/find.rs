@@ -1,43 +1,9 @@
 //! Finds the object that a user names by its id, its name, or the unique beginning of its id.
 
-use model::object::Key;
-use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, VolumeId};
+use model::TaskId;
+use model::object::{Key, Kind, Object};
 
 use super::{State, name_key};
-
-/// Kinds of objects that users can name by an id or a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
-    /// A node.
-    Node,
-    /// A service.
-    Service,
-    /// A task.
-    Task,
-    /// A network.
-    Network,
-    /// A secret.
-    Secret,
-    /// A config.
-    Config,
-    /// A volume.
-    Volume,
-}
-
-impl Kind {
-    /// Lower-case name of the kind.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Service => "service",
-            Self::Task => "task",
-            Self::Network => "network",
-            Self::Secret => "secret",
-            Self::Config => "config",
-            Self::Volume => "volume",
-        }
-    }
-}
 
 /// The reason why the text that a user typed does not identify one object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -76,39 +42,26 @@ impl State {
         if let Some(key) = self.by_full_id(kind, reference) {
             return Ok(key);
         }
-        if let Some(id) = self.names.get(&name_key(kind, reference)) {
-            return key_of(kind, *id).ok_or_else(missing);
+        if let Some(key) = self.named(kind, reference) {
+            return Ok(key);
         }
         if reference.is_empty() {
             return Err(missing());
         }
-        let matches: Vec<Key> = match kind {
-            Kind::Node => {
-                let named: Vec<Key> = (self
-                    .nodes
-                    .values()
-                    .filter(|n| n.description.hostname == reference))
-                .map(|n| Key::Node(n.id))
-                .collect();
-                if named.is_empty() {
-                    self.prefixed(kind, reference)
-                } else {
-                    named
-                }
-            }
-            Kind::Task => {
-                let named: Vec<Key> = (self.tasks.values().filter(|t| t.container_name() == reference))
-                    .map(|t| Key::Task(t.id))
-                    .collect();
-                if named.is_empty() {
-                    self.prefixed(kind, reference)
-                } else {
-                    named
-                }
-            }
-            Kind::Service | Kind::Network | Kind::Secret | Kind::Config => self.prefixed(kind, reference),
-            Kind::Volume => Vec::from_iter(self.volume(reference).map(|v| Key::Volume(v.id))),
+        let keys = |is_meant: &dyn Fn(&Object) -> bool| -> Vec<Key> {
+            self.objects_of(kind).filter(is_meant).map(|o| o.key()).collect()
         };
+        let mut matches = if kind == Kind::Volume {
+            Vec::from_iter(self.volume(reference).map(|v| Key::Volume(v.id)))
+        } else if kind == Kind::Task {
+            keys(&|o| matches!(o, Object::Task(task) if task.container_name() == reference))
+        } else {
+            keys(&|o| o.name() == reference)
+        };
+        // Users know volumes only by their names.
+        if matches.is_empty() && kind != Kind::Volume {
+            matches = keys(&|o| o.key().id_text().starts_with(reference));
+        }
         match matches.as_slice() {
             [] => Err(missing()),
             [one] => Ok(*one),
@@ -125,7 +78,7 @@ impl State {
     /// Use this function to check whether a name is free, and for references in files. There, a name such as `c1` or
     /// `feed` must not be taken for the beginning of another object's id.
     pub fn named(&self, kind: Kind, name: &str) -> Option<Key> {
-        (self.names.get(&name_key(kind, name))).and_then(|id| key_of(kind, *id))
+        self.names.get(&name_key(kind, name)).map(|id| kind.key(*id))
     }
 
     /// Finds the object to which a spec refers by its name or its full id, but never by the beginning of an id.
@@ -144,36 +97,6 @@ impl State {
 
     fn by_full_id(&self, kind: Kind, reference: &str) -> Option<Key> {
         let id: TaskId = reference.parse().ok()?;
-        key_of(kind, id.0).filter(|key| self.object(*key).is_some())
+        Some(kind.key(id.0)).filter(|key| self.object(*key).is_some())
     }
-
-    fn prefixed(&self, kind: Kind, prefix: &str) -> Vec<Key> {
-        fn pick<I: ToString>(ids: impl Iterator<Item = (I, Key)>, prefix: &str) -> Vec<Key> {
-            ids.filter(|(id, _)| id.to_string().starts_with(prefix))
-                .map(|(_, key)| key)
-                .collect()
-        }
-        match kind {
-            Kind::Node => pick(self.nodes.keys().map(|id| (*id, Key::Node(*id))), prefix),
-            Kind::Service => pick(self.services.keys().map(|id| (*id, Key::Service(*id))), prefix),
-            Kind::Task => pick(self.tasks.keys().map(|id| (*id, Key::Task(*id))), prefix),
-            Kind::Network => pick(self.networks.keys().map(|id| (*id, Key::Network(*id))), prefix),
-            Kind::Secret => pick(self.secrets.keys().map(|id| (*id, Key::Secret(*id))), prefix),
-            Kind::Config => pick(self.configs.keys().map(|id| (*id, Key::Config(*id))), prefix),
-            // Users know volumes only by their names.
-            Kind::Volume => Vec::new(),
-        }
-    }
-}
-
-fn key_of(kind: Kind, id: u128) -> Option<Key> {
-    Some(match kind {
-        Kind::Node => Key::Node(NodeId(id)),
-        Kind::Service => Key::Service(ServiceId(id)),
-        Kind::Task => Key::Task(TaskId(id)),
-        Kind::Network => Key::Network(NetworkId(id)),
-        Kind::Secret => Key::Secret(SecretId(id)),
-        Kind::Config => Key::Config(ConfigId(id)),
-        Kind::Volume => Key::Volume(VolumeId(id)),
-    })
 }

@@ -33,7 +33,7 @@ pub(super) fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Resu
         if !known.contains(&filter.key.as_str()) {
             return Err(FilterError::Key {
                 key: filter.key.chars().take(80).collect(),
-                kind: kind_name(kind),
+                kind: kind.word(),
                 known: if known.is_empty() {
                     "nothing".into()
                 } else {
@@ -64,15 +64,9 @@ pub(super) fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Resu
 
 /// Returns all objects of a kind.
 pub(super) fn all(state: &State, kind: types::Kind) -> Box<dyn Iterator<Item = Object> + '_> {
-    match kind {
-        types::Kind::Cluster => Box::new(state.cluster().cloned().map(Object::Cluster).into_iter()),
-        types::Kind::Node => Box::new(state.nodes().cloned().map(Object::Node)),
-        types::Kind::Service => Box::new(state.services().cloned().map(Object::Service)),
-        types::Kind::Task => Box::new(state.tasks().cloned().map(Object::Task)),
-        types::Kind::Network => Box::new(state.networks().cloned().map(Object::Network)),
-        types::Kind::Secret => Box::new(state.secrets().cloned().map(Object::Secret)),
-        types::Kind::Config => Box::new(state.configs().cloned().map(Object::Config)),
-        types::Kind::Volume => Box::new(state.volumes().cloned().map(Object::Volume)),
+    match kind.in_model() {
+        Some(kind) => state.objects_of(kind),
+        None => Box::new(state.object(Key::Cluster).into_iter()),
     }
 }
 
@@ -81,25 +75,7 @@ fn is_attachment(object: &Object) -> bool {
     match object {
         Object::Service(o) => o.spec.labels.contains_key(ATTACHMENT_LABEL),
         Object::Task(o) => o.spec.container.labels.contains_key(ATTACHMENT_LABEL),
-        Object::Cluster(_)
-        | Object::Node(_)
-        | Object::Network(_)
-        | Object::Secret(_)
-        | Object::Config(_)
-        | Object::Volume(_) => false,
-    }
-}
-
-fn kind_name(kind: types::Kind) -> &'static str {
-    match kind {
-        types::Kind::Cluster => "cluster",
-        types::Kind::Node => "node",
-        types::Kind::Service => "service",
-        types::Kind::Task => "task",
-        types::Kind::Network => "network",
-        types::Kind::Secret => "secret",
-        types::Kind::Config => "config",
-        types::Kind::Volume => "volume",
+        _ => false,
     }
 }
 
@@ -110,8 +86,8 @@ fn keys(kind: types::Kind) -> &'static [&'static str] {
         types::Kind::Service => &["id", "name", "label", "mode"],
         types::Kind::Task => &["id", "name", "label", "service", "node", "desired-state"],
         types::Kind::Network => &["id", "name", "label", "driver", "scope", "type", "dangling"],
-        types::Kind::Secret | types::Kind::Config => &["id", "name", "label"],
         types::Kind::Volume => &["name"],
+        _ => &["id", "name", "label"],
     }
 }
 
@@ -149,26 +125,20 @@ fn check_value(filter: &Filter) -> Result<(), FilterError> {
 /// service.
 fn name(object: &Object) -> (String, u32) {
     match object {
-        Object::Cluster(_) => (String::new(), 0),
-        Object::Node(o) => (o.description.hostname.clone(), 0),
-        Object::Service(o) => (o.spec.name.clone(), 0),
         Object::Task(o) => match o.slot {
             model::object::SlotKey::Replica(n) => (o.service_name.clone(), n),
             model::object::SlotKey::Node(_) => (o.name(), 0),
         },
-        Object::Network(o) => (o.spec.name.clone(), 0),
-        Object::Secret(o) => (o.spec.name.clone(), 0),
-        Object::Config(o) => (o.spec.name.clone(), 0),
-        Object::Volume(o) => (o.name.clone(), 0),
+        other => (other.name().to_owned(), 0),
     }
 }
 
 fn matches(state: &State, object: &Object, key: &str, value: &str) -> bool {
     match key {
-        "id" => types::Key::from(object.key()).id.starts_with(value),
+        "id" => object.key().id_text().starts_with(value),
         "name" => match object {
             Object::Task(task) => task.container_name().starts_with(value),
-            other => name(other).0.starts_with(value),
+            other => other.name().starts_with(value),
         },
         "label" => labels(state, object, |labels| has_label(labels, value)),
         "node.label" => matches!(object, Object::Node(node) if has_label(&node.spec.labels, value)),
@@ -212,15 +182,11 @@ fn on_node(state: &State, task: &Task, value: &str) -> bool {
 
 fn labels(state: &State, object: &Object, test: impl Fn(&Labels) -> bool) -> bool {
     match object {
-        Object::Cluster(_) | Object::Volume(_) => false,
         Object::Node(o) => test(&o.description.engine_labels) || test(&o.spec.labels),
-        Object::Service(o) => test(&o.spec.labels),
         Object::Task(o) => {
             test(&o.spec.container.labels) || state.service(o.service).is_some_and(|s| test(&s.spec.labels))
         }
-        Object::Network(o) => test(&o.spec.labels),
-        Object::Secret(o) => test(&o.spec.labels),
-        Object::Config(o) => test(&o.spec.labels),
+        other => other.heading().is_some_and(|heading| test(heading.labels)),
     }
 }
 

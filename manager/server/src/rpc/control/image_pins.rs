@@ -14,11 +14,7 @@ impl ControlRpc {
     pub(super) fn pinning_of(&self, spec: &ObjectSpec, leave: bool) -> Result<Option<Pinning>, Status> {
         match spec {
             ObjectSpec::Service(spec) if !leave => self.pinning([&**spec], ResolveImage::Always).map(Some),
-            ObjectSpec::Service(_)
-            | ObjectSpec::Network(_)
-            | ObjectSpec::Secret(_)
-            | ObjectSpec::Config(_)
-            | ObjectSpec::Node(_) => Ok(None),
+            _ => Ok(None),
         }
     }
 

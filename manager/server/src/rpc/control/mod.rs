@@ -113,20 +113,6 @@ fn kind_of(number: i32) -> Result<types::Kind, Status> {
         .map_err(|_| Status::invalid_argument(format!("this manager does not know the object kind {number}")))
 }
 
-/// Converts the kind of an object that users can select by name or ID. None for the cluster, which has neither.
-fn findable(kind: types::Kind) -> Option<Kind> {
-    match kind {
-        types::Kind::Cluster => None,
-        types::Kind::Node => Some(Kind::Node),
-        types::Kind::Service => Some(Kind::Service),
-        types::Kind::Task => Some(Kind::Task),
-        types::Kind::Network => Some(Kind::Network),
-        types::Kind::Secret => Some(Kind::Secret),
-        types::Kind::Config => Some(Kind::Config),
-        types::Kind::Volume => Some(Kind::Volume),
-    }
-}
-
 /// Converts an object to a message for clients, without the data of secrets and without keys. Only the nodes whose
 /// tasks use a secret get its data.
 fn without_secrets(object: &Object) -> types::Object {
@@ -167,16 +153,12 @@ fn service_named<'a>(state: &'a State, reference: &str) -> Result<&'a Arc<Servic
     service.ok_or_else(|| Status::not_found(format!("service {reference} not found")))
 }
 
-fn id_text(key: Key) -> String {
-    types::Key::from(key).id
-}
-
 fn expected(version: u64) -> Option<u64> {
     (version != 0).then_some(version)
 }
 
 fn created((admitted, version): (Admitted, u64)) -> Response<wire::CreateReply> {
-    let id = admitted.keys.first().map(|k| id_text(*k)).unwrap_or_default();
+    let id = admitted.keys.first().map(|k| k.id_text()).unwrap_or_default();
     Response::new(wire::CreateReply {
         id,
         version,
@@ -195,7 +177,7 @@ fn deployed((admitted, version): (Admitted, u64)) -> Response<wire::DeployStackR
     let change = |c: admit::StackChange| wire::StackChange {
         kind: types::Key::from(c.key).kind,
         name: c.name,
-        id: id_text(c.key),
+        id: c.key.id_text(),
         change: match c.verdict {
             StackVerdict::Created => wire::Change::Created,
             StackVerdict::Updated => wire::Change::Updated,
@@ -329,7 +311,7 @@ impl Control for ControlRpc {
     async fn get(&self, request: Request<wire::GetRequest>) -> RpcResult<types::Object> {
         let read = self.read_or_old(request.metadata()).await?;
         let (request, state) = (request.into_inner(), read.state.clone());
-        let key = match findable(kind_of(request.kind)?) {
+        let key = match kind_of(request.kind)?.in_model() {
             None => Key::Cluster,
             // As in Docker, "self" is the node that answers.
             Some(Kind::Node) if request.reference == "self" => Key::Node(self.manager.node_id()),
@@ -368,8 +350,8 @@ impl Control for ControlRpc {
                     image_pins::with_warnings(admit::create_service(state, spec, now, ids), warning)
                 }
                 ObjectSpec::Network(spec) => admit::create_network(state, spec.clone(), now, ids),
-                ObjectSpec::Secret(spec) => admit::create_secret(state, spec.clone(), now, ids),
-                ObjectSpec::Config(spec) => admit::create_config(state, spec.clone(), now, ids),
+                ObjectSpec::Secret(spec) => admit::create_file(state, spec.clone(), now, ids),
+                ObjectSpec::Config(spec) => admit::create_file(state, spec.clone(), now, ids),
                 ObjectSpec::Node(_) => Ok(Admitted::default()),
             })
             .await?;
@@ -382,10 +364,7 @@ impl Control for ControlRpc {
         let spec = spec_of(request.spec)?;
         let reached = match &spec {
             ObjectSpec::Node(_) => self.manager.reached_managers().await,
-            ObjectSpec::Service(_)
-            | ObjectSpec::Network(_)
-            | ObjectSpec::Secret(_)
-            | ObjectSpec::Config(_) => BTreeSet::new(),
+            _ => BTreeSet::new(),
         };
         let (reference, version) = (request.reference, expected(request.version));
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
@@ -398,8 +377,8 @@ impl Control for ControlRpc {
                     let admitted = admit::update_service(state, &reference, version, spec, now);
                     image_pins::with_warnings(admitted, warning)
                 }
-                ObjectSpec::Secret(spec) => admit::update_secret_labels(state, &reference, version, spec),
-                ObjectSpec::Config(spec) => admit::update_config_labels(state, &reference, version, spec),
+                ObjectSpec::Secret(spec) => admit::relabel_file(state, &reference, version, spec),
+                ObjectSpec::Config(spec) => admit::relabel_file(state, &reference, version, spec),
                 ObjectSpec::Node(spec) => {
                     admit::update_node(state, &reference, version, spec.clone(), &reached, now)
                 }
@@ -416,7 +395,7 @@ impl Control for ControlRpc {
     async fn remove(&self, request: Request<wire::RemoveRequest>) -> RpcResult<wire::RemoveReply> {
         let id = RequestOrigin::of(&request);
         let request = request.into_inner();
-        let kind = match findable(kind_of(request.kind)?) {
+        let kind = match kind_of(request.kind)?.in_model() {
             Some(Kind::Task) | None => {
                 return Err(Status::invalid_argument(
                     "only nodes, services, networks, secrets, configs and volumes can be removed",
@@ -430,14 +409,13 @@ impl Control for ControlRpc {
                 Kind::Node => admit::remove_nodes(state, &refs, force),
                 Kind::Service => admit::remove_services(state, &refs),
                 Kind::Network => admit::remove_networks(state, &refs),
-                Kind::Secret => admit::remove_secrets(state, &refs),
-                Kind::Config => admit::remove_configs(state, &refs),
+                Kind::Secret | Kind::Config => admit::remove_unused(state, kind, &refs),
                 Kind::Volume => admit::remove_volumes(state, &refs),
                 Kind::Task => Ok(Admitted::default()),
             })
             .await?;
         Ok(Response::new(wire::RemoveReply {
-            ids: admitted.keys.into_iter().map(id_text).collect(),
+            ids: admitted.keys.into_iter().map(Key::id_text).collect(),
         }))
     }
 
@@ -486,7 +464,7 @@ impl Control for ControlRpc {
             })
             .await?;
         Ok(Response::new(wire::RebalanceServiceReply {
-            tasks: admitted.keys.into_iter().map(id_text).collect(),
+            tasks: admitted.keys.into_iter().map(Key::id_text).collect(),
         }))
     }
 

@@ -27,16 +27,6 @@ pub(super) struct WatchSelection {
     pub(super) service: Option<ServiceId>,
 }
 
-const ALL: [types::Kind; 7] = [
-    types::Kind::Cluster,
-    types::Kind::Node,
-    types::Kind::Service,
-    types::Kind::Task,
-    types::Kind::Network,
-    types::Kind::Secret,
-    types::Kind::Config,
-];
-
 impl WatchSelection {
     fn takes(&self, object: &Object) -> bool {
         let kind = types::Key::from(object.key()).kind();
@@ -50,11 +40,14 @@ impl WatchSelection {
     }
 
     fn snapshot(&self, state: &State) -> WatchEvent {
-        let kinds = if self.kinds.is_empty() {
-            &ALL[..]
-        } else {
-            &self.kinds
-        };
+        let mut kinds = self.kinds.clone();
+        if kinds.is_empty() {
+            kinds.push(types::Kind::Cluster);
+            let others = model::object::Kind::ALL
+                .iter()
+                .map(|kind| types::Kind::from(*kind));
+            kinds.extend(others.filter(|kind| *kind != types::Kind::Volume));
+        }
         let objects = kinds
             .iter()
             .flat_map(|kind| filter::all(state, *kind))
