@@ -1,5 +1,9 @@
 //! Checks that the modules of a crate do not import each other in circles, and that documentation pages name only files
 //! that exist.
+//!
+//! The rule holds in every folder: sibling modules import each other in one direction. A module includes everything below
+//! it, so an import of `a::x` in `b::y` counts as an import of `a` by `b`. A parent and its children may use each other,
+//! because the parent holds their common types and is their face to the outside.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,6 +22,7 @@ const CRATES: &[&str] = &[
     "image",
     "net",
     "hosts",
+    "select",
     "client",
     "engine-api",
     "daemon",
@@ -52,63 +57,73 @@ fn code(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The first name in each imported path. `path` is the text after `crate::`: one path, or several paths in braces.
-fn first_names(path: &str) -> Vec<String> {
-    let name = |text: &str| -> String {
-        let text = text.trim_start();
-        text.chars()
-            .take_while(|c| c.is_alphanumeric() || *c == '_')
-            .collect()
+/// The paths at the beginning of `text`: one path, or several with braces.
+fn paths(text: &str) -> Vec<Vec<&str>> {
+    let text = text.trim_start();
+    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    let (head, rest) = text.split_at(end.unwrap_or(text.len()));
+    let names: Vec<&str> = head.split("::").filter(|name| !name.is_empty()).collect();
+    let Some(list) = rest.strip_prefix('{').filter(|_| head.ends_with("::")) else {
+        return vec![names];
     };
-    let Some(list) = path.strip_prefix('{') else {
-        return vec![name(path)];
-    };
-    let (mut depth, mut names) = (0, vec![name(list)]);
+    let (mut depth, mut tails) = (0, paths(list));
     for (at, c) in list.char_indices() {
         match c {
             '{' => depth += 1,
             '}' if depth == 0 => break,
             '}' => depth -= 1,
-            ',' if depth == 0 => names.push(name(&list[at + 1..])),
+            ',' if depth == 0 => tails.extend(paths(&list[at + 1..])),
             _ => {}
         }
     }
-    names
+    tails.iter().map(|tail| [&names[..], tail].concat()).collect()
 }
 
-/// For each top-level module of a crate, the other top-level modules that it imports.
+/// The imports in the code of the module `own`, each as a pair of siblings: the importing one and the imported one.
+fn sibling_imports(own: &str, code: &str) -> Vec<(String, String)> {
+    let own: Vec<&str> = own.split("::").collect();
+    let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
+    let starts = starts.filter(|(at, _)| !code[..*at].ends_with(':'));
+    let pair = |path: Vec<&str>| {
+        let mut used = own.clone();
+        for name in path {
+            match name {
+                "crate" => used.clear(),
+                "super" => drop(used.pop()),
+                name => used.push(name),
+            }
+        }
+        let fork = own.iter().zip(&used).position(|(own, used)| own != used)?;
+        Some((own[..=fork].join("::"), used[..=fork].join("::")))
+    };
+    starts
+        .flat_map(|(at, _)| paths(&code[at..]))
+        .filter_map(pair)
+        .collect()
+}
+
+/// For each module of a crate, the siblings that it imports.
 fn imports(folder: &Path) -> Imports {
     let source = folder.join("src");
     let mut all = Vec::new();
     files(&source, ".rs", &mut all);
-    let own = |path: &Path| -> Vec<String> {
-        let path = path.strip_prefix(&source).unwrap_or(path).with_extension("");
-        path.iter()
-            .map(|part| part.to_string_lossy().into_owned())
-            .collect()
-    };
-    let tops: BTreeSet<String> = all.iter().filter_map(|path| own(path).first().cloned()).collect();
     let mut imports = Imports::new();
     for path in all {
-        let parts = own(&path);
-        if parts
-            .iter()
+        let inside = path.strip_prefix(&source).unwrap_or(&path).with_extension("");
+        let own = inside
+            .to_string_lossy()
+            .trim_end_matches("/mod")
+            .replace('/', "::");
+        if own
+            .split("::")
             .any(|part| part.ends_with("tests") || part == "lib" || part == "main")
         {
             continue;
         }
-        let text = code(&fs::read_to_string(&path).unwrap_or_default());
-        // `super` of a file at the top is the crate as well.
-        let ways: &[&str] = if parts.len() == 1 {
-            &["crate::", "super::"]
-        } else {
-            &["crate::"]
-        };
-        let used = ways
-            .iter()
-            .flat_map(|way| text.split(way).skip(1).flat_map(first_names));
-        let used = used.filter(|name| tops.contains(name) && *name != parts[0]);
-        imports.entry(parts[0].clone()).or_default().extend(used);
+        for (user, used) in sibling_imports(&own, &code(&fs::read_to_string(&path).unwrap_or_default())) {
+            imports.entry(user).or_default().insert(used);
+        }
+        imports.entry(own).or_default();
     }
     imports
 }
@@ -160,8 +175,22 @@ fn a_circle_is_found() {
         ("d", &[]),
     ]));
     assert_eq!(found.keys().collect::<Vec<_>>(), ["b", "c"]);
-    let names = first_names("{self, client::{Client, Fail}, render}; use crate::x");
-    assert_eq!(names, ["self", "client", "render"]);
+    for (own, code, wanted) in [
+        ("a", "use crate::{b::{B, C}, c}; super::d::f()", "a>b a>b a>c a>d"),
+        ("a::x", "use super::{y, z::Z};", "a::x>a::y a::x>a::z"),
+        ("a::x", "use crate::a::y::Y;", "a::x>a::y"),
+        (
+            "a::x::deep",
+            "use super::super::y; use crate::b::z;",
+            "a>b a::x>a::y",
+        ),
+        ("a", "use crate::a::x::X;", ""),
+    ] {
+        let found = sibling_imports(own, code)
+            .into_iter()
+            .map(|(user, used)| format!("{user}>{used}"));
+        assert_eq!(found.collect::<Vec<_>>().join(" "), wanted, "{own}: {code}");
+    }
 }
 
 #[test]

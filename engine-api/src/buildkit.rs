@@ -11,6 +11,7 @@ mod connection;
 mod context;
 mod control;
 mod definition;
+mod export;
 mod files_output;
 mod folder;
 mod gateway;

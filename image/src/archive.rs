@@ -2,12 +2,14 @@
 
 mod commit;
 mod contents;
+mod error;
 mod files;
 mod import;
 mod load;
 mod save;
 
 pub use commit::CommitRequest;
+pub use error::LoadError;
 pub use import::ImportRequest;
-pub use load::{LoadError, LoadedImage};
+pub use load::LoadedImage;
 pub use save::SaveError;

@@ -11,8 +11,8 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::export;
 use super::jobs::Job;
-use super::output;
 use crate::daemon::Daemon;
 use crate::go_mode;
 use client::build_requests;
@@ -27,7 +27,7 @@ pub(super) async fn tar(daemon: &Daemon, job: &Job, position: usize, image: &str
     let container = create(daemon, image).await?;
     let sent = async {
         let files = files(daemon, &container).await?;
-        output::send(job, position, files.map(|piece| Ok(piece?.data))).await
+        export::send(job, position, files.map(|piece| Ok(piece?.data))).await
     };
     let sent = sent.await;
     remove(daemon, container).await;
@@ -132,7 +132,7 @@ impl Listing {
 
     async fn send(mut self, job: &Job, position: usize) -> Result<(), Status> {
         let (packets, receiver) = mpsc::channel(QUEUE);
-        let request = output::request(ReceiverStream::new(receiver), position);
+        let request = export::request(ReceiverStream::new(receiver), position);
         let list = async {
             for (stat, _) in &self.files {
                 let packet = Packet {

@@ -7,7 +7,6 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::arrivals::Arrivals;
-use super::output::Output;
 use super::progress::Progress;
 use super::session::Session;
 
@@ -82,4 +81,25 @@ impl Drop for RunningJob {
             jobs.0.remove(&reference, |found| Arc::ptr_eq(found, &job));
         });
     }
+}
+
+/// The form in which a client gets an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// An archive with the layers, for `docker load`.
+    Image,
+    /// The files of the image as one archive.
+    Tar,
+    /// The files of the image in a folder.
+    Folder,
+}
+
+/// One output of a build.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Output {
+    /// Names that the image gets on this node.
+    pub(super) names: Vec<String>,
+    pub(super) is_pushed: bool,
+    /// Absent: the client gets nothing.
+    pub(super) form: Option<Form>,
 }

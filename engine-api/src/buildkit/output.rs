@@ -3,45 +3,16 @@
 use std::collections::HashMap;
 
 use bollard_buildkit_proto::moby::buildkit::v1::{Exporter, SolveRequest};
-use bollard_buildkit_proto::moby::filesync::v1::BytesMessage;
 use model::spec::ImageRef;
 use proto::host::{PushImageRequest, SaveImagesRequest};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
-use tonic::{Request, Status};
+use tokio_stream::StreamExt;
+use tonic::Status;
 
+use super::export::send;
 use super::files_output;
-use super::jobs::Job;
+use super::jobs::{Form, Job, Output};
 use crate::daemon::Daemon;
-use crate::images::registry_of;
 use client::build_requests;
-
-/// Maximum number of messages that wait for the client.
-const QUEUE: usize = 4;
-/// Key of the metadata with the position of an output in the request.
-const POSITION: &str = "buildkit-attachable-exporter-id";
-
-/// The form in which a client gets an image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
-    /// An archive with the layers, for `docker load`.
-    Image,
-    /// The files of the image as one archive.
-    Tar,
-    /// The files of the image in a folder.
-    Folder,
-}
-
-/// One output of a build.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Output {
-    /// Names that the image gets on this node.
-    names: Vec<String>,
-    is_pushed: bool,
-    /// Absent: the client gets nothing.
-    form: Option<Form>,
-}
 
 /// Reads the outputs that a client wants.
 pub(super) fn read(request: &SolveRequest) -> Result<Vec<Output>, Status> {
@@ -166,7 +137,7 @@ async fn push(daemon: &Daemon, job: &Job, name: &str) -> Result<(), Status> {
         let request = PushImageRequest {
             auth: job
                 .session
-                .login(&registry_of(ImageRef::parse(name).registry()))
+                .login(&client::images::registry(ImageRef::parse(name).registry()))
                 .await?,
             reference: name.to_owned(),
             all_tags: false,
@@ -179,44 +150,6 @@ async fn push(daemon: &Daemon, job: &Job, name: &str) -> Result<(), Status> {
     let error = pushed.as_ref().err().map(Status::message).unwrap_or_default();
     job.progress.finish(step, error).await;
     pushed
-}
-
-/// Adds the position of an output, by which the client finds its target.
-pub(super) fn request<T>(messages: T, position: usize) -> Request<T> {
-    let mut request = Request::new(messages);
-    request.metadata_mut().insert(POSITION, position.into());
-    request
-}
-
-/// Sends an archive to the client.
-pub(super) async fn send(
-    job: &Job,
-    position: usize,
-    mut pieces: impl Stream<Item = Result<Vec<u8>, Status>> + Unpin,
-) -> Result<(), Status> {
-    // If reading fails, this must outlive the call: the client would take the end of the messages for the end of the archive.
-    let (messages, receiver) = mpsc::channel(QUEUE);
-    let read = async {
-        while let Some(piece) = pieces.next().await {
-            if messages.send(BytesMessage { data: piece? }).await.is_err() {
-                break;
-            }
-        }
-        Ok::<_, Status>(())
-    };
-    let call = async {
-        let request = request(ReceiverStream::new(receiver), position);
-        let mut reply = job.session.results().diff_copy(request).await?.into_inner();
-        while reply.message().await?.is_some() {}
-        Ok(())
-    };
-    tokio::pin!(call);
-    tokio::select! {
-        sent = &mut call => return sent,
-        read = read => read?,
-    }
-    drop(messages);
-    call.await
 }
 
 #[cfg(test)]

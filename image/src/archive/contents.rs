@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::load::LoadError;
+use super::error::LoadError;
 use crate::digest::{Sha256, is_digest};
 use crate::manifest::is_artifact;
 use crate::platform::Platform;

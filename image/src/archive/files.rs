@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::load::LoadError;
+use super::error::LoadError;
 use crate::layer::tar_stream::{TarEntryKind, TarStream};
 use crate::store::CONFIG_MAX;
 

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
-use super::load::LoadError;
+use super::error::LoadError;
 use crate::build::change_config;
 use crate::config::{ConfigDocument, HistoryEntry, ImageConfig, RootFs};
 use crate::layer::compress;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::run_spec::Sharing;
+use super::plan::run_spec::Sharing;
 use crate::digest::Sha256;
 use crate::store::index::{NoteKind, StepNote, is_use_due, now_ms};
 use crate::store::{ImageStore, bytes_below};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 
-use super::copy_spec::ModeChange;
+use super::plan::copy_spec::ModeChange;
 use super::source_files::{FoundSource, SourceEntry};
 use crate::layer::file_tree::{FileTree, kind};
 

@@ -420,7 +420,8 @@ impl Build<'_> {
         if built.layers.is_empty() {
             // An image needs at least one layer, which may be empty.
             let folder = self.folder().map_err(BuildError::Context)?;
-            let empty = super::commit::keep(self, &folder).map_err(BuildError::Context)?;
+            let empty = super::commit::keep(self.store, &folder, |layer| self.hold(layer))
+                .map_err(BuildError::Context)?;
             built.layers.push(empty);
             built.history.push(history("an empty layer", Some(built.time)));
         }

@@ -5,9 +5,9 @@
 //! `--add-host`.
 
 use super::cache::StepKey;
-use super::copy_spec::{CopySpec, ModeChange};
 use super::network::BuildNetwork;
-use super::run_spec::{RunMountKind, RunSpec};
+use super::plan::copy_spec::{CopySpec, ModeChange};
+use super::plan::run_spec::{RunMountKind, RunSpec};
 use crate::digest::Sha256;
 
 /// Version of the key format. It is a part of every key. Change it when a key gets another meaning, so that builds do

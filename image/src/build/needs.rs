@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dockerfile;
+use super::plan::run_spec::RunMountKind;
 use super::plan::{self, BaseImage, BuildPlan, PlanResult, StepAction};
-use super::run_spec::RunMountKind;
 use super::{BuildError, BuildRequest};
 
 /// What a build needs from its client. Instructions that a base image adds with `ONBUILD` are not included.

@@ -4,16 +4,20 @@
 //! image. The caller then reads the config and calls [`plan`] again.
 
 mod config_changes;
+pub(super) mod copy_spec;
+mod flags;
+pub(super) mod run_spec;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use config_changes::{WrongChange, change_config};
 
+use self::copy_spec::{CopySpec, FileOrigin};
+use self::run_spec::{RunMount, RunMountKind, RunSpec};
 use super::budget::PlanBudget;
-use super::copy_spec::{CopySpec, FileOrigin};
 use super::dockerfile::{self, Dockerfile, Instruction, JoinedText, Mistake, TextPosition};
 use super::network::BuildNetwork;
-use super::run_spec::{RunMount, RunMountKind, RunSpec};
 use super::words;
 use crate::config::ImageConfig;
 use crate::platform::{Platform, PlatformError};

@@ -10,6 +10,7 @@ mod homes;
 mod preempt;
 pub(crate) mod rebalance;
 pub(crate) mod spread;
+mod succession;
 pub(crate) mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,7 @@ use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{Dependency, DependencyCondition, RestartCondition, ServiceMode, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 
-use super::{by_slot, may_have_process, update};
+use super::{begun, by_slot, may_have_process};
 use crate::state::{Kind, Scratch, State};
 
 /// Whether a task with this spec must wait for a dependency: no other task of its service runs, and a dependency is not
@@ -120,7 +120,7 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
 /// The reason why a rollout has not begun yet; `None` if it has begun, or if the service has no rollout.
 pub fn rollout_waits(state: &State, service: &Service) -> Option<String> {
     let status = service.update.as_ref()?;
-    let begun = || update::begun(service, &by_slot(state, service.id)) > 0;
+    let begun = || begun::begun(service, &by_slot(state, service.id)) > 0;
     let may_wait = status.state == UpdateState::Updating && !service.spec.task.depends_on.is_empty();
     if !may_wait || begun() {
         return None;

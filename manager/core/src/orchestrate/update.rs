@@ -13,6 +13,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
+use super::begun::{begun, of_rollout};
 use super::restart::{ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
@@ -152,20 +153,6 @@ fn canaries(status: &UpdateStatus, config: &UpdateConfig) -> Option<usize> {
     asks.then_some(config.canary as usize)
 }
 
-/// The number of slots that the rollout has begun to change, including the time before a pause. A slot does not count
-/// if its new task was withdrawn and the old one continues.
-pub(super) fn begun(service: &Service, slots: &BTreeMap<SlotKey, SlotTasks>) -> usize {
-    let has_new = |tasks: &&SlotTasks| {
-        let new = |t: &Arc<Task>| of_rollout(service, t);
-        let old_lives = || tasks.iter().any(|t| t.is_live() && !service.is_current(t));
-        tasks
-            .iter()
-            .any(|t| new(t) && (t.is_live() || ended_by_itself(t)))
-            || (tasks.last().is_some_and(new) && !old_lives())
-    };
-    slots.values().filter(has_new).count()
-}
-
 /// Whether all canaries run, and other slots wait for the decision of an operator.
 fn canaries_are_waiting(
     status: &UpdateStatus,
@@ -270,11 +257,6 @@ fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
     let old = tasks.iter().rev().find(|t| !service.is_current(t));
     let is_replaced = tasks.iter().all(|t| service.is_current(t) || !t.is_live());
     is_replaced && has_no_place(tasks) && old.is_some_and(|t| t.node.is_none())
-}
-
-/// Whether a task has the spec of this rollout. Tasks from before a pause count, too.
-fn of_rollout(service: &Service, task: &Task) -> bool {
-    task.spec_version == service.spec_version
 }
 
 /// Whether a task of the new spec ended before it ran, or within the time `monitor` after its start. A canary may fail

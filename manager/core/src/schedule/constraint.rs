@@ -8,8 +8,6 @@ use ipnet::IpNet;
 use model::object::{Node, NodeRole};
 use regex_lite::{Regex, RegexBuilder};
 
-use super::filter::canonical;
-
 /// Maximum number of placement constraints of one service.
 pub const CONSTRAINTS_MAX: usize = 64;
 /// Maximum length of a placement constraint, in bytes. Each one is evaluated for every node and task.
@@ -283,6 +281,15 @@ fn is_at(address: &str, value: &str) -> bool {
     match value.parse::<IpNet>() {
         Ok(net) => net.contains(&address),
         Err(_) => value.parse() == Ok(address),
+    }
+}
+
+/// Converts processor names of `uname` to the names that Go uses.
+pub(super) fn canonical(name: &str) -> &str {
+    match name {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
     }
 }
 

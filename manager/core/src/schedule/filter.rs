@@ -8,9 +8,10 @@ use model::spec::{Platform, TaskSpec};
 use model::task_state::DesiredState;
 
 use super::affinity::Neighbours;
-use super::constraint::{self, Constraint};
+use super::constraint::{self, Constraint, canonical};
 use super::generic;
 use super::homes::VolumeNeeds;
+use super::succession::replaces;
 use crate::host_ports;
 use crate::state::{NodeReservations, State};
 
@@ -213,14 +214,6 @@ pub(super) fn siblings<'a>(
         .filter(move |t| t.service == task.service && t.id != task.id && !t.status.state.is_terminal())
 }
 
-/// Whether `old` releases its resources before `task` starts. This is not so if `task` starts before `old` stops.
-pub(super) fn replaces(task: &Task, old: &Task) -> bool {
-    let same = old.service == task.service && old.slot == task.slot;
-    // Parallel runs of a job do not replace each other.
-    let follows = old.iteration == task.iteration || !old.desired.is_live();
-    task.desired == DesiredState::Ready && same && follows
-}
-
 fn has_room(state: &State, node: &Node, task: &Task) -> bool {
     let wanted = &task.spec.resources.reservations;
     if wanted.cpu.0 == 0 && wanted.memory.0 == 0 {
@@ -257,15 +250,6 @@ fn runs_on(node: &Node, platforms: &[Platform]) -> bool {
         || platforms
             .iter()
             .any(|p| same(&p.os, &here.os) && same(&p.arch, &here.arch))
-}
-
-/// Converts processor names of `uname` to the names that Go uses.
-pub(super) fn canonical(name: &str) -> &str {
-    match name {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 /// The task on a node that already uses one of the host ports of the given task; `None` if there is none.

@@ -7,7 +7,7 @@ use model::NodeId;
 use model::object::{Node, Task};
 use model::spec::Names;
 
-use super::filter::replaces;
+use super::succession::replaces;
 use crate::state::State;
 
 /// Whether the node has the generic resources for a task, if no other task used any.

@@ -11,8 +11,8 @@ use model::spec::NODE_VOLUMES_MAX;
 use model::{Level, NodeId, Timestamp};
 use proto::{dispatch as wire, types};
 
-use super::sessions::{Nodes, Sessions};
 use crate::ca;
+use crate::raft::Log;
 
 /// Data about the cluster that is the same for all nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -65,55 +65,24 @@ pub(crate) fn managers(state: &State) -> Vec<types::Peer> {
         .collect()
 }
 
-impl Sessions {
-    pub(super) fn current_cluster_info(&self) -> Arc<ClusterInfo> {
-        let state = self.log.read();
+impl ClusterInfo {
+    pub(super) fn new(log: &Log, heartbeat: Duration) -> Self {
+        let state = log.read();
         let security = state.cluster().map(|c| &c.security);
-        let fresh = ClusterInfo {
+        Self {
             managers: managers(&state),
             authorities: security.map(ca::authorities).unwrap_or_default(),
             issuer: security.map(ca::current_issuer).unwrap_or_default(),
             epoch: security.map(|s| s.epoch).unwrap_or_default(),
-            heartbeat: self.heartbeat_period().unwrap_or_default(),
-            members: self.log.members().into_iter().map(|(_, node, ..)| node).collect(),
-        };
-        let mut known = self.cluster_info.lock();
-        if **known != fresh {
-            *known = Arc::new(fresh);
-        }
-        known.clone()
-    }
-
-    /// Sends each node the data about the cluster that has changed. A node whose queue is full gets the data with a
-    /// later call.
-    ///
-    /// Ends the session of a node that must register again, so that the agent learns this before its next heartbeat.
-    pub(crate) fn send_cluster_info(&self) {
-        let info = self.current_cluster_info();
-        let (state, now) = (self.log.read(), self.log.now());
-        let mut nodes = self.nodes();
-        let Nodes { watch, sessions } = &mut *nodes;
-        sessions.retain(|node, session| {
-            let is_valid =
-                !must_register_again(&state, *node, session.tunnel_key.as_ref(), session.withheld_until);
-            if !is_valid {
-                watch.end(*node);
-                session.wake.notify_one();
-            }
-            is_valid
-        });
-        for (node, session) in sessions {
-            let info = NodeInfo::new(&state, *node, &info);
-            if session.sent != info && session.messages.try_send(Ok(session_message(&info, now))).is_ok() {
-                session.sent = info;
-            }
+            heartbeat,
+            members: log.members().into_iter().map(|(_, node, ..)| node).collect(),
         }
     }
 }
 
 /// Whether a node must register again: the node was removed, its build does not support the format level of the
 /// cluster, or the node reported data that can be stored only since the format level was raised.
-fn must_register_again(
+pub(super) fn must_register_again(
     state: &State,
     node: NodeId,
     tunnel_key: Option<&TunnelKey>,

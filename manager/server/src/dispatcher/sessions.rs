@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::ResponseStream;
-use super::cluster_info::{ClusterInfo, NodeInfo, session_message};
+use super::cluster_info::{ClusterInfo, NodeInfo, must_register_again, session_message};
 use crate::membership::NOT_IN_CLUSTER;
 use crate::raft::{Log, RaftRole};
 use crate::random::RandomIds;
@@ -75,6 +75,41 @@ pub(super) struct NodeSession {
 }
 
 impl Sessions {
+    pub(super) fn current_cluster_info(&self) -> Arc<ClusterInfo> {
+        let fresh = ClusterInfo::new(&self.log, self.heartbeat_period().unwrap_or_default());
+        let mut known = self.cluster_info.lock();
+        if **known != fresh {
+            *known = Arc::new(fresh);
+        }
+        known.clone()
+    }
+
+    /// Sends each node the data about the cluster that has changed. A node whose queue is full gets the data with a
+    /// later call.
+    ///
+    /// Ends the session of a node that must register again, so that the agent learns this before its next heartbeat.
+    pub(crate) fn send_cluster_info(&self) {
+        let info = self.current_cluster_info();
+        let (state, now) = (self.log.read(), self.log.now());
+        let mut nodes = self.nodes();
+        let Nodes { watch, sessions } = &mut *nodes;
+        sessions.retain(|node, session| {
+            let is_valid =
+                !must_register_again(&state, *node, session.tunnel_key.as_ref(), session.withheld_until);
+            if !is_valid {
+                watch.end(*node);
+                session.wake.notify_one();
+            }
+            is_valid
+        });
+        for (node, session) in sessions {
+            let info = NodeInfo::new(&state, *node, &info);
+            if session.sent != info && session.messages.try_send(Ok(session_message(&info, now))).is_ok() {
+                session.sent = info;
+            }
+        }
+    }
+
     pub(super) fn new(log: Arc<Log>) -> Self {
         Self {
             log,

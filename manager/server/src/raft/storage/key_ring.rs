@@ -17,7 +17,6 @@ use zeroize::{Zeroize, Zeroizing};
 
 use super::error::{LogError, io_error};
 use super::replace::{remove_leftover, replace_file};
-use super::{segment, snapshot};
 use crate::raft::crypto::seal::{Cipher, MasterKey};
 use crate::raft::crypto::unlock_key::{UnlockKey, open_bytes, seal_bytes};
 
@@ -215,11 +214,11 @@ impl KeyRing {
         Ok(Self::of(dir, ring))
     }
 
-    /// Reads the data keys in `dir`. A log of an old version, which did not encrypt, gets its first data key.
-    ///
-    /// # Errors
-    /// [`KeyError`]; [`KeyError::Lost`] when the data keys are missing although a file is encrypted.
-    pub(crate) fn open(dir: &Path) -> Result<KeyRingState, KeyError> {
+    /// Reads the data keys in `dir`, or creates the first one. `is_encrypted` tells whether a file needs a key already.
+    pub(super) fn read_or_create(
+        dir: &Path,
+        is_encrypted: impl FnOnce() -> Result<bool, LogError>,
+    ) -> Result<KeyRingState, KeyError> {
         let path = path_in(dir);
         // An incomplete new file is removed, because it may contain readable keys that the complete file contains
         // encrypted.
@@ -227,7 +226,7 @@ impl KeyRing {
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => Zeroizing::new(bytes),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                if used_keys(dir)?.iter().any(|number| *number > 0) {
+                if is_encrypted()? {
                     return Err(KeyError::Lost { path });
                 }
                 return Self::create(dir, None).map(KeyRingState::Ready);
@@ -321,9 +320,9 @@ impl KeyRing {
         })
     }
 
-    /// Removes the data keys that no file in the folder uses. Nothing may write to the log meanwhile.
-    pub(crate) fn forget_unused(&self) -> Result<(), KeyError> {
-        let used = used_keys(&self.shared.dir)?;
+    /// Removes the data keys that `used` does not find in the folder, except the newest one.
+    pub(super) fn retain(&self, used: fn(&Path) -> Result<BTreeSet<u32>, LogError>) -> Result<(), KeyError> {
+        let used = used(&self.shared.dir)?;
         let ring = self.ring();
         let newest = ring.newest();
         if ring
@@ -465,19 +464,6 @@ fn content_checksum(content: Option<&KeyFileContent>) -> u32 {
     crc.update(&[kind]);
     crc.update(bytes);
     crc.finalize()
-}
-
-/// Returns the numbers of the data keys that the files in a folder use. 0 stands for a file that is not encrypted.
-fn used_keys(dir: &Path) -> Result<BTreeSet<u32>, LogError> {
-    if !dir.exists() {
-        return Ok(BTreeSet::new());
-    }
-    let mut used = BTreeSet::new();
-    for number in segment::list(dir)? {
-        used.insert(segment::key_of(&segment::segment_path(dir, number), number)?);
-    }
-    used.extend(snapshot::key_of(&snapshot::path_in(dir))?);
-    Ok(used)
 }
 
 #[cfg(test)]

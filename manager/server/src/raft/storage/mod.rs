@@ -20,6 +20,7 @@ pub(crate) mod record;
 // Small files beside the log.
 pub(crate) mod identity;
 pub(crate) mod key_ring;
+mod keys_in_use;
 pub(crate) mod level;
 
 // Disk and clock.

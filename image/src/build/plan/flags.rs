@@ -1,8 +1,8 @@
 //! Parses the flags of a Dockerfile instruction, such as `--from=build`.
 
-use super::dockerfile::JoinedText;
-use super::plan::{InstructionError, Planner};
-use super::words::{self, Word};
+use super::{InstructionError, Planner};
+use crate::build::dockerfile::JoinedText;
+use crate::build::words::{self, Word};
 
 /// A flag of a Dockerfile instruction, such as `--from=build`.
 #[derive(Debug, Clone, Copy)]

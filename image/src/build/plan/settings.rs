@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::dockerfile::{Instruction, JoinedText};
-use super::plan::{InstructionError, OpenStage, Planner};
-use super::words::{self, Word};
+use super::{InstructionError, OpenStage, Planner};
+use crate::build::dockerfile::{Instruction, JoinedText};
+use crate::build::words::{self, Word};
 use crate::config::{Empty, ImageConfig, ImageHealthcheck};
 
 /// Maximum number of ports in one range of an `EXPOSE` instruction.

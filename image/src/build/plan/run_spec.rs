@@ -3,12 +3,12 @@
 use units::Bytes;
 
 use super::copy_spec::FileOrigin;
-use super::dockerfile::{Instruction, JoinedText, heredoc};
 use super::flags::{self, Flag};
-use super::network::BuildNetwork;
-use super::plan::{InstructionError, Planner, join};
 use super::settings::shell;
-use super::words::{self, Word};
+use super::{InstructionError, Planner, join};
+use crate::build::dockerfile::{Instruction, JoinedText, heredoc};
+use crate::build::network::BuildNetwork;
+use crate::build::words::{self, Word};
 
 /// Folder in the container for heredoc scripts that name their own interpreter, with a first line such as
 /// `#!/usr/bin/env python3`.

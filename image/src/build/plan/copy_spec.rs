@@ -1,12 +1,11 @@
 //! Parses the options of `COPY` and `ADD`.
 
-use super::dockerfile::{self, Instruction};
 use super::flags;
-use super::ignore::IgnoreRules;
-use super::pattern;
-use super::plan::{ImageName, InstructionError, Planner, join};
-use super::repository::Repository;
-use super::words;
+use super::{ImageName, InstructionError, Planner, join};
+use crate::build::dockerfile::{self, Instruction};
+use crate::build::ignore::IgnoreRules;
+use crate::build::repository::Repository;
+use crate::build::words;
 
 /// Where the files of a `COPY` instruction or a mount come from: the build context, an earlier stage or an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,7 +159,7 @@ impl Planner<'_> {
                 }
             }
         }
-        self.spend(exclude.iter().map(String::len).sum::<usize>() * pattern::BYTES_PER_CHAR)?;
+        self.spend(exclude.iter().map(String::len).sum::<usize>() * wildcards::BYTES_PER_CHAR)?;
         spec.exclude = IgnoreRules::of(&exclude)
             .map_err(|e| InstructionError::of_value(rest.position(0), format!("--exclude: {e}")))?;
         self.copy_words(instruction, body, &mut spec)?;

@@ -1,0 +1,28 @@
+//! Tells which tasks and slots a rollout has begun to change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::object::{Service, SlotKey, Task};
+
+use super::SlotTasks;
+use super::restart::ended_by_itself;
+
+/// Whether a task has the spec of this rollout. Tasks from before a pause count, too.
+pub(super) fn of_rollout(service: &Service, task: &Task) -> bool {
+    task.spec_version == service.spec_version
+}
+
+/// The number of slots that the rollout has begun to change, including the time before a pause. A slot does not count
+/// if its new task was withdrawn and the old one continues.
+pub(super) fn begun(service: &Service, slots: &BTreeMap<SlotKey, SlotTasks>) -> usize {
+    let has_new = |tasks: &&SlotTasks| {
+        let new = |t: &Arc<Task>| of_rollout(service, t);
+        let old_lives = || tasks.iter().any(|t| t.is_live() && !service.is_current(t));
+        tasks
+            .iter()
+            .any(|t| new(t) && (t.is_live() || ended_by_itself(t)))
+            || (tasks.last().is_some_and(new) && !old_lives())
+    };
+    slots.values().filter(has_new).count()
+}
