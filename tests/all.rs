@@ -5,5 +5,6 @@ mod imports;
 mod planted;
 mod scenario;
 mod seeds;
+mod single;
 mod tidy;
 mod traps;

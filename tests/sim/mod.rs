@@ -10,6 +10,7 @@ pub mod manager;
 pub mod rng;
 pub mod script;
 pub mod session;
+pub mod single;
 pub mod workload;
 
 use std::collections::BTreeMap;

@@ -93,6 +93,19 @@ impl HostSubnet {
         self.subnet.contains(address) && !self.kept.contains(address)
     }
 
+    /// Chooses one of the `last` addresses of a container if it is free, or else an address that is not `avoided`.
+    pub fn choose_again(
+        &self,
+        last: &[IpAddr],
+        taken: &BTreeSet<IpAddr>,
+        avoided: &BTreeSet<IpAddr>,
+    ) -> Option<IpAddr> {
+        let again = last
+            .iter()
+            .find(|a| self.is_for_containers(a) && !taken.contains(a));
+        again.copied().or_else(|| self.choose(&(taken | avoided)))
+    }
+
     /// Chooses the address of a container: the first free one of the range. `None` if all are taken.
     pub fn choose(&self, taken: &BTreeSet<IpAddr>) -> Option<IpAddr> {
         // Only taken and kept addresses are skipped, so the search ends soon.

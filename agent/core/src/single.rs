@@ -143,6 +143,18 @@ pub struct Record {
     pub error: String,
 }
 
+impl Record {
+    /// Whether the run with this number has ended, as [`Record::starts`] counts. Then a stop is answered.
+    pub fn has_ended(&self, run: u64) -> bool {
+        !self.phase.has_program() || self.starts != run
+    }
+
+    /// Whether the start of the run with this number has succeeded or failed.
+    pub fn has_started(&self, run: u64) -> bool {
+        self.starts >= run && self.phase != Phase::Starting
+    }
+}
+
 /// How a program ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Exit {
@@ -242,6 +254,8 @@ pub enum Effect {
     Thaw,
     /// Remove the network of the ended program, and unmount its volumes.
     Release,
+    /// Carry out [`Effect::Release`] if the container still has its network, because an earlier daemon did not get to it.
+    ReleaseRest,
     /// Give back the addresses of the container. It keeps them as long as it runs or is about to restart.
     FreeAddresses,
     /// Remove the container with its files.
@@ -348,7 +362,7 @@ pub fn next(record: &Record, input: &Input, now: Timestamp) -> Result<Decision, 
         Input::Launched { at_ms } => Ok(step.launched(*at_ms)),
         Input::LaunchFailed { code, error, at_ms } => Ok(step.launch_failed(*code, error, *at_ms)),
         Input::Frozen => Ok(step.frozen()),
-        Input::FreezeFailed => Ok(step.freeze_failed()),
+        Input::FreezeFailed => Ok(step.done()),
         Input::Ended(exit) => Ok(step.ended(*exit)),
         Input::RestartIsDue if record.phase == Phase::Restarting => Ok(step.restart_by_policy()),
         Input::RestartIsDue => Ok(step.unchanged()),
@@ -487,7 +501,7 @@ impl Step {
     fn pause(mut self) -> Result<Decision, Refusal> {
         match self.record.phase {
             Phase::Running => {
-                self.record.phase = Phase::Paused;
+                // The record says "paused" only when that is true.
                 self.effects.push(Effect::Freeze);
                 Ok(self.done())
             }
@@ -498,12 +512,8 @@ impl Step {
     }
 
     fn frozen(mut self) -> Decision {
+        self.record.phase = Phase::Paused;
         self.emit(Event::Pause);
-        self.done()
-    }
-
-    fn freeze_failed(mut self) -> Decision {
-        self.record.phase = Phase::Running;
         self.done()
     }
 
@@ -670,14 +680,36 @@ impl Step {
         self.done()
     }
 
+    /// Ends the program for a restart or a removal that an earlier daemon began. Otherwise that request would take effect at
+    /// the next end of the program, which may be weeks later.
+    fn continue_request(&mut self) {
+        match self.record.after_end {
+            AfterEnd::Policy => {}
+            AfterEnd::Start => self.ask_to_end(),
+            AfterEnd::Remove { .. } => self.effects.push(Effect::Signal(SIGKILL)),
+        }
+    }
+
     fn daemon_started(mut self, found: Found) -> Decision {
+        if !self.record.phase.has_program() && self.record.starts > 0 {
+            self.effects.push(Effect::ReleaseRest);
+        }
         match (self.record.phase, found) {
-            (Phase::Starting | Phase::Running, Found::Running) => {
-                // The earlier daemon may have ended between the start and its record.
-                self.record.phase = Phase::Running;
+            (Phase::Starting, Found::Running) => {
+                // The earlier daemon ended between the start and its record, so the exact time is unknown.
+                let at_ms = self.record.started_ms.max(self.record.finished_ms);
+                self.launched(at_ms)
+            }
+            (Phase::Running, Found::Running) => {
+                // The earlier daemon may have ended between the record and any of these effects.
+                self.effects.push(Effect::Thaw);
+                self.continue_request();
                 self.unchanged()
             }
-            (Phase::Paused, Found::Running) => self.unchanged(),
+            (Phase::Paused, Found::Running) => {
+                self.continue_request();
+                self.unchanged()
+            }
             (Phase::Starting | Phase::Running | Phase::Paused, Found::Ended(exit)) => self.ended(exit),
             (Phase::Starting | Phase::Running | Phase::Paused, Found::Lost { at_ms }) => {
                 self.record.launched_at = 0;

@@ -23,6 +23,7 @@ fn word(effect: &Effect) -> Option<&'static str> {
         Effect::Freeze => Some("freeze"),
         Effect::Thaw => Some("thaw"),
         Effect::Release => Some("release"),
+        Effect::ReleaseRest => Some("rest"),
         Effect::Remove { .. } => Some("remove"),
         Effect::FreeAddresses | Effect::Emit(_) => None,
     }
@@ -160,6 +161,7 @@ fn requests_lead_to_these_steps() {
         error: "no such program".into(),
         at_ms: 7,
     };
+    let found = Input::DaemonStarted(Found::Running);
     let once = Record {
         auto_remove: true,
         ..running(RestartPolicy::No)
@@ -253,14 +255,14 @@ fn requests_lead_to_these_steps() {
         (
             "stop of a paused one",
             always.clone(),
-            vec![Input::Pause, Input::Stop],
+            vec![Input::Pause, Input::Frozen, Input::Stop],
             Phase::Running,
             "freeze thaw stop",
         ),
         (
             "pause and go on",
             always.clone(),
-            vec![Input::Pause, Input::Unpause],
+            vec![Input::Pause, Input::Frozen, Input::Unpause],
             Phase::Running,
             "freeze thaw",
         ),
@@ -284,6 +286,41 @@ fn requests_lead_to_these_steps() {
             vec![rm(false), Input::DaemonStarted(Found::Nothing)],
             Phase::Removing,
             "remove remove",
+        ),
+        (
+            "rm -f goes on after a crash",
+            always.clone(),
+            vec![rm(true), found.clone()],
+            Phase::Running,
+            "signal thaw signal",
+        ),
+        (
+            "a restart goes on after a crash",
+            always.clone(),
+            vec![Input::Restart, found.clone()],
+            Phase::Running,
+            "stop thaw stop",
+        ),
+        (
+            "a stop holds after a crash at the end of a restart",
+            always.clone(),
+            vec![Input::Restart, ended(0), found.clone(), Input::Stop, ended(0)],
+            Phase::Exited,
+            "stop release launch stop release",
+        ),
+        (
+            "a pause that a crash interrupted is undone",
+            always.clone(),
+            vec![Input::Pause, found],
+            Phase::Running,
+            "freeze thaw",
+        ),
+        (
+            "the network of an ended program is removed after a crash",
+            running(RestartPolicy::No),
+            vec![ended(0), Input::DaemonStarted(Found::Nothing)],
+            Phase::Exited,
+            "release rest",
         ),
         (
             "the end is reported twice",
