@@ -5,6 +5,8 @@ use std::time::Duration;
 use model::Timestamp;
 use proto::host::{Process, TopReply};
 
+use crate::spec::SpecError;
+
 /// The columns that `ps -ef` shows.
 const FULL: &str = "uid,pid,ppid,c,stime,tty,time,cmd";
 /// The columns that `ps aux` shows.
@@ -108,9 +110,9 @@ pub struct ProcessTable {
 /// 1970.
 ///
 /// # Errors
-/// A sentence about an option or a column that is not supported.
-pub fn process_table(reply: &TopReply, options: &[String], now_ms: u64) -> Result<ProcessTable, String> {
-    let columns = columns(options)?;
+/// [`SpecError`] if an option or a column is not supported.
+pub fn process_table(reply: &TopReply, options: &[String], now_ms: u64) -> Result<ProcessTable, SpecError> {
+    let columns = columns(options).map_err(SpecError::Invalid)?;
     let host = Host {
         now_ms,
         memory: reply.host_memory_bytes,

@@ -1,4 +1,4 @@
-//! Converts the JSON of Docker's clients to specs of the cluster. This is the way back of [`crate::docker`].
+//! Specs in Docker's JSON. Each subject has one file, with the structs that read requests and write replies.
 //!
 //! Settings that the cluster does not have are refused with their name, unless they have the default value of Docker.
 //! Limits, names and combinations of settings are not checked here: the manager checks them for all clients alike.
@@ -6,27 +6,29 @@
 mod choice;
 mod container;
 mod decode;
-mod endpoint;
-mod file;
+pub(crate) mod endpoint;
+pub(crate) mod file;
+pub(crate) mod form;
 mod health;
 mod host_config;
 mod job;
 mod mount;
 mod names;
-mod network;
-mod node;
-mod resources;
-mod rollout;
-mod service;
-mod task;
+pub(crate) mod network;
+pub(crate) mod node;
+pub(crate) mod resources;
+pub(crate) mod rollout;
+pub(crate) mod service;
+pub mod swarm;
+pub(crate) mod task;
 #[cfg(test)]
 mod tests;
 
 pub use decode::{decode, field};
 pub use file::{config, secret};
+pub(crate) use host_config::port_bindings;
 pub use host_config::{
-    Shown, WantedEndpoint, changed_limits, check_name, container, endpoint, port_bindings, port_name,
-    step_limits,
+    Shown, WantedEndpoint, bind, changed_limits, check_name, container, endpoint, port_name, step_limits,
 };
 pub use names::Names;
 pub use network::network;

@@ -7,8 +7,8 @@ use proto::types::{NetworkAttachment, PortSpec};
 use serde_json::{Map, Value, json};
 
 use crate::api_version::Version;
-use crate::predefined::predefined_id;
 use crate::spec::port_name;
+use select::networks::predefined_id;
 
 /// Up to this version, the aliases in replies contain the short ID of the container. docker-compose 1 relies on it.
 const SHORT_ID_IN_ALIASES: Version = Version(1, 44);
@@ -110,8 +110,9 @@ pub(super) fn ports(ports: &[PortSpec]) -> Value {
 /// The ports of a container by their names. An exposed port that is not published has null.
 pub(super) fn bindings(published: &[PortSpec], exposed: impl IntoIterator<Item = String>) -> Value {
     let published = published.iter().filter(|port| port.published > 0);
-    let mut all: BTreeMap<String, Value> = exposed.into_iter().map(|name| (name, Value::Null)).collect();
-    all.extend(crate::spec::port_bindings(published, ANY_ADDRESS));
+    let mut all: BTreeMap<_, _> = exposed.into_iter().map(|name| (name, None)).collect();
+    let published = crate::spec::port_bindings(published, ANY_ADDRESS).into_iter();
+    all.extend(published.map(|(name, bindings)| (name, Some(bindings))));
     json!(all)
 }
 

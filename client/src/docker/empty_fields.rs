@@ -24,6 +24,9 @@ pub(super) fn leave_out(task: &mut Value) {
     {
         *strategy = Value::Null;
     }
+    if let Some(container) = task.get_mut("ContainerSpec").and_then(Value::as_object_mut) {
+        container.retain(|name, value| name != "HostConfig" || !is_zero(value));
+    }
     for part in PARTS {
         task.pointer_mut(part).into_iter().for_each(clean);
     }

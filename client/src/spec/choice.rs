@@ -15,3 +15,10 @@ pub(super) fn choice<T: Clone>(setting: &str, word: &str, all: &[(&str, T)]) -> 
         ))
     })
 }
+
+/// The word for a value.
+pub(super) fn word<T: PartialEq>(value: T, all: &[(&'static str, T)]) -> &'static str {
+    all.iter()
+        .find(|(_, known)| *known == value)
+        .map_or("", |(word, _)| word)
+}

@@ -3,91 +3,81 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::spec::{ContainerSpec, DnsConfig, Labels, STOP_GRACE_DEFAULT, Ulimit};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use model::spec::{ContainerOptions, ContainerSpec, DnsConfig, Labels, STOP_GRACE_DEFAULT, Seccomp};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
 
 use super::choice::choice;
-use super::decode::Extension;
+use super::decode::{Anything, Extension, Kept};
 use super::file::{self, ConfigReferenceJson, SecretReferenceJson};
+use super::form::{Form, forms, nanoseconds};
 use super::health::{self, HealthConfigJson, HookJson};
 use super::mount::{self, MountJson};
-use super::{Names, SpecError, refuse};
+use super::resources::UlimitJson;
+use super::{Names, SpecError, host_config, refuse};
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ContainerSpecJson {
-    image: String,
-    labels: Labels,
-    command: Vec<String>,
-    args: Vec<String>,
-    hostname: String,
-    env: Vec<String>,
-    dir: String,
-    user: String,
-    groups: Vec<String>,
-    privileges: PrivilegesJson,
-    init: Option<bool>,
-    stop_signal: String,
-    tty: bool,
-    open_stdin: bool,
-    read_only: bool,
-    mounts: Vec<MountJson>,
-    stop_grace_period: Option<u64>,
-    healthcheck: Option<HealthConfigJson>,
-    hosts: Vec<String>,
-    #[serde(rename = "DNSConfig")]
-    dns: DnsConfigJson,
-    secrets: Vec<SecretReferenceJson>,
-    configs: Vec<ConfigReferenceJson>,
-    isolation: String,
-    sysctls: BTreeMap<String, String>,
-    capability_add: Vec<String>,
-    capability_drop: Vec<String>,
-    ulimits: Vec<UlimitJson>,
-    oom_score_adj: i32,
-    readiness: Extension<HealthConfigJson>,
-    pre_start: Option<Vec<HookJson>>,
-    post_start: Option<Vec<HookJson>>,
-    pre_stop: Option<Vec<HookJson>>,
-}
+/// The name that stands for no AppArmor profile.
+const UNCONFINED: &str = "unconfined";
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DnsConfigJson {
-    nameservers: Vec<String>,
-    search: Vec<String>,
-    options: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct UlimitJson {
-    name: String,
-    soft: i64,
-    hard: i64,
-}
-
-impl From<UlimitJson> for Ulimit {
-    fn from(json: UlimitJson) -> Self {
-        Self {
-            name: json.name,
-            soft: json.soft,
-            hard: json.hard,
-        }
+forms! {
+    struct ContainerSpecJson for ContainerSpec {
+        image: String => image,
+        labels: Labels => labels,
+        command: Vec<String> => command,
+        args: Vec<String> => args,
+        hostname: String => hostname,
+        env: Vec<String> => env,
+        dir: String => dir,
+        user: String => user,
+        groups: Vec<String> => groups,
+        privileges: PrivilegesJson,
+        init: Option<bool> => init,
+        stop_signal: String => stop_signal,
+        tty as "TTY": bool => tty,
+        open_stdin: bool => open_stdin,
+        read_only: bool => read_only,
+        mounts: Vec<MountJson>,
+        stop_grace_period: Option<u64>,
+        healthcheck: Option<HealthConfigJson>,
+        hosts: Vec<String>,
+        dns as "DNSConfig": DnsConfigJson => dns,
+        secrets: Vec<SecretReferenceJson>,
+        configs: Vec<ConfigReferenceJson>,
+        isolation: String,
+        sysctls: BTreeMap<String, String> => sysctls,
+        capability_add: Vec<String> => cap_add,
+        capability_drop: Vec<String> => cap_drop,
+        ulimits: Vec<UlimitJson> => ulimits,
+        oom_score_adj: i32 => oom_score_adj,
+        readiness: Extension<HealthConfigJson>,
+        pre_start: Kept<Vec<HookJson>> => pre_start,
+        post_start: Kept<Vec<HookJson>> => post_start,
+        pre_stop: Kept<Vec<HookJson>> => pre_stop,
+        /// The options for which `privileges` has no field.
+        host_config: Kept<Map<String, Value>>,
     }
-}
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PrivilegesJson {
-    credential_spec: Option<IgnoredAny>,
-    #[serde(rename = "SELinuxContext")]
-    selinux: SelinuxContextJson,
-    seccomp: SecurityModeJson,
-    #[serde(rename = "AppArmor")]
-    apparmor: SecurityModeJson,
-    no_new_privileges: bool,
+    struct DnsConfigJson for DnsConfig {
+        nameservers: Vec<String> => servers,
+        search: Vec<String> => search,
+        options: Vec<String> => options,
+    }
+
+    struct PrivilegesJson for ContainerSpec {
+        credential_spec: Option<Anything>,
+        #[serde(skip_serializing)]
+        selinux as "SELinuxContext": SelinuxContextJson,
+        seccomp: Option<SecurityModeJson>,
+        apparmor as "AppArmor": Option<SecurityModeJson>,
+        no_new_privileges: bool => no_new_privileges,
+    }
+
+    struct SecurityModeJson {
+        mode: String,
+        /// A seccomp profile in base64.
+        profile: Option<String>,
+    }
 }
 
 #[derive(Default, PartialEq, Deserialize)]
@@ -101,10 +91,43 @@ struct SelinuxContextJson {
     level: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct SecurityModeJson {
-    mode: String,
+/// The options without those that `Privileges` has.
+fn beyond_docker(options: &ContainerOptions) -> ContainerOptions {
+    let mut rest = options.clone();
+    rest.seccomp = Seccomp::Default;
+    if rest.apparmor == UNCONFINED {
+        rest.apparmor.clear();
+    }
+    rest
+}
+
+pub(super) fn shown(spec: &ContainerSpec) -> ContainerSpecJson {
+    let hosts = spec.hosts.iter();
+    let mode = |mode: &str, profile| SecurityModeJson {
+        mode: mode.into(),
+        profile,
+    };
+    ContainerSpecJson {
+        privileges: PrivilegesJson {
+            seccomp: match &spec.options.seccomp {
+                Seccomp::Default => None,
+                Seccomp::Unconfined => Some(mode("unconfined", None)),
+                Seccomp::Profile(profile) => Some(mode("custom", Some(BASE64_STANDARD.encode(profile)))),
+            },
+            apparmor: (spec.options.apparmor == UNCONFINED).then(|| mode("disabled", None)),
+            ..Form::of(spec)
+        },
+        host_config: Kept(Some(host_config::shown_options(beyond_docker(&spec.options)))),
+        mounts: spec.mounts.iter().map(mount::shown).collect(),
+        stop_grace_period: Some(nanoseconds(spec.stop_grace_or_default())),
+        healthcheck: spec.healthcheck.as_ref().map(health::shown),
+        readiness: spec.readiness.as_ref().map(health::shown).into(),
+        hosts: hosts.map(|(name, address)| format!("{address} {name}")).collect(),
+        secrets: spec.secrets.iter().map(Into::into).collect(),
+        configs: spec.configs.iter().map(Into::into).collect(),
+        isolation: "default".into(),
+        ..Form::of(spec)
+    }
 }
 
 pub(super) fn container(
@@ -112,28 +135,16 @@ pub(super) fn container(
     old: &ContainerSpec,
     names: &Names<'_>,
 ) -> Result<ContainerSpec, SpecError> {
-    privileges(&json.privileges)?;
-    choice("ContainerSpec.Isolation", &json.isolation, &[("default", ())])?;
-    let hooks = |given: Option<Vec<HookJson>>, stored: &Vec<_>| match given {
-        Some(hooks) => hooks.into_iter().map(health::hook).collect(),
-        None => stored.clone(),
+    let mut options = match &json.host_config.0 {
+        Some(given) => host_config::options(given)?,
+        None => beyond_docker(&old.options),
     };
+    privileges(&json.privileges, &mut options)?;
+    choice("ContainerSpec.Isolation", &json.isolation, &[("default", ())])?;
+    let tied = json.privileges.onto(json.onto(old.clone()));
     let secrets = json.secrets.into_iter();
     let configs = json.configs.into_iter();
     Ok(ContainerSpec {
-        image: json.image,
-        command: json.command,
-        args: json.args,
-        env: json.env,
-        hostname: json.hostname,
-        dir: json.dir,
-        user: json.user,
-        groups: json.groups,
-        tty: json.tty,
-        open_stdin: json.open_stdin,
-        read_only: json.read_only,
-        init: json.init,
-        labels: json.labels,
         mounts: mount::mounts(json.mounts, &old.mounts)?,
         secrets: secrets
             .map(|s| file::secret_reference(s, names))
@@ -148,30 +159,16 @@ pub(super) fn container(
         readiness: json
             .readiness
             .or(old.readiness.clone(), |check| health::check(check, None))?,
-        pre_start: hooks(json.pre_start, &old.pre_start),
-        post_start: hooks(json.post_start, &old.post_start),
-        pre_stop: hooks(json.pre_stop, &old.pre_stop),
         hosts: hosts(&json.hosts)?,
-        dns: DnsConfig {
-            servers: json.dns.nameservers,
-            search: json.dns.search,
-            options: json.dns.options,
-        },
-        stop_signal: json.stop_signal,
         // The default is shown for an absent value, so it is taken for one.
         stop_grace: (json.stop_grace_period.map(Duration::from_nanos)).filter(|g| *g != STOP_GRACE_DEFAULT),
-        cap_add: json.capability_add,
-        cap_drop: json.capability_drop,
-        no_new_privileges: json.privileges.no_new_privileges,
-        ulimits: json.ulimits.into_iter().map(Into::into).collect(),
-        sysctls: json.sysctls,
-        oom_score_adj: json.oom_score_adj,
+        options,
+        ..tied
     })
 }
 
-/// Refuses security settings that the runtime does not have. Tasks always have its own seccomp filter and AppArmor
-/// profile, and no label of SELinux.
-fn privileges(json: &PrivilegesJson) -> Result<(), SpecError> {
+/// Reads the seccomp filter and the AppArmor profile, and refuses the security settings that the runtime does not have.
+fn privileges(json: &PrivilegesJson, options: &mut ContainerOptions) -> Result<(), SpecError> {
     refuse(
         json.credential_spec.is_some(),
         "Privileges.CredentialSpec",
@@ -182,17 +179,39 @@ fn privileges(json: &PrivilegesJson) -> Result<(), SpecError> {
         "Privileges.SELinuxContext",
         "leave it out",
     )?;
-    let is_default = |mode: &str| mode.is_empty() || mode.eq_ignore_ascii_case("default");
-    refuse(
-        !is_default(&json.seccomp.mode),
-        "Privileges.Seccomp",
-        "each container has the default filter",
-    )?;
-    choice(
-        "Privileges.AppArmor",
-        &json.apparmor.mode,
-        &[("default", ()), ("disabled", ())],
-    )
+    if let Some(seccomp) = &json.seccomp {
+        let modes = [
+            ("default", Some(Seccomp::Default)),
+            ("unconfined", Some(Seccomp::Unconfined)),
+            ("custom", None),
+        ];
+        options.seccomp = match choice("Privileges.Seccomp", &seccomp.mode, &modes)? {
+            Some(plain) => plain,
+            None => custom_profile(seccomp.profile.as_deref().unwrap_or_default())?,
+        };
+    }
+    if let Some(apparmor) = json
+        .apparmor
+        .as_ref()
+        .filter(|apparmor| !apparmor.mode.is_empty())
+    {
+        let modes = [("default", ""), ("disabled", UNCONFINED)];
+        options.apparmor = choice("Privileges.AppArmor", &apparmor.mode, &modes)?.into();
+    }
+    Ok(())
+}
+
+fn custom_profile(encoded: &str) -> Result<Seccomp, SpecError> {
+    let text = BASE64_STANDARD
+        .decode(encoded)
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = text.filter(|text| serde_json::from_str::<Map<String, Value>>(text).is_ok());
+    text.map(Seccomp::Profile).ok_or_else(|| {
+        SpecError::Invalid(
+            "Privileges.Seccomp.Profile is not valid: send a profile in JSON, encoded with base64".into(),
+        )
+    })
 }
 
 /// Converts lines of `/etc/hosts`, `ADDRESS NAME…`, to pairs of name and address.

@@ -5,8 +5,8 @@
 //! at the end; error messages contain the name without it.
 
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqAccessDeserializer, SeqDeserializer};
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, IntoDeserializer, SeqAccess, Visitor};
-use serde::forward_to_deserialize_any;
+use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 use serde_json::{Map, Value};
 
 use super::SpecError;
@@ -17,8 +17,24 @@ pub fn decode<T: DeserializeOwned>(json: &Value) -> Result<T, SpecError> {
     T::deserialize(Decoder { json, path })
 }
 
-/// A field that only rswarm has. Docker's clients leave it out, and then the stored value stays.
-#[derive(Debug, Default)]
+/// A field whose content does not matter. Replies have an empty object there.
+#[derive(Default, Serialize)]
+pub(super) struct Anything {}
+
+impl<'de> Deserialize<'de> for Anything {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        <()>::deserialize(from).map(|()| Self {})
+    }
+}
+
+/// A field that a request may leave out, or set to null. Then the value stays: the stored one, or a default that is not zero.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(transparent)]
+pub(super) struct Kept<T>(pub(super) Option<T>);
+
+/// A field that only rswarm has, and that may have no value. Docker's clients leave it out, and then the stored value stays.
+#[derive(Debug, Default, Serialize)]
+#[serde(untagged)]
 pub(super) enum Extension<T> {
     /// The request does not mention the field.
     #[default]
@@ -30,6 +46,10 @@ pub(super) enum Extension<T> {
 }
 
 impl<T> Extension<T> {
+    pub(super) fn is_absent(&self) -> bool {
+        matches!(self, Self::Absent)
+    }
+
     /// The converted value of the request, or the stored value if the request does not mention the field.
     pub(super) fn or<U>(
         self,
@@ -44,14 +64,20 @@ impl<T> Extension<T> {
     }
 }
 
+impl<T> From<Option<T>> for Extension<T> {
+    fn from(value: Option<T>) -> Self {
+        value.map_or(Self::Null, Self::Given)
+    }
+}
+
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Extension<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(Option::deserialize(from)?.map_or(Self::Null, Self::Given))
+        Option::<T>::deserialize(from).map(Self::from)
     }
 }
 
 /// A list of texts. As in Docker, one text stands for a list of one item.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Words(pub(super) Vec<String>);
 
 impl<'de> Deserialize<'de> for Words {
@@ -166,8 +192,17 @@ macro_rules! numbers {
 impl<'de> Deserializer<'de> for Decoder<'de> {
     type Error = SpecError;
 
-    /// For fields whose content does not matter.
+    /// For fields that stay JSON.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SpecError> {
+        (self.json.deserialize_any(visitor)).map_err(serde::de::Error::custom)
+    }
+
+    /// For fields whose content does not matter.
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SpecError> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SpecError> {
         visitor.visit_unit()
     }
 
@@ -277,7 +312,6 @@ impl<'de> Deserializer<'de> for Decoder<'de> {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i128 u8 u128 f32 char bytes byte_buf unit unit_struct newtype_struct tuple identifier
-        ignored_any
+        i8 i16 i128 u8 u128 f32 char bytes byte_buf unit_struct newtype_struct tuple identifier
     }
 }

@@ -1,35 +1,57 @@
 //! Published ports, and the addresses behind the name of a service.
 
 use model::spec::{EndpointMode, EndpointSpec, PortSpec, Protocol, PublishMode};
-use serde::Deserialize;
 
 use super::SpecError;
-use super::choice::choice;
+use super::choice::{choice, word};
+use super::form::{forms, is_default};
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct EndpointSpecJson {
-    mode: String,
-    ports: Vec<PortConfigJson>,
+const MODES: [(&str, EndpointMode); 2] = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];
+const PUBLISH_MODES: [(&str, PublishMode); 2] =
+    [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
+
+forms! {
+    struct EndpointSpecJson {
+        mode: String,
+        ports: Vec<PortConfigJson>,
+    }
+
+    struct PortConfigJson {
+        name: String,
+        protocol: String,
+        target_port: u16,
+        #[serde(skip_serializing_if = "is_default")]
+        published_port: u16,
+        publish_mode: String,
+        host_ip as "HostIP": Option<String>,
+        proxy_protocol: Option<String>,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PortConfigJson {
-    name: String,
-    protocol: String,
-    target_port: u16,
-    published_port: u16,
-    publish_mode: String,
-    host_ip: Option<String>,
-    proxy_protocol: Option<String>,
+pub(crate) fn shown(endpoint: &EndpointSpec) -> EndpointSpecJson {
+    EndpointSpecJson {
+        mode: word(endpoint.mode, &MODES).into(),
+        ports: shown_ports(&endpoint.ports),
+    }
+}
+
+pub(crate) fn shown_ports(ports: &[PortSpec]) -> Vec<PortConfigJson> {
+    let shown = |port: &PortSpec| PortConfigJson {
+        name: port.name.clone(),
+        protocol: port.protocol.as_str().into(),
+        target_port: port.target,
+        published_port: port.published,
+        publish_mode: word(port.mode, &PUBLISH_MODES).into(),
+        host_ip: Some(port.host_ip.clone()),
+        proxy_protocol: Some(if port.proxy { "v2" } else { "" }.into()),
+    };
+    ports.iter().map(shown).collect()
 }
 
 pub(super) fn endpoint(json: EndpointSpecJson, old: &EndpointSpec) -> Result<EndpointSpec, SpecError> {
-    let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];
     let mut unmatched: Vec<&PortSpec> = old.ports.iter().collect();
     Ok(EndpointSpec {
-        mode: choice("EndpointSpec.Mode", &json.mode, &modes)?,
+        mode: choice("EndpointSpec.Mode", &json.mode, &MODES)?,
         ports: json
             .ports
             .into_iter()
@@ -42,13 +64,12 @@ pub(super) fn endpoint(json: EndpointSpecJson, old: &EndpointSpec) -> Result<End
 /// matches once, because several ports may differ only in their address.
 fn port(json: PortConfigJson, old: &mut Vec<&PortSpec>) -> Result<PortSpec, SpecError> {
     let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].map(|p| (p.as_str(), p));
-    let modes = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
     let mut port = PortSpec {
         name: json.name,
         protocol: choice("the protocol of a port", &json.protocol, &protocols)?,
         target: json.target_port,
         published: json.published_port,
-        mode: choice("PublishMode", &json.publish_mode, &modes)?,
+        mode: choice("PublishMode", &json.publish_mode, &PUBLISH_MODES)?,
         host_ip: String::new(),
         proxy: false,
     };

@@ -2,62 +2,93 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use model::spec::{ConfigRef, ConfigSpec, FileTarget, Labels, SecretRef, SecretSpec};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::decode::decode;
+use super::decode::{Anything, decode};
+use super::form::forms;
 use super::{Names, SpecError, refuse};
 
 /// Permission bits of a file without a given mode, as for the flags `--secret` and `--config`.
 const MODE_DEFAULT: u32 = 0o444;
 
-/// A secret or config.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct SecretSpecJson {
-    name: String,
-    labels: Labels,
-    data: String,
-    driver: Option<DriverJson>,
-    templating: Option<DriverJson>,
+/// The only driver for templates.
+const GOLANG: &str = "golang";
+
+forms! {
+    /// A secret or config.
+    struct SecretSpecJson {
+        name: String,
+        labels: Labels,
+        data: Option<String>,
+        driver: Option<DriverJson>,
+        templating: Option<DriverJson>,
+    }
+
+    struct DriverJson {
+        name: String,
+    }
+
+    struct SecretReferenceJson {
+        id as "SecretID": String,
+        name as "SecretName": String,
+        file: FileTargetJson,
+    }
+
+    struct ConfigReferenceJson {
+        id as "ConfigID": String,
+        name as "ConfigName": String,
+        file: FileTargetJson,
+        runtime: Option<Anything>,
+    }
+
+    /// A file. Docker writes user and group as texts.
+    struct FileTargetJson {
+        name: String,
+        uid as "UID": String,
+        gid as "GID": String,
+        mode: Option<u32>,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DriverJson {
-    name: String,
+/// The spec of a config, or that of a secret, which shows no data.
+pub(crate) fn shown(name: &str, labels: &Labels, data: Option<&[u8]>, is_template: bool) -> SecretSpecJson {
+    SecretSpecJson {
+        name: name.into(),
+        labels: labels.clone(),
+        data: data.map(|data| BASE64_STANDARD.encode(data)),
+        driver: None,
+        templating: is_template.then(|| DriverJson { name: GOLANG.into() }),
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct SecretReferenceJson {
-    #[serde(rename = "SecretID")]
-    id: String,
-    #[serde(rename = "SecretName")]
-    name: String,
-    file: FileTargetJson,
+impl From<&SecretRef> for SecretReferenceJson {
+    fn from(secret: &SecretRef) -> Self {
+        Self {
+            id: secret.id.to_string(),
+            name: secret.name.clone(),
+            file: shown_target(&secret.target),
+        }
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ConfigReferenceJson {
-    #[serde(rename = "ConfigID")]
-    id: String,
-    #[serde(rename = "ConfigName")]
-    name: String,
-    file: FileTargetJson,
-    runtime: Option<IgnoredAny>,
+impl From<&ConfigRef> for ConfigReferenceJson {
+    fn from(config: &ConfigRef) -> Self {
+        Self {
+            id: config.id.to_string(),
+            name: config.name.clone(),
+            file: shown_target(&config.target),
+            runtime: None,
+        }
+    }
 }
 
-/// A file. Docker writes user and group as texts.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct FileTargetJson {
-    name: String,
-    uid: String,
-    gid: String,
-    mode: Option<u32>,
+fn shown_target(target: &FileTarget) -> FileTargetJson {
+    FileTargetJson {
+        name: target.name.clone(),
+        uid: target.uid.to_string(),
+        gid: target.gid.to_string(),
+        mode: Some(target.mode),
+    }
 }
 
 /// Converts the body of `POST /secrets/create` and `POST /secrets/{id}/update`. An update without data has empty data.
@@ -99,16 +130,16 @@ fn file_of_cluster(kind: &str, json: &Value) -> Result<(String, Labels, Vec<u8>,
     )?;
     let templating = body.templating.as_ref().map_or("", |driver| driver.name.as_str());
     refuse(
-        !["", "golang"].contains(&templating),
+        !["", GOLANG].contains(&templating),
         &what(&format!("Templating with {templating:.50}")),
         "the only driver is golang",
     )?;
     // Go ignores line breaks in the data.
-    let text: String = body.data.chars().filter(|c| !matches!(c, '\r' | '\n')).collect();
+    let text = body.data.as_deref().unwrap_or_default().replace(['\r', '\n'], "");
     let data = BASE64_STANDARD
         .decode(text)
         .map_err(|_| SpecError::Invalid(format!("{}: send the data as base64", what("Data is not valid"))))?;
-    Ok((body.name, body.labels, data, templating == "golang"))
+    Ok((body.name, body.labels, data, templating == GOLANG))
 }
 
 fn target(json: FileTargetJson, default_name: String) -> Result<FileTarget, SpecError> {

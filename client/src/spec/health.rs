@@ -1,68 +1,85 @@
 //! Health checks, readiness checks and hooks.
 
-use std::time::Duration;
-
 use model::spec::{Healthcheck, Hook, NetProbe};
-use serde::Deserialize;
 
 use super::SpecError;
 use super::decode::Extension;
+use super::form::{Form, forms, is_default};
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct HealthConfigJson {
-    test: Vec<String>,
-    interval: u64,
-    timeout: u64,
-    retries: u32,
-    start_period: u64,
-    start_interval: u64,
-    probe: Extension<ProbeJson>,
+forms! {
+    struct HealthConfigJson for Healthcheck {
+        test: Vec<String> => test,
+        #[serde(skip_serializing_if = "is_default")]
+        interval: u64 => interval,
+        #[serde(skip_serializing_if = "is_default")]
+        timeout: u64 => timeout,
+        #[serde(skip_serializing_if = "is_default")]
+        retries: u32 => retries,
+        #[serde(skip_serializing_if = "is_default")]
+        start_period: u64 => start_period,
+        #[serde(skip_serializing_if = "is_default")]
+        start_interval: u64 => start_interval,
+        #[serde(skip_serializing_if = "Extension::is_absent")]
+        probe: Extension<ProbeJson>,
+    }
+
+    /// A probe over the network: one of the two.
+    struct ProbeJson {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        http as "HTTP": Option<HttpProbeJson>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        tcp as "TCP": Option<TcpProbeJson>,
+    }
+
+    struct HttpProbeJson {
+        port: u16,
+        path: String,
+        status: String,
+    }
+
+    struct TcpProbeJson {
+        port: u16,
+    }
+
+    struct HookJson for Hook {
+        command: Vec<String> => command,
+        user: String => user,
+        dir: String => dir,
+        env: Vec<String> => env,
+    }
 }
 
-/// A probe over the network: one of the two.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ProbeJson {
-    http: Option<HttpProbeJson>,
-    tcp: Option<TcpProbeJson>,
+pub(super) fn shown(check: &Healthcheck) -> HealthConfigJson {
+    let probe = check.net.clone().map(|net| {
+        let (http, tcp) = match net {
+            NetProbe::Http { port, path, status } => {
+                let status = format!("{}-{}", status.start(), status.end());
+                (Some(HttpProbeJson { port, path, status }), None)
+            }
+            NetProbe::Tcp { port } => (None, Some(TcpProbeJson { port })),
+        };
+        ProbeJson { http, tcp }
+    });
+    HealthConfigJson {
+        probe: probe.into(),
+        ..Form::of(check)
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct HttpProbeJson {
-    port: u16,
-    path: String,
-    status: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct TcpProbeJson {
-    port: u16,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct HookJson {
-    command: Vec<String>,
-    user: String,
-    dir: String,
-    env: Vec<String>,
+/// The check of a single container. No update can remove its probe, so it shows no null for one.
+pub(super) fn shown_alone(check: &Healthcheck) -> HealthConfigJson {
+    match check.net {
+        Some(_) => shown(check),
+        None => Form::of(check),
+    }
 }
 
 pub(super) fn check(json: HealthConfigJson, old: Option<&Healthcheck>) -> Result<Healthcheck, SpecError> {
+    let mut check = json.onto(Healthcheck::default());
     // A new command replaces the stored probe over the network.
     let stored = old.and_then(|h| h.net.clone()).filter(|_| json.test.is_empty());
-    Ok(Healthcheck {
-        net: json.probe.or(stored, probe)?,
-        test: json.test,
-        interval: Duration::from_nanos(json.interval),
-        timeout: Duration::from_nanos(json.timeout),
-        retries: json.retries,
-        start_period: Duration::from_nanos(json.start_period),
-        start_interval: Duration::from_nanos(json.start_interval),
-    })
+    check.net = json.probe.or(stored, probe)?;
+    Ok(check)
 }
 
 fn probe(json: ProbeJson) -> Result<NetProbe, SpecError> {
@@ -90,14 +107,5 @@ fn probe(json: ProbeJson) -> Result<NetProbe, SpecError> {
         (Some(_), Some(_)) | (None, None) => Err(SpecError::Invalid(
             "a Probe needs either HTTP or TCP: set one of them, or leave out the probe".into(),
         )),
-    }
-}
-
-pub(super) fn hook(json: HookJson) -> Hook {
-    Hook {
-        command: json.command,
-        user: json.user,
-        dir: json.dir,
-        env: json.env,
     }
 }

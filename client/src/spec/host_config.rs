@@ -3,15 +3,16 @@
 //! Each module below reads some fields of Docker's objects `Config` and `HostConfig`, and shows them again. An inspection returns the
 //! same values that the client sent, because programs compare them to decide whether a container is up to date.
 
-use model::spec::TaskSpec;
+use model::spec::{ContainerOptions, TaskSpec};
 use proto::convert::WireError;
-use proto::host::{ContainerConfig, DockerForm, HostOptions};
+use proto::host::{ContainerConfig, DockerForm};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::SpecError;
 use super::decode::{decode, field};
+use super::form::to_json;
 
 mod binds;
 mod devices;
@@ -30,29 +31,31 @@ mod tests;
 mod tmpfs;
 mod unsupported;
 
+pub use binds::read as bind;
 pub use endpoints::{WantedEndpoint, endpoint};
 pub use limits::changed_limits;
 pub use name::check as check_name;
-pub use ports::{bindings as port_bindings, port_name};
+pub(crate) use ports::bindings as port_bindings;
+pub use ports::port_name;
 
 /// A configuration in its parts, of which each module here knows some fields.
 #[derive(Debug, Default)]
 struct Parts {
     task: TaskSpec,
-    options: HostOptions,
+    /// The options of the container in `task`.
+    options: ContainerOptions,
     form: DockerForm,
     /// All other fields.
     config: ContainerConfig,
 }
 
 impl From<Parts> for ContainerConfig {
-    fn from(parts: Parts) -> Self {
+    fn from(mut parts: Parts) -> Self {
+        parts.task.container.options = parts.options;
         let is_default = parts.form == DockerForm::default();
         Self {
-            task: Some((&parts.task).into()),
-            options: Some(parts.options),
             docker_form: (!is_default).then_some(parts.form),
-            ..parts.config
+            ..parts.config.with_spec(&parts.task)
         }
     }
 }
@@ -62,13 +65,10 @@ impl TryFrom<&ContainerConfig> for Parts {
 
     fn try_from(config: &ContainerConfig) -> Result<Self, WireError> {
         let mut config = config.clone();
-        let mut task = config.task.take().unwrap_or_default();
-        // The configuration of a service's container may lack what does not apply to it.
-        task.container.get_or_insert_default();
-        task.restart.get_or_insert_default();
+        let mut task = config.spec()?;
         Ok(Self {
-            task: task.try_into()?,
-            options: config.options.take().unwrap_or_default(),
+            options: std::mem::take(&mut task.container.options),
+            task,
             form: config.docker_form.take().unwrap_or_default(),
             config,
         })
@@ -109,9 +109,14 @@ pub fn step_limits(host_config: Map<String, Value>) -> Result<Option<ContainerCo
 /// [`SpecError`] if the JSON does not fit, or if it contains a setting that rswarm does not have.
 pub fn container(body: &Value, name: &str) -> Result<ContainerConfig, SpecError> {
     name::check(name)?;
+    let mut parts = parts(body)?;
+    parts.config.name = name.trim_start_matches('/').to_owned();
+    Ok(parts.into())
+}
+
+fn parts(body: &Value) -> Result<Parts, SpecError> {
     unsupported::refuse_all(field(body, "HostConfig"))?;
     let mut parts = Parts::default();
-    parts.config.name = name.trim_start_matches('/').to_owned();
     process::read(body, &mut parts)?;
     lifecycle::read(body, &mut parts)?;
     mounts::read(body, &mut parts)?;
@@ -122,7 +127,7 @@ pub fn container(body: &Value, name: &str) -> Result<ContainerConfig, SpecError>
     hosts::read(body, &mut parts)?;
     ports::read(body, &mut parts)?;
     endpoints::read(body, &mut parts)?;
-    Ok(parts.into())
+    Ok(parts)
 }
 
 /// The configuration of a container in Docker's form.
@@ -139,26 +144,67 @@ impl TryFrom<&ContainerConfig> for Shown {
 
     fn try_from(config: &ContainerConfig) -> Result<Self, WireError> {
         let parts = Parts::try_from(config)?;
-        let mut host_config = Map::new();
-        for part in [
-            unsupported::shown(),
-            lifecycle::shown(&parts),
-            mounts::shown(&parts),
-            limits::shown(&parts),
-            disks::shown(&parts.options),
-            devices::shown(&parts),
-            security::shown(&parts),
-            hosts::shown(&parts),
-            ports::shown(&parts),
-            endpoints::shown(&parts),
-        ] {
-            if let Value::Object(part) = part {
-                host_config.extend(part);
-            }
-        }
         Ok(Self {
-            config: process::shown(&parts),
-            host_config: host_config.into(),
+            config: to_json(&process::shown(&parts)),
+            host_config: shown(&parts).into(),
         })
+    }
+}
+
+/// The object `HostConfig`.
+fn shown(parts: &Parts) -> Map<String, Value> {
+    let mut host_config = Map::new();
+    for part in [
+        unsupported::shown(),
+        to_json(&lifecycle::shown(parts)),
+        to_json(&mounts::shown(parts)),
+        to_json(&limits::shown(parts)),
+        to_json(&disks::shown(&parts.options)),
+        to_json(&devices::shown(parts)),
+        to_json(&security::shown(parts)),
+        to_json(&hosts::shown(parts)),
+        to_json(&ports::shown(parts)),
+        to_json(&endpoints::shown(parts)),
+    ] {
+        if let Value::Object(part) = part {
+            host_config.extend(part);
+        }
+    }
+    host_config
+}
+
+/// The fields of `HostConfig` that differ from those of a container without any settings.
+fn unusual(parts: &Parts) -> Map<String, Value> {
+    let (mut own, usual) = (shown(parts), shown(&Parts::default()));
+    own.retain(|name, value| usual.get(name) != Some(value));
+    own
+}
+
+/// The options of a service's containers. Docker's services have none, so they get the names that they have in `HostConfig`.
+pub(super) fn shown_options(options: ContainerOptions) -> Map<String, Value> {
+    if options == ContainerOptions::default() {
+        return Map::new();
+    }
+    unusual(&Parts {
+        options,
+        ..Parts::default()
+    })
+}
+
+/// Reads the result of [`shown_options`].
+///
+/// # Errors
+/// [`SpecError`] if a value does not fit, or if a field has another place in the spec of a service.
+pub(super) fn options(host_config: &Map<String, Value>) -> Result<ContainerOptions, SpecError> {
+    let mut parts = parts(&json!({"HostConfig": host_config}))?;
+    let options = std::mem::take(&mut parts.options);
+    // These are only the client's words for the options.
+    (parts.form.security, parts.form.ipc_shareable) = (Vec::new(), false);
+    match unusual(&parts).keys().next() {
+        None => Ok(options),
+        Some(name) => Err(SpecError::unsupported(
+            &format!("ContainerSpec.HostConfig.{name}"),
+            "use the field that services have for it",
+        )),
     }
 }

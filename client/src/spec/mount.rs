@@ -3,32 +3,136 @@
 use std::collections::BTreeMap;
 
 use model::Bytes;
-use model::spec::{Labels, Mount, MountKind, TmpfsMount};
-use proto::host::ImageMount;
-use serde::Deserialize;
+use model::spec::{ImageMount, Labels, LogDriver, Mount, MountKind, TmpfsMount};
 
 use super::choice::choice;
+use super::form::{forms, is_default};
 use super::{SpecError, refuse};
 
-/// Docker's field `Consistency` is for Docker Desktop and has no effect on Linux, so it is not read.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct MountJson {
-    #[serde(rename = "Type")]
-    kind: String,
-    source: String,
-    target: String,
-    read_only: bool,
-    bind_options: BindOptionsJson,
-    volume_options: VolumeOptionsJson,
-    tmpfs_options: TmpfsOptionsJson,
-    image_options: ImageOptionsJson,
+forms! {
+    /// Docker's field `Consistency` is for Docker Desktop and has no effect on Linux, so it is not read.
+    struct MountJson {
+        kind as "Type": String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        source: Option<String>,
+        target: String,
+        read_only: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        bind_options: Option<BindOptionsJson>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        volume_options: Option<VolumeOptionsJson>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        tmpfs_options: Option<TmpfsOptionsJson>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        image_options: Option<ImageOptionsJson>,
+    }
+
+    struct ImageOptionsJson {
+        subpath: String,
+    }
+
+    #[derive(PartialEq)]
+    struct BindOptionsJson {
+        propagation: String,
+        non_recursive: bool,
+        create_mountpoint: bool,
+        #[serde(skip_serializing)]
+        read_only_non_recursive: bool,
+        #[serde(skip_serializing)]
+        read_only_force_recursive: bool,
+    }
+
+    #[derive(PartialEq)]
+    struct VolumeOptionsJson {
+        no_copy: bool,
+        subpath: String,
+        labels: Labels,
+        driver_config: DriverJson,
+    }
+
+    /// A driver of volumes or logs, with its options.
+    #[derive(PartialEq)]
+    struct DriverJson for LogDriver {
+        name: String => name,
+        options: BTreeMap<String, String> => options,
+    }
+
+    struct TmpfsOptionsJson {
+        size_bytes: Option<u64>,
+        mode: Option<u32>,
+        #[serde(skip_serializing_if = "is_default")]
+        options: Vec<Vec<String>>,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ImageOptionsJson {
-    subpath: String,
+pub(super) fn shown(mount: &Mount) -> MountJson {
+    let mut json = MountJson {
+        target: mount.target.clone(),
+        read_only: mount.read_only,
+        ..MountJson::default()
+    };
+    match mount.kind.clone() {
+        MountKind::Volume {
+            name,
+            no_copy,
+            subpath,
+            driver,
+            options,
+            labels,
+        } => {
+            (json.kind, json.source) = ("volume".into(), Some(name));
+            json.volume_options = Some(VolumeOptionsJson {
+                no_copy,
+                subpath,
+                labels,
+                driver_config: DriverJson {
+                    name: driver,
+                    options,
+                },
+            });
+        }
+        MountKind::Bind {
+            source,
+            propagation,
+            non_recursive,
+            create_source,
+        } => {
+            (json.kind, json.source) = ("bind".into(), Some(source));
+            json.bind_options = Some(BindOptionsJson {
+                propagation,
+                non_recursive,
+                create_mountpoint: create_source,
+                ..BindOptionsJson::default()
+            });
+        }
+        MountKind::Tmpfs(tmpfs) => {
+            // These options have no field of their own.
+            let exec = tmpfs.exec.then(|| vec!["exec".to_owned()]);
+            let owner = [("uid", tmpfs.uid), ("gid", tmpfs.gid)]
+                .into_iter()
+                .filter(|(_, id)| *id != 0);
+            let owner = owner.map(|(name, id)| vec![name.to_owned(), id.to_string()]);
+            json.kind = "tmpfs".into();
+            json.tmpfs_options = Some(TmpfsOptionsJson {
+                size_bytes: tmpfs.size.map(|size| size.0),
+                mode: tmpfs.mode,
+                options: exec.into_iter().chain(owner).collect(),
+            });
+        }
+    }
+    json
+}
+
+pub(super) fn shown_image(mount: &ImageMount) -> MountJson {
+    let subpath = mount.subpath.clone();
+    MountJson {
+        kind: "image".into(),
+        source: Some(mount.image.clone()),
+        target: mount.target.clone(),
+        read_only: true,
+        image_options: Some(ImageOptionsJson { subpath }),
+        ..MountJson::default()
+    }
 }
 
 impl MountJson {
@@ -37,58 +141,34 @@ impl MountJson {
         self.kind == "image"
     }
 
+    /// The options of each type, and whether they have a value. Clients also send empty options of other types.
+    fn options(&self) -> [(&'static str, Kind, bool); 3] {
+        let bind = self.bind_options.as_ref().is_some_and(|o| !is_default(o));
+        let volume = self.volume_options.as_ref().is_some_and(|o| !is_default(o));
+        let tmpfs = (self.tmpfs_options.as_ref())
+            .is_some_and(|o| o.size_bytes > Some(0) || o.mode > Some(0) || !o.options.is_empty());
+        [
+            ("BindOptions", Kind::Bind, bind),
+            ("VolumeOptions", Kind::Volume, volume),
+            ("TmpfsOptions", Kind::Tmpfs, tmpfs),
+        ]
+    }
+
     /// Converts a mount of the type `image`.
     pub(super) fn into_image(self) -> Result<ImageMount, SpecError> {
-        let has_others = self.bind_options != BindOptionsJson::default()
-            || self.volume_options != VolumeOptionsJson::default()
-            || self.tmpfs_options != TmpfsOptionsJson::default();
+        let has_others = self.options().iter().any(|(.., is_set)| *is_set);
         let what = format!(
             "BindOptions, VolumeOptions or TmpfsOptions of the mount {}",
             self.target
         );
         refuse(has_others, &what, "the mount has another type, so leave it out")?;
         Ok(ImageMount {
-            image: self.source,
-            subpath: self.image_options.subpath,
+            image: self.source.unwrap_or_default(),
+            subpath: self.image_options.unwrap_or_default().subpath,
             target: self.target,
             image_id: String::new(),
         })
     }
-}
-
-#[derive(Default, PartialEq, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct BindOptionsJson {
-    propagation: String,
-    non_recursive: bool,
-    create_mountpoint: bool,
-    read_only_non_recursive: bool,
-    read_only_force_recursive: bool,
-}
-
-#[derive(Default, PartialEq, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct VolumeOptionsJson {
-    no_copy: bool,
-    subpath: String,
-    labels: Labels,
-    driver_config: DriverJson,
-}
-
-/// A driver with its options.
-#[derive(Default, PartialEq, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct DriverJson {
-    pub(super) name: String,
-    pub(super) options: BTreeMap<String, String>,
-}
-
-#[derive(Default, PartialEq, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct TmpfsOptionsJson {
-    size_bytes: u64,
-    mode: u32,
-    options: Vec<Vec<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -115,23 +195,7 @@ fn mount(json: MountJson) -> Result<Mount, SpecError> {
     ];
     let what = |setting: &str| format!("{setting} of the mount {}", json.target);
     let kind = choice(&what("Type"), &json.kind, &kinds)?;
-    for (setting, of, is_set) in [
-        (
-            "BindOptions",
-            Kind::Bind,
-            json.bind_options != BindOptionsJson::default(),
-        ),
-        (
-            "VolumeOptions",
-            Kind::Volume,
-            json.volume_options != VolumeOptionsJson::default(),
-        ),
-        (
-            "TmpfsOptions",
-            Kind::Tmpfs,
-            json.tmpfs_options != TmpfsOptionsJson::default(),
-        ),
-    ] {
+    for (setting, of, is_set) in json.options() {
         refuse(
             is_set && kind != of,
             &what(setting),
@@ -139,26 +203,28 @@ fn mount(json: MountJson) -> Result<Mount, SpecError> {
         )?;
     }
     refuse(
-        !json.image_options.subpath.is_empty(),
+        json.image_options.is_some_and(|o| !o.subpath.is_empty()),
         &what("ImageOptions"),
         "the mount has another type, so leave it out",
     )?;
+    let source = json.source.unwrap_or_default();
     refuse(
-        kind == Kind::Tmpfs && !json.source.is_empty(),
+        kind == Kind::Tmpfs && !source.is_empty(),
         &what("Source"),
         "a tmpfs mount has none",
     )?;
+    let volume = json.volume_options.unwrap_or_default();
     let kind = match kind {
-        Kind::Bind => bind(json.source, json.bind_options, what)?,
+        Kind::Bind => bind(source, json.bind_options.unwrap_or_default(), what)?,
         Kind::Volume => MountKind::Volume {
-            name: json.source,
-            no_copy: json.volume_options.no_copy,
-            subpath: json.volume_options.subpath,
-            driver: json.volume_options.driver_config.name,
-            options: json.volume_options.driver_config.options,
-            labels: json.volume_options.labels,
+            name: source,
+            no_copy: volume.no_copy,
+            subpath: volume.subpath,
+            driver: volume.driver_config.name,
+            options: volume.driver_config.options,
+            labels: volume.labels,
         },
-        Kind::Tmpfs => tmpfs(&json.tmpfs_options, what)?,
+        Kind::Tmpfs => tmpfs(&json.tmpfs_options.unwrap_or_default(), what)?,
     };
     Ok(Mount {
         kind,
@@ -212,8 +278,8 @@ fn tmpfs(json: &TmpfsOptionsJson, what: impl Fn(&str) -> String) -> Result<Mount
     let (parsed, _) = TmpfsMount::parse(&options.join(","))
         .map_err(|why| SpecError::Invalid(format!("{}: {why}", what("TmpfsOptions"))))?;
     Ok(MountKind::Tmpfs(TmpfsMount {
-        size: Some(Bytes(json.size_bytes)).filter(|size| size.0 > 0),
-        mode: Some(json.mode).filter(|mode| *mode > 0),
+        size: json.size_bytes.filter(|size| *size > 0).map(Bytes),
+        mode: json.mode.filter(|mode| *mode > 0),
         ..parsed
     }))
 }

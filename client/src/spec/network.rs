@@ -1,68 +1,113 @@
 //! Networks.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 use ipnet::IpNet;
 use model::spec::{Labels, NetworkSpec};
-use serde::Deserialize;
+use proto::host::HostNetwork;
 use serde_json::Value;
 
 use super::choice::choice;
 use super::decode::decode;
+use super::form::{Form, forms, is_default, to_json};
 use super::{SpecError, refuse};
-use crate::docker;
 
 /// The driver if a request has none, as in Docker.
 const DRIVER_DEFAULT: &str = "bridge";
 
-/// The body of a request. The field `CheckDuplicate` of old clients has no effect, because names are always unique.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct NetworkCreateJson {
-    name: String,
-    driver: String,
-    scope: String,
-    #[serde(rename = "EnableIPv4")]
-    ipv4: Option<bool>,
-    #[serde(rename = "EnableIPv6")]
-    ipv6: bool,
-    #[serde(rename = "IPAM")]
-    ipam: IpamJson,
-    internal: bool,
-    attachable: bool,
-    ingress: bool,
-    config_only: bool,
-    config_from: ConfigReferenceJson,
-    options: BTreeMap<String, String>,
-    labels: Labels,
+forms! {
+    /// The field `CheckDuplicate` of old clients has no effect, because names are always unique.
+    struct NetworkCreateJson for NetworkSpec {
+        name: String => name,
+        driver: String => driver,
+        scope: String,
+        ipv4 as "EnableIPv4": Option<bool>,
+        ipv6 as "EnableIPv6": bool => ipv6,
+        ipam as "IPAM": IpamJson,
+        internal: bool => internal,
+        attachable: bool => attachable,
+        ingress: bool => ingress,
+        #[serde(skip_serializing)]
+        config_only: bool,
+        #[serde(skip_serializing)]
+        config_from: ConfigReferenceJson,
+        options: BTreeMap<String, String> => options,
+        labels: Labels => labels,
+    }
+
+    struct IpamJson {
+        driver: String,
+        #[serde(skip_serializing)]
+        options: BTreeMap<String, String>,
+        config: Vec<IpamConfigJson>,
+    }
+
+    /// As in Docker, a subnet shows a range and reserved addresses only if the user chose them.
+    struct IpamConfigJson {
+        subnet: String,
+        #[serde(skip_serializing_if = "is_default")]
+        range as "IPRange": String,
+        gateway: String,
+        #[serde(skip_serializing_if = "is_default")]
+        reserved as "AuxiliaryAddresses": BTreeMap<String, String>,
+    }
+
+    /// The network whose settings a new one copies.
+    struct ConfigReferenceJson {
+        network: String,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct IpamJson {
-    driver: String,
-    options: BTreeMap<String, String>,
-    config: Vec<IpamConfigJson>,
+/// The address that is kept as the gateway of a subnet: the first behind its own.
+fn gateway(subnet: &IpNet) -> IpAddr {
+    match subnet.network() {
+        IpAddr::V4(own) => Ipv4Addr::from(u32::from(own).saturating_add(1)).into(),
+        IpAddr::V6(own) => Ipv6Addr::from(u128::from(own).saturating_add(1)).into(),
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct IpamConfigJson {
-    subnet: String,
-    #[serde(rename = "IPRange")]
-    range: String,
-    gateway: String,
-    #[serde(rename = "AuxiliaryAddresses")]
-    reserved: BTreeMap<String, String>,
+/// The settings of a network of the cluster, with the subnets that it got.
+pub(crate) fn shown(spec: &NetworkSpec, subnets: &[IpNet]) -> NetworkCreateJson {
+    let pool = |subnet: &IpNet| IpamConfigJson {
+        subnet: subnet.to_string(),
+        gateway: gateway(subnet).to_string(),
+        ..IpamConfigJson::default()
+    };
+    let mut json = NetworkCreateJson::of(spec);
+    (json.scope, json.ipv4) = ("swarm".into(), Some(true));
+    json.ipam.driver = "default".into();
+    json.ipam.config = subnets.iter().map(pool).collect();
+    json
 }
 
-/// The network whose settings a new one copies.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ConfigReferenceJson {
-    network: String,
+/// The field `IPAM.Config` of a network of this host.
+pub fn host_subnets(network: &HostNetwork) -> Vec<Value> {
+    let spec = network.spec.clone().unwrap_or_default();
+    let pool = |(subnet, gateway): (&String, &String)| {
+        let own = subnet.parse::<IpNet>().ok();
+        let has_range = |range: &&String| {
+            own.zip(range.parse::<IpNet>().ok())
+                .is_some_and(|(s, r)| s.contains(&r))
+        };
+        let has = |address: &str| {
+            own.zip(address.parse::<IpAddr>().ok())
+                .is_some_and(|(s, a)| s.contains(&a))
+        };
+        to_json(&IpamConfigJson {
+            subnet: subnet.clone(),
+            range: spec.ranges.iter().find(has_range).cloned().unwrap_or_default(),
+            gateway: gateway.clone(),
+            reserved: spec
+                .reserved
+                .clone()
+                .into_iter()
+                .filter(|(_, a)| has(a))
+                .collect(),
+        })
+    };
+    network.subnets.iter().zip(&network.gateways).map(pool).collect()
 }
 
 /// Converts the body of `POST /networks/create`.
@@ -90,27 +135,15 @@ pub fn network(json: &Value) -> Result<NetworkSpec, SpecError> {
         &what("IPAM.Options"),
         "leave them out",
     )?;
-    let driver = if body.driver.is_empty() {
-        DRIVER_DEFAULT.to_owned()
-    } else {
-        body.driver
-    };
+    let mut spec = body.onto(NetworkSpec::default());
+    if spec.driver.is_empty() {
+        spec.driver = DRIVER_DEFAULT.into();
+    }
     refuse(
-        driver == "overlay" && body.scope == "local",
+        spec.driver == "overlay" && body.scope == "local",
         &what("the scope local for the driver overlay"),
         "leave out the scope",
     )?;
-    let mut spec = NetworkSpec {
-        name: body.name,
-        labels: body.labels,
-        driver,
-        options: body.options,
-        internal: body.internal,
-        attachable: body.attachable,
-        ingress: body.ingress,
-        ipv6: body.ipv6,
-        ..NetworkSpec::default()
-    };
     for pool in &body.ipam.config {
         add_pool(&mut spec, pool)?;
     }
@@ -196,7 +229,7 @@ fn check_pool_of_cluster(
         &what("AuxiliaryAddresses"),
         "leave them out",
     )?;
-    let gateway = docker::gateway(subnet);
+    let gateway = gateway(subnet);
     refuse(
         !pool.gateway.is_empty() && pool.gateway.parse() != Ok(gateway),
         &what(&format!("the gateway {:.80}", pool.gateway)),

@@ -1,30 +1,50 @@
 //! Nodes: labels, role and availability.
 
-use std::time::Duration;
-
 use model::object::{Availability, Drain, NodeRole, NodeSpec};
 use model::spec::Labels;
-use serde::Deserialize;
 use serde_json::Value;
 
-use super::choice::choice;
+use super::SpecError;
+use super::choice::{choice, word};
 use super::decode::{Extension, decode};
-use super::{SpecError, rollout};
+use super::form::{Form, forms};
+use super::rollout::ORDERS;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct NodeSpecJson {
-    labels: Labels,
-    role: String,
-    availability: String,
-    drain: Extension<DrainJson>,
+const ROLES: [(&str, NodeRole); 2] = [("worker", NodeRole::Worker), ("manager", NodeRole::Manager)];
+const AVAILABILITIES: [(&str, Availability); 3] = [
+    ("active", Availability::Active),
+    ("pause", Availability::Pause),
+    ("drain", Availability::Drain),
+];
+
+forms! {
+    struct NodeSpecJson {
+        labels: Labels,
+        role: String,
+        availability: String,
+        drain: Extension<DrainJson>,
+    }
+
+    struct DrainJson for Drain {
+        order: String,
+        deadline: Option<u64> => deadline,
+        #[serde(skip_deserializing)]
+        deadline_at: Option<String>,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DrainJson {
-    order: String,
-    deadline: Option<u64>,
+pub(crate) fn shown(spec: &NodeSpec) -> NodeSpecJson {
+    let drain = spec.drain.map(|drain| DrainJson {
+        order: word(drain.order, &ORDERS).into(),
+        deadline_at: drain.deadline_at.map(|at| at.rfc3339()),
+        ..Form::of(&drain)
+    });
+    NodeSpecJson {
+        labels: spec.labels.clone(),
+        role: word(spec.role, &ROLES).into(),
+        availability: word(spec.availability, &AVAILABILITIES).into(),
+        drain: drain.into(),
+    }
 }
 
 /// Converts the body of `POST /nodes/{id}/update`. `stored` is the present spec of the node.
@@ -40,29 +60,19 @@ pub fn node(json: &Value, stored: Option<&NodeSpec>) -> Result<NodeSpec, SpecErr
             )));
         }
     }
-    let roles = [("worker", NodeRole::Worker), ("manager", NodeRole::Manager)];
-    let availabilities = [
-        ("active", Availability::Active),
-        ("pause", Availability::Pause),
-        ("drain", Availability::Drain),
-    ];
     let old = stored.and_then(|s| s.drain);
     Ok(NodeSpec {
         labels: body.labels,
-        role: choice("Role", &body.role, &roles)?,
-        availability: choice("Availability", &body.availability, &availabilities)?,
+        role: choice("Role", &body.role, &ROLES)?,
+        availability: choice("Availability", &body.availability, &AVAILABILITIES)?,
         drain: body.drain.or(old, |json| drain(&json, old))?,
     })
 }
 
 /// The settings of a drain. The manager sets the end of the deadline, so an unchanged drain keeps its own.
 fn drain(json: &DrainJson, old: Option<Drain>) -> Result<Drain, SpecError> {
-    let order = rollout::order("Drain.Order", &json.order)?;
-    let deadline = json.deadline.map(Duration::from_nanos);
-    let is_same = |d: &Drain| d.order == order && d.deadline == deadline;
-    Ok(old.filter(is_same).unwrap_or(Drain {
-        order,
-        deadline,
-        deadline_at: None,
-    }))
+    let mut new = json.onto(Drain::default());
+    new.order = choice("Drain.Order", &json.order, &ORDERS)?;
+    let is_same = |d: &Drain| d.order == new.order && d.deadline == new.deadline;
+    Ok(old.filter(is_same).unwrap_or(new))
 }

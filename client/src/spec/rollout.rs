@@ -3,32 +3,53 @@
 use std::time::Duration;
 
 use model::spec::{FailureAction, UpdateConfig, UpdateOrder};
-use serde::Deserialize;
 
 use super::SpecError;
-use super::choice::choice;
+use super::choice::{choice, word};
+use super::decode::Kept;
+use super::form::{Form, forms};
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct UpdateConfigJson {
-    parallelism: u32,
-    delay: u64,
-    failure_action: String,
-    monitor: Option<u64>,
-    max_failure_ratio: f64,
-    order: String,
-    canary: Option<u32>,
-    stop_first_is_explicit: Option<bool>,
-    progress_deadline: Option<u64>,
+const ACTIONS: [(&str, FailureAction); 3] = [
+    ("pause", FailureAction::Pause),
+    ("continue", FailureAction::Continue),
+    ("rollback", FailureAction::Rollback),
+];
+pub(super) const ORDERS: [(&str, UpdateOrder); 2] = [
+    ("stop-first", UpdateOrder::StopFirst),
+    ("start-first", UpdateOrder::StartFirst),
+];
+
+forms! {
+    struct UpdateConfigJson for UpdateConfig {
+        parallelism: u32 => parallelism,
+        delay: u64 => delay,
+        failure_action: String,
+        monitor: Kept<u64> => monitor,
+        max_failure_ratio: f64 => max_failure_ratio,
+        order: String,
+        canary: Kept<u32> => canary,
+        stop_first_is_explicit: Option<bool>,
+        progress_deadline: Kept<u64> => progress_deadline,
+    }
 }
 
-/// The order of an update.
-pub(super) fn order(setting: &str, word: &str) -> Result<UpdateOrder, SpecError> {
-    let all = [
-        ("stop-first", UpdateOrder::StopFirst),
-        ("start-first", UpdateOrder::StartFirst),
-    ];
-    choice(setting, word, &all)
+/// What a failed update leads to.
+pub fn failure_action(action: FailureAction) -> &'static str {
+    word(action, &ACTIONS)
+}
+
+/// The order in which an update replaces tasks.
+pub fn order(order: UpdateOrder) -> &'static str {
+    word(order, &ORDERS)
+}
+
+pub(super) fn shown(config: &UpdateConfig) -> UpdateConfigJson {
+    UpdateConfigJson {
+        failure_action: failure_action(config.failure_action).into(),
+        order: order(config.order).into(),
+        stop_first_is_explicit: Some(config.is_stop_first_explicit),
+        ..Form::of(config)
+    }
 }
 
 /// Converts `UpdateConfig` or `RollbackConfig`. In a given object, absent numbers are 0 as in Docker, so an absent
@@ -39,42 +60,24 @@ pub(super) fn update(
     old: &UpdateConfig,
     is_new: bool,
 ) -> Result<UpdateConfig, SpecError> {
-    let default = UpdateConfig::default();
-    let Some(json) = json else {
-        return Ok(UpdateConfig {
-            canary: old.canary,
-            progress_deadline: old.progress_deadline,
-            ..default
-        });
+    let mut config = UpdateConfig {
+        canary: old.canary,
+        progress_deadline: old.progress_deadline,
+        ..UpdateConfig::default()
     };
-    let actions = [
-        ("pause", FailureAction::Pause),
-        ("continue", FailureAction::Continue),
-        ("rollback", FailureAction::Rollback),
-    ];
+    let Some(json) = json else {
+        return Ok(config);
+    };
     // The docker command leaves out a 0, and Docker takes that for its default.
-    let unwatched = old.monitor.is_zero().then_some(Duration::ZERO);
-    Ok(UpdateConfig {
-        parallelism: json.parallelism,
-        delay: Duration::from_nanos(json.delay),
-        monitor: (json.monitor.map(Duration::from_nanos))
-            .or(unwatched)
-            .unwrap_or(default.monitor),
-        failure_action: choice(
-            &format!("{setting}.FailureAction"),
-            &json.failure_action,
-            &actions,
-        )?,
-        max_failure_ratio: json.max_failure_ratio,
-        order: order(&format!("{setting}.Order"), &json.order)?,
-        // Docker's clients send back the order that we show. Only a new or changed word is the choice of a user.
-        is_stop_first_explicit: json.order == "stop-first"
-            && json
-                .stop_first_is_explicit
-                .unwrap_or(is_new || old.is_stop_first_explicit || old.order != UpdateOrder::StopFirst),
-        canary: json.canary.unwrap_or(old.canary),
-        progress_deadline: json
-            .progress_deadline
-            .map_or(old.progress_deadline, Duration::from_nanos),
-    })
+    if old.monitor.is_zero() {
+        config.monitor = Duration::ZERO;
+    }
+    let action = format!("{setting}.FailureAction");
+    config.failure_action = choice(&action, &json.failure_action, &ACTIONS)?;
+    config.order = choice(&format!("{setting}.Order"), &json.order, &ORDERS)?;
+    // Docker's clients send back the order that we show. Only a new or changed word is the choice of a user.
+    let is_chosen = is_new || old.is_stop_first_explicit || old.order != UpdateOrder::StopFirst;
+    config.is_stop_first_explicit =
+        json.order == "stop-first" && json.stop_first_is_explicit.unwrap_or(is_chosen);
+    Ok(json.onto(config))
 }

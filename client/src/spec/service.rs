@@ -1,67 +1,73 @@
 //! Services: name, labels, mode, and what is not part of their tasks.
 
 use model::spec::{Autoscale, Labels, SCALE_DOWN_AFTER, ServiceMode, ServiceSpec};
-use serde::Deserialize;
 use serde_json::Value;
 
-use super::decode::{Extension, decode};
+use super::decode::{Extension, Kept, decode};
 use super::endpoint::{self, EndpointSpecJson};
+use super::form::{Form, forms, to_json};
 use super::job::{self, ScheduleJson};
 use super::rollout::{self, UpdateConfigJson};
 use super::task::{self, NetworkAttachmentConfigJson, TaskSpecJson};
 use super::{Names, SpecError};
-use crate::docker;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ServiceSpecJson {
-    name: String,
-    labels: Labels,
-    task_template: TaskSpecJson,
-    mode: ServiceModeJson,
-    update_config: Option<UpdateConfigJson>,
-    rollback_config: Option<UpdateConfigJson>,
-    /// The old place of the networks. It counts if the task template has none.
-    networks: Vec<NetworkAttachmentConfigJson>,
-    endpoint_spec: EndpointSpecJson,
-    autoscale: Extension<AutoscaleJson>,
-    rebalance: Option<String>,
-    schedule: Extension<ScheduleJson>,
+forms! {
+    struct ServiceSpecJson {
+        name: String,
+        labels: Labels,
+        task_template: TaskSpecJson,
+        mode: ServiceModeJson,
+        update_config: Option<UpdateConfigJson>,
+        rollback_config: Option<UpdateConfigJson>,
+        /// The old place of the networks. It counts if the task template has none.
+        networks: Option<Vec<NetworkAttachmentConfigJson>>,
+        endpoint_spec: EndpointSpecJson,
+        autoscale: Extension<AutoscaleJson>,
+        rebalance: Option<String>,
+        schedule: Extension<ScheduleJson>,
+    }
+
+    struct ServiceModeJson {
+        replicated: Option<ReplicatedServiceJson>,
+        global: Option<GlobalServiceJson>,
+        replicated_job: Option<ReplicatedJobJson>,
+        global_job: Option<GlobalServiceJson>,
+    }
+
+    struct ReplicatedServiceJson {
+        replicas: Option<u32>,
+    }
+
+    struct GlobalServiceJson {}
+
+    struct ReplicatedJobJson {
+        max_concurrent: Option<u32>,
+        total_completions: Option<u32>,
+    }
+
+    struct AutoscaleJson for Autoscale {
+        min: u32 => min,
+        max: u32 => max,
+        cpu as "CPU": Option<u32> => cpu,
+        memory: Option<u32> => memory,
+        scale_down_after: Kept<u64> => scale_down_after,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ServiceModeJson {
-    replicated: Option<ReplicatedServiceJson>,
-    global: Option<GlobalServiceJson>,
-    replicated_job: Option<ReplicatedJobJson>,
-    global_job: Option<GlobalServiceJson>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ReplicatedServiceJson {
-    replicas: Option<u32>,
-}
-
-#[derive(Default, Deserialize)]
-struct GlobalServiceJson {}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ReplicatedJobJson {
-    max_concurrent: Option<u32>,
-    total_completions: Option<u32>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct AutoscaleJson {
-    min: u32,
-    max: u32,
-    cpu: Option<u32>,
-    memory: Option<u32>,
-    scale_down_after: Option<u64>,
+pub(crate) fn shown(spec: &ServiceSpec) -> ServiceSpecJson {
+    ServiceSpecJson {
+        name: spec.name.clone(),
+        labels: spec.labels.clone(),
+        task_template: task::shown(&spec.task),
+        mode: shown_mode(&spec.mode),
+        update_config: Some(rollout::shown(&spec.update)),
+        rollback_config: Some(rollout::shown(&spec.rollback)),
+        networks: None,
+        endpoint_spec: endpoint::shown(&spec.endpoint),
+        autoscale: spec.autoscale.as_ref().map(AutoscaleJson::of).into(),
+        rebalance: Some(spec.rebalance.as_str().into()),
+        schedule: spec.schedule.as_ref().map(job::shown).into(),
+    }
 }
 
 /// Converts the body of `POST /services/create` and `POST /services/{id}/update`.
@@ -84,7 +90,7 @@ pub fn service(
     let mode = mode(&body.mode)?;
     let mut template = body.task_template;
     if template.networks.is_empty() {
-        template.networks = body.networks;
+        template.networks = body.networks.unwrap_or_default();
     }
     let mut spec = ServiceSpec {
         name: if body.name.is_empty() {
@@ -117,7 +123,7 @@ pub fn service(
 /// Keeps each stored part that has the same JSON as the new one. JSON has one form for an absent value and for its
 /// default, and a difference between the two must not restart tasks.
 fn keep_equal_parts(spec: &mut ServiceSpec, old: &ServiceSpec) {
-    let (new_json, old_json) = (docker::spec(spec), docker::spec(old));
+    let (new_json, old_json) = (to_json(&shown(spec)), to_json(&shown(old)));
     let is_equal = |part: &str| new_json[part] == old_json[part];
     if is_equal("TaskTemplate") {
         spec.task.clone_from(&old.task);
@@ -154,14 +160,28 @@ fn mode(json: &ServiceModeJson) -> Result<ServiceMode, SpecError> {
     }
 }
 
+fn shown_mode(mode: &ServiceMode) -> ServiceModeJson {
+    let mut json = ServiceModeJson::default();
+    match *mode {
+        ServiceMode::Replicated { replicas } => {
+            let replicas = Some(replicas);
+            json.replicated = Some(ReplicatedServiceJson { replicas });
+        }
+        ServiceMode::ReplicatedJob { completions, .. } => {
+            json.replicated_job = Some(ReplicatedJobJson {
+                max_concurrent: mode.concurrent(),
+                total_completions: Some(completions),
+            });
+        }
+        ServiceMode::Global => json.global = Some(GlobalServiceJson {}),
+        ServiceMode::GlobalJob => json.global_job = Some(GlobalServiceJson {}),
+    }
+    json
+}
+
 fn autoscale(json: AutoscaleJson) -> Result<Autoscale, SpecError> {
-    Ok(Autoscale {
-        min: json.min,
-        max: json.max,
-        cpu: json.cpu,
-        memory: json.memory,
-        scale_down_after: json
-            .scale_down_after
-            .map_or(SCALE_DOWN_AFTER, std::time::Duration::from_nanos),
-    })
+    Ok(json.onto(Autoscale {
+        scale_down_after: SCALE_DOWN_AFTER,
+        ..Autoscale::default()
+    }))
 }

@@ -6,103 +6,151 @@ use std::time::Duration;
 
 use model::NetworkId;
 use model::spec::{
-    Dependency, DependencyCondition, HOST_NETWORK, LogDriver, NetworkAttachment, OnDisconnect, Placement,
-    Platform, RestartCondition, RestartPolicy, TaskSpec,
+    Dependency, DependencyCondition, HOST_NETWORK, NetworkAttachment, OnDisconnect, Placement, Platform,
+    RestartCondition, RestartPolicy, TaskSpec,
 };
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
-use super::choice::choice;
+use super::choice::{choice, word};
 use super::container::{self, ContainerSpecJson};
-use super::decode::Extension;
+use super::decode::{Anything, Extension, Kept};
+use super::form::{Form, forms, is_default, nanoseconds};
 use super::mount::DriverJson;
 use super::resources::{self, ResourceRequirementsJson};
 use super::{Names, SpecError, refuse};
-use crate::predefined::predefined_id;
+use select::networks::predefined_id;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct TaskSpecJson {
-    container_spec: Option<ContainerSpecJson>,
-    plugin_spec: Option<IgnoredAny>,
-    network_attachment_spec: Option<IgnoredAny>,
-    runtime: String,
-    resources: ResourceRequirementsJson,
-    restart_policy: RestartPolicyJson,
-    placement: PlacementJson,
-    pub(super) networks: Vec<NetworkAttachmentConfigJson>,
-    log_driver: DriverJson,
-    force_update: u64,
-    priority: Option<u32>,
-    depends_on: Option<Vec<DependencyJson>>,
-    on_disconnect: Option<OnDisconnectJson>,
+const CONDITIONS: [(&str, RestartCondition); 3] = [
+    ("any", RestartCondition::Any),
+    ("on-failure", RestartCondition::OnFailure),
+    ("none", RestartCondition::None),
+];
+
+forms! {
+    struct TaskSpecJson for TaskSpec {
+        container_spec: Option<ContainerSpecJson>,
+        plugin_spec: Option<Anything>,
+        network_attachment_spec: Option<Anything>,
+        #[serde(skip_serializing)]
+        runtime: String,
+        resources: ResourceRequirementsJson,
+        restart_policy: RestartPolicyJson,
+        placement: PlacementJson,
+        pub(super) networks: Vec<NetworkAttachmentConfigJson>,
+        #[serde(skip_serializing_if = "is_default")]
+        log_driver: DriverJson => log,
+        force_update: u64 => force_update,
+        priority: Kept<u32> => priority,
+        depends_on: Option<Vec<DependencyJson>>,
+        on_disconnect: Option<OnDisconnectJson>,
+    }
+
+    struct RestartPolicyJson for RestartPolicy {
+        condition: String,
+        delay: Kept<u64> => delay,
+        max_attempts: u64 => max_attempts,
+        window: u64 => window,
+        max_delay: Kept<u64> => max_delay,
+        reset_after: Kept<u64> => reset_after,
+    }
+
+    struct PlacementJson for Placement {
+        constraints: Vec<String> => constraints,
+        preferences: Vec<PlacementPreferenceJson>,
+        max_replicas: u32 => max_replicas_per_node,
+        platforms: Vec<PlatformJson> => platforms,
+        strategy: Option<String>,
+        affinity: Kept<Vec<String>> => affinity,
+    }
+
+    struct PlacementPreferenceJson {
+        spread: Option<SpreadOverJson>,
+    }
+
+    struct SpreadOverJson {
+        spread_descriptor: String,
+    }
+
+    struct PlatformJson for Platform {
+        architecture: String => arch,
+        os as "OS": String => os,
+    }
+
+    /// The membership in a network.
+    struct NetworkAttachmentConfigJson {
+        target: String,
+        aliases: Option<Vec<String>>,
+        #[serde(skip_serializing)]
+        driver_opts: BTreeMap<String, String>,
+        #[serde(skip_serializing_if = "Extension::is_absent")]
+        address: Extension<String>,
+        #[serde(skip_serializing_if = "Extension::is_absent")]
+        address6: Extension<String>,
+    }
+
+    struct DependencyJson {
+        service: String,
+        condition: String,
+        required: Option<bool>,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct RestartPolicyJson {
-    condition: String,
-    delay: Option<u64>,
-    max_attempts: u64,
-    window: u64,
-    max_delay: Option<u64>,
-    reset_after: Option<u64>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PlacementJson {
-    constraints: Vec<String>,
-    preferences: Vec<PlacementPreferenceJson>,
-    max_replicas: u32,
-    platforms: Vec<PlatformJson>,
-    strategy: Option<String>,
-    affinity: Option<Vec<String>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PlacementPreferenceJson {
-    spread: Option<SpreadOverJson>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct SpreadOverJson {
-    spread_descriptor: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PlatformJson {
-    architecture: String,
-    os: String,
-}
-
-/// The membership in a network.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct NetworkAttachmentConfigJson {
-    target: String,
-    aliases: Vec<String>,
-    driver_opts: BTreeMap<String, String>,
-    address: Extension<String>,
-    address6: Extension<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DependencyJson {
-    service: String,
-    condition: String,
-    required: Option<bool>,
-}
-
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 enum OnDisconnectJson {
     #[serde(rename = "keep")]
     Keep,
     StopAfter(u64),
+}
+
+pub(crate) fn shown(task: &TaskSpec) -> TaskSpecJson {
+    let spread = |label: &String| PlacementPreferenceJson {
+        spread: Some(SpreadOverJson {
+            spread_descriptor: label.clone(),
+        }),
+    };
+    let dependency = |d: &Dependency| DependencyJson {
+        service: d.service.clone(),
+        condition: d.condition.as_str().into(),
+        required: Some(!d.optional),
+    };
+    let mut resources = resources::shown(&task.resources);
+    resources.memory_swappiness = task.container.options.memory_swappiness.map(Into::into);
+    TaskSpecJson {
+        container_spec: Some(container::shown(&task.container)),
+        resources,
+        restart_policy: RestartPolicyJson {
+            condition: word(task.restart.condition, &CONDITIONS).into(),
+            ..Form::of(&task.restart)
+        },
+        placement: PlacementJson {
+            preferences: task.placement.spread.iter().map(spread).collect(),
+            strategy: Some(task.placement.strategy.as_str().into()),
+            ..Form::of(&task.placement)
+        },
+        networks: shown_networks(task),
+        depends_on: Some(task.depends_on.iter().map(dependency).collect()),
+        on_disconnect: Some(match task.on_disconnect {
+            OnDisconnect::Keep => OnDisconnectJson::Keep,
+            OnDisconnect::StopAfter(after) => OnDisconnectJson::StopAfter(nanoseconds(after)),
+        }),
+        ..Form::of(task)
+    }
+}
+
+/// The networks of a task. The host network has a name but no id.
+fn shown_networks(task: &TaskSpec) -> Vec<NetworkAttachmentConfigJson> {
+    let host = task.host_network.then(|| NetworkAttachmentConfigJson {
+        target: HOST_NETWORK.into(),
+        ..Default::default()
+    });
+    let joined = task.networks.iter().map(|n| NetworkAttachmentConfigJson {
+        target: n.network.to_string(),
+        aliases: Some(n.aliases.clone()),
+        driver_opts: BTreeMap::new(),
+        address: n.address.map(|a| a.to_string()).into(),
+        address6: n.address6.map(|a| a.to_string()).into(),
+    });
+    host.into_iter().chain(joined).collect()
 }
 
 pub(super) fn task(
@@ -124,23 +172,22 @@ pub(super) fn task(
         "the cluster runs containers only",
     )?;
     choice("TaskTemplate.Runtime", &json.runtime, &[("container", ())])?;
+    let tied = json.onto(old.clone());
     let container = json.container_spec.ok_or_else(|| {
         SpecError::Invalid("TaskTemplate.ContainerSpec is missing: a service needs an image".into())
     })?;
     let (networks, host_network) = networks(json.networks, &old.networks, names)?;
+    let mut container = container::container(container, &old.container, names)?;
+    if let Some(given) = json.resources.memory_swappiness {
+        container.options.memory_swappiness = resources::swappiness(given)?;
+    }
     Ok(TaskSpec {
-        container: container::container(container, &old.container, names)?,
+        container,
         resources: resources::resources(json.resources, &old.resources)?,
         restart: restart(&json.restart_policy, &old.restart, is_job)?,
         placement: placement(json.placement, &old.placement)?,
         networks,
         host_network,
-        log: LogDriver {
-            name: json.log_driver.name,
-            options: json.log_driver.options,
-        },
-        force_update: json.force_update,
-        priority: json.priority.unwrap_or(old.priority),
         depends_on: match json.depends_on {
             Some(list) => list.into_iter().map(dependency).collect::<Result<_, _>>()?,
             None => old.depends_on.clone(),
@@ -150,47 +197,31 @@ pub(super) fn task(
             Some(OnDisconnectJson::StopAfter(after)) => OnDisconnect::StopAfter(Duration::from_nanos(after)),
             None => old.on_disconnect,
         },
+        ..tied
     })
 }
 
 fn restart(json: &RestartPolicyJson, old: &RestartPolicy, is_job: bool) -> Result<RestartPolicy, SpecError> {
-    let mut conditions = [
-        ("any", RestartCondition::Any),
-        ("on-failure", RestartCondition::OnFailure),
-        ("none", RestartCondition::None),
-    ];
+    let mut conditions = CONDITIONS;
     if is_job {
         // The first one is the default. A job that ended well is complete.
         conditions.swap(0, 1);
     }
-    let default = RestartPolicy::default();
-    Ok(RestartPolicy {
+    Ok(json.onto(RestartPolicy {
         condition: choice("RestartPolicy.Condition", &json.condition, &conditions)?,
-        delay: json.delay.map_or(default.delay, Duration::from_nanos),
-        max_attempts: json.max_attempts,
-        window: Duration::from_nanos(json.window),
-        max_delay: json.max_delay.map_or(old.max_delay, Duration::from_nanos),
-        reset_after: json.reset_after.map_or(old.reset_after, Duration::from_nanos),
-    })
+        delay: RestartPolicy::default().delay,
+        ..old.clone()
+    }))
 }
 
 fn placement(json: PlacementJson, old: &Placement) -> Result<Placement, SpecError> {
+    let mut placement = json.onto(old.clone());
     let spread = json.preferences.into_iter().filter_map(|p| p.spread);
-    let platform = |p: PlatformJson| Platform {
-        os: p.os,
-        arch: p.architecture,
-    };
-    Ok(Placement {
-        constraints: json.constraints,
-        spread: spread.map(|s| s.spread_descriptor).collect(),
-        max_replicas_per_node: json.max_replicas,
-        platforms: json.platforms.into_iter().map(platform).collect(),
-        strategy: match json.strategy {
-            Some(word) => word.parse().map_err(SpecError::Invalid)?,
-            None => old.strategy,
-        },
-        affinity: json.affinity.unwrap_or_else(|| old.affinity.clone()),
-    })
+    placement.spread = spread.map(|s| s.spread_descriptor).collect();
+    if let Some(word) = json.strategy {
+        placement.strategy = word.parse().map_err(SpecError::Invalid)?;
+    }
+    Ok(placement)
 }
 
 fn dependency(json: DependencyJson) -> Result<Dependency, SpecError> {
@@ -230,7 +261,7 @@ fn networks(
                 network: NetworkId::NIL,
                 name: json.target,
                 encrypted: false,
-                aliases: json.aliases,
+                aliases: json.aliases.unwrap_or_default(),
                 address: None,
                 address6: None,
             }),
@@ -242,7 +273,7 @@ fn networks(
                     network: network.id,
                     name: name.clone(),
                     encrypted: network.spec.encrypted() != Ok(false),
-                    aliases: json.aliases,
+                    aliases: json.aliases.unwrap_or_default(),
                     address: json
                         .address
                         .or(stored.and_then(|a| a.address), |text| address(name, &text))?,

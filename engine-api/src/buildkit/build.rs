@@ -23,7 +23,7 @@ use super::progress::Progress;
 use super::session::Session;
 use super::{context, definition, output, ssh_agent};
 use crate::daemon::Daemon;
-use crate::images::{RepositoryContext, fetch_repository, registry_of};
+use crate::images::{RepositoryContext, fetch_repository};
 use client::build_requests;
 
 /// Maximum number of messages that wait for the daemon.
@@ -97,9 +97,9 @@ pub(super) async fn carry_out(
 async fn fetch(job: &Job, repository: &Repository, dockerfile: &str) -> Result<RepositoryContext, Status> {
     let step = job.progress.start("[internal] load the Git repository").await;
     let fetched = fetch_repository(repository.clone(), dockerfile).await;
-    let error = fetched.as_ref().err().map(String::as_str).unwrap_or_default();
+    let error = fetched.as_ref().err().map(Status::message).unwrap_or_default();
     job.progress.finish(step, error).await;
-    fetched.map_err(Status::invalid_argument)
+    fetched
 }
 
 /// Makes an image of the files in a client's folder. Returns its ID.
@@ -186,7 +186,7 @@ async fn answer_needs(
     let registries = needs
         .images
         .iter()
-        .map(|image| registry_of(ImageRef::parse(image).registry()));
+        .map(|image| client::images::registry(ImageRef::parse(image).registry()));
     for registry in registries.collect::<BTreeSet<_>>() {
         if let Some(login) = session.login(&registry).await? {
             options.logins.insert(registry, login);

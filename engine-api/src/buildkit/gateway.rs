@@ -97,9 +97,7 @@ impl LlbBridge for Gateway {
             return Err(control::only_dockerfiles());
         }
         let mut attributes = request.frontend_opt;
-        results::resolve(&mut attributes, &request.frontend_inputs).map_err(|name| {
-            Status::unimplemented(format!("{name:.100} is not the result of a Dockerfile"))
-        })?;
+        results::resolve(&mut attributes, &request.frontend_inputs)?;
         let id = build::build(&self.daemon, &job, &request.frontend, &attributes).await?;
         let image = Ref {
             def: Some(results::definition(&id)),

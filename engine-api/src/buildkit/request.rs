@@ -69,7 +69,7 @@ pub(super) async fn build(
         tokio::select! {
             ((), built) = async { tokio::join!(show, work) } => {
                 if let (true, Ok(image)) = (is_quiet, &built) {
-                    let _ = lines.send(json!({"stream": format!("{image}\n")})).await;
+                    let _ = lines.send(images::stream(image)).await;
                 }
                 let _ = lines.send(last(built)).await;
             }
@@ -123,6 +123,6 @@ fn trace(message: &StatusResponse) -> Value {
 fn last(built: Result<String, Status>) -> Value {
     match built {
         Ok(image) => json!({"id": "moby.image.id", "aux": {"ID": image}}),
-        Err(status) => json!({"errorDetail": {"message": status.message()}, "error": status.message()}),
+        Err(status) => images::failure(status.message()),
     }
 }

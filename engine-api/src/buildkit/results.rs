@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use bollard_buildkit_proto::pb::{Definition, Input, Op, OpMetadata, SourceOp, op};
 use prost::Message;
 use sha2::{Digest, Sha256};
+use tonic::Status;
 
 /// Beginning of the address of an image.
 pub(super) const IMAGE: &str = "docker-image://";
@@ -45,13 +46,14 @@ fn image(definition: &Definition) -> Option<String> {
     }
 }
 
-/// Replaces references to results by the addresses of their images. Returns the name of a result that is no image of this daemon.
+/// Replaces references to results by the addresses of their images. Refuses a result that is no image of this daemon.
 pub(super) fn resolve(
     attributes: &mut HashMap<String, String>,
     results: &HashMap<String, Definition>,
-) -> Result<(), String> {
+) -> Result<(), Status> {
     for (name, definition) in results {
-        let image = image(definition).ok_or_else(|| name.clone())?;
+        let image = image(definition)
+            .ok_or_else(|| Status::unimplemented(format!("{name:.100} is not the result of a Dockerfile")))?;
         let reference = format!("{INPUT}{name}");
         for value in attributes.values_mut().filter(|value| **value == reference) {
             *value = format!("{IMAGE}{image}");
@@ -71,6 +73,7 @@ mod tests {
         resolve(&mut attributes, &results).unwrap();
         assert_eq!(attributes["context:base"], "docker-image://sha256:00");
         let other = HashMap::from([("b".into(), Definition::default())]);
-        assert_eq!(resolve(&mut attributes, &other), Err("b".into()));
+        let refusal = resolve(&mut attributes, &other).unwrap_err();
+        assert_eq!(refusal.message(), "b is not the result of a Dockerfile");
     }
 }

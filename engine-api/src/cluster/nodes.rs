@@ -8,7 +8,7 @@ use proto::identity::digest;
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
 
-use crate::cluster::swarm::{self, tls_info};
+use crate::cluster::swarm;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params, Path};
@@ -26,7 +26,7 @@ fn shown(object: types::Object, cluster: &Cluster) -> Result<Value, ApiError> {
             // Clients take a node for one with an old certificate if its authority is another one.
             let is_new = node.identity.issuer == digest(&cluster.security.signing().certificate);
             shown["Description"]["TLSInfo"] = match is_new {
-                true => tls_info(cluster),
+                true => docker::tls_info(cluster),
                 false => json!({"TrustRoot": node.identity.issuer}),
             };
             Ok(shown)
@@ -43,7 +43,7 @@ pub(crate) async fn list(
     Extension(daemon): Extension<Daemon>,
     params: Params,
 ) -> Result<Json<Value>, ApiError> {
-    let nodes = daemon.list(Kind::Node, params.filters()?).await?;
+    let nodes = daemon.list_wire(Kind::Node, params.filters()?).await?;
     let (cluster, _) = swarm::describe(&daemon).await?;
     let shown = |node| shown(node, &cluster);
     let all: Vec<Value> = nodes.into_iter().map(shown).collect::<Result<_, _>>()?;
@@ -55,7 +55,7 @@ pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
-    let node = daemon.get(Kind::Node, &id).await?;
+    let node = daemon.get_wire(Kind::Node, &id).await?;
     let (cluster, _) = swarm::describe(&daemon).await?;
     Ok(Json(shown(node, &cluster)?))
 }
@@ -67,7 +67,7 @@ pub(crate) async fn update(
     params: Params,
     JsonBody(body): JsonBody,
 ) -> Result<StatusCode, ApiError> {
-    let Object::Node(stored) = daemon.get(Kind::Node, &id).await?.try_into()? else {
+    let Object::Node(stored) = daemon.get(Kind::Node, &id).await? else {
         return Err(ApiError::new(
             StatusCode::NOT_FOUND,
             format!("node {id} not found"),

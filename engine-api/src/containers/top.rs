@@ -25,6 +25,6 @@ pub(crate) async fn top(
         .map(str::to_owned)
         .collect();
     let reply = daemon.host().top(request).await?.into_inner();
-    let table = process_table(&reply, &options, now_ns() / 1_000_000).map_err(ApiError::bad_request)?;
+    let table = process_table(&reply, &options, now_ns() / 1_000_000)?;
     Ok(Json(json!({"Titles": table.titles, "Processes": table.rows})))
 }

@@ -52,8 +52,13 @@ pub(super) fn failed(status: &Status) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], line).into_response()
 }
 
+/// A line of text that clients print as it is.
+pub(crate) fn stream(text: &str) -> Value {
+    json!({"stream": format!("{text}\n")})
+}
+
 /// The last line of a job that failed.
-fn failure(message: &str) -> Value {
+pub(crate) fn failure(message: &str) -> Value {
     json!({"errorDetail": {"message": message}, "error": message})
 }
 

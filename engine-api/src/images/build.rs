@@ -39,12 +39,7 @@ pub(crate) async fn build(
     // A quiet build has only one line, at its end.
     let early = if is_quiet { usize::MAX } else { 1 };
     let body = match Repository::read_context(params.text("remote")) {
-        Some(repository) => {
-            fetch_repository(repository, "")
-                .await
-                .map_err(ApiError::bad_request)?
-                .archive
-        }
+        Some(repository) => fetch_repository(repository, "").await?.archive,
         None => body,
     };
     let request = upload::request(first, body);

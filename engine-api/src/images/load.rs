@@ -14,7 +14,7 @@ use crate::http::request::Params;
 
 /// The lines about an event. Python's client finds the new images by the words of the last ones.
 fn lines(event: &ImageEvent, is_quiet: bool) -> Vec<Value> {
-    let line = |text: String| json!({"stream": format!("{text}\n")});
+    let line = |text: String| answer::stream(&text);
     if event.image_id.is_empty() {
         let is_shown = !is_quiet && !event.status.is_empty();
         return is_shown

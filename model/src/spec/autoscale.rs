@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The rule by which the cluster chooses the number of replicas of a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Autoscale {
     /// Minimum number of replicas, at least 1.
     pub min: u32,

@@ -39,7 +39,7 @@ fn options(text: &str) -> Option<Options> {
 
 /// Reads one bind. A source that begins with a slash is a path of the host, which is created if it is missing; any other source is the
 /// name of a volume with this driver. A target alone means an anonymous volume.
-pub(super) fn read(text: &str, driver: &str) -> Result<Mount, SpecError> {
+pub fn read(text: &str, driver: &str) -> Result<Mount, SpecError> {
     let invalid = |why: &str| SpecError::Invalid(format!("invalid volume specification: '{text}': {why}"));
     let parts: Vec<&str> = text.splitn(4, ':').collect();
     let (source, target, mode) = match parts.as_slice() {

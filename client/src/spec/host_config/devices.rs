@@ -1,13 +1,12 @@
 //! Devices of the host that a container may use.
 
-use model::spec::{gpu_devices, is_cdi_device};
-use proto::host::Device;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use model::spec::{Device, gpu_devices, is_cdi_device};
+use serde_json::Value;
 
 use super::{Parts, host_config};
 use crate::spec::SpecError;
-use crate::spec::decode::decode;
+use crate::spec::decode::Anything;
+use crate::spec::form::{Form, forms};
 
 /// Name of the driver for devices that their vendors describe in files of the host.
 const CDI: &str = "cdi";
@@ -16,55 +15,41 @@ pub(super) const NVIDIA: &str = "nvidia";
 /// The variable in which a container names its GPUs for this runtime. The images of NVIDIA set it to `all`.
 const VISIBLE: &str = "NVIDIA_VISIBLE_DEVICES=";
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DevicesJson {
-    devices: Vec<DeviceMappingJson>,
-    device_cgroup_rules: Vec<String>,
-    device_requests: Vec<DeviceRequestJson>,
-    runtime: String,
-}
+forms! {
+    struct DevicesJson for Parts {
+        devices: Vec<DeviceMappingJson> => options.devices,
+        device_cgroup_rules: Vec<String> => options.device_rules,
+        device_requests: Vec<DeviceRequestJson>,
+        #[serde(skip_serializing)]
+        runtime: String,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct EnvironmentJson {
-    env: Vec<String>,
+    struct DeviceMappingJson for Device {
+        path_on_host: String => host,
+        path_in_container: String => container,
+        cgroup_permissions: String => access,
+    }
+
+    /// Devices that a driver chooses, such as GPUs.
+    struct DeviceRequestJson {
+        driver: String,
+        count: i64,
+        device_ids as "DeviceIDs": Vec<String>,
+        /// The driver must have all capabilities of one of these lists.
+        capabilities: Vec<Vec<String>>,
+        options: Anything,
+    }
 }
 
 /// The GPUs that a container gets from the runtime of NVIDIA.
-fn visible_gpus(body: &Value) -> Result<Vec<String>, SpecError> {
-    let json: EnvironmentJson = decode(body)?;
-    let named = json
-        .env
-        .iter()
-        .rev()
-        .find_map(|entry| entry.strip_prefix(VISIBLE));
+fn visible_gpus(env: &[String]) -> Result<Vec<String>, SpecError> {
+    let named = env.iter().rev().find_map(|entry| entry.strip_prefix(VISIBLE));
     let names = match named.unwrap_or("all") {
         "" | "void" | "none" => gpu_devices(0, &[]),
         "all" => gpu_devices(-1, &[]),
         list => gpu_devices(0, &list.split(',').map(str::to_owned).collect::<Vec<_>>()),
     };
     names.map_err(SpecError::Invalid)
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DeviceMappingJson {
-    path_on_host: String,
-    path_in_container: String,
-    cgroup_permissions: String,
-}
-
-/// Devices that a driver chooses, such as GPUs.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DeviceRequestJson {
-    driver: String,
-    count: i64,
-    #[serde(rename = "DeviceIDs")]
-    device_ids: Vec<String>,
-    /// The driver must have all capabilities of one of these lists.
-    capabilities: Vec<Vec<String>>,
 }
 
 impl DeviceRequestJson {
@@ -97,16 +82,18 @@ impl DeviceRequestJson {
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: DevicesJson = host_config(body)?;
-    let or = |text: String, default: &str| if text.is_empty() { default.to_owned() } else { text };
-    let device = |d: DeviceMappingJson| Device {
-        container: or(d.path_in_container, &d.path_on_host),
-        access: or(d.cgroup_permissions, "rwm"),
-        host: d.path_on_host,
-    };
-    parts.options.devices = json.devices.into_iter().map(device).collect();
+    json.store(parts);
+    for device in &mut parts.options.devices {
+        if device.container.is_empty() {
+            device.container.clone_from(&device.host);
+        }
+        if device.access.is_empty() {
+            device.access = "rwm".into();
+        }
+    }
     let mut names = Vec::new();
     if json.runtime == NVIDIA && json.device_requests.is_empty() {
-        names = visible_gpus(body)?;
+        names = visible_gpus(&parts.task.container.env)?;
     }
     for request in json.device_requests {
         names.extend(request.names()?);
@@ -115,23 +102,19 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         host,
         ..Device::default()
     }));
-    parts.options.device_rules = json.device_cgroup_rules;
     Ok(())
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
-    let (described, files): (Vec<_>, Vec<_>) =
-        (parts.options.devices.iter()).partition(|d| is_cdi_device(&d.host));
-    let files = files.into_iter().map(
-        |d| json!({"PathOnHost": d.host, "PathInContainer": d.container, "CgroupPermissions": d.access}),
-    );
-    let names: Vec<_> = described.into_iter().map(|d| &d.host).collect();
-    let requests = if names.is_empty() {
-        json!([])
-    } else {
-        json!([{"Driver": CDI, "Count": 0, "DeviceIDs": names, "Capabilities": [], "Options": {}}])
-    };
-    json!({
-        "Devices": files.collect::<Vec<_>>(), "DeviceCgroupRules": parts.options.device_rules, "DeviceRequests": requests,
-    })
+pub(super) fn shown(parts: &Parts) -> DevicesJson {
+    let mut json = DevicesJson::of(parts);
+    let described = json.devices.extract_if(.., |d| is_cdi_device(&d.path_on_host));
+    let device_ids: Vec<_> = described.map(|d| d.path_on_host).collect();
+    if !device_ids.is_empty() {
+        json.device_requests.push(DeviceRequestJson {
+            driver: CDI.into(),
+            device_ids,
+            ..DeviceRequestJson::default()
+        });
+    }
+    json
 }

@@ -1,39 +1,44 @@
 //! Limits for the traffic of a container with disks.
 
-use proto::DiskLimit;
-use proto::host::{DiskLimits, HostOptions};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use model::spec::{ContainerOptions, DiskLimits};
+use serde_json::Value;
 
 use super::{Parts, host_config};
 use crate::spec::SpecError;
 use crate::spec::decode::decode;
+use crate::spec::form::forms;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DisksJson {
-    blkio_weight: u32,
-    blkio_weight_device: Vec<DiskWeightJson>,
-    blkio_device_read_bps: Vec<DiskRateJson>,
-    blkio_device_write_bps: Vec<DiskRateJson>,
-    #[serde(rename = "BlkioDeviceReadIOps")]
-    blkio_device_read_iops: Vec<DiskRateJson>,
-    #[serde(rename = "BlkioDeviceWriteIOps")]
-    blkio_device_write_iops: Vec<DiskRateJson>,
+forms! {
+    struct DisksJson {
+        blkio_weight: u32,
+        blkio_weight_device: Vec<DiskWeightJson>,
+        blkio_device_read_bps: Vec<DiskRateJson>,
+        blkio_device_write_bps: Vec<DiskRateJson>,
+        blkio_device_read_iops as "BlkioDeviceReadIOps": Vec<DiskRateJson>,
+        blkio_device_write_iops as "BlkioDeviceWriteIOps": Vec<DiskRateJson>,
+    }
+
+    struct DiskWeightJson {
+        path: String,
+        weight: u64,
+    }
+
+    struct DiskRateJson {
+        path: String,
+        rate: u64,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DiskWeightJson {
-    path: String,
-    weight: u64,
-}
+/// Chooses one of the limits of a disk.
+type DiskLimit = fn(&mut DiskLimits) -> &mut u64;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DiskRateJson {
-    path: String,
-    rate: u64,
+fn limited(path: String, limit: DiskLimit, value: u64) -> DiskLimits {
+    let mut limits = DiskLimits {
+        path,
+        ..DiskLimits::default()
+    };
+    *limit(&mut limits) = value;
+    limits
 }
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
@@ -41,7 +46,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let options = &mut parts.options;
     options.disk_weight = json.blkio_weight;
     let weights = json.blkio_weight_device.into_iter();
-    let weights = weights.map(|disk| DiskLimits::of(disk.path, |d| &mut d.weight, disk.weight));
+    let weights = weights.map(|disk| limited(disk.path, |d| &mut d.weight, disk.weight));
     options.disks.extend(weights);
     let rates: [(Vec<DiskRateJson>, DiskLimit); 4] = [
         (json.blkio_device_read_bps, |d| &mut d.read_bytes),
@@ -53,7 +58,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         let disks = disks.into_iter();
         options
             .disks
-            .extend(disks.map(|disk| DiskLimits::of(disk.path, limit, disk.rate)));
+            .extend(disks.map(|disk| limited(disk.path, limit, disk.rate)));
     }
     Ok(())
 }
@@ -76,18 +81,26 @@ pub(super) fn has_devices(update: &Value) -> Result<bool, SpecError> {
     Ok(!json.blkio_weight_device.is_empty() || rates.iter().any(|disks| !disks.is_empty()))
 }
 
-pub(super) fn shown(options: &HostOptions) -> Value {
-    let rates = |rate: fn(&DiskLimits) -> u64| -> Vec<Value> {
-        let disks = options.disks.iter().filter(|disk| rate(disk) > 0);
-        disks
-            .map(|disk| json!({"Path": disk.path, "Rate": rate(disk)}))
+pub(super) fn shown(options: &ContainerOptions) -> DisksJson {
+    let limited = |limit: fn(&DiskLimits) -> u64| {
+        let disks = options
+            .disks
+            .iter()
+            .map(move |disk| (disk.path.clone(), limit(disk)));
+        disks.filter(|(_, limit)| *limit > 0)
+    };
+    let rates = |limit| {
+        limited(limit)
+            .map(|(path, rate)| DiskRateJson { path, rate })
             .collect()
     };
-    let weights = options.disks.iter().filter(|disk| disk.weight > 0);
-    let weights = weights.map(|disk| json!({"Path": disk.path, "Weight": disk.weight}));
-    json!({
-        "BlkioWeight": options.disk_weight, "BlkioWeightDevice": weights.collect::<Vec<_>>(),
-        "BlkioDeviceReadBps": rates(|disk| disk.read_bytes), "BlkioDeviceWriteBps": rates(|disk| disk.write_bytes),
-        "BlkioDeviceReadIOps": rates(|disk| disk.read_operations), "BlkioDeviceWriteIOps": rates(|disk| disk.write_operations),
-    })
+    let weights = limited(|disk| disk.weight).map(|(path, weight)| DiskWeightJson { path, weight });
+    DisksJson {
+        blkio_weight: options.disk_weight,
+        blkio_weight_device: weights.collect(),
+        blkio_device_read_bps: rates(|disk| disk.read_bytes),
+        blkio_device_write_bps: rates(|disk| disk.write_bytes),
+        blkio_device_read_iops: rates(|disk| disk.read_operations),
+        blkio_device_write_iops: rates(|disk| disk.write_operations),
+    }
 }

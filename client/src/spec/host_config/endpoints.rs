@@ -6,10 +6,11 @@ use std::str::FromStr;
 
 use proto::types::NetworkAttachment;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Parts, host_config, hosts};
 use crate::spec::decode::decode;
+use crate::spec::form::forms;
 use crate::spec::{SpecError, refuse};
 
 /// The network of a container without another one. Docker's clients also call it `default`.
@@ -31,10 +32,10 @@ struct NetworkingConfigJson {
     endpoints_config: BTreeMap<String, EndpointSettingsJson>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct NetworkModeJson {
-    network_mode: String,
+forms! {
+    struct NetworkModeJson {
+        network_mode: String,
+    }
 }
 
 /// The fields about the present state, such as `Gateway`, are part of replies only, so they are not read.
@@ -116,10 +117,11 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     Ok(())
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
+pub(super) fn shown(parts: &Parts) -> NetworkModeJson {
     let modes = [&parts.form.network_mode, &parts.config.network_mode];
     let given = modes.into_iter().find(|mode| !mode.is_empty());
-    json!({"NetworkMode": given.map_or(BRIDGE, String::as_str)})
+    let network_mode = given.map_or(BRIDGE, String::as_str).to_owned();
+    NetworkModeJson { network_mode }
 }
 
 fn wanted(network: &str, json: EndpointSettingsJson) -> Result<WantedEndpoint, SpecError> {
@@ -178,6 +180,8 @@ pub fn endpoint(network: &str, body: &Value) -> Result<WantedEndpoint, SpecError
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

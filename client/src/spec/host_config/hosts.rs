@@ -1,29 +1,24 @@
 //! The names that a container can resolve: name servers, additional lines of `/etc/hosts`, and links to other containers.
 
-use model::spec::DnsConfig;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Parts, host_config};
 use crate::spec::SpecError;
+use crate::spec::form::{Form, forms};
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct HostsJson {
-    dns: Vec<String>,
-    dns_options: Vec<String>,
-    dns_search: Vec<String>,
-    extra_hosts: Vec<String>,
-    links: Vec<String>,
+forms! {
+    struct HostsJson for Parts {
+        dns: Vec<String> => task.container.dns.servers,
+        dns_options: Vec<String> => task.container.dns.options,
+        dns_search: Vec<String> => task.container.dns.search,
+        extra_hosts: Vec<String>,
+        links: Vec<String>,
+    }
 }
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: HostsJson = host_config(body)?;
-    parts.task.container.dns = DnsConfig {
-        servers: json.dns,
-        search: json.dns_search,
-        options: json.dns_options,
-    };
+    json.store(parts);
     parts.task.container.hosts = json
         .extra_hosts
         .iter()
@@ -62,15 +57,14 @@ pub(super) fn link(text: &str) -> Result<String, SpecError> {
     Ok(format!("{name}:{alias}"))
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
-    let container = &parts.task.container;
-    let hosts = container.hosts.iter();
+pub(super) fn shown(parts: &Parts) -> HostsJson {
+    let hosts = parts.task.container.hosts.iter();
     let own = &parts.config.name;
     let links = parts.options.links.iter().filter_map(|link| link.split_once(':'));
     let links = links.map(|(name, alias)| format!("/{name}:/{own}/{alias}"));
-    json!({
-        "Dns": container.dns.servers, "DnsOptions": container.dns.options, "DnsSearch": container.dns.search,
-        "ExtraHosts": hosts.map(|(name, address)| format!("{name}:{address}")).collect::<Vec<_>>(),
-        "Links": links.collect::<Vec<_>>(),
-    })
+    HostsJson {
+        extra_hosts: hosts.map(|(name, address)| format!("{name}:{address}")).collect(),
+        links: links.collect(),
+        ..Form::of(parts)
+    }
 }

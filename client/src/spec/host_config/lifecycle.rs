@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use model::spec::LogDriver;
 use proto::host::RestartPolicy;
 use proto::host::restart_policy::When;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Parts, host_config};
-use crate::spec::choice::choice;
+use crate::spec::choice::{choice, word};
+use crate::spec::form::{Form, forms};
 use crate::spec::{SpecError, refuse};
 
 /// The log driver of a container without another one.
@@ -22,44 +22,33 @@ const POLICIES: [(&str, When); 4] = [
     ("on-failure", When::OnFailure),
 ];
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct LifecycleJson {
-    restart_policy: RestartPolicyJson,
-    auto_remove: bool,
-    log_config: LogConfigJson,
-    annotations: BTreeMap<String, String>,
-}
+forms! {
+    struct LifecycleJson for Parts {
+        restart_policy: RestartPolicyJson,
+        auto_remove: bool => config.auto_remove,
+        log_config: LogConfigJson => task.log,
+        annotations: BTreeMap<String, String> => form.annotations,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct RestartPolicyJson {
-    pub(super) name: String,
-    maximum_retry_count: u32,
-}
+    struct RestartPolicyJson {
+        pub(super) name: String,
+        maximum_retry_count: u32,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct LogConfigJson {
-    #[serde(rename = "Type")]
-    kind: String,
-    config: BTreeMap<String, String>,
+    struct LogConfigJson for LogDriver {
+        kind as "Type": String => name,
+        config: BTreeMap<String, String> => options,
+    }
 }
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: LifecycleJson = host_config(body)?;
+    json.store(parts);
     parts.config.restart = Some(policy(&json.restart_policy)?);
-    parts.config.auto_remove = json.auto_remove;
-    let log = LogDriver {
-        name: Some(json.log_config.kind)
-            .filter(|name| name != LOG_DRIVER)
-            .unwrap_or_default(),
-        options: json.log_config.config,
-    };
-    model::template::check_log_driver(&log).map_err(SpecError::Invalid)?;
-    parts.task.log = log;
-    parts.form.annotations = json.annotations.into_iter().collect();
-    Ok(())
+    if parts.task.log.name == LOG_DRIVER {
+        parts.task.log.name.clear();
+    }
+    model::template::check_log_driver(&parts.task.log).map_err(SpecError::Invalid)
 }
 
 pub(super) fn policy(json: &RestartPolicyJson) -> Result<RestartPolicy, SpecError> {
@@ -75,25 +64,13 @@ pub(super) fn policy(json: &RestartPolicyJson) -> Result<RestartPolicy, SpecErro
     })
 }
 
-/// The name of a restart policy, and its maximum number of restarts.
-fn restart_policy(policy: Option<&RestartPolicy>) -> Value {
-    let policy = policy.copied().unwrap_or_default();
-    let name = POLICIES.iter().find(|(_, when)| *when == policy.when());
-    json!({"Name": name.map_or("no", |(name, _)| *name), "MaximumRetryCount": policy.max_retries})
-}
-
-pub(super) fn shown(parts: &Parts) -> Value {
-    let log = &parts.task.log;
-    let driver = if log.name.is_empty() {
-        LOG_DRIVER
-    } else {
-        &log.name
-    };
-    let annotations: BTreeMap<_, _> = parts.form.annotations.iter().collect();
-    json!({
-        "Annotations": annotations,
-        "RestartPolicy": restart_policy(parts.config.restart.as_ref()),
-        "AutoRemove": parts.config.auto_remove,
-        "LogConfig": {"Type": driver, "Config": log.options},
-    })
+pub(super) fn shown(parts: &Parts) -> LifecycleJson {
+    let policy = parts.config.restart.unwrap_or_default();
+    let mut json = LifecycleJson::of(parts);
+    json.restart_policy.name = word(policy.when(), &POLICIES).into();
+    json.restart_policy.maximum_retry_count = policy.max_retries;
+    if json.log_config.kind.is_empty() {
+        json.log_config.kind = LOG_DRIVER.into();
+    }
+    json
 }

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use model::spec::Limits;
 use model::{Bytes, NanoCpus};
 use proto::host::{ContainerConfig, UpdateContainer};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::lifecycle::{self, RestartPolicyJson};
 use super::{Parts, disks, host_config, unsupported};
-use crate::spec::container::UlimitJson;
 use crate::spec::decode::decode;
+use crate::spec::form::{Form, forms, is_default};
+use crate::spec::resources::{UlimitJson, swappiness};
 use crate::spec::{SpecError, refuse};
 
 /// The period for the CPU limit if the client gives none, in microseconds.
@@ -20,27 +20,30 @@ const CPU_PERIOD_US: u64 = 100_000;
 /// The size of `/dev/shm` if the client gives none.
 const SHM: Bytes = Bytes(64 << 20);
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ResourcesJson {
-    memory: u64,
-    memory_swap: i64,
-    memory_reservation: u64,
-    memory_swappiness: Option<i64>,
-    oom_kill_disable: bool,
-    nano_cpus: u64,
-    cpu_shares: u64,
-    cpu_period: u64,
-    cpu_quota: i64,
-    cpuset_cpus: String,
-    cpuset_mems: String,
-    pids_limit: Option<i64>,
-    shm_size: u64,
-    storage_opt: BTreeMap<String, String>,
-    ulimits: Vec<UlimitJson>,
-    oom_score_adj: i32,
-    cgroup_parent: String,
-    restart_policy: RestartPolicyJson,
+forms! {
+    struct ResourcesJson for Parts {
+        memory: u64 => task.resources.limits.memory,
+        memory_swap: i64,
+        memory_reservation: u64 => options.memory_reservation,
+        memory_swappiness: Option<i64>,
+        oom_kill_disable: bool => options.oom_kill_disable,
+        nano_cpus: u64,
+        cpu_shares: u64 => options.cpu_shares,
+        cpu_period: u64 => form.cpu_period_us,
+        cpu_quota: i64 => form.cpu_quota_us,
+        cpuset_cpus: String => options.cpuset_cpus,
+        cpuset_mems: String => options.cpuset_mems,
+        pids_limit: Option<i64>,
+        shm_size: u64,
+        #[serde(skip_serializing_if = "is_default")]
+        storage_opt: BTreeMap<String, String>,
+        ulimits: Vec<UlimitJson> => task.container.ulimits,
+        oom_score_adj: i32 => task.container.oom_score_adj,
+        cgroup_parent: String => options.cgroup_parent,
+        /// For updates. The module `lifecycle` reads and shows it for a container.
+        #[serde(skip_serializing)]
+        restart_policy: RestartPolicyJson,
+    }
 }
 
 impl ResourcesJson {
@@ -64,13 +67,7 @@ impl ResourcesJson {
 
     /// How readily the kernel swaps the memory; -1 stands for the default.
     fn swappiness(&self) -> Result<Option<u32>, SpecError> {
-        let given = self.memory_swappiness.filter(|n| *n != -1);
-        let read = given.map(|n| u32::try_from(n).ok().filter(|n| *n <= 100).ok_or(n));
-        read.transpose().map_err(|n| {
-            SpecError::Invalid(format!(
-                "invalid value: {n}, valid memory swappiness range is 0-100"
-            ))
-        })
+        swappiness(self.memory_swappiness.unwrap_or(-1))
     }
 }
 
@@ -117,26 +114,14 @@ fn sum(memory: u64, swap: Option<Bytes>) -> i64 {
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: ResourcesJson = host_config(body)?;
+    json.store(parts);
     parts.options.memory_swappiness = json.swappiness()?;
-    parts.task.resources.limits = Limits {
-        cpu: json.cpus()?,
-        memory: Bytes(json.memory),
-        pids: json.pids(),
-        disk: disk(&json.storage_opt)?,
-        swap: swap(json.memory, json.memory_swap)?,
-    };
-    parts.form.cpu_period_us = json.cpu_period;
-    parts.form.cpu_quota_us = u64::try_from(json.cpu_quota).unwrap_or(0);
-    parts.task.container.ulimits = json.ulimits.into_iter().map(Into::into).collect();
-    parts.task.container.oom_score_adj = json.oom_score_adj;
-    let options = &mut parts.options;
-    options.memory_reservation_bytes = json.memory_reservation;
-    options.oom_kill_disable = json.oom_kill_disable;
-    options.cpu_shares = json.cpu_shares;
-    options.cpuset_cpus = json.cpuset_cpus;
-    options.cpuset_mems = json.cpuset_mems;
-    options.shm_bytes = if json.shm_size == SHM.0 { 0 } else { json.shm_size };
-    options.cgroup_parent = json.cgroup_parent;
+    parts.options.shm_size = Bytes(if json.shm_size == SHM.0 { 0 } else { json.shm_size });
+    let limits = &mut parts.task.resources.limits;
+    limits.cpu = json.cpus()?;
+    limits.pids = json.pids();
+    limits.disk = disk(&json.storage_opt)?;
+    limits.swap = swap(json.memory, json.memory_swap)?;
     Ok(())
 }
 
@@ -166,31 +151,24 @@ fn size(bytes: Bytes) -> String {
     )
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
+pub(super) fn shown(parts: &Parts) -> ResourcesJson {
     let (limits, options, form) = (&parts.task.resources.limits, &parts.options, &parts.form);
-    let container = &parts.task.container;
+    let mut json = ResourcesJson::of(parts);
     // An update may have changed the limit since the creation.
-    let has_quota = form.cpu_quota_us > 0 && cpus_of(form.cpu_quota_us, form.cpu_period_us) == limits.cpu;
-    let (quota, period, cpus) = match (has_quota, limits.cpu.0) {
-        (true, _) => (form.cpu_quota_us, form.cpu_period_us, 0),
-        (false, 0) => (0, form.cpu_period_us, 0),
-        (false, cpus) => (0, 0, cpus),
-    };
-    let ulimits = container.ulimits.iter();
-    let ulimits = ulimits.map(|u| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard}));
-    let mut shown = json!({
-        "Memory": limits.memory.0, "MemorySwap": sum(limits.memory.0, limits.swap),
-        "MemoryReservation": options.memory_reservation_bytes, "MemorySwappiness": options.memory_swappiness, "OomKillDisable": options.oom_kill_disable,
-        "NanoCpus": cpus, "CpuShares": options.cpu_shares, "CpuPeriod": period, "CpuQuota": quota,
-        "CpusetCpus": options.cpuset_cpus, "CpusetMems": options.cpuset_mems,
-        "PidsLimit": if limits.pids == 0 { Value::Null } else { json!(limits.pids) },
-        "ShmSize": if options.shm_bytes == 0 { SHM.0 } else { options.shm_bytes }, "Ulimits": ulimits.collect::<Vec<_>>(),
-        "OomScoreAdj": container.oom_score_adj, "CgroupParent": options.cgroup_parent,
-    });
-    if limits.disk.0 > 0 {
-        shown["StorageOpt"] = json!({"size": size(limits.disk)});
+    if form.cpu_quota_us == 0 || cpus_of(form.cpu_quota_us, form.cpu_period_us) != limits.cpu {
+        (json.cpu_quota, json.nano_cpus) = (0, limits.cpu.0);
     }
-    shown
+    if json.nano_cpus > 0 {
+        json.cpu_period = 0;
+    }
+    json.memory_swap = sum(limits.memory.0, limits.swap);
+    json.memory_swappiness = options.memory_swappiness.map(Into::into);
+    json.pids_limit = (limits.pids > 0).then(|| Form::of(&limits.pids));
+    json.shm_size = Some(options.shm_size.0).filter(|size| *size > 0).unwrap_or(SHM.0);
+    if limits.disk.0 > 0 {
+        json.storage_opt.insert("size".into(), size(limits.disk));
+    }
+    json
 }
 
 /// Converts the body of `POST /containers/{id}/update`. Zero means that a limit stays as it is.

@@ -3,27 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{Mount, MountKind};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Parts, binds, host_config, tmpfs};
-use crate::docker;
 use crate::spec::SpecError;
+use crate::spec::form::{Form, forms};
 use crate::spec::mount::{self, MountJson};
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct MountsJson {
-    binds: Vec<String>,
-    mounts: Vec<MountJson>,
-    tmpfs: BTreeMap<String, String>,
-    volumes_from: Vec<String>,
-    volume_driver: String,
+forms! {
+    struct MountsJson for Parts {
+        binds: Vec<String> => form.binds,
+        mounts: Vec<MountJson>,
+        tmpfs: BTreeMap<String, String> => form.tmpfs,
+        volumes_from: Vec<String> => options.volumes_from,
+        volume_driver: String => form.volume_driver,
+    }
 }
 
 /// Reads all mounts. The paths of the field `Volumes` are in `parts.form` already.
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: MountsJson = host_config(body)?;
+    json.store(parts);
     let mut all: Vec<Mount> = Vec::new();
     for text in &json.binds {
         all.push(binds::read(text, &json.volume_driver)?);
@@ -61,14 +61,9 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         }
     }
     parts.task.container.mounts = all;
-    parts.form.binds = json.binds;
-    parts.form.volume_driver = json.volume_driver;
-    parts.form.tmpfs = json.tmpfs;
-    parts.options.volumes_from = json
-        .volumes_from
-        .iter()
-        .map(|c| source(c))
-        .collect::<Result<_, _>>()?;
+    for text in &mut parts.options.volumes_from {
+        *text = source(text)?;
+    }
     Ok(())
 }
 
@@ -98,7 +93,7 @@ fn source(text: &str) -> Result<String, SpecError> {
     }
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
+pub(super) fn shown(parts: &Parts) -> MountsJson {
     let form = &parts.form;
     let volumes: BTreeSet<String> = form.volumes.iter().map(|path| from_root(path)).collect();
     let in_memory: BTreeSet<String> = form.tmpfs.keys().filter_map(|path| binds::clean(path)).collect();
@@ -117,13 +112,10 @@ pub(super) fn shown(parts: &Parts) -> Value {
     let has_own_field =
         |m: &Mount| binds.contains(&m.target) || in_memory.contains(&m.target) || driver(m).is_some();
     let others = mounts.iter().filter(|mount| !has_own_field(mount));
-    let images = parts.options.image_mounts.iter().map(|mount| {
-        json!({
-            "Type": "image", "Source": mount.image, "Target": mount.target, "ReadOnly": true, "ImageOptions": {"Subpath": mount.subpath},
-        })
-    });
-    json!({
-        "Binds": form.binds, "Tmpfs": form.tmpfs, "Mounts": others.map(docker::mount).chain(images).collect::<Vec<_>>(),
-        "VolumesFrom": parts.options.volumes_from, "VolumeDriver": mounts.iter().find_map(driver).unwrap_or_else(|| form.volume_driver.clone()),
-    })
+    let images = parts.options.image_mounts.iter().map(mount::shown_image);
+    MountsJson {
+        mounts: others.map(mount::shown).chain(images).collect(),
+        volume_driver: (mounts.iter().find_map(driver)).unwrap_or_else(|| form.volume_driver.clone()),
+        ..Form::of(parts)
+    }
 }

@@ -4,39 +4,29 @@ use std::collections::BTreeMap;
 
 use model::spec::Protocol;
 use proto::types::{self, PortSpec};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::{Parts, host_config};
 use crate::spec::SpecError;
-use crate::spec::decode::decode;
+use crate::spec::form::forms;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct CreateRequestJson {
-    exposed_ports: BTreeMap<String, IgnoredAny>,
+forms! {
+    struct PortsJson {
+        port_bindings: BTreeMap<String, Vec<PortBindingJson>>,
+        publish_all_ports: bool,
+    }
+
+    struct PortBindingJson {
+        host_ip: String,
+        host_port: String,
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PortsJson {
-    port_bindings: BTreeMap<String, Vec<PortBindingJson>>,
-    publish_all_ports: bool,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PortBindingJson {
-    host_ip: String,
-    host_port: String,
-}
-
+/// Reads all ports. The texts of the field `ExposedPorts` are in `parts.config` already.
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
-    let exposed: CreateRequestJson = decode(body)?;
     let json: PortsJson = host_config(body)?;
     let mut all = Vec::new();
-    for text in exposed.exposed_ports.keys() {
+    for text in &parts.config.exposed_ports {
         all.push(name(port(text)?));
     }
     for (text, bindings) in &json.port_bindings {
@@ -110,29 +100,32 @@ pub fn port_name(port: &PortSpec) -> String {
 }
 
 /// The ports in Docker's form, such as `{"80/tcp": [{"HostIp": "", "HostPort": "8080"}]}`.
-pub fn bindings<'a>(ports: impl IntoIterator<Item = &'a PortSpec>, any_address: &str) -> Map<String, Value> {
-    let mut all: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+pub(crate) fn bindings<'a>(
+    ports: impl IntoIterator<Item = &'a PortSpec>,
+    any_address: &str,
+) -> BTreeMap<String, Vec<PortBindingJson>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for port in ports {
         let address = if port.host_ip.is_empty() {
             any_address
         } else {
             &port.host_ip
         };
-        let number = match (port.published, port.published_end) {
+        let host_port = match (port.published, port.published_end) {
             (0, _) => String::new(),
             (first, 0) => first.to_string(),
             (first, last) => format!("{first}-{last}"),
         };
-        let binding = json!({"HostIp": address, "HostPort": number});
+        let host_ip = address.to_owned();
+        let binding = PortBindingJson { host_ip, host_port };
         all.entry(port_name(port)).or_default().push(binding);
     }
-    all.into_iter()
-        .map(|(name, bindings)| (name, bindings.into()))
-        .collect()
+    all
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
-    json!({
-        "PortBindings": bindings(&parts.config.ports, ""), "PublishAllPorts": parts.config.publish_all,
-    })
+pub(super) fn shown(parts: &Parts) -> PortsJson {
+    PortsJson {
+        port_bindings: bindings(&parts.config.ports, ""),
+        publish_all_ports: parts.config.publish_all,
+    }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use model::spec::{Seccomp, SharedNamespace};
+use serde_json::Value;
 
 use super::{Parts, host_config};
 use crate::spec::choice::choice;
 use crate::spec::decode::Words;
+use crate::spec::form::{Form, forms};
 use crate::spec::{SpecError, refuse};
 
 /// Paths that a container cannot see, as the runtime chooses them.
@@ -34,30 +35,31 @@ const READ_ONLY: [&str; 5] = [
     "/proc/sysrq-trigger",
 ];
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct SecurityJson {
-    privileged: bool,
-    cap_add: Words,
-    cap_drop: Words,
-    security_opt: Vec<String>,
-    masked_paths: Option<Vec<String>>,
-    readonly_paths: Option<Vec<String>>,
-    readonly_rootfs: bool,
-    group_add: Vec<String>,
-    sysctls: BTreeMap<String, String>,
-    init: Option<bool>,
-    ipc_mode: String,
-    pid_mode: String,
-    uts_mode: String,
-    userns_mode: String,
-    cgroupns_mode: String,
-    runtime: String,
-    isolation: String,
+forms! {
+    struct SecurityJson for Parts {
+        privileged: bool => options.privileged,
+        cap_add: Words => task.container.cap_add,
+        cap_drop: Words => task.container.cap_drop,
+        security_opt: Vec<String> => form.security,
+        masked_paths: Option<Vec<String>>,
+        readonly_paths: Option<Vec<String>>,
+        readonly_rootfs: bool => task.container.read_only,
+        group_add: Vec<String> => task.container.groups,
+        sysctls: BTreeMap<String, String> => task.container.sysctls,
+        init: Option<bool> => task.container.init,
+        ipc_mode: String,
+        pid_mode: String,
+        uts_mode as "UTSMode": String,
+        userns_mode: String,
+        cgroupns_mode: String,
+        runtime: String,
+        isolation: String => form.isolation,
+    }
 }
 
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: SecurityJson = host_config(body)?;
+    json.store(parts);
     // Containers share the user namespace of the host.
     choice("UsernsMode", &json.userns_mode, &[("host", ())])?;
     choice(
@@ -65,43 +67,28 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         &json.cgroupns_mode,
         &[("private", ()), ("host", ())],
     )?;
-    parts.options.cgroupns = Some(json.cgroupns_mode)
-        .filter(|mode| mode == "host")
-        .unwrap_or_default();
+    parts.options.cgroups_of_host = json.cgroupns_mode == "host";
     choice("Isolation", &json.isolation, &[("default", ())])?;
-    parts.form.isolation = json.isolation;
     // The module for devices reads what `nvidia` means.
     let runtimes = ["rswarm", "runc", "io.containerd.runc.v2", super::devices::NVIDIA].map(|name| (name, ()));
     choice("Runtime", &json.runtime, &runtimes)?;
-    parts.options.privileged = json.privileged;
     parts.options.unmasked = unmasked(json.masked_paths, json.readonly_paths)?;
     parts.options.pid = namespace("PidMode", &json.pid_mode, &["host"])?;
-    parts.options.uts = namespace("UTSMode", &json.uts_mode, &["host"])?;
-    let ipc = namespace("IpcMode", &json.ipc_mode, &["host", "private", "shareable"])?;
-    parts.form.ipc_shareable = ipc == "shareable";
-    // Other containers may join the namespace of each container.
-    parts.options.ipc = Some(ipc)
-        .filter(|ipc| ipc != "private" && ipc != "shareable")
-        .unwrap_or_default();
+    parts.options.uts_of_host = namespace("UTSMode", &json.uts_mode, &["host"])? == SharedNamespace::Host;
+    parts.options.ipc = namespace("IpcMode", &json.ipc_mode, &["host", "private", "shareable"])?;
+    parts.form.ipc_shareable = json.ipc_mode == "shareable";
     for option in &json.security_opt {
         security_option(option, parts)?;
     }
-    parts.form.security = json.security_opt;
-    let container = &mut parts.task.container;
-    container.cap_add = json.cap_add.0;
-    container.cap_drop = json.cap_drop.0;
-    container.read_only = json.readonly_rootfs;
-    container.groups = json.group_add;
-    container.sysctls = json.sysctls;
-    container.init = json.init;
     Ok(())
 }
 
 /// Checks the mode of a namespace: one of these words, `container:ID`, or empty for a namespace of its own.
-fn namespace(setting: &str, mode: &str, words: &[&str]) -> Result<String, SpecError> {
-    let is_container = mode.strip_prefix("container:").is_some_and(|id| !id.is_empty());
-    if mode.is_empty() || words.contains(&mode) || (is_container && setting != "UTSMode") {
-        return Ok(mode.to_owned());
+fn namespace(setting: &str, mode: &str, words: &[&str]) -> Result<SharedNamespace, SpecError> {
+    match mode.parse() {
+        Ok(found) if mode.is_empty() || words.contains(&mode) => return Ok(found),
+        Ok(found @ SharedNamespace::Container(_)) if setting != "UTSMode" => return Ok(found),
+        Ok(_) | Err(_) => {}
     }
     Err(SpecError::Invalid(format!(
         "{setting} \"{mode:.200}\" is not supported: use {}, or leave it out",
@@ -136,9 +123,11 @@ fn security_option(text: &str, parts: &mut Parts) -> Result<(), SpecError> {
     match (name, value) {
         ("no-new-privileges", "" | "true" | "1") => parts.task.container.no_new_privileges = true,
         ("no-new-privileges", "false" | "0") => parts.task.container.no_new_privileges = false,
-        ("seccomp", "builtin") => parts.options.seccomp = String::new(),
-        ("seccomp", "unconfined") => parts.options.seccomp = value.to_owned(),
-        ("seccomp", profile) if profile.starts_with('{') => parts.options.seccomp = profile.to_owned(),
+        ("seccomp", "builtin") => parts.options.seccomp = Seccomp::Default,
+        ("seccomp", "unconfined") => parts.options.seccomp = Seccomp::Unconfined,
+        ("seccomp", profile) if profile.starts_with('{') => {
+            parts.options.seccomp = Seccomp::Profile(profile.to_owned())
+        }
         ("systempaths", "unconfined") => parts.options.unmasked = true,
         ("apparmor", profile) => parts.options.apparmor = profile.to_owned(),
         // The runtime does not use SELinux.
@@ -162,8 +151,8 @@ fn security_options(parts: &Parts) -> Vec<String> {
     if parts.task.container.no_new_privileges {
         all.push("no-new-privileges".to_owned());
     }
-    if !parts.options.seccomp.is_empty() {
-        all.push(format!("seccomp={}", parts.options.seccomp));
+    if parts.options.seccomp != Seccomp::Default {
+        all.push(format!("seccomp={}", parts.options.seccomp.as_str()));
     }
     if !parts.options.apparmor.is_empty() {
         all.push(format!("apparmor={}", parts.options.apparmor));
@@ -171,28 +160,31 @@ fn security_options(parts: &Parts) -> Vec<String> {
     all
 }
 
-pub(super) fn shown(parts: &Parts) -> Value {
-    let (container, options) = (&parts.task.container, &parts.options);
-    let (masked, read_only) = if options.unmasked {
-        (&[][..], &[][..])
-    } else {
-        (&MASKED[..], &READ_ONLY[..])
+pub(super) fn shown(parts: &Parts) -> SecurityJson {
+    let options = &parts.options;
+    let paths = |usual: &[&str]| {
+        let paths = usual.iter().filter(|_| !options.unmasked);
+        Some(paths.map(|path| (*path).to_owned()).collect())
     };
-    let ipc = match options.ipc.as_str() {
-        "" if parts.form.ipc_shareable => "shareable",
-        "" => "private",
-        mode => mode,
+    let ipc_mode = match &options.ipc {
+        SharedNamespace::Own if parts.form.ipc_shareable => "shareable".into(),
+        SharedNamespace::Own => "private".into(),
+        shared => shared.to_string(),
     };
-    let cgroupns = if options.cgroupns.is_empty() {
-        "private"
-    } else {
-        &options.cgroupns
-    };
-    json!({
-        "Privileged": options.privileged, "CapAdd": container.cap_add, "CapDrop": container.cap_drop,
-        "SecurityOpt": security_options(parts), "MaskedPaths": masked, "ReadonlyPaths": read_only,
-        "ReadonlyRootfs": container.read_only, "GroupAdd": container.groups, "Sysctls": container.sysctls, "Init": container.init,
-        "IpcMode": ipc, "PidMode": options.pid, "UTSMode": options.uts, "UsernsMode": "", "CgroupnsMode": cgroupns,
-        "Runtime": "runc", "Isolation": parts.form.isolation,
-    })
+    SecurityJson {
+        security_opt: security_options(parts),
+        masked_paths: paths(&MASKED),
+        readonly_paths: paths(&READ_ONLY),
+        ipc_mode,
+        pid_mode: options.pid.to_string(),
+        uts_mode: if options.uts_of_host { "host" } else { "" }.into(),
+        cgroupns_mode: if options.cgroups_of_host {
+            "host"
+        } else {
+            "private"
+        }
+        .into(),
+        runtime: "runc".into(),
+        ..Form::of(parts)
+    }
 }

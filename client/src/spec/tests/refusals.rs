@@ -151,8 +151,8 @@ fn settings_that_the_cluster_does_not_have_are_named() {
         ),
         (
             "TaskTemplate.Resources.MemorySwappiness".into(),
-            json!(60),
-            "MemorySwappiness",
+            json!(101),
+            "memory swappiness range",
         ),
         (
             "TaskTemplate.Resources.Reservations.GenericResources".into(),
@@ -207,8 +207,13 @@ fn settings_that_the_cluster_does_not_have_are_named() {
         ),
         (
             container("Privileges.Seccomp"),
-            json!({"Mode": "unconfined"}),
+            json!({"Mode": "custom", "Profile": "bm8="}),
             "Seccomp",
+        ),
+        (
+            container("HostConfig"),
+            json!({"ShmSize": 1, "Binds": ["/a:/b"]}),
+            "HostConfig.Binds",
         ),
         (
             container("Privileges.AppArmor"),

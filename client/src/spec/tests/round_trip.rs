@@ -12,7 +12,7 @@ use crate::spec::{network, node, service};
 
 /// Removes the fields that only rswarm has, and null, as a client in Go does.
 fn through_docker(json: &mut Value) {
-    const OURS: [&str; 23] = [
+    const OURS: [&str; 24] = [
         "Address",
         "Address6",
         "Affinity",
@@ -20,6 +20,7 @@ fn through_docker(json: &mut Value) {
         "Canary",
         "DependsOn",
         "DiskBytes",
+        "HostConfig",
         "HostIP",
         "MaxDelay",
         "OnDisconnect",

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use model::spec::{
-    Autoscale, Concurrency, ConfigRef, Dependency, DependencyCondition, EndpointMode, FailureAction,
-    FileTarget, HOST_GATEWAY, Healthcheck, Hook, Limits, Mount, MountKind, NetProbe, NetworkAttachment,
-    OnDisconnect, PlacementStrategy, Platform, PortSpec, Protocol, PublishMode, Rebalance, RestartCondition,
-    Schedule, SecretRef, ServiceMode, ServiceSpec, TmpfsMount, Ulimit, UpdateOrder,
+    Autoscale, Concurrency, ConfigRef, Dependency, DependencyCondition, DiskLimits, EndpointMode,
+    FailureAction, FileTarget, HOST_GATEWAY, Healthcheck, Hook, Limits, Mount, MountKind, NetProbe,
+    NetworkAttachment, OnDisconnect, PlacementStrategy, Platform, PortSpec, Protocol, PublishMode, Rebalance,
+    RestartCondition, Schedule, Seccomp, SecretRef, ServiceMode, ServiceSpec, SharedNamespace, TmpfsMount,
+    Ulimit, UpdateOrder,
 };
 use model::{Bytes, ConfigId, NanoCpus, NetworkId, SecretId};
 
@@ -107,6 +108,13 @@ pub(super) const DOCKERS: &[(&str, Change)] = &[
             soft: 10,
             hard: -1,
         }];
+    }),
+    ("no confinement", |s| {
+        let o = &mut s.task.container.options;
+        (o.seccomp, o.apparmor) = (Seccomp::Unconfined, "unconfined".into());
+    }),
+    ("a seccomp profile", |s| {
+        s.task.container.options.seccomp = Seccomp::Profile("{}".into())
     }),
     ("name resolution", |s| {
         let c = &mut s.task.container;
@@ -242,6 +250,22 @@ pub(super) const OURS: &[(&str, Change)] = &[
             memory: None,
             scale_down_after: S * 7,
         });
+    }),
+    ("privileges, devices, namespaces and shares", |s| {
+        let o = &mut s.task.container.options;
+        (o.privileged, o.unmasked, o.oom_kill_disable) = (true, true, true);
+        (o.pid, o.ipc) = (SharedNamespace::Host, SharedNamespace::Host);
+        (o.uts_of_host, o.cgroups_of_host) = (true, true);
+        o.devices = vec!["/dev/a:/dev/b:r".into(), "amd.com/gpu=all".into()];
+        o.device_rules = words(&["c 189:* rmw"]);
+        (o.apparmor, o.cgroup_parent, o.domainname) = ("own".into(), "/a".into(), "lan".into());
+        (o.shm_size, o.memory_reservation, o.memory_swappiness) = (Bytes(1 << 30), Bytes(1 << 20), Some(0));
+        (o.cpu_shares, o.cpuset_cpus, o.cpuset_mems, o.disk_weight) = (512, "1".into(), "0".into(), 10);
+        o.disks = vec![DiskLimits {
+            path: "/dev/a".into(),
+            read_bytes: 9,
+            ..DiskLimits::default()
+        }];
     }),
     ("rebalancing", |s| s.rebalance = Rebalance::OnJoin),
     ("a schedule", |s| {

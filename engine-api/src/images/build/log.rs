@@ -7,6 +7,7 @@ use proto::host::build_step::State;
 use proto::host::{BuildStep, ImageEvent};
 use serde_json::{Value, json};
 
+use super::super::answer::stream;
 use super::super::progress::short;
 
 /// Converts the events of one build.
@@ -23,10 +24,6 @@ fn instruction(title: &str) -> Option<String> {
     let (number, total) = place.rsplit(' ').next()?.split_once('/')?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     (is_number(number) && is_number(total)).then(|| format!("Step {number}/{total} : {instruction}"))
-}
-
-fn stream(text: &str) -> Value {
-    json!({"stream": format!("{text}\n")})
 }
 
 impl BuildLog {

@@ -9,6 +9,7 @@ use axum::body::Body;
 use image::Repository;
 use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
+use tonic::Status;
 
 /// Maximum size of a Dockerfile in bytes.
 const DOCKERFILE_MAX: u64 = 1 << 20;
@@ -28,8 +29,8 @@ pub(crate) struct RepositoryContext {
 /// Downloads a repository. The download ends when the caller drops this future.
 ///
 /// # Errors
-/// A sentence that says why the files are not there.
-pub(crate) async fn fetch(repository: Repository, dockerfile: &str) -> Result<RepositoryContext, String> {
+/// The status says why the files are not there.
+pub(crate) async fn fetch(repository: Repository, dockerfile: &str) -> Result<RepositoryContext, Status> {
     let _place = DOWNLOADS.acquire().await;
     let caller = Arc::new(());
     let (remaining, dockerfile) = (Arc::downgrade(&caller), dockerfile.to_owned());
@@ -40,7 +41,8 @@ pub(crate) async fn fetch(repository: Repository, dockerfile: &str) -> Result<Re
         let text = read_dockerfile(&files.folder, &dockerfile);
         Ok::<_, String>((pack(&files.folder).map_err(to_text)?, text))
     });
-    let (archive, dockerfile) = fetched.await.map_err(|error| error.to_string())??;
+    let fetched = fetched.await.unwrap_or_else(|error| Err(error.to_string()));
+    let (archive, dockerfile) = fetched.map_err(Status::invalid_argument)?;
     drop(caller);
     Ok(RepositoryContext {
         archive: Body::from_stream(ReaderStream::with_capacity(

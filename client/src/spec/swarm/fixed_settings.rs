@@ -3,9 +3,8 @@
 use model::object::Cluster;
 use serde_json::{Value, json};
 
-use crate::error::ApiError;
-use client::spec::field;
-use client::zero_value::is_zero;
+use crate::spec::{SpecError, field};
+use crate::zero_value::is_zero;
 
 const AUTHORITY: &str = "use `rswarm swarm ca --rotate`";
 
@@ -50,18 +49,16 @@ const SETTINGS: [(&str, &[u64], &str); 11] = [
 ];
 
 /// The object `Raft` of an inspection.
-pub(super) fn raft() -> Value {
+pub(crate) fn raft() -> Value {
     json!({"SnapshotInterval": Cluster::SNAPSHOT_EVERY, "KeepOldSnapshots": 0, "LogEntriesForSlowFollowers": Cluster::KEPT_ENTRIES})
 }
 
 /// Refuses the spec of a swarm if it changes one of these settings. The message has no value, because one of them is a key.
-pub(super) fn check(spec: &Value) -> Result<(), ApiError> {
+pub(super) fn check(spec: &Value) -> Result<(), SpecError> {
     for (path, allowed, remedy) in SETTINGS {
         let value = path.split('.').fold(spec, field);
         if !is_zero(value) && !value.as_u64().is_some_and(|number| allowed.contains(&number)) {
-            return Err(ApiError::bad_request(format!(
-                "a change of {path} is not supported: {remedy}"
-            )));
+            return Err(SpecError::unsupported(&format!("a change of {path}"), remedy));
         }
     }
     Ok(())
@@ -89,7 +86,7 @@ mod tests {
             (json!({"CAConfig": {"ForceRotate": 1}}), Some("ForceRotate")),
             (json!({"Labels": {"a": "b"}}), Some("Labels")),
         ] {
-            let message = check(&spec).err().map(|error| error.message);
+            let message = check(&spec).err().map(|error| error.to_string());
             assert_eq!(message.is_some(), refused.is_some(), "{spec}");
             assert!(
                 message.unwrap_or_default().contains(refused.unwrap_or_default()),
