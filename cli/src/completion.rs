@@ -128,13 +128,16 @@ async fn names(client: &Client, named: Named) -> Result<BTreeSet<String>, Fail> 
             services.iter().filter_map(stack).collect()
         }
         Named::Volume => {
-            let request = ListVolumesRequest { names: Vec::new() };
-            let reply = client.host().await?.list_volumes(request).await?.into_inner();
+            let request = ListVolumesRequest::default();
+            let reply = client.host().list_volumes(request).await?.into_inner();
             reply.volumes.into_iter().map(|volume| volume.name).collect()
         }
         Named::Container => {
-            let request = ListContainersRequest { all: true };
-            let reply = client.host().await?.list_containers(request).await?.into_inner();
+            let request = ListContainersRequest {
+                all: true,
+                filters: Vec::new(),
+            };
+            let reply = client.host().list_containers(request).await?.into_inner();
             reply
                 .containers
                 .into_iter()
@@ -144,8 +147,7 @@ async fn names(client: &Client, named: Named) -> Result<BTreeSet<String>, Fail> 
         Named::Image => {
             let reply = client
                 .host()
-                .await?
-                .list_images(ListImagesRequest {})
+                .list_images(ListImagesRequest::default())
                 .await?
                 .into_inner();
             reply
@@ -158,14 +160,7 @@ async fn names(client: &Client, named: Named) -> Result<BTreeSet<String>, Fail> 
 }
 
 fn name(object: &Object) -> Option<String> {
-    match object {
-        Object::Service(service) => Some(service.spec.name.clone()),
-        Object::Node(node) => Some(node.description.hostname.clone()),
-        Object::Network(network) => Some(network.spec.name.clone()),
-        Object::Secret(secret) => Some(secret.spec.name.clone()),
-        Object::Config(config) => Some(config.spec.name.clone()),
-        _ => None,
-    }
+    (matches!(object, Object::Node(_)) || object.heading().is_some()).then(|| object.name().to_owned())
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
+pub(crate) use client::sizes::bytes;
+
 use crate::client::Fail;
 use crate::template::{self, Template};
 use crate::terminal_text::{escape, to_stderr};
@@ -82,58 +84,6 @@ pub(crate) struct ListArgs {
     /// Do not truncate output
     #[arg(long)]
     pub(crate) no_trunc: bool,
-}
-
-/// How `--filter KEY=VALUE` compares its value with a field of a row.
-pub(crate) enum Look {
-    /// The text of the field must begin with the value.
-    Begins(&'static str),
-    /// The text of the field must contain the value.
-    Holds(&'static str),
-    /// The text of the field must be equal to the value.
-    Is(&'static str),
-    /// The value is `LABEL` or `LABEL=TEXT`. The field, which contains labels, must have this label, and the same text
-    /// if one is given.
-    Label(&'static str),
-}
-
-/// Removes the rows that do not match the filters in `given`, as Docker does. If a key has several values, a row must
-/// match one of them. `known` contains the keys that this list supports.
-pub(crate) fn filter(rows: &mut Vec<Value>, given: &[String], known: &[(&str, Look)]) -> Result<(), Fail> {
-    let mut wanted: std::collections::BTreeMap<&str, Vec<&str>> = std::collections::BTreeMap::new();
-    for text in given {
-        let pair = text
-            .split_once('=')
-            .filter(|(k, _)| known.iter().any(|(n, _)| n == k));
-        let (key, value) = pair.ok_or_else(|| {
-            let names: Vec<&str> = known.iter().map(|(n, _)| *n).collect();
-            Fail::new(format!(
-                "this command does not support the filter \"{text}\": write KEY=VALUE with one of these keys: {}",
-                names.join(", ")
-            ))
-        })?;
-        wanted.entry(key).or_default().push(value);
-    }
-    let text = |row: &Value, field: &str| match &row[field] {
-        Value::String(s) => s.clone(),
-        other => other.to_string(),
-    };
-    for (key, values) in &wanted {
-        let Some((_, look)) = known.iter().find(|(n, _)| n == key) else {
-            continue;
-        };
-        let matches = |row: &Value, value: &str| match look {
-            Look::Begins(field) => text(row, field).starts_with(value),
-            Look::Holds(field) => text(row, field).contains(value),
-            Look::Is(field) => text(row, field) == value,
-            Look::Label(field) => match value.split_once('=') {
-                Some((k, v)) => row[*field].get(k).is_some_and(|have| have == v),
-                None => row[*field].get(value).is_some(),
-            },
-        };
-        rows.retain(|row| values.iter().any(|v| matches(row, v)));
-    }
-    Ok(())
 }
 
 /// Prints rows in the format that the user chose: a table, JSON lines, a template, or only IDs. `columns` contains the
@@ -363,29 +313,6 @@ pub(crate) fn formatted(values: &[Value], format: Option<&str>) -> Result<(), Fa
     Ok(())
 }
 
-/// Prints a number of bytes as Docker does. `step` is 1024 for units such as KiB, or 1000 for units such as kB.
-/// `digits` is the number of significant digits.
-pub(crate) fn bytes(count: u64, step: u32, digits: usize) -> String {
-    let units: [&str; 6] = if step == 1024 {
-        ["B", "KiB", "MiB", "GiB", "TiB", "PiB"]
-    } else {
-        ["B", "kB", "MB", "GB", "TB", "PB"]
-    };
-    let (mut value, mut unit) = (count as f64, 0);
-    while value >= f64::from(step) && unit + 1 < units.len() {
-        value /= f64::from(step);
-        unit += 1;
-    }
-    let before = format!("{}", value.trunc()).len();
-    let text = format!("{value:.*}", digits.saturating_sub(before));
-    let text = if text.contains('.') {
-        text.trim_end_matches('0').trim_end_matches('.')
-    } else {
-        &text
-    };
-    format!("{text}{}", units[unit])
-}
-
 /// Returns the first 12 characters of an ID, or the whole ID if `whole` is true.
 pub(crate) fn short(id: &str, whole: bool) -> String {
     if whole {
@@ -398,23 +325,6 @@ pub(crate) fn short(id: &str, whole: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_are_written_as_docker_writes_them() {
-        for (count, step, digits, wanted) in [
-            (0, 1024, 4, "0B"),
-            (1023, 1024, 4, "1023B"),
-            (1536, 1024, 4, "1.5KiB"),
-            (402_653_184, 1024, 4, "384MiB"),
-            (8_255_000_000, 1024, 4, "7.688GiB"),
-            (1500, 1000, 3, "1.5kB"),
-            (123_456, 1000, 3, "123kB"),
-            (2048, 1000, 4, "2.048kB"),
-            (u64::MAX, 1000, 3, "18447PB"),
-        ] {
-            assert_eq!(bytes(count, step, digits), wanted, "{count}");
-        }
-    }
 
     #[test]
     fn headings_are_dockers() {
@@ -480,40 +390,6 @@ mod tests {
             ("\n", ""),
         ] {
             assert_eq!(one_line(text), line);
-        }
-    }
-
-    #[test]
-    fn filters_are_and_over_keys_and_or_over_values() {
-        let all = [("a1", "web.1", "x"), ("a2", "web.2", "y"), ("b1", "db.1", "x")];
-        let known = || {
-            [
-                ("id", Look::Begins("ID")),
-                ("name", Look::Holds("Name")),
-                ("state", Look::Is("State")),
-                ("label", Look::Label("Labels")),
-            ]
-        };
-        for (given, want) in [
-            (vec![], vec!["a1", "a2", "b1"]),
-            (vec!["name=web"], vec!["a1", "a2"]),
-            (vec!["id=a", "state=x"], vec!["a1"]),
-            (vec!["state=x", "state=y"], vec!["a1", "a2", "b1"]),
-            (vec!["label=k"], vec!["a1", "a2", "b1"]),
-            (vec!["label=k=x"], vec!["a1", "b1"]),
-            (vec!["label=nosuch"], vec![]),
-        ] {
-            let mut rows: Vec<Value> = all
-                .iter()
-                .map(|(id, name, state)| serde_json::json!({"ID": id, "Name": name, "State": state, "Labels": {"k": state}}))
-                .collect();
-            let given: Vec<String> = given.into_iter().map(str::to_owned).collect();
-            filter(&mut rows, &given, &known()).expect("known keys");
-            let ids: Vec<&str> = rows.iter().filter_map(|r| r["ID"].as_str()).collect();
-            assert_eq!(ids, want, "{given:?}");
-        }
-        for bad in ["nosuch=1", "name"] {
-            assert!(filter(&mut Vec::new(), &[bad.into()], &known()).is_err(), "{bad}");
         }
     }
 }

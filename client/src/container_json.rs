@@ -6,5 +6,4 @@ mod state;
 mod summary;
 
 pub use inspection::inspection;
-pub use state::{STATES, is_running};
 pub use summary::{Sizes, summary};

@@ -2,19 +2,24 @@
 
 #![forbid(unsafe_code)]
 
+pub mod calls;
+
 // Docker's JSON.
 pub mod api_version;
 pub mod container_json;
 pub mod docker;
-pub mod predefined;
 pub mod spec;
 pub mod zero_value;
 
 // Words that users write.
 pub mod detach_keys;
+pub mod filters;
+pub mod sizes;
 pub mod time;
 
 // Work that takes several calls.
 pub mod build_requests;
-pub mod log_streams;
+pub mod images;
+pub mod logs;
 pub mod process_table;
+pub mod wait;

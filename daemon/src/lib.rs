@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_worker::{Agent, AgentConfig, Encryption, Steering, chain};
+use agent_worker::{Agent, AgentConfig, ControlService, Encryption, Steering, chain};
 use manager_server::{ClusterEvent, ListenerKind, Manager, ManagerConfig, Membership};
 use model::Level;
 use model::object::NodeRole;
@@ -285,8 +285,10 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     let (stop, stopping) = watch::channel(false);
     let services = agent.add_socket_services(manager.socket_services()).prepare();
     let gateway = manager.gateway(ListenerKind::Socket);
-    let of_api = engine_api::Services::new(gateway.layer(services.clone()));
-    docker_api::serve(args.docker, &socket, &of_api, &stopping).await?;
+    agent.set_control(ControlService::new(gateway.layer(manager.socket_services())));
+    let behind = |listener| engine_api::Services::new(manager.gateway(listener).layer(services.clone()));
+    let (full, reading) = (behind(ListenerKind::Socket), behind(ListenerKind::ReadSocket));
+    docker_api::serve(args.docker, &socket, &full, &reading, &stopping).await?;
     if args.metrics.is_asked() || docker_api::is_default(&socket) {
         metrics::serve(args.metrics, manager.clone(), agent.clone(), stopping.clone()).await?;
     }

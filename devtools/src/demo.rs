@@ -299,7 +299,7 @@ async fn change_under_load(demo: &Demo) -> Result<(f64, f64, f64), DemoError> {
 async fn running_containers(socket: &Path) -> Result<Vec<(String, u32)>, DemoError> {
     let mut host = HostClient::new(proto::channel::connect(socket).await?);
     let reply = host
-        .list_containers(ListContainersRequest { all: false })
+        .list_containers(ListContainersRequest::default())
         .await?
         .into_inner();
     Ok(reply.containers.into_iter().map(|c| (c.name, c.pid)).collect())

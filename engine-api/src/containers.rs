@@ -8,12 +8,10 @@ pub(crate) mod attach;
 mod change;
 mod create;
 pub(crate) mod exec;
-mod filter;
 mod find;
 mod inspect;
 mod list;
 pub(crate) mod logs;
-mod prune;
 mod remove;
 pub(crate) mod stats;
 pub(crate) mod top;
@@ -27,7 +25,6 @@ pub(crate) fn routes() -> Router {
     Router::new()
         .route("/containers/json", get(list::list))
         .route("/containers/create", post(create::create))
-        .route("/containers/prune", post(prune::prune))
         .route("/containers/{id}", delete(remove::remove))
         .route("/containers/{id}/json", get(inspect::inspect))
         .route("/containers/{id}/start", post(change::start))

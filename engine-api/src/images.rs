@@ -12,7 +12,6 @@ mod load;
 mod names;
 mod platform;
 mod progress;
-mod prune;
 mod pull;
 mod push;
 mod registry;
@@ -32,13 +31,14 @@ use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
 use tonic::{Code, Status};
 
+pub(crate) use self::answer::{failure, stream};
 pub(crate) use self::build::{
     RepositoryContext, build, fetch_repository, host as build_host, options as build_options,
 };
 pub(crate) use self::credentials::login;
-pub(crate) use self::names::registry as registry_of;
+pub(crate) use self::list::shown;
+pub(crate) use self::remove::removed;
 pub(crate) use self::repeated::Repeated;
-pub use self::search::filter_found_images;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{Params, Path};
@@ -54,9 +54,7 @@ pub(crate) fn routes() -> Router {
         .route("/images/search", get(search::search))
         .route("/images/create", post(create))
         .route("/images/load", post(load::load))
-        .route("/images/prune", post(prune::images))
         .route("/images/{*path}", get(read).post(change).delete(remove))
-        .route("/build/prune", post(prune::builds))
         .route("/commit", post(commit::commit))
         .route("/auth", post(registry::login))
         .route("/distribution/{*path}", get(registry::distribution));

@@ -18,19 +18,17 @@ use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params, Path};
 use crate::http::uninterrupted::uninterrupted;
 use client::docker;
-use client::predefined::predefined_id;
+use select::networks::predefined_id;
 
 mod local;
 mod members;
 mod membership;
-mod prune;
 
 /// The endpoints of this module.
 pub(crate) fn routes() -> Router {
     Router::new()
         .route("/networks", get(list))
         .route("/networks/create", post(create))
-        .route("/networks/prune", post(prune::prune))
         .route("/networks/{id}", get(inspect).delete(remove))
         .route("/networks/{id}/connect", post(membership::connect))
         .route("/networks/{id}/disconnect", post(membership::disconnect))
@@ -49,12 +47,12 @@ enum Found {
 /// another scope. A name means the network of this host first.
 async fn find(daemon: &Daemon, reference: &str, scope: &str) -> Result<Found, ApiError> {
     let mut local = match scope {
-        "" | "local" => local::all(daemon).await?,
+        "" | "local" => local::list(daemon, Vec::new()).await?,
         _ => Vec::new(),
     };
     if let Some(exact) = local
         .iter()
-        .position(|n| n.id == reference || local::name(n) == reference)
+        .position(|n| n.id == reference || select::networks::name(n) == reference)
     {
         return Ok(Found::OfHost(local.swap_remove(exact).into()));
     }
@@ -65,9 +63,8 @@ async fn find(daemon: &Daemon, reference: &str, scope: &str) -> Result<Found, Ap
     }
     // Services can use the network of their nodes, so clients look for it among the networks of the cluster too.
     if scope == "swarm" && (reference == HOST_NETWORK || reference == predefined_id(HOST_NETWORK)) {
-        return Ok(Found::OfHost(
-            local::predefined(HOST_NETWORK, HOST_NETWORK).into(),
-        ));
+        let [host, _] = select::networks::without_record();
+        return Ok(Found::OfHost(host.into()));
     }
     local.retain(|n| !reference.is_empty() && n.id.starts_with(reference));
     match (local.pop(), local.is_empty()) {
@@ -84,7 +81,7 @@ async fn find(daemon: &Daemon, reference: &str, scope: &str) -> Result<Found, Ap
 
 /// Finds a network of the cluster; `None` also on a host that is no manager, because such a host knows only its own networks.
 async fn of_cluster(daemon: &Daemon, reference: &str) -> Result<Option<Arc<Network>>, ApiError> {
-    match daemon.get(Kind::Network, reference).await {
+    match daemon.get_wire(Kind::Network, reference).await {
         Ok(object) => match object.try_into()? {
             Object::Network(network) => Ok(Some(network)),
             _ => Ok(None),
@@ -105,13 +102,9 @@ async fn of_cluster(daemon: &Daemon, reference: &str) -> Result<Option<Arc<Netwo
 /// `GET /networks`. As in Docker, the list has only the networks of this host if no manager answers.
 async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Json<Value>, ApiError> {
     let filters = params.filters()?;
-    let mut all = Vec::new();
-    for network in local::all(&daemon).await? {
-        if local::matches(&network, &filters)? {
-            all.push(local::shown(&network));
-        }
-    }
-    match daemon.list(Kind::Network, filters).await {
+    let of_host = local::list(&daemon, filters.clone()).await?;
+    let mut all: Vec<_> = of_host.iter().map(local::shown).collect();
+    match daemon.list_wire(Kind::Network, filters).await {
         Ok(objects) => {
             for object in objects {
                 if let Object::Network(network) = object.try_into()? {
@@ -143,7 +136,11 @@ async fn inspect(
     let (mut shown, id, name) = match find(&daemon, &id, params.text("scope")).await? {
         Found::OfHost(network) => {
             let shown = local::shown(&network);
-            (shown, network.id.clone(), local::name(&network).to_owned())
+            (
+                shown,
+                network.id.clone(),
+                select::networks::name(&network).to_owned(),
+            )
         }
         Found::OfCluster(network) => (shown(&network), network.id.to_string(), network.spec.name.clone()),
     };
@@ -194,15 +191,6 @@ async fn create(
 /// `DELETE /networks/{id}`.
 async fn remove(Extension(daemon): Extension<Daemon>, Path(id): Path) -> Result<StatusCode, ApiError> {
     match find(&daemon, &id, "").await? {
-        Found::OfHost(network) if local::is_predefined(&network) => {
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                format!(
-                    "{} is a pre-defined network and cannot be removed",
-                    local::name(&network)
-                ),
-            ));
-        }
         Found::OfHost(network) => uninterrupted(remove_from_host(daemon, network.id)).await?,
         Found::OfCluster(network) => {
             daemon

@@ -11,10 +11,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::serve::{IncomingStream, Listener};
 use axum::{Extension, Router};
-use proto::authz::User;
-use tower::ServiceExt;
+use proto::authz::{User, UserRole};
 
-use crate::access::Access;
+use crate::access::answer_as;
 use crate::cluster::service_texts::ServiceTexts;
 use crate::cluster::{files, nodes, services, swarm, tasks};
 use crate::daemon::{Daemon, Services};
@@ -27,15 +26,15 @@ use crate::{buildkit, containers, images, networks, streams, system, volumes};
 /// Maximum size of a body that is read before its request is handled, in bytes.
 const SHORT_BODY: usize = 64 << 10;
 
-/// Serves the Docker Engine API until `stop` ends. `services` do the work, `access` says what the clients may do, and `user` finds the
-/// user at the other end of a connection, by the connection and the address there.
+/// Serves the Docker Engine API until `stop` ends. `services` do the work, and their gateway gives `role` to the clients. `user` finds
+/// the user at the other end of a connection, by the connection and the address there.
 ///
 /// # Errors
 /// The listener failed.
 pub async fn serve<L>(
     listener: L,
     services: Services,
-    access: Access,
+    role: UserRole,
     user: fn(&L::Io, &L::Addr) -> Option<User>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()>
@@ -47,11 +46,11 @@ where
     let connect = tower::service_fn(move |client: IncomingStream<'_, HijackListener<L>>| {
         let HijackIo { io, hijack, .. } = client.io();
         let user = user(io, client.remote_addr());
-        let (router, daemon) = (router.clone(), Daemon::new(services.clone(), user));
+        let (router, daemon) = (router.clone(), Daemon::inside(services.clone(), user));
         let hijack = hijack.clone();
         let answer = move |mut request: Request<Body>| {
             request.extensions_mut().insert(hijack.clone());
-            answer(router.clone(), daemon.clone(), access, request)
+            answer(router.clone(), daemon.clone(), role, request)
         };
         std::future::ready(Ok::<_, Infallible>(tower::service_fn(answer)))
     });
@@ -98,12 +97,15 @@ fn router() -> Router {
         .merge(images::routes())
         .merge(networks::routes())
         .merge(volumes::routes())
+        .merge(crate::prune::routes())
         .merge(streams::routes())
         .route("/system/df", get(system::disk_use))
         .fallback(missing)
         .method_not_allowed_fallback(missing)
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .layer(Extension(ServiceTexts::default()))
+        // Without this call, axum wraps the handler in its layers again for each request.
+        .with_state(())
 }
 
 /// The answer for all endpoints that rswarm does not have.
@@ -131,16 +133,17 @@ fn inspected_object(path: &str) -> Option<(&str, &str)> {
 async fn answer(
     router: Router,
     daemon: Daemon,
-    access: Access,
+    role: UserRole,
     request: Request<Body>,
 ) -> Result<Response, Infallible> {
-    let response = match prepare(request, access).await {
+    let response = match prepare(request).await {
         Ok(mut request) => {
             let old_state = OldState::for_request(&request);
-            request
-                .extensions_mut()
-                .insert(daemon.accepting(old_state.clone()));
-            let mut response = access.hide(router.oneshot(request).await?).await;
+            request.extensions_mut().insert(match old_state.clone() {
+                Some(old_state) => daemon.accepting_old(move |warning| old_state.note(warning)),
+                None => daemon,
+            });
+            let mut response = answer_as(role, router, request).await;
             if let Some(old_state) = old_state {
                 old_state.mark(&mut response);
             }
@@ -151,11 +154,10 @@ async fn answer(
     Ok(with_headers(response))
 }
 
-/// Checks whether the client may make a request, and adds its version for the endpoints.
-async fn prepare(request: Request<Body>, access: Access) -> Result<Request<Body>, ApiError> {
+/// Adds the version of a request for the endpoints.
+async fn prepare(request: Request<Body>) -> Result<Request<Body>, ApiError> {
     let mut request = read_short_body(request).await?;
     let version = take_version(request.uri_mut())?;
-    access.check(&request)?;
     request.extensions_mut().insert(version);
     Ok(request)
 }

@@ -85,10 +85,13 @@ pub(crate) async fn info(Extension(daemon): Extension<Daemon>) -> Result<Json<Va
     let info = daemon.info().await?;
     let mut host = daemon.host();
     let containers = host
-        .list_containers(ListContainersRequest { all: true })
+        .list_containers(ListContainersRequest {
+            all: true,
+            filters: Vec::new(),
+        })
         .await?
         .into_inner();
-    let images = host.list_images(ListImagesRequest {}).await?.into_inner();
+    let images = host.list_images(ListImagesRequest::default()).await?.into_inner();
     let in_state = |state: &str| containers.containers.iter().filter(|c| c.state == state).count();
     let (running, paused) = (in_state("running"), in_state("paused"));
     let is_debug = tracing::enabled!(tracing::Level::DEBUG);

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use proto::control::Filter;
 use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -14,20 +13,16 @@ use tonic::Code;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::filters::{boolean, match_all, unknown};
-use crate::http::request::{JsonBody, Params, Path, has_label};
+use crate::http::request::{JsonBody, Params, Path};
 use crate::http::uninterrupted::uninterrupted;
 use client::spec::decode;
 use client::time;
-
-mod prune;
 
 /// The endpoints of this module.
 pub(crate) fn routes() -> Router {
     Router::new()
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
-        .route("/volumes/prune", post(prune::prune))
         .route("/volumes/{name}", get(inspect).delete(remove))
 }
 
@@ -40,22 +35,6 @@ pub(crate) fn shown(volume: &Volume) -> Value {
     })
 }
 
-/// Whether a volume has the properties that the filters ask for.
-fn matches(volume: &Volume, filters: &[Filter]) -> Result<bool, ApiError> {
-    match_all(filters, |filter| has(volume, filter))
-}
-
-fn has(volume: &Volume, filter: &Filter) -> Result<bool, ApiError> {
-    let value = filter.value.as_str();
-    Ok(match filter.key.as_str() {
-        "name" => volume.name.contains(value),
-        "driver" => volume.driver == value,
-        "label" => has_label(&volume.labels, value),
-        "dangling" => volume.users.is_empty() == boolean("dangling", value)?,
-        other => return Err(unknown(other)),
-    })
-}
-
 /// Returns all volumes of this host.
 pub(crate) async fn all(daemon: &Daemon) -> Result<Vec<Volume>, ApiError> {
     let reply = daemon.host().list_volumes(ListVolumesRequest::default()).await?;
@@ -64,20 +43,12 @@ pub(crate) async fn all(daemon: &Daemon) -> Result<Vec<Volume>, ApiError> {
 
 /// `GET /volumes`.
 async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Json<Value>, ApiError> {
-    let filters = params.filters()?;
-    // A host without volumes refuses unknown filters too.
-    matches(&Volume::default(), &filters)?;
-    let mut shown = Vec::new();
-    let reply = daemon
-        .host()
-        .list_volumes(ListVolumesRequest::default())
-        .await?
-        .into_inner();
-    for volume in &reply.volumes {
-        if matches(volume, &filters)? {
-            shown.push(self::shown(volume));
-        }
-    }
+    let request = ListVolumesRequest {
+        names: Vec::new(),
+        filters: params.filters()?,
+    };
+    let reply = daemon.host().list_volumes(request).await?.into_inner();
+    let shown: Vec<_> = reply.volumes.iter().map(shown).collect();
     Ok(Json(json!({"Volumes": shown, "Warnings": reply.warnings})))
 }
 
@@ -85,6 +56,7 @@ async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Js
 async fn inspect(Extension(daemon): Extension<Daemon>, Path(name): Path) -> Result<Json<Value>, ApiError> {
     let request = ListVolumesRequest {
         names: vec![name.clone()],
+        filters: Vec::new(),
     };
     let reply = daemon.host().list_volumes(request).await?.into_inner();
     let volume = reply.volumes.first();
@@ -145,43 +117,4 @@ async fn remove(
         }
     })
     .await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_choose_volumes_as_in_docker() {
-        let volume = Volume {
-            name: "data".into(),
-            driver: "local".into(),
-            labels: [("tier".to_owned(), "db".to_owned())].into(),
-            users: vec!["4f1e".into()],
-            ..Volume::default()
-        };
-        let filter = |text: &str| {
-            let (key, value) = text.split_once('=').expect("KEY=VALUE");
-            Filter {
-                key: key.into(),
-                value: value.into(),
-            }
-        };
-        for (text, expected) in [
-            ("", true),
-            ("name=at", true),
-            ("name=x name=data", true),
-            ("name=data driver=nfs", false),
-            ("label=tier=db", true),
-            ("label=tier label=x", false),
-            ("dangling=true", false),
-            ("dangling=false", true),
-        ] {
-            let filters: Vec<Filter> = text.split_whitespace().map(filter).collect();
-            assert_eq!(matches(&volume, &filters), Ok(expected), "{text}");
-        }
-        for text in ["colour=red", "dangling=perhaps"] {
-            assert!(matches(&volume, &[filter(text)]).is_err(), "{text}");
-        }
-    }
 }

@@ -4,14 +4,12 @@ mod attached;
 mod change;
 mod create;
 mod files;
-mod filter;
 mod flags;
 mod image;
 mod inspect;
 mod job;
 mod list;
 mod ports;
-mod prune;
 mod run;
 mod scope;
 mod start;
@@ -23,9 +21,8 @@ pub(crate) use self::files::{ExportArgs, export};
 pub(crate) use self::flags::ResourceFlags;
 pub(crate) use self::inspect::inspect_one;
 pub(crate) use self::list::{PsArgs, ps};
-pub(crate) use self::prune::prune_containers;
 use crate::client::{Client, Fail};
-use crate::command::{cp, exec, logs, stats, top};
+use crate::command::{cp, exec, logs, prune, stats, top};
 
 /// The commands that exist with and without `container`.
 #[derive(clap::Subcommand)]
@@ -92,7 +89,7 @@ pub(crate) enum Command {
     #[command(alias = "list", alias = "ps")]
     Ls(PsArgs),
     Inspect(inspect::InspectContainerArgs),
-    Prune(prune::PruneArgs),
+    Prune(prune::ContainerArgs),
 }
 
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
@@ -100,7 +97,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Short(command) => command.run(client).await,
         Command::Ls(args) => ps(client, args).await,
         Command::Inspect(args) => inspect::run(client, args).await,
-        Command::Prune(args) => prune::prune(client, args).await,
+        Command::Prune(args) => prune::containers(client, args).await,
     }
 }
 

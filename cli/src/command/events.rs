@@ -2,31 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use client::time;
+use proto::control::Filter;
 use proto::host::{Event, EventsRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
+use crate::filters;
 use crate::locate::node_id;
+use crate::render;
 use crate::template::Template;
-use crate::{moment, render};
-
-/// Keys of `--filter` that stand for a kind of object. Their values are the beginning of an ID or name.
-const KINDS: [&str; 9] = [
-    "config",
-    "container",
-    "daemon",
-    "image",
-    "network",
-    "node",
-    "secret",
-    "service",
-    "volume",
-];
 
 /// Show events of this node, and of the cluster, as they happen
 #[derive(clap::Args)]
 #[command(
-    after_help = "Keys of --filter: config, container, daemon, event, image, label, network, node, scope, secret, service, type, volume"
+    after_help = format!("Keys of --filter: {}", select::events::KEYS)
 )]
 pub(crate) struct Args {
     /// Show also past events since a time: 2024-05-01T12:00:00Z, 10m (ten minutes ago), or seconds since 1970 [default: only new events]
@@ -37,7 +27,7 @@ pub(crate) struct Args {
     until: Option<u64>,
     /// Show only events that match a condition, such as type=container or event=die (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = condition)]
-    filter: Vec<Condition>,
+    filter: Vec<Filter>,
     /// Format output: json, or a Go template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -47,57 +37,14 @@ pub(crate) struct Args {
 }
 
 /// Parses a time and returns it in nanoseconds since 1970.
-fn time(text: &str) -> Result<u64, String> {
-    moment::parse(text, moment::now_ns()).map_err(|e| e.message)
+fn time(text: &str) -> Result<u64, client::spec::SpecError> {
+    time::parse(text, time::now_ns())
 }
 
-/// A filter: its key and its value.
-#[derive(Clone, Debug)]
-struct Condition(String, String);
-
-fn condition(text: &str) -> Result<Condition, String> {
-    let known = |key: &str| ["event", "label", "scope", "type"].contains(&key) || KINDS.contains(&key);
-    match text.split_once('=') {
-        Some((key, value)) if known(key) => Ok(Condition(key.into(), value.into())),
-        Some(_) | None => Err(format!(
-            "write KEY=VALUE with one of these keys: event, label, scope, type, {}",
-            KINDS.join(", ")
-        )),
-    }
-}
-
-/// Whether an event matches the filters, as in Docker: each key, one of the values of a key, and all labels.
-fn matches(event: &Event, filters: &[Condition]) -> bool {
-    let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for Condition(key, value) in filters {
-        by_key.entry(key).or_default().push(value);
-    }
-    by_key.iter().all(|(key, values)| {
-        let mut values = values.iter();
-        let fits = |value: &&str| fits(event, key, value);
-        if *key == "label" {
-            values.all(fits)
-        } else {
-            values.any(fits)
-        }
-    })
-}
-
-fn fits(event: &Event, key: &str, value: &str) -> bool {
-    let attribute = |name: &str| event.attributes.get(name).map_or("", String::as_str);
-    match key {
-        "type" => event.kind == value,
-        "scope" => scope(event) == value,
-        // Some actions have details, such as `health_status: healthy`.
-        "event" => event.action == value || event.action.split(':').next() == Some(value),
-        "label" => match value.split_once('=') {
-            Some((key, text)) => event.attributes.get(key).is_some_and(|have| have == text),
-            None => event.attributes.contains_key(value),
-        },
-        // The events of containers name their image.
-        "image" if event.kind == "container" => attribute("image").starts_with(value),
-        kind => event.kind == kind && (event.id.starts_with(value) || attribute("name").starts_with(value)),
-    }
+fn condition(text: &str) -> Result<Filter, String> {
+    let mut filters = filters::read(&[text.into()]).map_err(|e| e.message)?;
+    select::events::selection(&filters).map_err(|e| e.to_string())?;
+    Ok(filters.remove(0))
 }
 
 fn scope(event: &Event) -> &'static str {
@@ -130,7 +77,7 @@ fn line(event: &Event) -> String {
     let attributes: Vec<String> = attributes.into_iter().map(|(k, v)| format!("{k}={v}")).collect();
     let begin = format!(
         "{} {} {} {}",
-        moment::print(event.time_ns),
+        time::rfc3339(event.time_ns),
         event.kind,
         event.action,
         event.id
@@ -152,10 +99,18 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     let request = EventsRequest {
         since_ns: args.since.unwrap_or(0),
         until_ns: args.until.unwrap_or(0),
+        filters: args.filter.clone(),
     };
-    let mut events = client.host_of(node).await?.events(request).await?.into_inner();
+    let reply = client.host_of(node).events(request).await?;
+    let ignored = if filters::were_ignored(&reply) {
+        &args.filter[..]
+    } else {
+        &[]
+    };
+    let wanted = select::events::selection(ignored).map_err(tonic::Status::from)?;
+    let mut events = reply.into_inner();
     while let Some(event) = events.message().await? {
-        if !matches(&event, &args.filter) {
+        if !wanted.matches(&event) {
             continue;
         }
         render::line(match (&template, &args.format) {
@@ -185,30 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_matches_each_key_and_all_labels() {
-        for (filters, wanted) in [
-            ("", true),
-            ("type=container", true),
-            ("type=image type=container", true),
-            ("type=image", false),
-            ("event=health_status", true),
-            ("event=start", false),
-            ("container=web", true),
-            ("container=4386", true),
-            ("container=db", false),
-            ("volume=web", false),
-            ("image=nginx", true),
-            ("label=env=test", true),
-            ("label=env label=tier", false),
-            ("scope=local", true),
-            ("scope=swarm", false),
-        ] {
-            let filters: Vec<Condition> = filters
-                .split_whitespace()
-                .map(|f| condition(f).unwrap())
-                .collect();
-            assert_eq!(matches(&event(), &filters), wanted, "{filters:?}");
-        }
+    fn a_wrong_filter_is_a_wrong_argument() {
         for bad in ["type", "name=web"] {
             assert!(condition(bad).is_err(), "{bad}");
         }

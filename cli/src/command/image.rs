@@ -2,7 +2,6 @@
 
 mod archive;
 mod list;
-mod prune;
 
 use std::io::Read;
 
@@ -11,12 +10,12 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-pub(crate) use self::archive::{ImportArgs, LoadArgs, SaveArgs, import, load, save};
+pub(crate) use self::archive::{ImportArgs, LoadArgs, import, load};
 pub(crate) use self::list::{HistoryArgs, ImagesArgs, history, images};
-pub(crate) use self::prune::prune_images;
-use self::prune::{PruneArgs, prune};
 use crate::client::{Client, Fail};
 use crate::command::build::{self, BuildArgs};
+use crate::command::prune;
+use crate::command::save::{SaveArgs, save};
 use crate::render::{self, InspectArgs};
 
 /// Maximum size of the data in one message, in bytes.
@@ -55,7 +54,7 @@ pub(crate) enum Command {
     #[command(alias = "remove")]
     Rm(RemoveArgs),
     /// Remove unused images
-    Prune(PruneArgs),
+    Prune(prune::ImageArgs),
 }
 
 /// Options of `tag`.
@@ -116,13 +115,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::History(args) => return history(client, args).await,
         Command::Tag(args) => return tag(client, args).await,
         Command::Rm(args) => return remove(client, args).await,
-        Command::Prune(args) => return prune(client, args).await,
+        Command::Prune(args) => return prune::images(client, args).await,
         Command::Inspect { images, how } => {
             let mut values = Vec::new();
             for reference in images {
                 let reply = client
                     .host()
-                    .await?
                     .inspect_image(ImageRequest { reference })
                     .await?
                     .into_inner();
@@ -138,13 +136,13 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 pub(crate) async fn tag(client: &Client, args: TagArgs) -> Result<u8, Fail> {
     let TagArgs { source, target } = args;
     let request = TagImageRequest { source, target };
-    client.host().await?.tag_image(request).await?;
+    client.host().tag_image(request).await?;
     Ok(0)
 }
 
 /// Removes images. After an error it continues with the next image, and returns all errors at the end.
 pub(crate) async fn remove(client: &Client, args: RemoveArgs) -> Result<u8, Fail> {
-    let mut host = client.host().await?;
+    let mut host = client.host();
     let mut problems = Vec::new();
     for image in args.images {
         let request = RemoveImagesRequest {

@@ -4,7 +4,6 @@ mod addresses;
 mod host;
 mod ignored;
 mod members;
-mod prune;
 
 use ipnet::IpNet;
 use model::object::Object;
@@ -14,12 +13,13 @@ use proto::types::Kind;
 use serde_json::json;
 
 use self::addresses::AddressArgs;
+pub(crate) use self::host::list as of_host;
 use self::ignored::IgnoredDockerFlags;
 pub(crate) use self::members::with_members;
-pub(crate) use self::prune::{Unused, of_host};
 use crate::client::{Client, Fail};
+use crate::command::prune;
 use crate::command::remove::{remove_each, remove_one};
-use crate::render::{self, InspectArgs, ListArgs, Look};
+use crate::render::{self, InspectArgs, ListArgs};
 
 /// Manage networks
 #[derive(clap::Subcommand)]
@@ -85,7 +85,7 @@ pub(crate) enum Command {
         /// Network to update, by name or ID
         network: String,
     },
-    Prune(prune::PruneArgs),
+    Prune(prune::NetworkArgs),
     /// Remove one or more networks
     #[command(alias = "remove")]
     Rm {
@@ -162,7 +162,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             });
             let reply = client
                 .control()
-                .await?
                 .create(CreateRequest {
                     spec,
                     ..CreateRequest::default()
@@ -184,21 +183,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .iter()
                 .map(|n| json!({"ID": n.id.to_string(), "Shown": render::short(&n.id.to_string(), args.no_trunc), "Name": n.spec.name, "Driver": n.spec.driver, "Scope": "swarm", "IPv4": true, "IPv6": n.spec.ipv6, "Internal": n.spec.internal, "Labels": n.spec.labels, "CreatedAt": n.meta.created_at.rfc3339()}))
                 .collect();
-            let of_host = host::list(client).await?;
-            let mut of_host: Vec<_> = of_host.iter().map(|n| host::row(n, args.no_trunc)).collect();
-            let known = [
-                ("id", Look::Begins("ID")),
-                ("name", Look::Begins("Name")),
-                ("driver", Look::Is("Driver")),
-                ("label", Look::Label("Labels")),
-                ("scope", Look::Is("Scope")),
-            ];
-            // The other filters select only networks of the cluster.
-            let is_for_all = |f: &String| known.iter().any(|(key, _)| f.starts_with(&format!("{key}=")));
-            if args.filter.iter().all(is_for_all) {
-                render::filter(&mut of_host, &args.filter, &known)?;
-                rows.append(&mut of_host);
-            }
+            let of_host = host::list(&mut client.host(), &args.filter).await?;
+            rows.extend(of_host.iter().map(|n| host::row(n, args.no_trunc)));
             render::list(
                 &rows,
                 &[
@@ -251,10 +237,10 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 }),
                 ..UpdateRequest::default()
             };
-            client.control().await?.update(request).await?;
+            client.control().update(request).await?;
             render::line(network);
         }
-        Command::Prune(args) => return prune::prune(client, args).await,
+        Command::Prune(args) => return prune::networks(client, args).await,
         Command::Rm {
             force: false,
             networks,

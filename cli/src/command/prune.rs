@@ -1,9 +1,10 @@
-//! Filters and reports of the commands that remove unused objects.
+//! The commands that remove unused objects: their questions and their reports.
 
-use std::collections::BTreeMap;
+use proto::host::{Prunable, PruneReply, PruneRequest};
+use tonic::Code;
 
-use crate::client::Fail;
-use crate::{moment, render};
+use crate::client::{Client, Fail};
+use crate::{filters, render};
 
 /// Options of all `prune` commands.
 #[derive(clap::Args, Default)]
@@ -11,117 +12,203 @@ pub(crate) struct PruneFlags {
     /// Remove only objects that match (repeatable): until=TIME (created before then, such as 24h ago), label=KEY[=VALUE],
     /// label!=KEY[=VALUE]
     #[arg(long, value_name = "KEY=VALUE")]
-    pub(crate) filter: Vec<String>,
+    filter: Vec<String>,
     /// Do not ask for confirmation
     #[arg(long, short)]
-    pub(crate) force: bool,
+    force: bool,
 }
 
 impl PruneFlags {
-    /// Asks the user to confirm the removal, unless `--force` is given. `what` describes the loss.
-    pub(crate) fn confirm(&self, what: &str) -> Result<bool, Fail> {
-        if self.force {
-            return Ok(true);
-        }
-        let mut text = what.to_owned();
+    fn request(&self, kinds: &[Prunable]) -> Result<PruneRequest, Fail> {
+        Ok(PruneRequest {
+            kinds: kinds.iter().map(|kind| i32::from(*kind)).collect(),
+            filters: filters::read(&self.filter)?,
+            ..PruneRequest::default()
+        })
+    }
+
+    /// Asks the user unless `--force` is given, removes the objects and prints them. `what` describes the loss.
+    async fn run(&self, client: &Client, request: PruneRequest, what: &str) -> Result<u8, Fail> {
+        let mut question = what.to_owned();
         if !self.filter.is_empty() {
-            text.push_str("\n\n  Items to be pruned will be filtered with:");
-            self.filter
-                .iter()
-                .for_each(|filter| text.push_str(&format!("\n  - {filter}")));
-            text.push('\n');
+            let filters = self.filter.join("\n  - ");
+            question.push_str(&format!(
+                "\n\n  Items to be pruned will be filtered with:\n  - {filters}\n"
+            ));
         }
-        render::confirm(&text)
-    }
-}
-
-/// Conditions that an object must fulfil to be removed.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Filter {
-    /// Latest time of the creation, in milliseconds since 1970; absent: any time.
-    pub(crate) until_ms: Option<u64>,
-    /// Labels that the object must have, as `KEY` or `KEY=VALUE`.
-    pub(crate) labels: Vec<String>,
-    /// Labels that the object must not have.
-    pub(crate) without_labels: Vec<String>,
-}
-
-impl Filter {
-    /// Reads filters. `now_ns` is the time to which a time span such as `24h` refers.
-    pub(crate) fn parse(texts: &[String], now_ns: u64) -> Result<Self, Fail> {
-        let mut filter = Self::default();
-        for text in texts {
-            match text.split_once('=') {
-                Some(("until", time)) => filter.until_ms = Some(moment::parse(time, now_ns)? / 1_000_000),
-                Some(("label", label)) => filter.labels.push(label.to_owned()),
-                Some(("label!", label)) => filter.without_labels.push(label.to_owned()),
-                Some(_) | None => {
-                    return Err(Fail::new(format!(
-                        "the filter \"{text}\" is not known: write until=TIME, label=KEY[=VALUE] or label!=KEY[=VALUE]"
-                    )));
-                }
+        if !self.force && !render::confirm(&question)? {
+            return Ok(0);
+        }
+        let frees_space = request.kinds().any(|kind| kind != Prunable::Networks);
+        let pruned = call(client, request).await?;
+        let untagged = pruned.untagged.iter().map(|name| format!("untagged: {name}"));
+        let deleted = pruned.deleted.iter().map(|id| format!("deleted: {id}"));
+        for (kind, names) in [
+            ("Containers", pruned.containers),
+            ("Networks", pruned.networks),
+            ("Volumes", pruned.volumes),
+            ("Images", untagged.chain(deleted).collect()),
+        ] {
+            if !names.is_empty() {
+                render::line(format!("Deleted {kind}:"));
+                names.iter().for_each(render::line);
+                render::line("");
             }
         }
-        Ok(filter)
+        if !pruned.failure.is_empty() {
+            return Err(Fail::new(pruned.failure));
+        }
+        if frees_space {
+            let bytes = render::bytes(pruned.reclaimed_bytes, 1000, 4);
+            render::line(format!("Total reclaimed space: {bytes}"));
+        }
+        Ok(0)
     }
+}
 
-    /// Whether an object with this creation time and these labels may be removed.
-    pub(crate) fn matches(&self, created_at_ms: u64, labels: &BTreeMap<String, String>) -> bool {
-        let has = |label: &String| match label.split_once('=') {
-            Some((key, value)) => labels.get(key).is_some_and(|have| have == value),
-            None => labels.contains_key(label),
+async fn call(client: &Client, request: PruneRequest) -> Result<PruneReply, Fail> {
+    let pruned = match client.host().prune(request).await {
+        // A gateway refuses each call that it does not know.
+        Err(status) if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) => {
+            return Err(Fail::new(format!(
+                "nothing was removed: {}: if the daemon is older than this command, restart it (`rswarm version` shows both versions)",
+                status.message()
+            )));
+        }
+        reply => reply?.into_inner(),
+    };
+    pruned.warnings.iter().for_each(|warning| render::warn(warning));
+    Ok(pruned)
+}
+
+/// Remove all containers of this node that do not run
+#[derive(clap::Args)]
+#[command(after_help = "Containers of services stay: the managers remove them.")]
+pub(crate) struct ContainerArgs {
+    #[command(flatten)]
+    how: PruneFlags,
+}
+
+pub(crate) async fn containers(client: &Client, ContainerArgs { how }: ContainerArgs) -> Result<u8, Fail> {
+    let request = how.request(&[Prunable::Containers])?;
+    how.run(client, request, "This will remove all stopped containers.")
+        .await
+}
+
+/// Remove all networks that no service, no task and no container uses
+#[derive(clap::Args)]
+#[command(
+    after_help = "Keys of --filter are also id, name, driver, scope and type. On a manager, the networks of the cluster are among them."
+)]
+pub(crate) struct NetworkArgs {
+    #[command(flatten)]
+    how: PruneFlags,
+}
+
+pub(crate) async fn networks(client: &Client, NetworkArgs { how }: NetworkArgs) -> Result<u8, Fail> {
+    let mut request = how.request(&[Prunable::Networks])?;
+    if !how.force {
+        let dry_run = PruneRequest {
+            dry_run: true,
+            ..request.clone()
         };
-        self.until_ms.is_none_or(|until| created_at_ms < until)
-            && self.labels.iter().all(has)
-            && !self.without_labels.iter().any(has)
+        request.only = call(client, dry_run).await?.networks;
+        if request.only.is_empty() {
+            return Ok(0);
+        }
+    }
+    let names = request.only.join(", ");
+    let what = format!(
+        "This will remove all custom networks not used by at least one container or service: {names}."
+    );
+    how.run(client, request, &what).await
+}
+
+/// Remove the anonymous volumes of this node that no container uses
+#[derive(clap::Args)]
+pub(crate) struct VolumeArgs {
+    /// Remove all volumes that no container uses, not only anonymous ones. Volumes of plugins stay, and so do volumes of services whose home is this node
+    #[arg(long, short)]
+    all: bool,
+    #[command(flatten)]
+    how: PruneFlags,
+}
+
+pub(crate) async fn volumes(client: &Client, VolumeArgs { all, how }: VolumeArgs) -> Result<u8, Fail> {
+    let mut request = how.request(&[Prunable::Volumes])?;
+    request.named_volumes = all;
+    let is_wide = all || request.filters.iter().any(|filter| filter.key == "all");
+    let which = if is_wide { "all" } else { "anonymous" };
+    let what = format!("This will remove {which} local volumes not used by at least one container.");
+    how.run(client, request, &what).await
+}
+
+/// Options of `image prune`.
+#[derive(clap::Args)]
+pub(crate) struct ImageArgs {
+    /// Remove all images that no container and no service uses, not only those without a name
+    #[arg(long, short)]
+    all: bool,
+    #[command(flatten)]
+    how: PruneFlags,
+}
+
+pub(crate) async fn images(client: &Client, ImageArgs { all, how }: ImageArgs) -> Result<u8, Fail> {
+    let mut request = how.request(&[Prunable::Images])?;
+    request.named_images = all;
+    let is_wide = all || request.filters.iter().any(|filter| filter.key == "dangling");
+    let which = if is_wide { "" } else { " without a name" };
+    let what = format!("This will remove all images{which} that no container has and no service needs.");
+    how.run(client, request, &what).await
+}
+
+/// Remove unused containers, networks, images and the build cache
+#[derive(clap::Args)]
+#[command(after_help = "With a filter for labels, the build cache stays, because no part of it has a label.")]
+pub(crate) struct SystemArgs {
+    /// Remove all images that no container and no service uses, not only those without a name
+    #[arg(long, short)]
+    all: bool,
+    /// Remove anonymous volumes that no container uses too
+    #[arg(long)]
+    volumes: bool,
+    #[command(flatten)]
+    how: PruneFlags,
+}
+
+impl SystemArgs {
+    /// Returns the question to the user, which lists what is removed.
+    fn question(&self) -> String {
+        let mut items = vec![
+            "all stopped containers",
+            "all networks not used by at least one container or service",
+        ];
+        if self.volumes {
+            items.push("all anonymous volumes not used by at least one container");
+        }
+        items.push(if self.all {
+            "all images without at least one container or service associated to them"
+        } else {
+            "all dangling images"
+        });
+        if !self.how.filter.iter().any(|text| text.starts_with("label")) {
+            items.push("unused build cache");
+        }
+        format!("This will remove:\n  - {}", items.join("\n  - "))
     }
 }
 
-/// Removed objects of one kind.
-pub(crate) struct Pruned {
-    /// The kind, such as `Volumes`.
-    pub(crate) kind: &'static str,
-    pub(crate) names: Vec<String>,
-    pub(crate) bytes: u64,
-}
-
-impl Pruned {
-    pub(crate) fn new(kind: &'static str) -> Self {
-        Self {
-            kind,
-            names: Vec::new(),
-            bytes: 0,
-        }
-    }
-
-    /// Adds an object, or prints a warning that explains why it stays. Others may have begun to use it after it was listed.
-    pub(crate) fn add(&mut self, name: &str, bytes: u64, removed: Result<(), Fail>) {
-        match removed {
-            Ok(()) => {
-                self.names.push(name.to_owned());
-                self.bytes += bytes;
-            }
-            Err(kept) => render::warn(&kept.message),
-        }
-    }
-
-    /// Prints the removed objects.
-    pub(crate) fn print(&self) {
-        if self.names.is_empty() {
-            return;
-        }
-        render::line(format!("Deleted {}:", self.kind));
-        self.names.iter().for_each(render::line);
-        render::line("");
-    }
-}
-
-/// Prints the disk space that a command freed.
-pub(crate) fn print_total(bytes: u64) {
-    render::line(format!(
-        "Total reclaimed space: {}",
-        render::bytes(bytes, 1000, 4)
-    ));
+pub(crate) async fn system(client: &Client, args: SystemArgs) -> Result<u8, Fail> {
+    let mut kinds = vec![
+        Prunable::Containers,
+        Prunable::Networks,
+        Prunable::Images,
+        Prunable::Builds,
+    ];
+    kinds.extend(args.volumes.then_some(Prunable::Volumes));
+    let mut request = args.how.request(&kinds)?;
+    request.named_images = args.all;
+    args.how.run(client, request, &args.question()).await
 }
 
 #[cfg(test)]
@@ -129,27 +216,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_must_fulfil_all_conditions() {
-        let labels = BTreeMap::from([("env".to_owned(), "test".to_owned())]);
-        let now_ns = 100_000 * 1_000_000;
-        for (texts, wanted) in [
-            ("", true),
-            ("until=10s", true),
-            ("until=90s", false),
-            ("label=env", true),
-            ("label=env=test", true),
-            ("label=env label=nosuch", false),
-            ("label!=env=test", false),
-            ("label!=env=live until=10s", true),
+    fn the_question_names_everything_that_goes() {
+        let args = |all, volumes, filter: &[&str]| SystemArgs {
+            all,
+            volumes,
+            how: PruneFlags {
+                filter: filter.iter().map(|text| (*text).to_owned()).collect(),
+                force: false,
+            },
+        };
+        for (args, part, wanted) in [
+            (args(false, false, &[]), "dangling images", true),
+            (args(false, false, &[]), "volumes", false),
+            (
+                args(true, true, &[]),
+                "images without at least one container",
+                true,
+            ),
+            (args(true, true, &[]), "anonymous volumes", true),
+            (args(false, false, &[]), "build cache", true),
+            (args(false, false, &["until=24h"]), "build cache", true),
+            (args(false, false, &["label!=keep"]), "build cache", false),
         ] {
-            let texts: Vec<String> = texts.split_whitespace().map(str::to_owned).collect();
-            let filter = Filter::parse(&texts, now_ns)
-                .map_err(|e| e.message)
-                .expect("known keys");
-            assert_eq!(filter.matches(50_000, &labels), wanted, "{texts:?}");
-        }
-        for bad in ["label", "name=x", "until=soon"] {
-            assert!(Filter::parse(&[bad.into()], now_ns).is_err(), "{bad}");
+            let text = args.question();
+            assert_eq!(text.contains(part), wanted, "{part}: {text}");
         }
     }
 }

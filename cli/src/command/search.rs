@@ -1,11 +1,11 @@
 //! `search`: finds images in a registry.
 
-use proto::control::Filter;
-use proto::host::{FoundImage, SearchImagesRequest};
+use proto::host::{FoundImage, SearchImagesReply, SearchImagesRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
 use crate::command::registry::login_for;
+use crate::filters;
 use crate::render::{self, ListArgs};
 
 /// Maximum length of a description, in characters; the same as in Docker.
@@ -16,7 +16,7 @@ const DESCRIPTION_MAX: usize = 45;
 /// A registry that cannot search, such as `registry:2`, is asked for the names of all its repositories. Filters apply to the results
 /// that the registry sent, so fewer than --limit may be left.
 #[derive(clap::Args)]
-#[command(after_help = "Keys of --filter: is-automated, is-official, stars")]
+#[command(after_help = format!("Keys of --filter: {}", select::images::SEARCH_KEYS))]
 pub(crate) struct Args {
     /// Show only images that match, such as stars=3 or is-official=true (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE")]
@@ -36,17 +36,19 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
-    let filters: Vec<Filter> = args.filter.iter().map(|text| filter(text)).collect();
-    // A wrong filter is refused before the registry is asked.
-    engine_api::filter_found_images(&mut Vec::new(), &filters).map_err(Fail::new)?;
+    let filters = filters::read(&args.filter)?;
     let request = SearchImagesRequest {
         auth: login_for(&args.term).await?,
         term: args.term,
         limit: args.limit,
+        filters: filters.clone(),
     };
-    let found = client.host().await?.search_images(request).await?;
-    let mut images = found.into_inner().images;
-    engine_api::filter_found_images(&mut images, &filters).map_err(Fail::new)?;
+    let found = client.host().search_images(request).await?;
+    let rule = |r: &mut SearchImagesReply| {
+        select::images::search_selection(&filters)
+            .map(|wanted| r.images.retain(|image| wanted.matches(image)))
+    };
+    let mut images = filters::applied(found, rule)?.images;
     images.sort_by_key(|image| std::cmp::Reverse(image.stars));
     let as_json = args.format.as_ref().is_some_and(|format| format.contains("json"));
     let rows: Vec<Value> = (images.iter())
@@ -65,14 +67,6 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     ];
     render::list(&rows, &columns, &list)?;
     Ok(0)
-}
-
-fn filter(text: &str) -> Filter {
-    let (key, value) = text.split_once('=').unwrap_or((text, ""));
-    Filter {
-        key: key.into(),
-        value: value.into(),
-    }
 }
 
 /// The fields of an image, all of them texts as in Docker.

@@ -1,14 +1,12 @@
 //! `system`: disk usage, events and information about this node.
 
-mod prune;
-
 use std::path::PathBuf;
 
 use proto::host::{DiskShare, DiskUseRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
-use crate::command::{events, swarm};
+use crate::command::{events, prune, swarm};
 use crate::remote::dial;
 use crate::render;
 
@@ -20,7 +18,7 @@ pub(crate) enum Command {
     /// Show information about this node and its cluster
     Info(swarm::InfoArgs),
     Events(events::Args),
-    Prune(prune::PruneArgs),
+    Prune(prune::SystemArgs),
     /// Connect standard input and output with the daemon, for clients that reach this host over ssh
     DialStdio {
         /// Connect with the socket of rswarm instead of that of the Docker Engine API
@@ -49,12 +47,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Df(args) => df(client, args).await,
         Command::Info(args) => swarm::info(client, args).await,
         Command::Events(args) => events::run(client, args).await,
-        Command::Prune(args) => prune::prune(client, args).await,
+        Command::Prune(args) => prune::system(client, args).await,
         Command::DialStdio {
             daemon,
             docker_socket,
         } => {
-            let socket = if daemon { &client.socket } else { &docker_socket };
+            let socket = client.socket().filter(|_| daemon).unwrap_or(&docker_socket);
             dial(socket).await?;
             Ok(0)
         }
@@ -62,12 +60,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 }
 
 async fn df(client: &Client, args: DfArgs) -> Result<u8, Fail> {
-    let reply = client
-        .host()
-        .await?
-        .disk_use(DiskUseRequest {})
-        .await?
-        .into_inner();
+    let reply = client.host().disk_use(DiskUseRequest {}).await?.into_inner();
     let rows = [
         ("Images", reply.images),
         ("Containers", reply.containers),

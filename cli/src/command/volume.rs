@@ -1,15 +1,15 @@
 //! `volume`: manages the volumes of this node, and the homes of volumes in the cluster.
 
 pub(crate) mod cluster;
-mod prune;
 
 use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
 use serde_json::{Value, json};
 
-pub(crate) use self::prune::prune_volumes;
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
-use crate::render::{self, InspectArgs, ListArgs, Look};
+use crate::command::prune;
+use crate::filters;
+use crate::render::{self, InspectArgs, ListArgs};
 
 /// Manage volumes
 #[derive(clap::Subcommand)]
@@ -33,7 +33,7 @@ pub(crate) enum Command {
     /// List the volumes of this node, or of the cluster
     #[command(
         alias = "list",
-        after_help = "Keys of --filter: name, driver, label; with --cluster: name, scope, home"
+        after_help = "Keys of --filter: dangling, driver, label, name; with --cluster: name, scope, home"
     )]
     Ls {
         /// List the named volumes of all nodes, each with the node that has its data
@@ -65,7 +65,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         how: InspectArgs,
     },
-    Prune(prune::PruneArgs),
+    Prune(prune::VolumeArgs),
     /// Remove one or more volumes and their data
     #[command(alias = "remove")]
     Rm {
@@ -100,15 +100,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 options: pairs(&opt),
                 ..Volume::default()
             };
-            render::line(
-                client
-                    .host()
-                    .await?
-                    .create_volume(volume)
-                    .await?
-                    .into_inner()
-                    .name,
-            );
+            render::line(client.host().create_volume(volume).await?.into_inner().name);
         }
         Command::Ls { cluster: true, args } => cluster::print(&cluster::all(client).await?, &args)?,
         Command::Adopt { volume, node } => {
@@ -134,34 +126,31 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             volumes,
         } => cluster::remove(client, &volumes, force).await?,
         Command::Ls { cluster: false, args } => {
-            let reply = client
-                .host()
-                .await?
-                .list_volumes(ListVolumesRequest { names: vec![] })
-                .await?
-                .into_inner();
+            let filters = filters::read(&args.filter)?;
+            let request = ListVolumesRequest {
+                names: Vec::new(),
+                filters: filters.clone(),
+            };
+            let reply = client.host().list_volumes(request).await?;
+            let reply = filters::applied(reply, |r| select::volumes::keep(&mut r.volumes, &filters))?;
             for warning in &reply.warnings {
                 render::progress(&format!("Warning: {warning}"));
             }
-            let mut rows: Vec<Value> = reply.volumes.iter().map(value).collect();
-            let known = [
-                ("name", Look::Holds("Name")),
-                ("driver", Look::Is("Driver")),
-                ("label", Look::Label("Labels")),
-            ];
-            render::filter(&mut rows, &args.filter, &known)?;
+            let rows: Vec<Value> = reply.volumes.iter().map(value).collect();
             render::list(&rows, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &args)?;
         }
         Command::Inspect { volumes, how } => {
             let reply = client
                 .host()
-                .await?
-                .list_volumes(ListVolumesRequest { names: volumes })
+                .list_volumes(ListVolumesRequest {
+                    names: volumes,
+                    filters: Vec::new(),
+                })
                 .await?
                 .into_inner();
             render::inspect(reply.volumes.iter().map(|v| value(v).into()).collect(), &how)?;
         }
-        Command::Prune(args) => return prune::prune(client, args).await,
+        Command::Prune(args) => return prune::volumes(client, args).await,
         Command::Rm {
             cluster: false,
             force,
@@ -169,7 +158,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         } => {
             client
                 .host()
-                .await?
                 .remove_volumes(RemoveVolumesRequest {
                     names: volumes.clone(),
                     force,

@@ -4,12 +4,12 @@ use proto::host::{Container, ContainerDetails, HealthResult};
 use serde_json::{Value, json};
 
 use super::network_settings;
-use super::state::is_running;
 use super::summary::mount;
 use crate::api_version::Version;
 use crate::docker::with;
 use crate::spec::Shown;
 use crate::time::shown as time;
+use select::containers::is_running;
 
 /// Returns a container in the JSON of `docker inspect`.
 ///

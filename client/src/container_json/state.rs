@@ -4,22 +4,6 @@ use model::Timestamp;
 use model::units::rough_duration;
 use proto::host::Container;
 
-/// All states of a container in Docker. Some clients fail if they receive another word.
-pub const STATES: [&str; 7] = [
-    "created",
-    "running",
-    "paused",
-    "restarting",
-    "removing",
-    "exited",
-    "dead",
-];
-
-/// Whether Docker counts a container as running: also while it is paused, or waits for its restart.
-pub fn is_running(container: &Container) -> bool {
-    ["running", "paused", "restarting"].contains(&container.state.as_str())
-}
-
 /// The state and its duration, such as `Up 2 minutes (healthy)`.
 pub(super) fn status(container: &Container, now: Timestamp) -> String {
     let since = |at: u64| rough_duration(now.since(Timestamp(at)).as_secs());

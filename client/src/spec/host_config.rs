@@ -38,6 +38,9 @@ pub use name::check as check_name;
 pub(crate) use ports::bindings as port_bindings;
 pub use ports::port_name;
 
+/// Docker's field for the domain name of a container.
+const DOMAIN: &str = "Domainname";
+
 /// A configuration in its parts, of which each module here knows some fields.
 #[derive(Debug, Default)]
 struct Parts {
@@ -185,10 +188,14 @@ pub(super) fn shown_options(options: ContainerOptions) -> Map<String, Value> {
     if options == ContainerOptions::default() {
         return Map::new();
     }
-    unusual(&Parts {
+    // A container has this one in `Config`.
+    let domain = (!options.domainname.is_empty()).then(|| (DOMAIN.to_owned(), json!(options.domainname)));
+    let mut shown = unusual(&Parts {
         options,
         ..Parts::default()
-    })
+    });
+    shown.extend(domain);
+    shown
 }
 
 /// Reads the result of [`shown_options`].
@@ -196,7 +203,8 @@ pub(super) fn shown_options(options: ContainerOptions) -> Map<String, Value> {
 /// # Errors
 /// [`SpecError`] if a value does not fit, or if a field has another place in the spec of a service.
 pub(super) fn options(host_config: &Map<String, Value>) -> Result<ContainerOptions, SpecError> {
-    let mut parts = parts(&json!({"HostConfig": host_config}))?;
+    let given = Value::from(host_config.clone());
+    let mut parts = parts(&json!({"HostConfig": given, DOMAIN: field(&given, DOMAIN)}))?;
     let options = std::mem::take(&mut parts.options);
     // These are only the client's words for the options.
     (parts.form.security, parts.form.ipc_shareable) = (Vec::new(), false);

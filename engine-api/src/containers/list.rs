@@ -1,24 +1,23 @@
 //! `GET /containers/json`, the list behind `docker ps`.
 
-use std::collections::BTreeMap;
-
 use axum::{Extension, Json};
-use proto::control::Filter;
-use proto::host::{DiskUseRequest, ImageRequest, ListImagesRequest};
+use proto::host::{DiskUseRequest, ListContainersRequest, ListImagesRequest};
 use serde_json::Value;
 
-use super::filter::{Filters, References};
-use super::find;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{Params, Version};
-use client::container_json::{Sizes, is_running, summary};
+use client::container_json::{Sizes, summary};
 use client::time;
 
 /// Measures the files of all containers. This takes long on a host with many files.
 pub(crate) async fn sizes(daemon: &Daemon) -> Result<Sizes, ApiError> {
     let mut host = daemon.host();
-    let images = host.list_images(ListImagesRequest {}).await?.into_inner().images;
+    let images = host
+        .list_images(ListImagesRequest::default())
+        .await?
+        .into_inner()
+        .images;
     Ok(Sizes {
         containers: host
             .disk_use(DiskUseRequest {})
@@ -53,47 +52,25 @@ pub(super) async fn list(
     params: Params,
 ) -> Result<Json<Value>, ApiError> {
     let limit = limit(&params)?;
-    let containers = find::all(&daemon).await?;
-    let filters = params.filters()?;
-    let images = images(&daemon, &filters).await?;
-    let filters = {
-        let references = References {
-            created: &|name| find::among(&containers, name).map(|c| c.created_at_ms),
-            images: &images,
-        };
-        Filters::read(filters, &references)?
+    let request = ListContainersRequest {
+        all: params.is_set("all") || limit.is_some(),
+        filters: params.filters()?,
     };
-    let all = params.is_set("all") || limit.is_some() || filters.wants_all();
+    let mut containers = daemon
+        .host()
+        .list_containers(request)
+        .await?
+        .into_inner()
+        .containers;
+    containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
     let sizes = if params.is_set("size") {
         Some(sizes(&daemon).await?)
     } else {
         None
     };
     let now = time::now();
-    let wanted = containers
+    let shown = containers
         .iter()
-        .filter(|c| (all || is_running(c)) && filters.matches(c));
-    let shown = wanted.map(|c| summary(c, sizes.as_ref(), now, version));
+        .map(|c| summary(c, sizes.as_ref(), now, version));
     Ok(Json(shown.take(limit.unwrap_or(usize::MAX)).collect()))
-}
-
-/// Finds the images that the filters name, and returns their IDs by these names.
-async fn images(daemon: &Daemon, filters: &[Filter]) -> Result<BTreeMap<String, String>, ApiError> {
-    let mut found = BTreeMap::new();
-    for filter in filters.iter().filter(|filter| filter.key == "ancestor") {
-        let request = ImageRequest {
-            reference: filter.value.clone(),
-        };
-        let image = match daemon.host().inspect_image(request).await {
-            Ok(reply) => serde_json::from_str(&reply.into_inner().json).unwrap_or(Value::Null),
-            Err(status) if [tonic::Code::NotFound, tonic::Code::InvalidArgument].contains(&status.code()) => {
-                continue;
-            }
-            Err(status) => return Err(status.into()),
-        };
-        if let Some(id) = image["Id"].as_str() {
-            found.insert(filter.value.clone(), id.to_owned());
-        }
-    }
-    Ok(found)
 }

@@ -117,14 +117,6 @@ impl Params {
     }
 }
 
-/// Whether an object has the label of a filter, which is `KEY` or `KEY=VALUE`.
-pub(crate) fn has_label(labels: &BTreeMap<String, String>, filter: &str) -> bool {
-    match filter.split_once('=') {
-        Some((key, value)) => labels.get(key).is_some_and(|found| found == value),
-        None => labels.contains_key(filter),
-    }
-}
-
 impl<S: Send + Sync> FromRequestParts<S> for Params {
     type Rejection = ApiError;
 

@@ -12,7 +12,7 @@ use crate::error::ApiError;
 use crate::http::request::Params;
 
 /// Removed names and images, in Docker's form.
-pub(super) fn removed(untagged: &[String], deleted: &[String]) -> Vec<Value> {
+pub(crate) fn removed(untagged: &[String], deleted: &[String]) -> Vec<Value> {
     let untagged = untagged.iter().map(|name| json!({"Untagged": name}));
     let deleted = deleted.iter().map(|id| json!({"Deleted": id}));
     untagged.chain(deleted).collect()

@@ -54,7 +54,7 @@ async fn ask(daemon: Router, request: Request<Body>) -> (StatusCode, String) {
     let answer = async {
         let api = super::routes()
             .merge(crate::buildkit::routes())
-            .layer(Extension(Daemon::new(services, None)));
+            .layer(Extension(Daemon::inside(services, None)));
         let answer = api.oneshot(request).await.unwrap();
         let status = answer.status();
         let body = to_bytes(answer.into_body(), 1 << 20).await.unwrap();
@@ -180,12 +180,6 @@ async fn paths_lead_to_their_endpoints() {
         ("DELETE", "/images/json", 404, "No such image: json"),
         ("GET", "/images/a/b", 501, "GET /images/a/b"),
         ("GET", "/images/search?term=a&limit=x", 400, "invalid limit 'x'"),
-        (
-            "GET",
-            "/images/search?term=a&filters=%7B%22a%22:%5B%22b%22%5D%7D",
-            400,
-            "invalid filter 'a'",
-        ),
         ("POST", "/images/a", 501, "POST /images/a"),
         ("POST", "/images/create", 400, "fromImage"),
         (
@@ -196,7 +190,6 @@ async fn paths_lead_to_their_endpoints() {
         ),
         ("POST", "/build?remote=a", 400, "build context a,"),
         ("POST", "/commit", 400, "container"),
-        ("POST", "/build/prune?keep-storage=5", 400, "keep-storage"),
     ] {
         let request = Request::builder().method(method).uri(path).body(Body::empty());
         let (found, body) = ask(daemon.clone(), request.unwrap()).await;

@@ -8,7 +8,7 @@ use crate::error::ApiError;
 
 /// Returns the running containers in a network by their IDs, with their addresses there.
 pub(super) async fn members(daemon: &Daemon, id: &str, name: &str) -> Result<Value, ApiError> {
-    let request = ListContainersRequest { all: false };
+    let request = ListContainersRequest::default();
     let reply = daemon.host().list_containers(request).await?.into_inner();
     let members = reply.containers.iter();
     let members = members.filter_map(|container| Some((container.id.clone(), member(container, id, name)?)));

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use proto::host::{ConnectContainerRequest, DisconnectContainerRequest};
 use serde::Deserialize;
 
-use super::{Found, find, local};
+use super::{Found, find};
 use crate::containers;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
@@ -24,14 +24,16 @@ struct ConnectRequestJson {
 /// network of this host.
 async fn joinable(daemon: &Daemon, reference: &str) -> Result<(String, String), ApiError> {
     match find(daemon, reference, "").await? {
-        Found::OfHost(network) if ["host", "none"].contains(&local::name(&network)) => Err(ApiError::new(
-            StatusCode::FORBIDDEN,
-            format!(
-                "a container cannot join or leave the network {0}: create it with the network mode {0}",
-                local::name(&network)
-            ),
-        )),
-        Found::OfHost(network) => Ok((local::name(&network).to_owned(), String::new())),
+        Found::OfHost(network) if ["host", "none"].contains(&select::networks::name(&network)) => {
+            Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                format!(
+                    "a container cannot join or leave the network {0}: create it with the network mode {0}",
+                    select::networks::name(&network)
+                ),
+            ))
+        }
+        Found::OfHost(network) => Ok((select::networks::name(&network).to_owned(), String::new())),
         Found::OfCluster(network) => Ok((network.spec.name.clone(), network.id.to_string())),
     }
 }

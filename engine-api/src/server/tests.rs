@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tonic::service::Routes;
 
-use super::{Access, Daemon, Services, answer, router};
+use super::{Daemon, Services, UserRole, answer, router};
 
 /// Sends a request with JSON, and returns the status and the message of the answer.
 async fn send(method: &str, path: &str, body: &str) -> (StatusCode, String) {
@@ -28,8 +28,8 @@ async fn send_as(kind: &str, method: &str, path: &str, body: &str) -> (StatusCod
     let request = request.body(Body::from(body.to_owned()));
     let answer = answer(
         router(),
-        Daemon::new(services, None),
-        Access::Full,
+        Daemon::inside(services, None),
+        UserRole::Admin,
         request.expect("the request is valid"),
     )
     .await;
@@ -51,7 +51,7 @@ async fn a_client_can_send_its_whole_request_before_the_answer() {
     let server = super::serve(
         listener,
         services,
-        Access::Full,
+        UserRole::Admin,
         |_, _| None,
         std::future::pending(),
     );
@@ -140,12 +140,7 @@ const WRONG: &[(&str, &str, &str, &str)] = &[
         "",
         "invalid filter 'until'",
     ),
-    (
-        "GET",
-        "/volumes?filters={\"size\":[\"1\"]}",
-        "",
-        "invalid filter 'size'",
-    ),
+    ("POST", "/build/prune?keep-storage=5", "", "keep-storage"),
     (
         "GET",
         "/containers/json?limit=x",
@@ -298,12 +293,31 @@ async fn without_a_quorum_lists_are_marked_as_old_and_changes_are_refused() {
         let services = Services::new(Routes::from(Router::new().fallback(without_quorum)));
         let request = Request::builder().method(method).uri(path).body(Body::empty());
         let (daemon, request) = (
-            Daemon::new(services, None),
+            Daemon::inside(services, None),
             request.expect("the request is valid"),
         );
-        let Ok(response) = answer(router(), daemon, Access::Full, request).await;
+        let Ok(response) = answer(router(), daemon, UserRole::Admin, request).await;
         let warning = response.headers().get(header::WARNING);
         let warning = warning.and_then(|value| value.to_str().ok());
         assert_eq!((response.status().as_u16(), warning), expected, "{method} {path}");
+    }
+}
+
+#[tokio::test]
+async fn a_viewer_is_refused_before_an_endpoint_works_or_answers() {
+    for (method, path) in [
+        ("POST", "/containers/create"),
+        ("POST", "/build"),
+        ("POST", "/grpc"),
+        ("POST", "/session"),
+        ("DELETE", "/services/x"),
+        ("GET", "/containers/web/attach/ws"),
+        ("GET", "/services/web/logs"),
+        ("GET", "/tasks/x/logs"),
+    ] {
+        let daemon = Daemon::inside(Services::new(Routes::default()), None);
+        let request = Request::builder().method(method).uri(path).body(Body::empty());
+        let Ok(response) = answer(router(), daemon, UserRole::Viewer, request.unwrap()).await;
+        assert_eq!(response.status(), StatusCode::FORBIDDEN, "{method} {path}");
     }
 }

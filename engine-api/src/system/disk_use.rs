@@ -37,9 +37,16 @@ pub(crate) async fn disk_use(
     let has = |kind: &str| kinds.is_empty() || kinds.contains(&kind);
     let mut host = daemon.host();
     let used = host.disk_use(DiskUseRequest {}).await?.into_inner();
-    let request = ListContainersRequest { all: true };
+    let request = ListContainersRequest {
+        all: true,
+        filters: Vec::new(),
+    };
     let containers = host.list_containers(request).await?.into_inner().containers;
-    let images = host.list_images(ListImagesRequest {}).await?.into_inner().images;
+    let images = host
+        .list_images(ListImagesRequest::default())
+        .await?
+        .into_inner()
+        .images;
     let mut shown = json!({});
     if has("image") {
         let share = used.images.unwrap_or_default();
@@ -93,11 +100,11 @@ fn images(images: &[Image], containers: &[Container], share: &DiskShare) -> Valu
         if users > 0 {
             in_use -= own;
         }
-        json!({
-            "Id": image.id, "ParentId": "", "RepoTags": image.references, "RepoDigests": image.digests,
-            "Created": image.created_at_ms / 1000, "Size": image.size_bytes, "VirtualSize": image.size_bytes,
-            "SharedSize": image.size_bytes - own, "Labels": image.labels, "Containers": users,
-        })
+        let counts = [
+            ("SharedSize", (image.size_bytes - own).into()),
+            ("Containers", users.into()),
+        ];
+        client::docker::with(crate::images::shown(image, Version::MAX), counts)
     };
     images.iter().map(image).collect()
 }

@@ -4,16 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::host as w;
+use select::Selection;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::{Events, QUEUE};
 use crate::clock::now;
 use crate::events::EventLog;
 
 /// Sends events to the client, until the time that it chose or until it disconnects.
-pub(super) fn stream(log: &Arc<EventLog>, r: w::EventsRequest) -> Response<Events<w::Event>> {
+pub(super) fn stream(
+    log: &Arc<EventLog>,
+    r: w::EventsRequest,
+    wanted: Selection<w::Event>,
+) -> Events<w::Event> {
     let mut reader = log.reader(r.since_ns);
     let (sender, receiver) = mpsc::channel(QUEUE);
     tokio::spawn(async move {
@@ -29,7 +34,7 @@ pub(super) fn stream(log: &Arc<EventLog>, r: w::EventsRequest) -> Response<Event
             match reader.ready() {
                 Ok(Some(event)) if r.until_ns > 0 && event.time_ns > r.until_ns => return,
                 Ok(Some(event)) => {
-                    if sender.send(Ok((*event).clone())).await.is_err() {
+                    if wanted.matches(&event) && sender.send(Ok((*event).clone())).await.is_err() {
                         return;
                     }
                 }
@@ -45,5 +50,5 @@ pub(super) fn stream(log: &Arc<EventLog>, r: w::EventsRequest) -> Response<Event
             }
         }
     });
-    Response::new(ReceiverStream::new(receiver))
+    ReceiverStream::new(receiver)
 }

@@ -208,17 +208,16 @@ impl Prune {
             Err(status) => return Err(status),
         };
         let containers = lists::all_containers(&self.host, true);
-        let is_joined = |id: &str| {
-            containers
-                .iter()
-                .flat_map(|c| &c.endpoints)
-                .any(|e| e.network == id)
+        // The host knows only the name of a network in which none of its containers runs.
+        let endpoints = || containers.iter().flat_map(|c| &c.endpoints);
+        let is_joined = |id: &str, name: &str| {
+            endpoints().any(|e| e.network == id || (e.network.is_empty() && e.name == name))
         };
         let mut unused = Vec::new();
         for object in objects {
             if let Ok(Object::Network(network)) = object.try_into()
                 && self.rule.allows(&network.spec.labels, network.meta.created_at.0)
-                && !is_joined(&network.id.to_string())
+                && !is_joined(&network.id.to_string(), &network.spec.name)
             {
                 unused.push((network.id.to_string(), network.spec.name.clone()));
             }

@@ -2,24 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use client::time;
 use model::Timestamp;
 use model::spec::ImageRef;
 use model::units::rough_duration;
-use proto::host::{Container, DiskUseRequest, ListContainersRequest, ListImagesRequest};
+use proto::host::{Container, DiskUseRequest, ListContainersReply, ListContainersRequest, ListImagesRequest};
 use serde_json::{Value, json};
 
-use super::{filter, ports};
+use super::ports;
 use crate::client::{Client, Fail, RemoteHost};
+use crate::filters;
 use crate::locate::node_id;
-use crate::moment;
 use crate::render::{self, ListArgs};
-
-/// States of a container that has a process, or gets one soon.
-const ACTIVE: [&str; 3] = ["running", "paused", "restarting"];
 
 /// List the containers of this node
 #[derive(clap::Args)]
-#[command(after_help = format!("Keys of --filter: {}", filter::KEYS))]
+#[command(after_help = format!("Keys of --filter: {}", select::containers::KEYS))]
 pub(crate) struct PsArgs {
     /// Show all containers [default: only running ones]
     #[arg(long, short)]
@@ -51,17 +49,21 @@ impl PsArgs {
 
 pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<u8, Fail> {
     let node = node_id(client, args.node.as_deref()).await?;
-    let mut host = client.host_of(node).await?;
-    // Filters can name any container, so those that do not run are removed here.
-    let reply = host
-        .list_containers(ListContainersRequest { all: true })
-        .await?
-        .into_inner();
-    let mut containers = filter::filter(reply.containers, &args.list.filter)?;
+    let mut host = client.host_of(node);
     let limit = args.limit();
-    if !args.all && limit.is_none() && !filter::needs_all(&args.list.filter) {
-        containers.retain(|c| ACTIVE.contains(&c.state.as_str()));
+    let (all, filters) = (args.all || limit.is_some(), filters::read(&args.list.filter)?);
+    let request = |all| ListContainersRequest {
+        all,
+        filters: filters.clone(),
+    };
+    let mut reply = host.list_containers(request(all)).await?;
+    if filters::were_ignored(&reply) && !all {
+        // Filters can name any container.
+        reply = host.list_containers(request(true)).await?;
     }
+    let rule =
+        |r: &mut ListContainersReply| select::containers::keep(&mut r.containers, all, &filters, &|_| None);
+    let mut containers = filters::applied(reply, rule)?.containers;
     containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
     containers.truncate(limit.unwrap_or(usize::MAX));
     let with_size = args.size || args.list.format.as_ref().is_some_and(|f| f.contains(".Size"));
@@ -70,7 +72,7 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<u8, Fail> {
     } else {
         BTreeMap::new()
     };
-    let now = Timestamp(moment::now_ms());
+    let now = time::now();
     let rows: Vec<Value> = containers
         .iter()
         .map(|c| {
@@ -102,7 +104,11 @@ async fn sizes(host: &mut RemoteHost, containers: &[Container]) -> Result<BTreeM
         .await?
         .into_inner()
         .container_bytes;
-    let images = host.list_images(ListImagesRequest {}).await?.into_inner().images;
+    let images = host
+        .list_images(ListImagesRequest::default())
+        .await?
+        .into_inner()
+        .images;
     let images: BTreeMap<&str, u64> = images.iter().map(|i| (i.id.as_str(), i.size_bytes)).collect();
     let size = |c: &Container| {
         let own = used.get(&c.id).copied().unwrap_or_default();

@@ -26,7 +26,7 @@ pub(super) async fn scope(host: &mut RemoteHost, config: &ContainerConfig) -> Re
     if config.networks.is_empty() {
         return Ok(Scope::Cluster);
     }
-    let known = of_host(host).await?;
+    let known = of_host(host, &[]).await?;
     match config.networks.iter().find(|n| is_own(&known, &n.name)) {
         None => Ok(Scope::Cluster),
         Some(own) => Err(Fail::new(format!(

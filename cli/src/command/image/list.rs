@@ -1,11 +1,11 @@
 //! `images`, `image ls` and `history`.
 
-use engine_api::name_pattern;
+use client::time;
 use proto::host as w;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
-use crate::moment;
+use crate::filters;
 use crate::render::{self, ListArgs};
 
 /// Maximum length of a command in the table of a history, in characters; the same as in Docker.
@@ -13,7 +13,7 @@ const COMMAND_MAX: usize = 45;
 
 /// Options of `images`.
 #[derive(clap::Args)]
-#[command(after_help = "Keys of --filter: before, dangling, label, reference, since, until")]
+#[command(after_help = format!("Keys of --filter: {}", select::images::KEYS))]
 pub(crate) struct ImagesArgs {
     /// Show only images with this name, in which `*` and `?` match any characters
     #[arg(value_name = "REPOSITORY[:TAG]")]
@@ -28,87 +28,6 @@ pub(crate) struct ImagesArgs {
     digests: bool,
 }
 
-/// The filters of a list of images. An image must match one of the names and all of the labels.
-#[derive(Default)]
-struct Filter {
-    names: Vec<String>,
-    labels: Vec<String>,
-    dangling: Option<bool>,
-    /// Milliseconds since 1970.
-    before: Option<u64>,
-    since: Option<u64>,
-}
-
-impl Filter {
-    fn read(args: &ImagesArgs, images: &[w::Image]) -> Result<Self, Fail> {
-        let mut filter = Self::default();
-        filter.names.extend(args.name.clone());
-        for text in &args.list.filter {
-            let (key, value) = text.split_once('=').unwrap_or((text, ""));
-            match key {
-                "reference" => filter.names.push(value.to_owned()),
-                "label" => filter.labels.push(value.to_owned()),
-                "dangling" => {
-                    filter.dangling = Some(match value.to_ascii_lowercase().as_str() {
-                        "true" | "1" => true,
-                        "false" | "0" => false,
-                        _ => {
-                            return Err(Fail::new(format!(
-                                "the filter dangling is true or false, not \"{value}\""
-                            )));
-                        }
-                    });
-                }
-                "before" => filter.before = Some(creation_time(value, images)?),
-                "since" => filter.since = Some(creation_time(value, images)?),
-                "until" => filter.before = Some(moment::parse(value, moment::now_ns())? / 1_000_000),
-                _ => {
-                    return Err(Fail::new(format!(
-                        "the filter \"{text}\" is not known: write KEY=VALUE with one of before, dangling, label, reference, since, until"
-                    )));
-                }
-            }
-        }
-        Ok(filter)
-    }
-
-    fn matches(&self, image: &w::Image) -> bool {
-        let has = |label: &String| match label.split_once('=') {
-            Some((key, value)) => image.labels.get(key).is_some_and(|v| v == value),
-            None => image.labels.contains_key(label),
-        };
-        self.dangling.is_none_or(|d| d == image.references.is_empty())
-            && self.labels.iter().all(has)
-            && self.before.is_none_or(|at| image.created_at_ms < at)
-            && self.since.is_none_or(|at| image.created_at_ms > at)
-    }
-
-    fn matches_name(&self, reference: &str) -> bool {
-        let name = split(reference).0;
-        self.names.is_empty()
-            || (self.names.iter()).any(|pattern| {
-                name_pattern::matches(pattern, reference) || name_pattern::matches(pattern, name)
-            })
-    }
-}
-
-/// Returns the creation time of an image, which a filter names by its name or id.
-fn creation_time(text: &str, images: &[w::Image]) -> Result<u64, Fail> {
-    let key = model::spec::ImageRef::parse(text).key();
-    let digits = text.strip_prefix("sha256:").unwrap_or(text);
-    let named = images.iter().find(|i| i.references.contains(&key));
-    let found = named.or_else(|| {
-        let begins =
-            |i: &&w::Image| digits.len() >= 4 && i.id.trim_start_matches("sha256:").starts_with(digits);
-        images.iter().find(begins)
-    });
-    found.map(|i| i.created_at_ms).ok_or_else(|| {
-        Fail::new(format!(
-            "image {text}, which the filter names, is not on this node"
-        ))
-    })
-}
-
 /// Splits a reference into its name and tag.
 fn split(reference: &str) -> (&str, &str) {
     match reference.rsplit_once(':') {
@@ -121,7 +40,7 @@ fn ago(at_ms: u64) -> String {
     if at_ms == 0 {
         "N/A".into()
     } else {
-        moment::ago(at_ms)
+        time::ago(at_ms)
     }
 }
 
@@ -134,10 +53,13 @@ fn time(at_ms: u64) -> String {
 }
 
 pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<u8, Fail> {
-    let reply = client.host().await?.list_images(w::ListImagesRequest {}).await?;
-    let mut images = reply.into_inner().images;
-    let filter = Filter::read(&args, &images)?;
-    images.retain(|image| filter.matches(image));
+    let name = args.name.iter().map(|name| format!("reference={name}"));
+    let filters = filters::read(&name.chain(args.list.filter.clone()).collect::<Vec<_>>())?;
+    let request = w::ListImagesRequest {
+        filters: filters.clone(),
+    };
+    let reply = client.host().list_images(request).await?;
+    let mut images = filters::applied(reply, |r| select::images::keep(&mut r.images, &filters))?.images;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at_ms));
     let mut rows = Vec::new();
     for image in &images {
@@ -166,10 +88,10 @@ pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<u8, Fail
                 "Labels": image.labels,
             }));
         };
-        if image.references.is_empty() && filter.names.is_empty() {
+        if image.references.is_empty() {
             row("<none>:<none>", "<none>", "<none>");
         }
-        for reference in image.references.iter().filter(|r| filter.matches_name(r)) {
+        for reference in &image.references {
             let (name, tag) = split(reference);
             row(reference, name, tag);
         }
@@ -211,7 +133,7 @@ pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<u8, Fa
     let request = w::ImageRequest {
         reference: args.image,
     };
-    let reply = client.host().await?.image_history(request).await?.into_inner();
+    let reply = client.host().image_history(request).await?.into_inner();
     let row = |(number, entry): (usize, &w::HistoryEntry)| -> Value {
         let id = match number {
             0 if args.no_trunc => reply.id.clone(),

@@ -12,8 +12,8 @@ use proto::host::{
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::client::{Client, Fail};
-use crate::render;
+use crate::client::{Client, Fail, RemoteHost};
+use crate::{filters, render};
 
 /// Connect a container without a service to a network
 #[derive(clap::Args)]
@@ -61,14 +61,20 @@ pub(super) fn is_elsewhere(error: &Fail) -> bool {
     matches!(error.code, Some(Code::NotFound | Code::FailedPrecondition))
 }
 
-/// The networks of this host.
-pub(super) async fn list(client: &Client) -> Result<Vec<HostNetwork>, Fail> {
-    let reply = client
-        .host()
-        .await?
-        .list_host_networks(ListHostNetworksRequest {})
-        .await?;
-    Ok(reply.into_inner().networks)
+/// The networks of a host that match the filters.
+pub(crate) async fn list(host: &mut RemoteHost, filters: &[String]) -> Result<Vec<HostNetwork>, Fail> {
+    let filters = filters::read(filters)?;
+    let request = ListHostNetworksRequest {
+        filters: filters.clone(),
+    };
+    match host.list_host_networks(request).await {
+        Ok(reply) => {
+            Ok(filters::applied(reply, |r| select::networks::keep(&mut r.networks, &filters))?.networks)
+        }
+        // An older host has only networks of the cluster.
+        Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+        Err(status) => Err(status.into()),
+    }
 }
 
 /// A row of `network ls`.
@@ -82,7 +88,7 @@ pub(super) fn row(network: &HostNetwork, no_trunc: bool) -> Value {
 
 /// A network of this host as `inspect` shows it. `None` if there is no such network.
 pub(super) async fn inspect(client: &Client, reference: &str) -> Result<Option<Value>, Fail> {
-    let all = list(client).await?;
+    let all = list(&mut client.host(), &[]).await?;
     let is_wanted = |n: &&HostNetwork| {
         let name = n.spec.as_ref().map(|s| s.name.as_str());
         name == Some(reference) || n.id == reference
@@ -105,7 +111,7 @@ pub(super) async fn inspect(client: &Client, reference: &str) -> Result<Option<V
 
 pub(super) async fn create(client: &Client, spec: &NetworkSpec) -> Result<String, Fail> {
     let spec = proto::types::NetworkSpec::from(spec);
-    let created = client.host().await?.create_host_network(spec).await?;
+    let created = client.host().create_host_network(spec).await?;
     Ok(created.into_inner().id)
 }
 
@@ -113,7 +119,7 @@ pub(super) async fn remove(client: &Client, reference: &str) -> Result<(), Fail>
     let request = HostNetworkRequest {
         network: reference.to_owned(),
     };
-    client.host().await?.remove_host_network(request).await?;
+    client.host().remove_host_network(request).await?;
     Ok(())
 }
 
@@ -135,7 +141,7 @@ pub(super) async fn connect(client: &Client, args: ConnectArgs) -> Result<(), Fa
         }),
         ..ConnectContainerRequest::default()
     };
-    client.host().await?.connect_container(request).await?;
+    client.host().connect_container(request).await?;
     Ok(())
 }
 
@@ -145,6 +151,6 @@ pub(super) async fn disconnect(client: &Client, args: DisconnectArgs) -> Result<
         network: args.network,
         force: args.force,
     };
-    client.host().await?.disconnect_container(request).await?;
+    client.host().disconnect_container(request).await?;
     Ok(())
 }

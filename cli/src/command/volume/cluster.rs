@@ -6,11 +6,12 @@ use proto::types::Kind;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
-use crate::render::{self, ListArgs, Look};
+use crate::filters;
+use crate::render::{self, ListArgs};
 
 /// The volumes of services, and other named volumes of all nodes.
 pub(crate) async fn all(client: &Client) -> Result<Vec<ClusterVolume>, Fail> {
-    let mut control = client.control().await?;
+    let mut control = client.control();
     let reply = control.list_cluster_volumes(ListClusterVolumesRequest {}).await?;
     Ok(reply.into_inner().volumes)
 }
@@ -24,13 +25,9 @@ pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fa
             "Services": v.services.join(","), "Copies": v.copies.join(","), "Size": size.unwrap_or_default(),
         })
     };
-    let mut rows: Vec<Value> = volumes.iter().map(row).collect();
-    let known = [
-        ("name", Look::Holds("Name")),
-        ("scope", Look::Is("Scope")),
-        ("home", Look::Is("Home")),
-    ];
-    render::filter(&mut rows, &args.filter, &known)?;
+    let wanted =
+        select::volumes::cluster_selection(&filters::read(&args.filter)?).map_err(tonic::Status::from)?;
+    let rows: Vec<Value> = volumes.iter().filter(|v| wanted.matches(v)).map(row).collect();
     let columns = [
         ("NAME", "Name"),
         ("SCOPE", "Scope"),
@@ -47,7 +44,7 @@ pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fa
 pub(super) async fn rehome(client: &Client, name: &str, node: Option<String>) -> Result<(), Fail> {
     let name = name.to_owned();
     let request = RehomeVolumeRequest { name, node };
-    client.control().await?.rehome_volume(request).await?;
+    client.control().rehome_volume(request).await?;
     Ok(())
 }
 
@@ -65,13 +62,13 @@ pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Re
             references: vec![name.clone()],
             force,
         };
-        client.control().await?.remove(request).await?;
+        client.control().remove(request).await?;
         if let Some((volume, home)) = volume.and_then(|v| Some((v, v.home_id.parse().ok()?))) {
             let request = RemoveVolumesRequest {
                 names: vec![name.clone()],
                 force: true,
             };
-            let removed = client.host_of(Some(home)).await?.remove_volumes(request).await;
+            let removed = client.host_of(Some(home)).remove_volumes(request).await;
             if let Err(status) = removed {
                 let problem = format!(
                     "the cluster has forgotten volume {name}, but its files are still on {}: {}: run `rswarm volume rm {name}` there",

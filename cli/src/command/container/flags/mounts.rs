@@ -1,19 +1,12 @@
 //! Options for the files of a container: volumes, folders of the node and file systems in memory.
 
-use std::collections::BTreeMap;
-
 use deploy::grammar;
-use model::Bytes;
-use model::spec::{Mount, MountKind, TmpfsMount};
-use proto::host::ImageMount;
+use model::spec::{ImageMount, Mount, MountKind, TmpfsMount};
 
 use super::Draft;
 use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::network::pairs;
-
-/// Propagations of a mount, as the short form of `--volume` has them.
-const PROPAGATION: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
 /// Options for the files of a container.
 #[derive(clap::Args, Default)]
@@ -39,9 +32,6 @@ pub(super) struct MountFlags {
     /// Mount the container's root file system as read-only
     #[arg(long)]
     read_only: bool,
-    /// Set the size of /dev/shm, such as 256m [default: 64m]
-    #[arg(long, value_name = "BYTES")]
-    shm_size: Option<Bytes>,
     /// Limit the disk space for the container's own files and log: size=BYTES, such as size=2g (repeatable) [default: no limit]
     #[arg(long, value_name = "size=BYTES")]
     storage_opt: Vec<String>,
@@ -52,7 +42,7 @@ impl MountFlags {
         let mounts = &mut draft.task.container.mounts;
         for text in &self.mount {
             if let Some(mount) = image_mount(text)? {
-                draft.options.image_mounts.push(mount);
+                draft.task.container.options.image_mounts.push(mount);
                 continue;
             }
             let mut mount = grammar::parse_mount(text)?;
@@ -75,9 +65,13 @@ impl MountFlags {
                 return Err(Fail::new(format!("--volumes-from {text}: write CONTAINER[:ro]")));
             }
         }
-        draft.options.volumes_from.clone_from(&self.volumes_from);
+        draft
+            .task
+            .container
+            .options
+            .volumes_from
+            .clone_from(&self.volumes_from);
         draft.task.container.read_only = self.read_only;
-        draft.options.shm_bytes = self.shm_size.unwrap_or_default().0;
         for (key, value) in pairs(&self.storage_opt) {
             if key != "size" {
                 return Err(Fail::new(format!(
@@ -120,59 +114,15 @@ fn image_mount(text: &str) -> Result<Option<ImageMount>, Fail> {
     Ok(Some(mount))
 }
 
-/// Parses `[NAME-OR-PATH:]TARGET[:OPTIONS]`. As in Docker, a missing folder of the host is created.
-fn volume(text: &str, volume_driver: &str, caller: &Caller<'_>) -> Result<Mount, Fail> {
-    let to_error = |why: &str| Fail::new(format!("--volume {text}: {why}"));
-    let parts: Vec<&str> = text.split(':').collect();
-    // As in Docker, the path of an anonymous volume may lack its first slash.
-    let from_root = format!("/{text}");
-    let (source, target, options) = match parts.as_slice() {
-        [target] if !target.is_empty() && !target.starts_with(['/', '.']) => ("", from_root.as_str(), ""),
-        [target] => ("", *target, ""),
-        [source, target] => (*source, *target, ""),
-        [source, target, options] => (*source, *target, *options),
-        _ => ("", "", ""),
+/// Parses `[NAME-OR-PATH:]TARGET[:OPTIONS]`. As in Docker, a path of the node may be relative, and the path of an anonymous volume may lack
+/// its first slash.
+fn volume(text: &str, driver: &str, caller: &Caller<'_>) -> Result<Mount, Fail> {
+    let complete = match text.split_once(':') {
+        Some((source, rest)) if source.starts_with('.') => format!("{}:{rest}", caller.absolute(source)),
+        None if !text.starts_with(['/', '.']) => format!("/{text}"),
+        Some(_) | None => text.to_owned(),
     };
-    if !target.starts_with('/') || (parts.len() > 1 && source.is_empty()) {
-        return Err(to_error(
-            "write NAME:TARGET or /PATH:TARGET, with :ro to read only; TARGET begins with /",
-        ));
-    }
-    let mut kind = if source.starts_with(['/', '.']) {
-        MountKind::Bind {
-            source: caller.absolute(source),
-            propagation: String::new(),
-            non_recursive: false,
-            create_source: true,
-        }
-    } else {
-        MountKind::Volume {
-            name: source.to_owned(),
-            no_copy: false,
-            subpath: String::new(),
-            driver: volume_driver.to_owned(),
-            options: BTreeMap::new(),
-            labels: BTreeMap::new(),
-        }
-    };
-    let mut read_only = false;
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        match (option, &mut kind) {
-            ("ro", _) => read_only = true,
-            // The last ones are for SELinux and for Docker on a Mac. Here they change nothing.
-            ("rw" | "z" | "Z" | "cached" | "delegated" | "consistent", _) => {}
-            ("nocopy", MountKind::Volume { no_copy, .. }) => *no_copy = true,
-            (option, MountKind::Bind { propagation, .. }) if PROPAGATION.contains(&option) => {
-                option.clone_into(propagation);
-            }
-            (option, _) => return Err(to_error(&format!("there is no option {option}"))),
-        }
-    }
-    Ok(Mount {
-        kind,
-        target: target.to_owned(),
-        read_only,
-    })
+    client::spec::bind(&complete, driver).map_err(|e| Fail::new(e.to_string()))
 }
 
 /// Parses `PATH[:OPTIONS]` of a file system in memory.

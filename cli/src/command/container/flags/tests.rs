@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use model::spec::{Mount, MountKind, TaskSpec, TmpfsMount};
-use proto::host::Device;
+use proto::host::{Device, HostOptions};
 use proto::types::{NetworkAttachment, PortSpec};
 
 use super::*;
@@ -457,11 +457,11 @@ fn a_wrong_line_is_refused_with_its_reason() {
         ("--link :a x", "write CONTAINER[:ALIAS]"),
         ("--expose 80:80 x", "write PORT[/PROTOCOL]"),
         ("-p 0 x", "write [PUBLISHED:]TARGET"),
-        ("-v a:data x", "TARGET begins with /"),
-        ("-v :/x x", "write NAME:TARGET"),
-        ("-v a:/x:rx x", "there is no option rx"),
-        ("-v a:/x:ro:z x", "write NAME:TARGET"),
-        ("-v a:/x:rslave x", "there is no option rslave"),
+        ("-v a:data x", "must be absolute"),
+        ("-v :/x x", "write SOURCE:TARGET"),
+        ("-v a:/x:rx x", "invalid mode: rx"),
+        ("-v a:/x:ro:z x", "write SOURCE:TARGET"),
+        ("-v a:/x:rslave x", "the propagation is for paths"),
         ("--tmpfs x x", "the path begins with /"),
         ("--tmpfs /x:uid=app x", "uid=app needs the number"),
         ("--volumes-from db:rx x", "write CONTAINER[:ro]"),
