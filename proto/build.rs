@@ -1,12 +1,9 @@
-//! Compiles the .proto files without a protoc binary, and creates the table of permitted callers from them.
+//! Compiles the .proto files without a protoc binary, and creates the table of rpcs from them.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-use protox::prost_reflect::{DescriptorPool, Value};
-
-/// The option that names who may call an rpc, see `rswarm/roles.proto`.
-const ALLOW: &str = "rswarm.roles.allow";
+use protox::prost_reflect::{DescriptorPool, MethodDescriptor, Value};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
@@ -18,12 +15,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let mut compiler = protox::Compiler::new(["."])?;
     compiler.include_imports(true).open_files(&files)?;
-    let table = roles(&compiler.descriptor_pool())?;
+    let table = rpcs(&compiler.descriptor_pool())?;
     let out = std::env::var("OUT_DIR")?;
     let out = Path::new(&out);
     std::fs::write(out.join("authz_table.rs"), table)?;
     tonic_prost_build::configure()
         .btree_map(".")
+        // Few services have these options, and each message about a task would grow by their size.
+        .boxed(".rswarm.types.ContainerSpec.options")
         .build_transport(false)
         .compile_fds(compiler.file_descriptor_set())?;
     for entry in std::fs::read_dir(out)? {
@@ -59,23 +58,45 @@ fn without_async_trait(code: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// Creates the table of `src/authz.rs`: every rpc with its permitted callers.
-fn roles(pool: &DescriptorPool) -> Result<String, Box<dyn std::error::Error>> {
-    let allow = pool
-        .get_extension_by_name(ALLOW)
+/// Returns the values of an option of `rswarm/roles.proto` as Rust code. An absent option has the first value of its enum.
+fn option(method: &MethodDescriptor, name: &str) -> Result<String, Box<dyn std::error::Error>> {
+    let option = (method.parent_pool())
+        .get_extension_by_name(&format!("rswarm.roles.{name}"))
         .ok_or("the option is not defined")?;
+    let kind = option.kind();
+    let kind = kind.as_enum().ok_or("the option is no enum")?;
+    let value = method.options().get_extension(&option).into_owned();
+    let values = value.as_list().unwrap_or(std::slice::from_ref(&value));
+    let mut code = Vec::new();
+    for number in values.iter().filter_map(Value::as_enum_number) {
+        let value = kind.get_value(number).ok_or("the option has no such value")?;
+        let words = value.name().split('_');
+        let variant: String = words
+            .map(|w| w[..1].to_owned() + &w[1..].to_lowercase())
+            .collect();
+        code.push(format!("roles::{}::{variant}", kind.name()));
+    }
+    Ok(code.join(", "))
+}
+
+/// Creates the table of `src/authz.rs`: every rpc with its options.
+fn rpcs(pool: &DescriptorPool) -> Result<String, Box<dyn std::error::Error>> {
     let mut text = String::from("&[\n");
     for service in pool.services() {
         for method in service.methods() {
-            let options = method.options();
-            let value = options.get_extension(&allow);
-            let callers = value.as_list().unwrap_or_default().iter();
-            let callers: Vec<i32> = callers.filter_map(Value::as_enum_number).collect();
+            let path = format!("/{}/{}", service.full_name(), method.name());
+            let (allow, answered_by) = (option(&method, "allow")?, option(&method, "answered_by")?);
+            let permission = option(&method, "permission")?;
+            let reply = method.output().full_name().replacen("rswarm", "crate", 1);
+            let hide = match permission.as_str() {
+                "roles::Permission::View" => {
+                    format!("Some(crate::secrets::hide::<{}>)", reply.replace('.', "::"))
+                }
+                _ => "None".into(),
+            };
             writeln!(
                 text,
-                "    (\"/{}/{}\", &{callers:?}),",
-                service.full_name(),
-                method.name()
+                "Rpc {{ path: {path:?}, allow: &[{allow}], permission: {permission}, answered_by: {answered_by}, hide_secrets: {hide} }},"
             )?;
         }
     }

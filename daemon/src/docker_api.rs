@@ -7,8 +7,8 @@ use std::os::unix::net;
 use std::path::{Path, PathBuf};
 
 use axum::serve::Listener;
-use engine_api::{Access, Services};
-use proto::authz::User;
+use engine_api::Services;
+use proto::authz::{User, UserRole};
 use proto::identity::common_name;
 use tokio::net::{TcpStream, UnixListener, UnixStream, unix};
 use tokio::sync::watch;
@@ -69,21 +69,22 @@ fn socket(asked: Option<PathBuf>, usual: &str, daemon: &Path) -> Option<PathBuf>
     }
 }
 
-/// Serves the API as the options say, until `stopping` is set. `daemon` is the socket of this daemon, and `services` do the work. Fails if
-/// another program, such as Docker, uses a path.
+/// Serves the API as the options say, until `stopping` is set. `daemon` is the socket of this daemon, and `full` and `reading` do the work
+/// for administrators and for viewers. Fails if another program, such as Docker, uses a path.
 pub(crate) async fn serve(
     options: Options,
     daemon: &Path,
-    services: &Services,
+    full: &Services,
+    reading: &Services,
     stopping: &watch::Receiver<bool>,
 ) -> Result<(), DaemonError> {
     let mut kept = KeptSockets::take();
     let group = group(options.docker_group.as_deref())?;
     let sockets = [
-        (options.docker_socket, FULL, Access::Full),
-        (options.docker_read_socket, READING, Access::Read),
+        (options.docker_socket, FULL, full, UserRole::Admin),
+        (options.docker_read_socket, READING, reading, UserRole::Viewer),
     ];
-    for (asked, usual, access) in sockets {
+    for (asked, usual, services, role) in sockets {
         let Some(path) = socket(asked, usual, daemon) else {
             continue;
         };
@@ -101,7 +102,7 @@ pub(crate) async fn serve(
         let link = (path == Path::new(FULL))
             .then(|| link_usual_place(&path))
             .flatten();
-        let served = run(listener, services, access, local_user, stopping.clone());
+        let served = run(listener, services, role, local_user, stopping.clone());
         tokio::spawn(async move {
             served.await;
             // The next daemon continues with a kept socket.
@@ -117,8 +118,8 @@ pub(crate) async fn serve(
         let listener = TLS.bind(address, &options.docker_tls_folder).await?;
         tokio::spawn(run(
             listener,
-            services,
-            Access::Full,
+            full,
+            UserRole::Admin,
             remote_user,
             stopping.clone(),
         ));
@@ -142,7 +143,7 @@ fn remote_user(client: &TlsStream<TcpStream>, address: &SocketAddr) -> Option<Us
 fn run<L>(
     listener: L,
     services: &Services,
-    access: Access,
+    role: UserRole,
     user: fn(&L::Io, &L::Addr) -> Option<User>,
     mut stopping: watch::Receiver<bool>,
 ) -> impl Future<Output = ()> + Send + 'static
@@ -155,7 +156,7 @@ where
         let stop = async move {
             let _ = stopping.wait_for(|s| *s).await;
         };
-        if let Err(error) = engine_api::serve(listener, services, access, user, stop).await {
+        if let Err(error) = engine_api::serve(listener, services, role, user, stop).await {
             tracing::error!(%error, "the Docker Engine API has stopped");
         }
     }

@@ -2,7 +2,9 @@
 
 use axum::Router;
 use axum::routing::{get, post};
+use proto::roles::Permission;
 
+use crate::access::needs;
 use crate::cluster::service_logs;
 use crate::containers::archive;
 use crate::containers::attach;
@@ -17,7 +19,10 @@ pub(crate) fn routes() -> Router {
     Router::new()
         .route("/containers/{id}/exec", post(exec::create))
         .route("/containers/{id}/attach", post(attach::attach))
-        .route("/containers/{id}/attach/ws", get(attach::websocket))
+        .route(
+            "/containers/{id}/attach/ws",
+            needs(Permission::ContainerExec, get(attach::websocket)),
+        )
         .route("/containers/{id}/resize", post(exec::resize_container))
         .route("/containers/{id}/wait", post(wait::wait))
         .route("/containers/{id}/logs", get(logs::container))
@@ -32,7 +37,13 @@ pub(crate) fn routes() -> Router {
         .route("/exec/{id}/start", post(exec::start))
         .route("/exec/{id}/resize", post(exec::resize))
         .route("/exec/{id}/json", get(exec::inspect))
-        .route("/services/{id}/logs", get(service_logs::service))
-        .route("/tasks/{id}/logs", get(service_logs::task))
+        .route(
+            "/services/{id}/logs",
+            needs(Permission::ReadLogs, get(service_logs::service)),
+        )
+        .route(
+            "/tasks/{id}/logs",
+            needs(Permission::ReadLogs, get(service_logs::task)),
+        )
         .route("/events", get(events::events))
 }

@@ -1,14 +1,63 @@
-//! Decides which callers may call which gRPC method. The .proto files list the permitted callers of each method. Nobody
-//! may call a method without permitted callers.
+//! Decides which callers may call which gRPC method. The .proto files declare the permitted callers and the permission of each
+//! method. Nobody may call a method without them.
 
 use std::net::IpAddr;
 
 use model::NodeId;
 
-use crate::roles;
+use crate::roles::{self, AnsweredBy, Permission};
 
-/// HTTP/2 path of each gRPC method, with the numbers of the [`roles::Caller`]s that may call the method.
-pub const TABLE: &[(&str, &[i32])] = include!(concat!(env!("OUT_DIR"), "/authz_table.rs"));
+/// All gRPC methods.
+pub static TABLE: &[Rpc] = include!(concat!(env!("OUT_DIR"), "/authz_table.rs"));
+
+/// Returns an encoded reply without its secrets.
+pub type HideSecrets = fn(&[u8]) -> Result<Vec<u8>, prost::DecodeError>;
+
+/// A gRPC method, as its .proto file declares it.
+#[derive(Debug)]
+pub struct Rpc {
+    /// HTTP/2 path of the method.
+    pub path: &'static str,
+    allow: &'static [roles::Caller],
+    /// What the role of a user must permit.
+    pub permission: Permission,
+    /// The node to which the call of a user goes.
+    pub answered_by: AnsweredBy,
+    /// Present if viewers may call the method.
+    pub hide_secrets: Option<HideSecrets>,
+}
+
+/// Finds a gRPC method by its HTTP/2 path.
+pub fn rpc(path: &str) -> Option<&'static Rpc> {
+    TABLE.iter().find(|rpc| rpc.path == path)
+}
+
+/// The role of a user. The socket through which a call arrives decides it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UserRole {
+    /// Changes nothing, and sees no secrets.
+    Viewer,
+    /// May do everything, and so is root on all nodes.
+    Admin,
+}
+
+impl UserRole {
+    /// Whether users with this role have a permission.
+    pub fn has(self, permission: Permission) -> bool {
+        match permission {
+            Permission::View => true,
+            Permission::ReadLogs
+            | Permission::OperateServices
+            | Permission::Deploy
+            | Permission::ContainerExec
+            | Permission::ContainerFiles
+            | Permission::ManageImages
+            | Permission::ManageHost
+            | Permission::ManageCluster => self == Self::Admin,
+            Permission::NoPermission | Permission::NodeProtocol => false,
+        }
+    }
+}
 
 /// Caller of a gRPC method. The connection identifies the caller; the content of a message never does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,33 +95,89 @@ pub enum Standing {
     /// A manager of the cluster.
     Manager,
     /// An operator of this host.
-    Operator,
+    Operator(UserRole),
 }
 
-/// Whether a caller with the permissions `standing` may call the gRPC method `path`. Nobody may call a method that is
-/// not in [`TABLE`].
-pub fn allows(path: &str, standing: Standing) -> bool {
-    let number = match standing {
-        Standing::Anyone => roles::Caller::Anyone,
-        Standing::Worker => roles::Caller::Worker,
-        Standing::Manager => roles::Caller::Manager,
-        Standing::Operator => roles::Caller::Operator,
-    } as i32;
-    let anyone = roles::Caller::Anyone as i32;
-    (TABLE.iter().find(|(known, _)| *known == path))
-        .is_some_and(|(_, callers)| callers.contains(&number) || callers.contains(&anyone))
+impl Rpc {
+    /// Whether a caller with the permissions `standing` may call this method. A manager that forwards the call of a user has
+    /// already checked the role of that user.
+    pub fn allows(&self, standing: Standing) -> bool {
+        let caller = match standing {
+            Standing::Anyone => roles::Caller::Anyone,
+            Standing::Worker => roles::Caller::Worker,
+            Standing::Manager => roles::Caller::Manager,
+            Standing::Operator(role) if role.has(self.permission) => roles::Caller::Operator,
+            Standing::Operator(_) => return false,
+        };
+        self.allow.contains(&caller) || self.allow.contains(&roles::Caller::Anyone)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn allows(path: &str, standing: Standing) -> bool {
+        rpc(path).is_some_and(|rpc| rpc.allows(standing))
+    }
+
     #[test]
-    fn every_rpc_names_its_callers() {
+    fn every_rpc_declares_its_callers_its_permission_and_who_answers() {
         assert!(TABLE.len() > 40, "{}", TABLE.len());
-        for (path, callers) in TABLE {
-            assert!(!callers.is_empty(), "{path} has no option rswarm.roles.allow");
+        for rpc in TABLE {
+            let is_for_users = rpc.allow.contains(&roles::Caller::Operator);
+            let is_forwarded = rpc.answered_by != AnsweredBy::Receiver;
+            for (holds, problem) in [
+                (!rpc.allow.is_empty(), "has no option rswarm.roles.allow"),
+                (
+                    rpc.permission != Permission::NoPermission,
+                    "has no option rswarm.roles.permission",
+                ),
+                (
+                    rpc.answered_by != AnsweredBy::Undeclared,
+                    "has no option rswarm.roles.answered_by",
+                ),
+                (
+                    is_for_users == UserRole::Admin.has(rpc.permission),
+                    "has a permission for other callers",
+                ),
+                (
+                    !is_forwarded || rpc.allows(Standing::Manager),
+                    "cannot be forwarded by a manager",
+                ),
+            ] {
+                assert!(holds, "{} {problem}", rpc.path);
+            }
         }
+    }
+
+    #[test]
+    fn writes_need_the_leader_and_reads_do_not() {
+        for (path, wanted) in [
+            ("/rswarm.control.Control/Create", AnsweredBy::Leader),
+            ("/rswarm.control.Control/DeployStack", AnsweredBy::Leader),
+            ("/rswarm.control.Control/JoinToken", AnsweredBy::Leader),
+            ("/rswarm.control.Control/List", AnsweredBy::Receiver),
+            ("/rswarm.control.Control/Watch", AnsweredBy::Receiver),
+            ("/rswarm.control.Control/InitCluster", AnsweredBy::Receiver),
+            ("/rswarm.host.Host/Exec", AnsweredBy::NamedHost),
+        ] {
+            assert_eq!(rpc(path).unwrap().answered_by, wanted, "{path}");
+        }
+    }
+
+    #[test]
+    fn viewers_may_call_only_what_changes_nothing() {
+        let allowed = TABLE
+            .iter()
+            .filter(|rpc| rpc.allows(Standing::Operator(UserRole::Viewer)));
+        let mut names: Vec<&str> = allowed.filter_map(|rpc| rpc.path.rsplit('/').next()).collect();
+        names.sort_unstable();
+        assert_eq!(
+            names.join(" "),
+            "DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage List ListClusterVolumes ListContainers \
+             ListHostNetworks ListImages ListVolumes ServiceHistory ServiceWhy Stats Top Watch"
+        );
     }
 
     #[test]
@@ -81,7 +186,7 @@ mod tests {
             Standing::Anyone,
             Standing::Worker,
             Standing::Manager,
-            Standing::Operator,
+            Standing::Operator(UserRole::Admin),
         ] {
             assert!(!allows("/rswarm.control.Control/Unknown", standing));
         }
@@ -89,7 +194,7 @@ mod tests {
 
     #[test]
     fn workers_may_call_only_the_services_for_nodes() {
-        let worker: Vec<&str> = (TABLE.iter().map(|(path, _)| *path))
+        let worker: Vec<&str> = (TABLE.iter().map(|rpc| rpc.path))
             .filter(|path| allows(path, Standing::Worker))
             .collect();
         for path in worker {

@@ -6,12 +6,13 @@
 pub mod authz;
 pub mod channel;
 pub mod convert;
-mod disk_limits;
 pub mod identity;
 pub mod listener;
 pub mod own_address;
 pub mod release;
+mod secrets;
 pub mod status;
+pub mod unlock_key;
 
 #[allow(
     missing_docs,
@@ -41,10 +42,10 @@ mod generated {
     }
     pub mod host {
         tonic::include_proto!("rswarm.host");
+        pub use super::types::{Device, HostOptions};
     }
     pub mod images {
         tonic::include_proto!("rswarm.images");
     }
 }
-pub use disk_limits::DiskLimit;
 pub use generated::{ca, control, dispatch, host, images, raft, roles, types};

@@ -10,19 +10,20 @@ use http_body_util::BodyExt;
 use manager_server::{ListenerKind, Manager, ManagerConfig};
 use model::NodeId;
 use model::ids::IdSource;
-use proto::authz::{self, Standing};
+use prost::Message;
+use proto::authz::{self, Caller, Standing, User, UserRole};
 use proto::ca::ca_client::CaClient;
 use proto::channel::{self, Expect};
 use proto::control::control_client::ControlClient;
 use proto::identity::{self, Credentials, Keychain};
 use proto::raft::raft_client::RaftClient;
 use proto::status::leader_of;
-use proto::{ca, control, raft, types};
+use proto::{ca, control, host, raft, types};
 use tokio::io::AsyncReadExt;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use tower::Service;
+use tower::{Layer, Service, ServiceExt};
 
 /// A manager with an open port and a socket.
 struct Node {
@@ -225,15 +226,16 @@ async fn every_rpc_permits_exactly_the_roles_in_its_table() {
     ]);
     let before = node.manager.keychain().node();
     let mut cells = 0;
-    for (path, _) in authz::TABLE {
+    for rpc in authz::TABLE {
+        let path = rpc.path;
         // These calls would remove a node from the cluster, or are meant only for this host.
         let skip = path.ends_with("/Leave");
         for (name, (standing, channel)) in &callers {
-            if skip && authz::allows(path, *standing) {
+            if skip && rpc.allows(*standing) {
                 continue;
             }
             let code = call(channel, path).await;
-            let allowed = authz::allows(path, *standing);
+            let allowed = rpc.allows(*standing);
             // A permitted call may still be refused for its content. The status differs except here: an empty token
             // belongs to no node.
             let content = allowed && path.ends_with("Ca/Issue");
@@ -248,6 +250,109 @@ async fn every_rpc_permits_exactly_the_roles_in_its_table() {
     assert_eq!(node.manager.keychain().node(), before);
     let info = node.info().await;
     assert!(info.leader && info.nodes == 3, "{info:?}");
+}
+
+const USER: &str = "rswarm-operator";
+const LIST_VOLUMES: &str = "/rswarm.host.Host/ListVolumes";
+
+/// A host that knows no viewers. It answers each call with a volume that has a password, and the name of the calling user.
+async fn careless_host(call: http::Request<Body>) -> Result<http::Response<Body>, std::convert::Infallible> {
+    let user = call.headers().get(USER).map_or("", |user| user.to_str().unwrap());
+    let reply = host::ListVolumesReply {
+        volumes: vec![host::Volume {
+            name: user.into(),
+            options: [("o".into(), "password=s3cret".into())].into(),
+            ..host::Volume::default()
+        }],
+        ..host::ListVolumesReply::default()
+    };
+    let length = u32::try_from(reply.encoded_len()).unwrap().to_be_bytes();
+    let message = [&[0][..], &length, &reply.encode_to_vec()].concat();
+    let body = http_body_util::Full::new(bytes::Bytes::from(message));
+    Ok(http::Response::new(Body::new(body)))
+}
+
+/// Sends a call that claims to be of the user `root@h9` through a gateway in front of [`careless_host`].
+async fn through_gateway(
+    node: &Node,
+    (listener, caller): (ListenerKind, Caller),
+    path: &str,
+    target: Option<NodeId>,
+) -> Result<host::Volume, Code> {
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
+    let (name, remote) = ("ann".into(), proto::listener::Remote { address, caller });
+    let mut call = http::Request::post(format!("http://x{path}"))
+        .header(USER, "root@h9")
+        .extension(remote);
+    if let Some(target) = target {
+        call = call.header(proto::status::NODE, target.to_string());
+    }
+    let address = address.ip();
+    let call = call.extension(User::Remote { name, address });
+    let gateway = node
+        .manager
+        .gateway(listener)
+        .layer(tower::service_fn(careless_host));
+    let Ok(response) = gateway.oneshot(call.body(Body::empty()).unwrap()).await;
+    if let Some(status) = Status::from_header_map(response.headers()) {
+        return Err(status.code());
+    }
+    let body = response.into_body().collect().await.unwrap().to_bytes();
+    Ok(host::ListVolumesReply::decode(&body[5..])
+        .unwrap()
+        .volumes
+        .remove(0))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_user_travels_with_a_call_and_a_viewer_gets_no_secrets_from_any_host() {
+    const CREATE: &str = "/rswarm.control.Control/Create";
+    const RENEW: &str = "/rswarm.ca.Ca/Renew";
+    let mut node = Node::init().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let token = node.token(false).await;
+    let (mut join, key, other) = request(token.rsplit('-').next().unwrap().to_owned());
+    join.address = listener.local_addr().unwrap().to_string();
+    let reply = node.issue(join).await.unwrap();
+    let member = Member::new(other, key, reply.certificates, reply.authorities);
+    let incoming = proto::listener::accept(listener, member.keychain);
+    let incoming = tokio_stream::wrappers::ReceiverStream::new(incoming);
+    tokio::spawn(proto::listener::server().serve_with_incoming(tower::service_fn(careless_host), incoming));
+
+    let admin = (ListenerKind::Socket, Caller::Operator);
+    let viewer = (ListenerKind::ReadSocket, Caller::Operator);
+    let manager = (ListenerKind::Port, Caller::Node(node.manager.node_id()));
+    let worker = (ListenerKind::Port, Caller::Node(other));
+    let (ann, shown, hidden) = ("ann@127.0.0.1", "password=s3cret", "(hidden)");
+    for (from, path, target, wanted) in [
+        (admin, CREATE, None, Ok((ann, shown))),
+        (admin, CREATE, Some(other), Err(Code::InvalidArgument)),
+        (admin, LIST_VOLUMES, None, Ok(("", shown))),
+        (admin, LIST_VOLUMES, Some(other), Ok((ann, shown))),
+        (viewer, LIST_VOLUMES, None, Ok(("", hidden))),
+        (viewer, LIST_VOLUMES, Some(other), Ok((ann, hidden))),
+        (
+            viewer,
+            "/rswarm.host.Host/Logs",
+            Some(other),
+            Err(Code::PermissionDenied),
+        ),
+        (manager, LIST_VOLUMES, None, Ok(("root@h9", shown))),
+        (worker, RENEW, None, Ok(("", shown))),
+    ] {
+        let volume = through_gateway(&node, from, path, target).await;
+        let got = volume
+            .as_ref()
+            .map(|v| (v.name.as_str(), v.options["o"].as_str()));
+        assert_eq!(got.map_err(|code| *code), wanted, "{from:?} {path} {target:?}");
+    }
+    let others = authz::TABLE
+        .iter()
+        .filter(|rpc| !UserRole::Viewer.has(rpc.permission));
+    for rpc in others {
+        let answer = through_gateway(&node, viewer, rpc.path, None).await;
+        assert_eq!(answer, Err(Code::PermissionDenied), "{}", rpc.path);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,7 +18,17 @@ pub(super) fn call(
     path: &str,
     body: Option<&Value>,
 ) -> Result<(u16, String, Value), Failed> {
-    let mut stream = UnixStream::connect(host.path("docker.sock"))?;
+    call_at(&host.path("docker.sock"), method, path, body)
+}
+
+/// As [`call`], at any socket.
+pub(super) fn call_at(
+    socket: &std::path::Path,
+    method: &str,
+    path: &str,
+    body: Option<&Value>,
+) -> Result<(u16, String, Value), Failed> {
+    let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     let body = body.map(Value::to_string).unwrap_or_default();
     write!(

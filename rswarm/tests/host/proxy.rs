@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use libtest_mimic::Failed;
 
 use crate::check::{contains, equal};
+use crate::docker_api::{call, call_at};
 use crate::wait::{PATIENCE, until};
 use crate::{Host, PORT};
 
@@ -33,6 +34,62 @@ fn names(host: &str) -> Result<BTreeSet<String>, Failed> {
     (0..8).map(|_| get(host, NAME).map(|(_, name)| name)).collect()
 }
 
+/// A client of the socket changes nothing and sees no secrets. The service `shop` runs.
+fn only_reads(host: &Host) -> Result<(), Failed> {
+    host.types("volume create --opt type=cifs --opt device=//192.0.2.1/share --opt o=password=s3cret files")?;
+    host.types("create --name db -e PASSWORD=s3cret web:v1")?;
+    host.types("commit db shop/db:1")?;
+    let socket = host.path("docker-read.sock");
+    for path in [
+        "/services",
+        "/services/shop",
+        "/tasks",
+        "/containers/db/json",
+        "/images/shop/db:1/json",
+        "/volumes",
+        "/volumes/files",
+        "/system/df",
+    ] {
+        // The full socket is first, so that a cache has the secret.
+        contains(&call(host, "GET", path, None)?.2.to_string(), "s3cret")?;
+        let shown = call_at(&socket, "GET", path, None)?.2.to_string();
+        contains(&shown, "(hidden)")?;
+        equal((path, shown.contains("s3cret")), (path, false))?;
+    }
+    for (method, path, status) in [
+        ("GET", "/version", 200),
+        ("GET", "/info", 200),
+        ("GET", "/containers/json?all=1&size=1", 200),
+        ("GET", "/events?until=1", 200),
+        ("GET", "/nodes", 200),
+        ("GET", "/networks/edge_net", 200),
+        ("GET", "/containers/shop/web:1/json", 404),
+        ("POST", "/containers/db/start", 403),
+        ("DELETE", "/services/shop", 403),
+        ("GET", "/swarm", 403),
+        ("GET", "/swarm/unlockkey", 403),
+        ("GET", "/containers/db/logs?stdout=1", 403),
+        ("GET", "/containers/db/archive?path=/", 403),
+        ("GET", "/containers/db/attach/ws", 403),
+        ("GET", "/containers/db/export", 403),
+        ("GET", "/containers/db/changes", 403),
+        ("GET", "/exec/1/json", 403),
+        ("GET", "/services/shop/logs?stdout=1", 403),
+        ("GET", "/images/web:v1/get", 403),
+        ("GET", "/images/web:v1/history", 403),
+        ("GET", "/images/search", 403),
+    ] {
+        let (got, _, body) = call_at(&socket, method, path, None)?;
+        equal((path, got), (path, status))?;
+        if status == 403 {
+            contains(&body.to_string(), "this socket only reads")?;
+        }
+    }
+    host.types("rm db")?;
+    host.types("image rm shop/db:1")?;
+    host.types("volume rm files").map(drop)
+}
+
 /// Services appear, grow, change and vanish, and the routes of the proxy follow them.
 pub(super) fn follows_services(host: &mut Host) -> Result<(), Failed> {
     let stack = format!(
@@ -49,12 +106,13 @@ pub(super) fn follows_services(host: &mut Host) -> Result<(), Failed> {
 
     host.types(
         "service create -q --name shop --network edge_net --label proxy.host=shop.test --label proxy.port=8080 --update-monitor 0s \
-         --update-order start-first --ready-tcp 8080 web:v1 \
+         --update-order start-first --ready-tcp 8080 -e PASSWORD=s3cret web:v1 \
          sh -c 'cat /proc/sys/kernel/hostname >/www/name; exec httpd -f -p 8080 -h /www'",
     )?;
     let answers = |page: &str| get("shop.test", PAGE).is_ok_and(|answer| answer == (200, page.to_owned()));
     until("the new service has a route", || Ok(answers("v1")))?;
     equal(get("other.test", PAGE)?.0, 404)?;
+    only_reads(host)?;
 
     host.types("service scale -q shop=3")?;
     until("all three tasks answer", || Ok(names("shop.test")?.len() == 3))?;

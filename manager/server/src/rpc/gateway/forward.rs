@@ -1,0 +1,221 @@
+//! Sends the call of a user to the node that must answer it: the leader, or the host that the call names.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Collected, Full, Limited};
+use model::NodeId;
+use proto::authz::Rpc;
+use proto::roles::AnsweredBy;
+use proto::status::{NODE, RETRY};
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::Service;
+
+use super::{ANSWER_MAX, Gateway, REQUEST, Request, Response, has_code, too_large};
+use crate::random::RandomIds;
+use crate::rpc::REQUEST_MAX;
+
+/// Maximum time that a write request waits for a leader. Several elections fit into this time.
+const WRITE_LIMIT: Duration = Duration::from_secs(15);
+/// Time limit for opening a connection to another host.
+const CONNECT_LIMIT: Duration = Duration::from_secs(6);
+
+impl Gateway {
+    /// Returns the answer to the call of a user. `inner` has the services of this node.
+    pub(super) async fn forward<S>(
+        &self,
+        rpc: &Rpc,
+        mut request: Request,
+        mut inner: S,
+    ) -> Result<Response, Status>
+    where
+        S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
+        S::Future: Send,
+    {
+        let other = node_in_metadata(&request)?.filter(|node| *node != self.manager.node_id());
+        match (rpc.answered_by, other) {
+            (AnsweredBy::NamedHost, Some(node)) => {
+                self.add_user(&mut request);
+                self.pass_to_host(request, node).await
+            }
+            (AnsweredBy::Leader, None) => {
+                self.add_user(&mut request);
+                self.pass_to_leader(request, inner).await
+            }
+            (AnsweredBy::Receiver | AnsweredBy::NamedHost | AnsweredBy::Undeclared, None) => {
+                let Ok(response) = inner.call(request).await;
+                Ok(response)
+            }
+            (AnsweredBy::Receiver | AnsweredBy::Leader | AnsweredBy::Undeclared, Some(node)) => {
+                Err(Status::invalid_argument(format!(
+                    "{} cannot be sent to node {node}: call it without the metadata {NODE}",
+                    rpc.path
+                )))
+            }
+        }
+    }
+
+    /// Forwards a call to another host, with streams in both directions.
+    async fn pass_to_host(&self, mut request: Request, node: NodeId) -> Result<Response, Status> {
+        let state = self.manager.known_state().ok_or_else(|| self.manager.refusal())?;
+        let known = state
+            .node(node)
+            .ok_or_else(|| Status::not_found(format!("node {node} is not part of this cluster")))?;
+        request.headers_mut().remove(NODE);
+        let hostname = &known.description.hostname;
+        let connections = &self.manager.shared.connections;
+        let (mut channel, cut) =
+            connections.separate(node, &connections.address(node, &known.description.address));
+        let away = |e: &dyn std::fmt::Display| {
+            Status::unavailable(format!(
+                "node {hostname} ({}) cannot be reached: {e}",
+                known.description.address
+            ))
+        };
+        let ready = std::future::poll_fn(|cx| Service::<Request>::poll_ready(&mut channel, cx));
+        tokio::time::timeout(CONNECT_LIMIT, ready)
+            .await
+            .map_err(|_| away(&"no answer in time"))?
+            .map_err(|e| away(&e))?;
+        let response = channel
+            .call(request)
+            .await
+            .map_err(|e| away(&causes::innermost(e)))?;
+        // The connection is closed together with the answer. So the other host notices when the caller has gone, and
+        // ends what the call started.
+        Ok(response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _held = &cut;
+                frame
+            }))
+        }))
+    }
+
+    /// Forwards a call to the leader. If the leader changes before it has answered, forwards the call to the new
+    /// leader.
+    async fn pass_to_leader<S>(&self, request: Request, inner: S) -> Result<Response, Status>
+    where
+        S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
+        S::Future: Send,
+    {
+        let (mut parts, body) = request.into_parts();
+        let body = Limited::new(body, REQUEST_MAX + 1024).collect().await;
+        let body = body.map_err(|_| too_large(REQUEST_MAX))?;
+        let body = body.to_bytes();
+        let id = identify(parts.headers.get(REQUEST), parts.uri.path(), &body)?;
+        parts.headers.insert(REQUEST, id);
+        let began = Instant::now();
+        loop {
+            let cluster = self.manager.require_cluster()?;
+            let log = &cluster.log;
+            let role = *log.role().borrow();
+            let answer = if role.leader {
+                let mut inner = inner.clone();
+                let ready = std::future::poll_fn(|cx| inner.poll_ready(cx)).await;
+                let Ok(()) = ready;
+                let Ok(response) = inner.call(rebuild(&parts, &body)).await;
+                Some(response)
+            } else if let Some((node, address)) = log.leader() {
+                let channel = self.manager.shared.connections.shared(node, &address);
+                let mut role_now = log.role();
+                // If the connection breaks or another manager becomes the leader, it is unknown whether the request was
+                // carried out. The next attempt finds that out, because it has the same request id.
+                tokio::select! {
+                    answer = complete_answer(channel, rebuild(&parts, &body)) => answer.ok(),
+                    _ = role_now.wait_for(|now| now.leader || now.leader_id != role.leader_id) => None,
+                }
+            } else {
+                None
+            };
+            if let Some(answer) = answer.filter(|a| !may_be_tried_again(a)) {
+                return Ok(answer);
+            }
+            // The role has already changed, so the next attempt starts at once.
+            if *log.role().borrow() != role && began.elapsed() < WRITE_LIMIT {
+                continue;
+            }
+            if let Err(error) = log.wait_before_retry(began, WRITE_LIMIT).await {
+                return Err(Status::unavailable(error.to_string()));
+            }
+        }
+    }
+}
+
+/// Returns the node that must answer a call, if the metadata of the call contains its ID.
+fn node_in_metadata(request: &Request) -> Result<Option<NodeId>, Status> {
+    let Some(value) = request.headers().get(NODE) else {
+        return Ok(None);
+    };
+    let node = value.to_str().ok().and_then(|text| text.parse().ok());
+    node.map(Some).ok_or_else(|| {
+        Status::invalid_argument("the metadata of the call contains a node ID that is not valid")
+    })
+}
+
+/// Returns the value that identifies a request: its ID, and a digest of its content. If the client sent no ID, the ID
+/// is new.
+fn identify(
+    given: Option<&http::HeaderValue>,
+    path: &str,
+    body: &Bytes,
+) -> Result<http::HeaderValue, Status> {
+    use model::ids::IdSource;
+    let id = match given {
+        None => RandomIds.next_id(),
+        Some(text) => (text.to_str().ok())
+            .and_then(|text| u128::from_str_radix(text, 16).ok())
+            .filter(|id| *id != 0)
+            .ok_or_else(|| {
+                Status::invalid_argument("the ID of a request must have 1 to 32 hexadecimal digits")
+            })?,
+    };
+    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+    context.update(path.as_bytes());
+    context.update(body);
+    let digest = context.finish();
+    let digest = digest
+        .as_ref()
+        .iter()
+        .take(8)
+        .fold(0u64, |all, byte| (all << 8) | u64::from(*byte));
+    http::HeaderValue::from_str(&format!("{id:032x}-{digest:016x}"))
+        .map_err(|e| Status::internal(e.to_string()))
+}
+
+fn rebuild(parts: &http::request::Parts, body: &Bytes) -> Request {
+    let mut request = http::Request::new(Body::new(Full::new(body.clone())));
+    *request.method_mut() = parts.method.clone();
+    *request.uri_mut() = parts.uri.clone();
+    *request.version_mut() = parts.version;
+    *request.headers_mut() = parts.headers.clone();
+    *request.extensions_mut() = parts.extensions.clone();
+    request
+}
+
+/// Makes a call and waits for the complete answer. An incomplete answer is an error.
+async fn complete_answer(mut channel: tonic::transport::Channel, request: Request) -> Result<Response, ()> {
+    let ready = std::future::poll_fn(|cx| Service::<Request>::poll_ready(&mut channel, cx));
+    tokio::time::timeout(CONNECT_LIMIT, ready)
+        .await
+        .map_err(drop)?
+        .map_err(drop)?;
+    let call = async {
+        let (parts, body) = channel.call(request).await.map_err(drop)?.into_parts();
+        let body: Collected<Bytes> = Limited::new(body, ANSWER_MAX).collect().await.map_err(drop)?;
+        Ok(http::Response::from_parts(parts, sendable(body)))
+    };
+    tokio::time::timeout(WRITE_LIMIT, call).await.map_err(drop)?
+}
+
+/// Converts a completely received answer to a body that can be sent to the client. The trailers stay in the body,
+/// because they contain the gRPC status.
+fn sendable(body: Collected<Bytes>) -> Body {
+    let trailers = body.trailers().cloned().map(Ok);
+    Body::new(Full::new(body.to_bytes()).with_trailers(std::future::ready(trailers)))
+}
+
+fn may_be_tried_again(response: &Response) -> bool {
+    has_code(response, Code::Unavailable) && response.headers().contains_key(RETRY)
+}

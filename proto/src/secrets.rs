@@ -1,0 +1,426 @@
+//! Hides the secrets in the replies that a viewer gets.
+//!
+//! The lists in this file name each field of each message that an rpc with the permission `VIEW` returns. So a new field does not
+//! compile until it is classified: add its name if everybody may see it, or `name: function` if it may contain a secret. The options of
+//! containers are classified beside their conversion.
+
+use std::collections::BTreeMap;
+use std::convert::identity;
+
+use prost::{DecodeError, Message};
+use serde_json::Value;
+
+use crate::{control, host, types};
+
+/// The text in place of a value that may be secret.
+const HIDDEN: &str = "(hidden)";
+
+/// A message, or a part of one, in which each field is classified.
+pub(crate) trait Classified {
+    /// Returns what a viewer may see.
+    fn for_viewer(self) -> Self;
+}
+
+/// Hides the secrets in an encoded message. Fields that only a newer release knows are dropped.
+pub(crate) fn hide<M: Message + Default + Classified>(encoded: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    Ok(M::decode(encoded)?.for_viewer().encode_to_vec())
+}
+
+fn nothing<T: Default>(_: T) -> T {
+    T::default()
+}
+
+fn variable(entry: &str) -> String {
+    format!("{}={HIDDEN}", entry.split('=').next().unwrap_or_default())
+}
+
+/// Keeps only the names of environment variables.
+fn variables(entries: Vec<String>) -> Vec<String> {
+    entries.into_iter().map(|entry| variable(&entry)).collect()
+}
+
+/// Hides the options of a volume or log driver. Passwords and tokens can be in any of them, also inside an address, so only the
+/// type of the file system stays.
+fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    for (_, value) in options.iter_mut().filter(|(name, _)| *name != "type") {
+        *value = HIDDEN.into();
+    }
+    options
+}
+
+/// Hides the variables in the JSON of an image, or of its configuration.
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "the functions of all fields take values"
+)]
+fn image(json: String) -> String {
+    let mut image: Value = serde_json::from_str(&json).unwrap_or_default();
+    for place in ["/Env", "/Config/Env"] {
+        let entries = image.pointer_mut(place).and_then(Value::as_array_mut);
+        for entry in entries.into_iter().flatten() {
+            *entry = variable(entry.as_str().unwrap_or_default()).into();
+        }
+    }
+    image.to_string()
+}
+
+macro_rules! plain {
+    ($($kind:ty),*) => {$(
+        impl Classified for $kind {
+            fn for_viewer(self) -> Self {
+                self
+            }
+        }
+    )*};
+}
+
+// Bytes are missing, because they are often keys or files. Public ones are classified as `name: identity`.
+plain!(bool, i32, i64, u32, u64, f64, String);
+
+impl<T: Classified> Classified for Option<T> {
+    fn for_viewer(self) -> Self {
+        self.map(T::for_viewer)
+    }
+}
+
+impl<T: Classified> Classified for Box<T> {
+    fn for_viewer(self) -> Self {
+        Box::new((*self).for_viewer())
+    }
+}
+
+impl<T: Classified> Classified for Vec<T> {
+    fn for_viewer(self) -> Self {
+        self.into_iter().map(T::for_viewer).collect()
+    }
+}
+
+impl<T: Classified> Classified for BTreeMap<String, T> {
+    fn for_viewer(self) -> Self {
+        self.into_iter().map(|(k, v)| (k, v.for_viewer())).collect()
+    }
+}
+
+macro_rules! field {
+    ($value:expr) => {
+        $value.for_viewer()
+    };
+    ($value:expr, $hide:ident) => {
+        $hide($value)
+    };
+}
+
+macro_rules! classify {
+    ($($message:ty { $($name:ident $(: $hide:ident)?),* })*) => {$(
+        impl Classified for $message {
+            fn for_viewer(self) -> Self {
+                Self { $($name: field!(self.$name $(, $hide)?)),* }
+            }
+        }
+    )*};
+}
+
+pub(crate) use {classify, field};
+
+macro_rules! classify_oneof {
+    ($($oneof:ty { $($variant:ident),* })*) => {$(
+        impl Classified for $oneof {
+            fn for_viewer(self) -> Self {
+                match self { $(Self::$variant(value) => Self::$variant(value.for_viewer())),* }
+            }
+        }
+    )*};
+}
+
+classify! {
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule }
+    types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns }
+    types::ServiceMode { mode }
+    types::ReplicatedJob { completions, max_concurrent }
+    types::Schedule { cron, timezone, concurrency, history, starting_deadline_ns }
+    types::TaskSpec {
+        container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network
+    }
+    types::Dependency { service, condition, optional }
+    types::ContainerSpec {
+        image, command, args, env: variables, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts,
+        secrets, configs, healthcheck, hosts, dns, stop_signal, stop_grace_ns, cap_add, cap_drop, ulimits, sysctls, oom_score_adj,
+        readiness, pre_start, post_start, pre_stop, no_new_privileges, options
+    }
+    types::Hook { command, user, dir, env: variables }
+    types::Pair { name, value }
+    types::Mount { target, read_only, kind }
+    types::VolumeMount { name, no_copy, subpath, driver, options: options, labels }
+    types::BindMount { source, propagation, non_recursive, create_source }
+    types::TmpfsMount { size_bytes, mode, uid, gid, exec }
+    types::FileRef { id, name, target, uid, gid, mode }
+    types::Healthcheck { test, interval_ns, timeout_ns, retries, start_period_ns, start_interval_ns, net }
+    types::HttpProbe { port, path, status_first, status_last }
+    types::DnsConfig { servers, search, options }
+    types::Ulimit { name, soft, hard }
+    types::Resources { limits, reservations }
+    types::Limits { nano_cpus, memory_bytes, pids, generic, disk_bytes, swap_bytes }
+    types::GenericResource { kind, count, names }
+    types::LogDriver { name, options: options }
+    types::UpdateConfig {
+        parallelism, delay_ns, monitor_ns, failure_action, max_failure_ratio, order, canary, progress_deadline_ns,
+        is_stop_first_explicit
+    }
+    types::RestartPolicy { condition, delay_ns, max_attempts, window_ns, max_delay_ns, reset_after_ns }
+    types::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity }
+    types::Platform { os, arch }
+    types::NetworkAttachment { network, name, aliases, address, address6, encrypted, gw_priority, driver_options }
+    types::EndpointSpec { dnsrr, ports }
+    types::PortSpec { name, protocol, target, published, host_mode, host_ip, proxy, published_end }
+    types::NetworkSpec { name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved }
+    types::SecretSpec { name, labels, data: nothing, template }
+    types::ConfigSpec { name, labels, data: nothing, template }
+    types::NodeSpec { labels, availability, manager, drain }
+    types::NodeDrain { order, deadline_ns, deadline_at_ms }
+    types::Meta { version, created_at_ms, updated_at_ms }
+    types::Cluster { id, meta, task_history_limit, heartbeat_ns, address_pools, subnet_prefix, security, level, data_path_port }
+    types::Security {
+        authority, next, next_cross_signed, next_since_ms, certificate_expiry_ns, token_key: nothing, tokens, last_token,
+        unlock_key: nothing, epoch, autolock, former_unlock_keys: nothing
+    }
+    types::Authority { certificate, key: nothing }
+    types::JoinToken { serial, manager, standing, expires_at_ms, uses_left, labels }
+    types::Node { id, meta, spec, description, status, identity, manager }
+    types::Peer { node_id, address, tunnel_key: identity, answers, data_path_port }
+    types::NodeIdentity { key, issuer, expires_at_ms, raft_id }
+    types::ManagerStatus { leader, reachable, voter, address }
+    types::NodeDescription {
+        hostname, platform, nano_cpus, memory_bytes, engine_version, engine_labels, address, level, tunnel_key: identity, answers,
+        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes
+    }
+    types::PortsInUse { ports }
+    types::PortInUse { protocol, port, address, program }
+    types::NodeStatus { state, message, silent_ns, unreached, used }
+    types::NodeUse { cpu, memory }
+    types::Service {
+        id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
+        repeated_version, owner, job, tally
+    }
+    types::Scaled { at_ms, from, to, why }
+    types::Revision { number, spec, made }
+    types::Made { at_ms, by, cause }
+    types::JobStatus { iteration, runs, next_at_ms, missed }
+    types::JobRun { iteration, due_at_ms, started_at_ms, ended_at_ms, state, completed, failed }
+    types::JobTally { completed, total }
+    types::ServiceStatus { running, desired }
+    types::Address { network, ip }
+    types::UpdateStatus {
+        state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting
+    }
+    types::Slot { slot }
+    types::Task {
+        id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
+        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes
+    }
+    types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
+    types::ServiceSlot { service, slot }
+    types::ContainerStatus { id, pid, exit_code, oom_killed }
+    types::Network { id, meta, spec, subnets, vni, owner }
+    types::Secret { id, meta, spec, owner }
+    types::Config { id, meta, spec, owner }
+    types::Volume { id, meta, name, scope, home, epoch, role, may_have_data, size_bytes }
+    types::VolumeClaim { name, epoch, role }
+    types::NodeVolumes { files, mounts }
+    types::Object { object }
+    types::Key { kind, id }
+    control::Info {
+        active, node_id, cluster_id, leader, nodes, managers, services, tasks, engine_version, index, hostname, data_dir,
+        raft_term, node_address, manager, locked, known_managers, error, warnings, level, level_known
+    }
+    control::ListReply { objects, index }
+    control::ServiceHistoryReply { revisions, previous }
+    control::ListClusterVolumesReply { volumes }
+    control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes }
+    control::WatchEvent { index, snapshot, changed, removed }
+    control::ServiceWhyReply { tasks, waiting }
+    control::TaskWhy { task, name, message, nodes }
+    control::NodeWhy { node, hostname, reason }
+    host::ListImagesReply { images }
+    host::Image { id, references, created_at_ms, size_bytes, labels, digests }
+    host::InspectImageReply { json: image }
+    host::DiskUseReply { images, containers, volumes, builds, container_bytes, volume_bytes }
+    host::DiskShare { total, active, bytes, reclaimable_bytes }
+    host::Volume { name, driver, options: options, labels, mountpoint, created_at_ms, anonymous, users, is_home }
+    host::ListVolumesReply { volumes, warnings }
+    host::ListContainersReply { containers }
+    host::Container {
+        id, name, image, command, created_at_ms, state, pid, exit_code, task, service, labels, started_at_ms, finished_at_ms,
+        health, image_id, ports, mounts, endpoints, network_mode
+    }
+    host::StatsReply { containers, read_at_ns, host_cpu_ns, cpus }
+    host::ContainerStats {
+        id, name, cpu_ns, memory_bytes, memory_limit_bytes, pids, received_bytes, sent_bytes, disk_read_bytes, disk_written_bytes,
+        cache_bytes, pids_limit, user_cpu_ns, interfaces, throttled_ns, throttled_periods, cpu_periods
+    }
+    host::InterfaceStats {
+        name, received_bytes, received_packets, received_errors, received_dropped, sent_bytes, sent_packets, sent_errors,
+        sent_dropped
+    }
+    host::TopReply { processes, host_memory_bytes }
+    host::Process {
+        pid, inner_pid, parent, uid, user, state, terminal_major, terminal_minor, cpu_ms, started_at_ms, threads, nice,
+        virtual_bytes, resident_bytes, name, command
+    }
+    host::ContainerConfig {
+        name, task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove, stdin_once, options,
+        image_id, attached, image_defaults, docker_form, networks_complete
+    }
+    host::DockerForm {
+        binds, tmpfs, volumes, security, ipc_shareable, cpu_period_us, cpu_quota_us, annotations, network_mode, volume_driver,
+        isolation
+    }
+    host::RestartPolicy { when, max_retries }
+    host::ContainerDetails {
+        container, config, is_task, restarts, error, oom_killed, image_id, endpoints, ports, mounts, health_log, failing_streak,
+        log_path, argv, env: variables, hostname, dir, user, execs, image_config: image, apparmor_profile
+    }
+    host::Endpoint {
+        network, name, address, prefix, gateway, address6, prefix6, gateway6, aliases, mac, gw_priority, driver_options
+    }
+    host::MountPoint { kind, name, source, target, driver, read_only, propagation, mode }
+    host::HealthResult { started_at_ms, ended_at_ms, exit_code, output }
+    host::HostNetwork { id, spec, subnets, gateways, created_at_ms, members, number }
+    host::HostNetworkMember { container, name, address, address6, mac }
+    host::ListHostNetworksReply { networks }
+    host::Event { kind, action, id, attributes, time_ns, cluster }
+}
+
+classify_oneof! {
+    types::service_mode::Mode { Replicated, Global, ReplicatedJob, GlobalJob }
+    types::mount::Kind { Volume, Bind, Tmpfs }
+    types::healthcheck::Net { Http, Tcp }
+    types::slot::Slot { Replica, Node }
+    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::object::Object;
+
+    use super::*;
+    use crate::authz;
+
+    fn object(object: Object) -> Vec<u8> {
+        let objects = vec![types::Object { object: Some(object) }];
+        control::ListReply { objects, index: 1 }.encode_to_vec()
+    }
+
+    fn driver_options() -> BTreeMap<String, String> {
+        BTreeMap::from([("type", "cifs"), ("o", "password=s3cret")].map(|(k, v)| (k.into(), v.into())))
+    }
+
+    fn task() -> Option<types::TaskSpec> {
+        let hooks = vec![types::Hook {
+            env: vec!["HOOK=s3cret".into()],
+            ..types::Hook::default()
+        }];
+        let volume = types::VolumeMount {
+            options: driver_options(),
+            ..types::VolumeMount::default()
+        };
+        let container = types::ContainerSpec {
+            env: vec!["A=s3cret=s3cret".into(), "B".into()],
+            mounts: vec![types::Mount {
+                kind: Some(types::mount::Kind::Volume(volume)),
+                ..types::Mount::default()
+            }],
+            pre_stop: hooks,
+            ..types::ContainerSpec::default()
+        };
+        let (name, options) = ("gelf".into(), driver_options());
+        Some(types::TaskSpec {
+            container: Some(container),
+            log: Some(types::LogDriver { name, options }),
+            ..types::TaskSpec::default()
+        })
+    }
+
+    /// Checks that the reply of an rpc loses its secrets, and keeps the given texts.
+    fn check(path: &str, reply: &[u8], kept: &[&str]) {
+        let hide = authz::rpc(path).unwrap().hide_secrets.unwrap();
+        let shown = String::from_utf8_lossy(&hide(reply).unwrap()).into_owned();
+        assert!(String::from_utf8_lossy(reply).contains("s3cret"), "{path}");
+        assert!(!shown.contains("s3cret"), "{path}: {shown}");
+        assert!(kept.iter().all(|text| shown.contains(text)), "{path}: {shown}");
+    }
+
+    const OF_TASK: [&str; 5] = ["A=(hidden)", "B=(hidden)", "HOOK=(hidden)", "cifs", "gelf"];
+
+    #[test]
+    fn a_viewer_sees_no_secrets_of_the_cluster() {
+        let list = "/rswarm.control.Control/List";
+        let spec = Some(types::ServiceSpec {
+            task: task(),
+            ..types::ServiceSpec::default()
+        });
+        let service = types::Service {
+            spec: spec.clone(),
+            previous_spec: spec.clone(),
+            history: vec![types::Revision {
+                spec,
+                ..types::Revision::default()
+            }],
+            ..types::Service::default()
+        };
+        check(list, &object(Object::Service(service)), &OF_TASK);
+        let task = types::Task {
+            spec: task(),
+            ..types::Task::default()
+        };
+        check(list, &object(Object::Task(task)), &OF_TASK);
+        let config = types::Config {
+            spec: Some(types::ConfigSpec {
+                name: "A=1".into(),
+                data: b"s3cret".into(),
+                ..types::ConfigSpec::default()
+            }),
+            ..types::Config::default()
+        };
+        check(list, &object(Object::Config(config)), &["A=1"]);
+    }
+
+    #[test]
+    fn a_viewer_sees_no_secrets_of_a_host() {
+        let details = host::ContainerDetails {
+            config: Some(host::ContainerConfig {
+                task: task(),
+                ..host::ContainerConfig::default()
+            }),
+            env: vec!["A=s3cret".into()],
+            image_config: r#"{"Env":["C=s3cret"]}"#.into(),
+            ..host::ContainerDetails::default()
+        };
+        let inspect = "/rswarm.host.Host/InspectContainer";
+        check(inspect, &details.encode_to_vec(), &OF_TASK);
+        for (json, kept) in [
+            (r#"{"Config":{"Env":["C=s3cret"]}}"#, "C=(hidden)"),
+            ("{s3cret", "null"),
+        ] {
+            let image = host::InspectImageReply { json: json.into() };
+            check("/rswarm.host.Host/InspectImage", &image.encode_to_vec(), &[kept]);
+        }
+        let volumes = host::ListVolumesReply {
+            volumes: vec![host::Volume {
+                options: driver_options(),
+                ..host::Volume::default()
+            }],
+            ..host::ListVolumesReply::default()
+        };
+        check(
+            "/rswarm.host.Host/ListVolumes",
+            &volumes.encode_to_vec(),
+            &["cifs"],
+        );
+    }
+
+    #[test]
+    fn a_viewer_sees_no_field_of_a_newer_release() {
+        // Field 1000 with six bytes.
+        check("/rswarm.control.Control/GetInfo", b"\xc2\x3e\x06s3cret", &[]);
+    }
+}
