@@ -40,7 +40,7 @@ pub(crate) async fn locate(client: &Client, reference: &str, node: Option<&str>)
         let node = find_node(client, name).await?;
         return remote(client, &node, reference.into()).await;
     }
-    let mut host = client.host_of(None).await?;
+    let mut host = client.host_of(None);
     let request = ContainerRequest {
         container: reference.into(),
     };
@@ -103,7 +103,7 @@ async fn search_nodes(client: &Client, reference: &str) -> Result<Option<(Arc<No
             container: reference.into(),
         };
         let call = async {
-            let mut host = client.host_of(Some(node.id)).await?;
+            let mut host = client.host_of(Some(node.id));
             Ok(host.find_container(request).await?.into_inner())
         };
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, call).await;
@@ -179,7 +179,7 @@ async fn remote(client: &Client, node: &Node, container: String) -> Result<Locat
         )));
     }
     Ok(Located {
-        host: client.host_of(Some(node.id)).await?,
+        host: client.host_of(Some(node.id)),
         container,
         node: Some(node.id),
         node_label,

@@ -2,7 +2,7 @@
 
 use std::io::{ErrorKind, Write};
 
-use crate::moment;
+use client::time;
 
 /// Size of the buffer for standard output, in bytes.
 const BUFFER: usize = 32 << 10;
@@ -20,7 +20,7 @@ pub(crate) struct Line<'l> {
 impl Line<'_> {
     fn write(&self, timestamps: bool, out: &mut Vec<u8>) {
         if timestamps {
-            out.extend_from_slice(moment::print(self.time_ns).as_bytes());
+            out.extend_from_slice(time::rfc3339(self.time_ns).as_bytes());
             out.push(b' ');
         }
         out.extend_from_slice(self.prefix.as_bytes());

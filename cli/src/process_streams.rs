@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use client::detach_keys::DetachKeys;
 use proto::host::{ExecInput, ExecOutput, ExecStart, Size};
 use rustix::termios::{
     OptionalActions, SpecialCodeIndex, Termios, isatty, tcgetattr, tcgetwinsize, tcsetattr,
@@ -12,7 +13,6 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{Fail, RemoteHost};
-use crate::detach_keys::{DetachKeys, KeyFilter};
 
 /// Capacity of the queue of messages to the daemon.
 const QUEUE: usize = 16;
@@ -143,7 +143,7 @@ impl Connection {
         if self.interactive {
             let input = Input {
                 sender: self.sender.clone(),
-                keys: view.detach_keys.filter(|_| self.tty).map(KeyFilter::new),
+                keys: view.detach_keys.filter(|_| self.tty),
                 detached: detached.clone(),
             };
             let typed = raw.as_ref().map(RawTerminal::earlier_input).unwrap_or_default();
@@ -182,7 +182,7 @@ impl Connection {
 /// Standard input on its way to the process.
 struct Input {
     sender: mpsc::Sender<ExecInput>,
-    keys: Option<KeyFilter>,
+    keys: Option<DetachKeys>,
     detached: Arc<Notify>,
 }
 
@@ -216,7 +216,7 @@ impl Input {
     /// Sends a piece of the input. Returns false if no more input is needed.
     async fn send(&mut self, piece: &[u8]) -> bool {
         let (stdin, typed) = match &mut self.keys {
-            Some(keys) => keys.pass(piece),
+            Some(keys) => keys.take(piece),
             None => (piece.to_vec(), false),
         };
         let message = ExecInput {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use client::time;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::object::{Object, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::task_state::{DesiredState, TaskState};
@@ -17,7 +18,6 @@ use proto::control::WatchRequest;
 use proto::types::Kind;
 
 use crate::client::{Client, Fail};
-use crate::moment;
 use crate::readiness::not_ready;
 use crate::render;
 
@@ -280,7 +280,7 @@ pub(crate) async fn wait(
         kinds: vec![Kind::Service.into(), Kind::Task.into()],
         service: first.id.to_string(),
     };
-    let mut events = client.control().await?.watch(request).await?.into_inner();
+    let mut events = client.control().watch(request).await?.into_inner();
     let mut service: Option<Service> = None;
     let mut tasks: BTreeMap<TaskId, Task> = BTreeMap::new();
     let mut display = Display::new(output, target.label);
@@ -431,7 +431,7 @@ fn since_change(tasks: &BTreeMap<TaskId, Task>) -> Instant {
         .filter(|t| t.desired.is_live())
         .map(|t| t.status.at.0)
         .max();
-    let now = moment::now_ms();
+    let now = time::now().0;
     let age = Duration::from_millis(now.saturating_sub(newest.unwrap_or(now)));
     Instant::now().checked_sub(age).unwrap_or_else(Instant::now)
 }

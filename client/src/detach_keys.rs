@@ -2,8 +2,6 @@
 
 use crate::spec::SpecError;
 
-/// The keys of Docker: ctrl-p, ctrl-q.
-const DEFAULT: [u8; 2] = [16, 17];
 /// Maximum number of keys in a sequence.
 const KEYS_MAX: usize = 32;
 
@@ -16,11 +14,14 @@ pub struct DetachKeys {
 }
 
 impl DetachKeys {
+    /// The keys of Docker.
+    pub const DEFAULT: &str = "ctrl-p,ctrl-q";
+
     /// Reads a sequence such as `ctrl-p,ctrl-q` or `ctrl-a,x`. An empty text means the default.
     pub fn parse(text: &str) -> Result<Self, SpecError> {
         let invalid = || {
             SpecError::Invalid(format!(
-                "invalid detach keys ({text:.100}): write up to {KEYS_MAX} characters or ctrl-CHARACTER, with commas between them"
+                "invalid detach keys ({text:.100}): write up to {KEYS_MAX} characters or ctrl-CHARACTER, with commas between them, such as ctrl-p,ctrl-q"
             ))
         };
         let key = |word: &str| match (word.strip_prefix("ctrl-"), word.as_bytes()) {
@@ -33,11 +34,8 @@ impl DetachKeys {
             },
             (None, _) => None,
         };
-        let keys = match text {
-            "" => Some(DEFAULT.to_vec()),
-            text => text.split(',').map(key).collect(),
-        };
-        let keys = keys
+        let words = if text.is_empty() { Self::DEFAULT } else { text };
+        let keys = (words.split(',').map(key).collect::<Option<_>>())
             .filter(|keys: &Vec<u8>| keys.len() <= KEYS_MAX)
             .ok_or_else(invalid)?;
         Ok(Self {
@@ -81,7 +79,11 @@ mod tests {
             ("", Some(&[16, 17][..])),
             ("ctrl-a,x", Some(&[1, b'x'])),
             ("ctrl-@,ctrl-\\,DEL", Some(&[0, 28, 127])),
+            ("ctrl-@,ctrl-[,ctrl-_", Some(&[0, 27, 31])),
             ("q", Some(b"q")),
+            ("ctrl-1", None),
+            ("ctrl-p ctrl-q", None),
+            ("é", None),
             ("ctrl-A", None),
             ("ctrl-", None),
             ("ctrl-é", None),
@@ -101,6 +103,8 @@ mod tests {
             ("", &["a\x10b\x10"], "a\x10b\x10", false),
             ("", &["\x10\x10\x11"], "\x10", true),
             ("a,a,b", &["aa", "ab"], "a", true),
+            ("a,b", &["xa", "cab"], "xac", true),
+            ("q", &["no", "q"], "no", true),
             ("a,b,a,c", &["abab", "ac"], "ab", true),
         ] {
             let mut finder = DetachKeys::parse(keys).unwrap();

@@ -4,9 +4,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use chrono::{DateTime, Utc};
 use model::Timestamp;
-use model::units::parse_duration;
+use model::units::{parse_duration, rough_duration};
 
 use crate::spec::SpecError;
+use crate::spec::form::nanoseconds;
 
 /// Nanoseconds of a second.
 const SECOND: u64 = 1_000_000_000;
@@ -15,13 +16,17 @@ pub const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// The present time in nanoseconds since 1970.
 pub fn now_ns() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
+    nanoseconds(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Returns the current time.
 pub fn now() -> Timestamp {
     Timestamp(now_ns() / 1_000_000)
+}
+
+/// Prints how long ago a time in milliseconds since 1970 was, in the words of Docker, such as `2 hours ago`.
+pub fn ago(at_ms: u64) -> String {
+    format!("{} ago", rough_duration(now().0.saturating_sub(at_ms) / 1000))
 }
 
 /// A time in milliseconds since 1970. 0 stands for an event that has not happened, which has the first time of Go.
@@ -62,36 +67,97 @@ pub fn parse_seconds(name: &str, text: &str) -> Result<u64, SpecError> {
     Ok(seconds.saturating_mul(SECOND).saturating_add(nanoseconds))
 }
 
-/// Reads the time of a filter such as `until`: a duration before now, seconds since 1970, or a date.
-pub fn parse_filter(filter: &str, text: &str, now: Timestamp) -> Result<Timestamp, SpecError> {
+/// Reads a time that a user wrote: `10m` (this long before `now_ns`), seconds since 1970, `2024-05-01T12:00:00Z` or `2024-05-01`.
+/// Returns nanoseconds since 1970. All times after the year 2554 are the same.
+pub fn parse(text: &str, now_ns: u64) -> Result<u64, SpecError> {
     let time = match parse_duration(text) {
-        Ok(back) if text.trim() != "0" => Some(now - back),
-        Ok(_) | Err(_) if text.starts_with(|c: char| c.is_ascii_digit()) => {
-            let seconds = parse_seconds(filter, text).ok();
-            seconds.map(|ns| Timestamp(ns / 1_000_000)).or_else(|| date(text))
-        }
-        Ok(_) | Err(_) => None,
+        // As in Docker, 0 is the year 1970, and no duration.
+        Ok(back) if text.trim() != "0" => Some(now_ns.saturating_sub(nanoseconds(back))),
+        _ if text.is_empty() || text.starts_with('-') => None,
+        _ => parse_seconds("", text).ok().or_else(|| date(text)),
     };
     time.ok_or_else(|| {
         SpecError::Invalid(format!(
-            "invalid filter '{filter}={text:.200}': write a duration such as 10m, or a time such as 2024-05-01T12:00:00Z"
+            "\"{text:.200}\" is not a valid time: write 10m for 10 minutes ago, 2024-05-01T12:00:00Z (a time without Z or +02:00 is UTC), or seconds since 1970"
         ))
     })
 }
 
+/// Reads the time of a filter such as `until`, in the forms of [`parse`].
+pub fn parse_filter(filter: &str, text: &str, now: Timestamp) -> Result<Timestamp, SpecError> {
+    let ns = parse(text, now.0.saturating_mul(1_000_000))
+        .map_err(|why| SpecError::Invalid(format!("invalid filter '{filter}={text:.200}': {why}")))?;
+    Ok(Timestamp(ns / 1_000_000))
+}
+
 /// Parses a date. Missing parts of its time are zero.
-fn date(text: &str) -> Option<Timestamp> {
-    let (day, time) = text.split_once('T').unwrap_or((text, "00"));
+fn date(text: &str) -> Option<u64> {
+    let (day, time) = text.split_once(['T', ' ']).unwrap_or((text, "00"));
     let (time, offset) = time.split_at(time.find(['Z', '+', '-']).unwrap_or(time.len()));
     let offset = if offset.is_empty() { "Z" } else { offset };
     let missing = [":00:00", ":00", ""].get(time.matches(':').count())?;
     let date: DateTime<Utc> = format!("{day}T{time}{missing}{offset}").parse().ok()?;
-    u64::try_from(date.timestamp_millis()).ok().map(Timestamp)
+    SystemTime::from(date)
+        .duration_since(UNIX_EPOCH)
+        .ok()
+        .map(nanoseconds)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn moments_are_read_as_docker_reads_them() {
+        let now = 1_700_000_000 * SECOND;
+        for (text, wanted) in [
+            ("10m", now - 600 * SECOND),
+            ("1h30m", now - 5400 * SECOND),
+            ("1136073845.5", 1_136_073_845 * SECOND + SECOND / 2),
+            ("1970-01-01", 0),
+            ("0", 0),
+            ("9999-12-31", u64::MAX),
+            ("99999999999", u64::MAX),
+            ("2024-02-29T12:00:00Z", 1_709_208_000 * SECOND),
+            ("2024-02-29T12:00:00.000000001Z", 1_709_208_000 * SECOND + 1),
+            ("2024-02-29T14:00:00+02:00", 1_709_208_000 * SECOND),
+            ("2024-02-29T07:00:00-05:00", 1_709_208_000 * SECOND),
+            ("2024-02-29T12:00", 1_709_208_000 * SECOND),
+            ("2024-02-29T12", 1_709_208_000 * SECOND),
+            ("2024-02-29 12:00:00.5", 1_709_208_000 * SECOND + SECOND / 2),
+            ("2024-2-29 12:00+00:00", 1_709_208_000 * SECOND),
+            ("2024-02-29T11:59:60Z", 1_709_208_000 * SECOND),
+            ("2500-01-01", 16_725_225_600 * SECOND),
+        ] {
+            assert_eq!(parse(text, now), Ok(wanted), "{text}");
+        }
+        for text in [
+            "",
+            "yesterday",
+            "2023-02-29",
+            "2024-13-01",
+            "2024-01-01T25:00",
+            "2024-01-01T00:00:00+",
+            "2024-01-01T00:00:00+24:00",
+            "1970-01-01T00:00+02:00",
+            "1969-12-31",
+            "-5",
+            "1.x",
+        ] {
+            assert!(parse(text, now).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_printed_is_read_again() {
+        for time in [0, 1, 1_709_208_000_123_456_789, 4_102_444_799_999_999_999] {
+            assert_eq!(parse(&rfc3339(time), 0), Ok(time));
+        }
+        assert_eq!(
+            rfc3339(1_709_208_000_000_000_001),
+            "2024-02-29T12:00:00.000000001Z"
+        );
+    }
 
     #[test]
     fn times_of_filters_are_read_as_in_docker() {

@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 
 use axum::http::{HeaderValue, Method, Request, header};
 use axum::response::Response;
-use tonic::metadata::MetadataMap;
 
 /// The first words of the paths that list or inspect objects of the cluster.
 const KINDS: [&str; 6] = ["services", "tasks", "nodes", "networks", "secrets", "configs"];
@@ -22,12 +21,9 @@ impl OldState {
         (shows && request.method() == Method::GET).then(Self::default)
     }
 
-    /// Keeps the warning in the metadata of a reply, if there is one.
-    pub(crate) fn note(&self, reply: &MetadataMap) {
-        let Some(warning) = reply.get(proto::status::OLD) else {
-            return;
-        };
-        let text = String::from_utf8_lossy(warning.as_bytes()).replace(['"', '\\'], "'");
+    /// Keeps the warning of a reply.
+    pub(crate) fn note(&self, warning: &str) {
+        let text = warning.replace(['"', '\\'], "'");
         // HTTP has the code 110 for a stale response.
         if let Ok(value) = HeaderValue::try_from(format!("110 rswarm \"{text}\"")) {
             self.0.get_or_init(|| value);

@@ -23,6 +23,9 @@ pub mod task_state;
 pub mod assignment;
 pub mod template;
 
+// The order of log lines from several sources.
+pub mod merge;
+
 pub use ids::*;
 pub use level::Level;
 pub use time::Timestamp;

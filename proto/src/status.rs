@@ -1,10 +1,12 @@
-//! Metadata of gRPC replies: whether the client can try again, which manager is the leader, and whether the state is old.
+//! Metadata of gRPC calls: which node must answer, whether the client can try again, which manager is the leader, and whether the state is old.
 
 use model::NodeId;
 use tonic::Status;
 
 /// Key of the gRPC metadata with the leader, in the error of a manager that is not the leader.
 const LEADER: &str = "rswarm-leader";
+/// Key of the gRPC metadata with the ID of the node that must answer a call of the Host service.
+pub const NODE: &str = "rswarm-node";
 /// Key of the gRPC metadata that tells the client to try the same request again.
 pub const RETRY: &str = "rswarm-retry";
 /// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.

@@ -12,6 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use client::build_requests;
+use client::images::registry;
 use image::{IgnoreRules, Repository};
 use model::spec::ImageRef;
 use proto::host::{
@@ -25,7 +26,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::command::registry::{TransferOutput, login_for, push_image};
-use crate::credentials::registry;
 use crate::progress::INTERRUPTED;
 use crate::render;
 use context::{ChunkWriter, ContextEntry, Source};
@@ -169,7 +169,6 @@ pub(crate) async fn builder(client: &Client, command: BuilderCommand) -> Result<
             }
             let reply = client
                 .host()
-                .await?
                 .prune_builds(PruneBuildsRequest::default())
                 .await?
                 .into_inner();
@@ -365,11 +364,7 @@ async fn changed_files(
     let name = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
     let name = name.display().to_string();
     let lists = build_requests::file_lists(&name, files.iter().map(wire).collect());
-    let compared = client
-        .host()
-        .await?
-        .compare_context(tokio_stream::iter(lists))
-        .await;
+    let compared = client.host().compare_context(tokio_stream::iter(lists)).await;
     let reply = match compared {
         Ok(reply) => reply.into_inner(),
         // An older daemon cannot compare files and needs all of them.
@@ -415,7 +410,7 @@ async fn send(
         (result, out)
     });
     tokio::pin!(packing);
-    let mut host = client.host().await?;
+    let mut host = client.host();
     let events = async {
         let mut events = host
             .build_image(ReceiverStream::new(receiver))

@@ -1,10 +1,10 @@
 //! `exec` and `service exec`: run a process in a container on any node, with input and output on this terminal.
 
+use client::detach_keys::DetachKeys;
 use proto::host::ExecStart;
 
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
-use crate::detach_keys::{self, DetachKeys};
 use crate::locate::{self, Located, locate};
 use crate::process_streams::{Connection, End, View};
 
@@ -61,7 +61,7 @@ struct ExecOptions {
     #[arg(long)]
     privileged: bool,
     /// Set the keys that end the connection and leave the command running, such as ctrl-p,ctrl-q; they need --tty [default: none]
-    #[arg(long, value_name = "KEYS", value_parser = detach_keys::parse)]
+    #[arg(long, value_name = "KEYS", value_parser = DetachKeys::parse)]
     detach_keys: Option<DetachKeys>,
     /// User and optional group of the command, by name or ID [default: those of the container]
     #[arg(

@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use client::docker;
+use client::time;
 use model::object::Object;
 use model::spec::{CONFIG_MAX, ConfigSpec, Labels, SECRET_MAX, SecretSpec};
 use proto::control::{CreateRequest, Spec, spec};
@@ -12,7 +13,6 @@ use serde_json::json;
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::command::remove::remove_each;
-use crate::moment;
 use crate::pretty;
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
@@ -70,8 +70,8 @@ macro_rules! commands {
                         let given = (pairs(&label), template_driver.is_some());
                         create(client, $kind, name, given, &file).await?;
                     }
-                    Self::Ls(args) => ls(&client.accepting_old(), $kind, &args).await?,
-                    Self::Inspect { names, how } => show(&client.accepting_old(), $kind, &names, &how).await?,
+                    Self::Ls(args) => ls(&client.accepting_old(crate::render::warn), $kind, &args).await?,
+                    Self::Inspect { names, how } => show(&client.accepting_old(crate::render::warn), $kind, &names, &how).await?,
                     Self::Rm { names } => remove_each(client, $kind, &names, false).await?,
                 }
                 Ok(0)
@@ -135,12 +135,12 @@ async fn create(
         spec: Some(Spec { spec: Some(spec) }),
         ..CreateRequest::default()
     };
-    render::line(client.control().await?.create(request).await?.into_inner().id);
+    render::line(client.control().create(request).await?.into_inner().id);
     Ok(())
 }
 
 async fn ls(client: &Client, kind: Kind, args: &ListArgs) -> Result<(), Fail> {
-    let row = |id: String, name: &str, labels: &Labels, meta: model::object::Meta| json!({"ID": id, "Name": name, "Labels": labels, "CreatedAt": moment::ago(meta.created_at.0), "UpdatedAt": moment::ago(meta.updated_at.0)});
+    let row = |id: String, name: &str, labels: &Labels, meta: model::object::Meta| json!({"ID": id, "Name": name, "Labels": labels, "CreatedAt": time::ago(meta.created_at.0), "UpdatedAt": time::ago(meta.updated_at.0)});
     let objects = client.list(kind, &args.filter).await?;
     let rows: Vec<_> = objects
         .iter()

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use client::time;
 use model::Timestamp;
 use model::object::Service;
 use model::spec::{Concurrency, HISTORY_DEFAULT, Schedule, ServiceMode, ServiceSpec};
@@ -11,8 +12,7 @@ use serde_json::json;
 
 use crate::choice::choice;
 use crate::client::{Client, Fail};
-use crate::command::service_flags::set;
-use crate::moment;
+use crate::command::given::set;
 use crate::render::{self, ListArgs};
 
 const CONCURRENCY: &[(&str, Concurrency)] = &[
@@ -112,7 +112,7 @@ pub(crate) async fn run(client: &Client, service: &str) -> Result<(), Fail> {
     let request = RunJobRequest {
         reference: service.to_owned(),
     };
-    client.control().await?.run_job(request).await?;
+    client.control().run_job(request).await?;
     Ok(())
 }
 
@@ -122,9 +122,9 @@ pub(crate) fn times(service: &Service) -> (String, String) {
     let last = job.and_then(|j| j.runs.last());
     let next = job.and_then(|j| j.next_at);
     (
-        last.map_or(String::new(), |r| moment::ago(r.started_at.0)),
+        last.map_or(String::new(), |r| time::ago(r.started_at.0)),
         next.map_or(String::new(), |at| {
-            format!("in {}", format_seconds(Timestamp(moment::now_ms()), at))
+            format!("in {}", format_seconds(time::now(), at))
         }),
     )
 }
@@ -143,7 +143,7 @@ pub(crate) fn runs(service: &Service, format: Option<String>) -> Result<(), Fail
             service.spec.mode.as_str()
         )));
     };
-    let now = Timestamp(moment::now_ms());
+    let now = time::now();
     let rows: Vec<_> = (job.runs.iter().rev())
         .map(|r| {
             // The numbers are known only after the end of a run.

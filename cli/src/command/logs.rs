@@ -1,40 +1,15 @@
 //! `logs` and `service logs`: the logs of containers and tasks on any node.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use client::log_streams::{Action, LogStreamPlan, NodeView, TaskView};
-use model::object::{Key, NodeState, Object};
-use model::{NodeId, ServiceId, TaskId};
-use proto::control::{WatchEvent, WatchRequest};
+use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
+use client::time;
 use proto::host::{LogEntry, LogsRequest};
-use proto::types::Kind;
-use runtime::merge::{Merge, MergeTimeouts, Next};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::client::{Client, Fail};
 use crate::locate::{self, locate};
 use crate::output::{Line, Output};
 use crate::prefix::LinePrefixes;
+use crate::render;
 use crate::whole_lines::WholeLines;
-use crate::{moment, render};
-
-/// Maximum number of lines of one node that wait for earlier lines of other nodes. A line has at most 16 KiB.
-const WAITING_LINES_MAX: usize = 32;
-/// Capacity of the queue for events of all nodes.
-const QUEUE: usize = 64;
-/// Time limit for opening a log stream. After it, the node counts as unreachable.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long lines wait for a silent node without --follow. The long limits keep the lines in order.
-const FETCH: MergeTimeouts = MergeTimeouts {
-    first_ms: 2000,
-    later_ms: 1000,
-};
-/// How long lines wait for a silent node with --follow, where new lines should appear soon.
-const FOLLOW: MergeTimeouts = MergeTimeouts {
-    first_ms: 2000,
-    later_ms: 100,
-};
 
 /// Fetch the logs of a container
 #[derive(clap::Args)]
@@ -90,8 +65,8 @@ fn lines(text: &str) -> Result<Lines, String> {
 }
 
 /// Parses a time and returns it in nanoseconds since 1970.
-fn time(text: &str) -> Result<u64, String> {
-    moment::parse(text, moment::now_ns()).map_err(|e| e.message)
+fn time(text: &str) -> Result<u64, client::spec::SpecError> {
+    time::parse(text, time::now_ns())
 }
 
 #[derive(clap::Args)]
@@ -201,327 +176,68 @@ pub(crate) async fn follow(client: &Client, container: &str) -> Result<u8, Fail>
     logs(client, args).await
 }
 
-/// The service or task whose logs are shown.
-struct Subject {
-    service: ServiceId,
-    /// The only task to show; absent for all tasks of the service.
-    task: Option<TaskId>,
-}
-
-impl Subject {
-    async fn find(client: &Client, reference: &str) -> Result<Self, Fail> {
-        match client.get(Kind::Service, reference).await {
-            Ok(Object::Service(service)) => {
-                return Ok(Self {
-                    service: service.id,
-                    task: None,
-                });
-            }
-            Ok(_) => return Err(Fail::new("the daemon answered another kind of object")),
-            Err(error) if error.code == Some(tonic::Code::NotFound) => {}
-            Err(error) => return Err(error),
+/// Finds the service or task whose logs are shown.
+async fn subject(client: &Client, reference: &str) -> Result<Subject, Fail> {
+    let (service, task) = match client.service(reference).await {
+        Ok(service) => (service.id, None),
+        Err(error) if error.code == Some(tonic::Code::NotFound) => {
+            let found = locate::candidates(client, reference).await?.ok_or_else(|| {
+                Fail::new(format!(
+                    "no such task or service: {reference}: `rswarm service ls` lists what there is"
+                ))
+            })?;
+            let task = locate::choose_task(&found, reference)?;
+            (task.service, Some(task.id))
         }
-        let found = locate::candidates(client, reference).await?;
-        let found = found.ok_or_else(|| {
-            Fail::new(format!(
-                "no such task or service: {reference}: `rswarm service ls` lists what there is"
-            ))
-        })?;
-        let task = locate::choose_task(&found, reference)?;
-        Ok(Self {
-            service: task.service,
-            task: Some(task.id),
-        })
-    }
-}
-
-/// An event of a log stream or of the cluster. Streams have numbers.
-enum Event {
-    Opened(u64),
-    /// A line, and the permit that limits the waiting lines of its node.
-    Line(u64, LogEntry, OwnedSemaphorePermit),
-    Ended(u64, Result<(), String>),
-    /// Nodes, tasks or the service have changed.
-    Changed(WatchEvent),
-    /// The daemon no longer reports changes, for this reason.
-    Lost(String),
-}
-
-struct Follower<'c> {
-    client: &'c Client,
-    subject: Subject,
-    prefixes: LinePrefixes,
-    plan: LogStreamPlan,
-    events: mpsc::Sender<Event>,
-    began: Instant,
-    merge: Merge<(LogEntry, OwnedSemaphorePermit)>,
-    /// Whether a warning was printed.
-    warned: bool,
+        Err(error) => return Err(error),
+    };
+    Ok(Subject { service, task })
 }
 
 /// Runs `service logs`, which merges the logs of all tasks by time.
 pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Result<u8, Fail> {
-    let request = args.which.request();
-    let subject = Subject::find(client, &args.service).await?;
-    let follow = request.follow;
-    let (events, mut queue) = mpsc::channel(QUEUE);
-    let mut follower = Follower {
-        client,
-        prefixes: LinePrefixes {
-            raw: args.raw,
-            details: args.which.details,
-            no_trunc: args.no_trunc,
-            no_task_ids: args.no_task_ids,
-            no_resolve: args.no_resolve,
-            ..LinePrefixes::default()
-        },
-        plan: LogStreamPlan::new(request),
-        events,
-        began: Instant::now(),
-        merge: Merge::new(if follow { FOLLOW } else { FETCH }),
-        warned: false,
-        subject,
+    let subject = subject(client, &args.service).await?;
+    let patience = if args.which.follow { SOON } else { SORTED };
+    let mut follower = Follower::open(client, subject, args.which.request(), patience).await?;
+    let mut prefixes = LinePrefixes {
+        raw: args.raw,
+        details: args.which.details,
+        no_trunc: args.no_trunc,
+        no_task_ids: args.no_task_ids,
+        no_resolve: args.no_resolve,
+        ..LinePrefixes::default()
     };
-    if follow {
-        follower.watch(vec![Kind::Node.into()], String::new()).await?;
-        let kinds = vec![Kind::Task.into(), Kind::Service.into()];
-        follower
-            .watch(kinds, follower.subject.service.to_string())
-            .await?;
-        // Streams start only after both snapshots have arrived. Otherwise a node that is still unknown would count as
-        // removed.
-        let mut snapshots = 0;
-        while snapshots < 2 {
-            match queue.recv().await {
-                Some(Event::Changed(event)) => {
-                    snapshots += usize::from(event.snapshot);
-                    follower.change(event)?;
-                }
-                Some(Event::Lost(reason)) => return Err(lost(&reason)),
-                Some(Event::Opened(_) | Event::Line(..) | Event::Ended(..)) | None => {}
-            }
-        }
-    } else {
-        for object in client.list(Kind::Node, &[]).await? {
-            follower.object(&object);
-        }
-        let filter = format!("service={}", follower.subject.service);
-        for task in client.tasks(&[filter]).await? {
-            follower.object(&Object::Task(task));
-        }
-    }
     let mut out = Output::new(args.which.timestamps);
-    follower.run(&mut queue, &mut out).await?;
-    out.flush();
-    // A warning is an error only for a single task, because its log is then missing completely.
-    Ok(u8::from(follower.warned && follower.subject.task.is_some()))
-}
-
-fn lost(reason: &str) -> Fail {
-    Fail::new(format!(
-        "this node's daemon does not say any more what changes in the cluster: {reason}"
-    ))
-}
-
-impl Follower<'_> {
-    fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    async fn watch(&self, kinds: Vec<i32>, service: String) -> Result<(), Fail> {
-        let request = WatchRequest { kinds, service };
-        let mut changes = self.client.control().await?.watch(request).await?.into_inner();
-        let events = self.events.clone();
-        tokio::spawn(async move {
-            loop {
-                let (event, last) = match changes.message().await {
-                    Ok(Some(event)) => (Event::Changed(event), false),
-                    Ok(None) => (Event::Lost("its connection ended".into()), true),
-                    Err(status) => (Event::Lost(status.message().into()), true),
-                };
-                if events.send(event).await.is_err() || last {
-                    return;
+    let mut lines = WholeLines::default();
+    let mut warned = false;
+    while let Some(item) = follower.next().await? {
+        match item {
+            LogItem::Line(_, entry) => {
+                if lines
+                    .take(entry)
+                    .is_some_and(|line| !prefixes.print(&line, &mut out))
+                {
+                    break;
                 }
             }
-        });
-        Ok(())
-    }
-
-    fn object(&mut self, object: &Object) {
-        match object {
-            Object::Node(node) => {
-                let view = NodeView {
-                    hostname: node.description.hostname.clone(),
-                    down: node.status.state == NodeState::Down,
-                };
-                self.prefixes.nodes.insert(node.id, view.hostname.clone());
-                self.prefixes.cache.clear();
-                self.plan.update_node(node.id, view);
-            }
-            Object::Task(task) if self.subject.task.is_none_or(|only| only == task.id) => {
-                let view = TaskView {
-                    name: task.name(),
-                    node: task.node,
-                    started: task.status.container.is_some(),
-                    ended: task.status.state.is_terminal(),
-                };
-                self.prefixes.tasks.insert(task.id, task.clone());
-                self.prefixes.cache.clear();
-                self.plan.update_task(task.id, view);
-            }
-            _ => {}
-        }
-    }
-
-    fn change(&mut self, event: WatchEvent) -> Result<(), Fail> {
-        for object in event.changed {
-            let object = Object::try_from(object)?;
-            self.object(&object);
-        }
-        for key in event.removed {
-            match Key::try_from(key)? {
-                Key::Node(id) => self.plan.remove_node(id),
-                Key::Task(id) => {
-                    self.plan.remove_task(id);
-                    self.prefixes.forget(id);
-                    if self.subject.task == Some(id) {
-                        self.plan.close();
-                    }
-                }
-                Key::Service(_) => self.plan.close(),
-                _ => {}
-            }
-        }
-        if self.subject.task.is_some() {
-            // The logs of a single task never include other tasks.
-            self.plan.close();
-        }
-        Ok(())
-    }
-
-    /// Runs all actions that the plan has for now.
-    fn run_actions(&mut self) {
-        for action in self.plan.next_actions(self.now()) {
-            self.run_action(action);
-        }
-    }
-
-    fn run_action(&mut self, action: Action) {
-        match action {
-            Action::Warn(text) => {
-                self.warned = true;
+            LogItem::Warning(text) => {
+                warned = true;
                 render::warn(&text);
             }
-            Action::Open {
-                stream,
-                node,
-                request,
-            } => {
-                self.merge.add(stream, self.now());
-                let socket = Client::new(self.client.socket.clone());
-                tokio::spawn(read(socket, node, request, stream, self.events.clone()));
+            LogItem::Node(node) => {
+                prefixes.nodes.insert(node.id, node.description.hostname.clone());
+                prefixes.cache.clear();
             }
+            LogItem::Task(task) => {
+                prefixes.tasks.insert(task.id, task);
+                prefixes.cache.clear();
+            }
+            LogItem::TaskRemoved(id) => prefixes.forget(id),
+            LogItem::Idle => out.flush(),
         }
     }
-
-    fn event(&mut self, event: Event) -> Result<(), Fail> {
-        match event {
-            Event::Opened(stream) => self.plan.stream_opened(stream),
-            Event::Line(stream, entry, permit) => {
-                if self.plan.accept_line(stream, &entry) {
-                    self.merge.push(stream, entry.time_ns, (entry, permit));
-                }
-            }
-            Event::Ended(stream, result) => {
-                self.merge.end(stream);
-                if let Some(action) = self.plan.stream_ended(stream, result, self.now()) {
-                    self.run_action(action);
-                }
-                self.run_actions();
-            }
-            Event::Changed(change) => {
-                self.change(change)?;
-                self.run_actions();
-            }
-            Event::Lost(reason) => return Err(lost(&reason)),
-        }
-        Ok(())
-    }
-
-    async fn run(&mut self, queue: &mut mpsc::Receiver<Event>, out: &mut Output) -> Result<(), Fail> {
-        self.run_actions();
-        let mut lines = WholeLines::default();
-        loop {
-            while let Ok(event) = queue.try_recv() {
-                self.event(event)?;
-            }
-            let now = self.now();
-            let until = match self.merge.next(now) {
-                Next::Item((entry, permit)) => {
-                    drop(permit);
-                    let line = lines.take(entry);
-                    if line.is_some_and(|line| !self.prefixes.print(&line, out)) {
-                        return Ok(());
-                    }
-                    continue;
-                }
-                Next::End if self.plan.is_complete() => {
-                    let _ = lines.rest().all(|line| self.prefixes.print(&line, out));
-                    return Ok(());
-                }
-                Next::End => None,
-                Next::Wait { until_ms } => until_ms,
-            };
-            out.flush();
-            let wake = until.into_iter().chain(self.plan.next_retry_ms(now)).min();
-            let pause = wake.map(|at| Duration::from_millis(at.saturating_sub(now).max(1)));
-            tokio::select! {
-                event = queue.recv() => match event {
-                    Some(event) => self.event(event)?,
-                    None => return Ok(()),
-                },
-                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => self.run_actions(),
-            }
-        }
-    }
-}
-
-/// Reads a log stream of a node and sends its events, including its end.
-async fn read(client: Client, node: NodeId, request: LogsRequest, stream: u64, events: mpsc::Sender<Event>) {
-    let result = read_to_end(&client, node, request, stream, &events).await;
-    let _ = events.send(Event::Ended(stream, result)).await;
-}
-
-async fn read_to_end(
-    client: &Client,
-    node: NodeId,
-    request: LogsRequest,
-    stream: u64,
-    events: &mpsc::Sender<Event>,
-) -> Result<(), String> {
-    let open = async {
-        let mut host = client.host_of(Some(node)).await?;
-        Ok::<_, Fail>(host.logs(request).await?.into_inner())
-    };
-    let opened = tokio::time::timeout(OPEN_TIMEOUT, open).await;
-    let mut entries = opened
-        .map_err(|_| format!("no answer within {} s", OPEN_TIMEOUT.as_secs()))?
-        .map_err(|e| e.message)?;
-    if events.send(Event::Opened(stream)).await.is_err() {
-        return Ok(());
-    }
-    let permits = Arc::new(Semaphore::new(WAITING_LINES_MAX));
-    while let Ok(permit) = permits.clone().acquire_owned().await {
-        match entries.message().await {
-            Ok(Some(entry)) if !entry.absent.is_empty() => {}
-            Ok(Some(entry)) => {
-                if events.send(Event::Line(stream, entry, permit)).await.is_err() {
-                    return Ok(());
-                }
-            }
-            Ok(None) => return Ok(()),
-            Err(status) => return Err(status.message().to_owned()),
-        }
-    }
-    Ok(())
+    let _ = lines.rest().all(|line| prefixes.print(&line, &mut out));
+    out.flush();
+    // A warning is an error only for a single task, because its log is then missing completely.
+    Ok(u8::from(warned && subject.task.is_some()))
 }

@@ -3,11 +3,13 @@
 pub(crate) mod build;
 pub(crate) mod check_flags;
 pub(crate) mod container;
+mod container_options;
 mod context;
 pub(crate) mod cp;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
+mod given;
 pub(crate) mod image;
 pub(crate) mod inspect;
 pub(crate) mod job;
@@ -18,6 +20,7 @@ mod prune;
 pub(crate) mod registry;
 mod remove;
 pub(crate) mod revisions;
+mod save;
 mod search;
 pub(crate) mod service;
 pub(crate) mod service_changes;
@@ -74,7 +77,7 @@ pub(crate) enum Command {
     /// Load images from an archive of `rswarm save` or `docker save`, or from an OCI layout
     Load(image::LoadArgs),
     /// Save one or more images to an archive that `rswarm load` and `docker load` can read
-    Save(image::SaveArgs),
+    Save(save::SaveArgs),
     /// Create an image from a tar archive of a root file system
     Import(image::ImportArgs),
     /// Show the build steps of an image
@@ -121,7 +124,9 @@ impl Command {
 
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
-    let lenient = command.only_shows().then(|| client.accepting_old());
+    let lenient = command
+        .only_shows()
+        .then(|| client.accepting_old(crate::render::warn));
     let client = lenient.as_ref().unwrap_or(client);
     match command {
         Command::Swarm(c) => swarm::run(client, c).await,
@@ -139,7 +144,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Rmi(a) => image::remove(client, a).await,
         Command::Tag(a) => image::tag(client, a).await,
         Command::Load(a) => image::load(client, a).await,
-        Command::Save(a) => image::save(client, a).await,
+        Command::Save(a) => save::save(client, a).await,
         Command::Import(a) => image::import(client, a).await,
         Command::History(a) => image::history(client, a).await,
         Command::Pull(a) => registry::pull(client, a).await,

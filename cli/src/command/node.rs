@@ -125,7 +125,6 @@ async fn resolve_self(client: &Client, reference: &str) -> Result<String, Fail> 
     }
     Ok(client
         .control()
-        .await?
         .get_info(GetInfoRequest {})
         .await?
         .into_inner()
@@ -184,7 +183,7 @@ async fn update_spec(
             }),
             ..UpdateRequest::default()
         };
-        match client.control().await?.update(request).await {
+        match client.control().update(request).await {
             Ok(reply) => {
                 reply.into_inner().warnings.iter().for_each(|w| render::warn(w));
                 return Ok(node);

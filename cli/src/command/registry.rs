@@ -3,20 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, IsTerminal, Read, Write};
 
+use client::images::{self, registry};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use model::spec::{ImageId, ImageRef, SecretSpec, ServiceSpec};
-use prost::Message;
-use proto::control::{CreateRequest, RemoveRequest, Spec, spec};
+use model::spec::{ImageId, ImageRef, ServiceSpec};
 use proto::host::layer_progress::State;
 use proto::host::{
     CheckLoginRequest, ImageEvent, LayerProgress, PullImageRequest, PushImageRequest, RegistryAuth,
     ResolveImageRequest,
 };
-use proto::types::Kind;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::client::{Client, Fail};
-use crate::credentials::{DockerConfig, HUB, registry};
+use crate::credentials::DockerConfig;
 use crate::render;
 
 /// Maximum length of a password in bytes.
@@ -112,12 +110,11 @@ pub(crate) async fn prepare<'a>(
             continue;
         }
         let auth = login_for(image).await?;
-        let secret = ImageRef::parse(image).login_secret();
         if share_login
             && let Some(auth) = &auth
-            && shared.insert(secret.clone())
+            && shared.insert(ImageRef::parse(image).login_secret())
         {
-            store_login(client, secret, auth).await?;
+            images::share_login(client, image, auth).await?;
         }
         if !resolve || !is_open {
             continue;
@@ -126,7 +123,7 @@ pub(crate) async fn prepare<'a>(
             reference: image.clone(),
             auth,
         };
-        let reply = match client.host().await?.resolve_image(request).await {
+        let reply = match client.host().resolve_image(request).await {
             Ok(reply) => reply.into_inner(),
             // An older daemon cannot resolve names.
             Err(status) if status.code() == tonic::Code::Unimplemented => continue,
@@ -165,45 +162,6 @@ pub(crate) async fn prepare<'a>(
         }
     }
     Ok(())
-}
-
-/// Stores a login in the cluster as a secret, which is encrypted, and replaces an earlier one.
-async fn store_login(client: &Client, name: String, auth: &RegistryAuth) -> Result<(), Fail> {
-    let mut control = client.control().await?;
-    let earlier = RemoveRequest {
-        kind: Kind::Secret.into(),
-        references: vec![name.clone()],
-        force: false,
-    };
-    match control.remove(earlier).await {
-        Err(status) if status.code() != tonic::Code::NotFound => return Err(status.into()),
-        Ok(_) | Err(_) => {}
-    }
-    let secret = SecretSpec {
-        name,
-        data: auth.encode_to_vec(),
-        ..SecretSpec::default()
-    };
-    let request = CreateRequest {
-        spec: Some(Spec {
-            spec: Some(spec::Spec::Secret((&secret).into())),
-        }),
-        no_resolve_image: true,
-    };
-    control.create(request).await?;
-    Ok(())
-}
-
-/// Returns the name of an image with its registry, as `docker pull` prints it at the end.
-fn full_name(name: &str) -> String {
-    let parts = ImageRef::parse(name);
-    if parts.registry() != HUB || name.starts_with("docker.io/") {
-        name.to_owned()
-    } else if parts.name.contains('/') {
-        format!("{HUB}/{name}")
-    } else {
-        format!("{HUB}/library/{name}")
-    }
 }
 
 /// The output for the progress of a pull or push.
@@ -349,9 +307,9 @@ pub(crate) async fn pull(client: &Client, args: PullArgs) -> Result<u8, Fail> {
         platform: args.platform,
         all_tags: args.all_tags,
     };
-    let events = client.host().await?.pull_image(request).await?.into_inner();
+    let events = client.host().pull_image(request).await?.into_inner();
     for name in follow(events, output_for(args.quiet), "Pull complete").await? {
-        render::line(full_name(&name));
+        render::line(select::images::complete_name(&name));
     }
     Ok(0)
 }
@@ -367,14 +325,14 @@ async fn push_tags(client: &Client, name: &str, all_tags: bool, output: Transfer
         reference: name.to_owned(),
         all_tags,
     };
-    let events = client.host().await?.push_image(request).await?.into_inner();
+    let events = client.host().push_image(request).await?.into_inner();
     follow(events, output, "Pushed").await.map(drop)
 }
 
 pub(crate) async fn push(client: &Client, args: PushArgs) -> Result<u8, Fail> {
     push_tags(client, &args.name, args.all_tags, output_for(args.quiet)).await?;
     if args.quiet {
-        render::line(full_name(&args.name));
+        render::line(select::images::complete_name(&args.name));
     }
     Ok(0)
 }
@@ -443,7 +401,7 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<u8, Fail> 
             ..RegistryAuth::default()
         }),
     };
-    client.host().await?.check_login(request).await?;
+    client.host().check_login(request).await?;
     if let Some(path) = config.store(&registry, &username, &password).await? {
         render::warn(&format!(
             "your password is stored unencrypted in {}: a credential helper (credsStore) keeps it safer",

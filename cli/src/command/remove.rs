@@ -43,6 +43,6 @@ pub(super) async fn remove_one(
         references: vec![reference.to_owned()],
         force,
     };
-    client.control().await?.remove(request).await?;
+    client.control().remove(request).await?;
     Ok(())
 }

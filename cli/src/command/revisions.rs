@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::docker;
+use client::time;
 use model::object::Revision;
 use model::spec::{ImageRef, ServiceSpec};
 use proto::control::GetRequest;
@@ -10,7 +11,6 @@ use proto::types::Kind;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
-use crate::moment;
 use crate::pretty;
 use crate::render::{self, ListArgs};
 
@@ -46,12 +46,7 @@ async fn revisions(client: &Client, service: &str) -> Result<(Vec<Revision>, u64
         kind: Kind::Service.into(),
         reference: service.into(),
     };
-    let reply = client
-        .control()
-        .await?
-        .service_history(request)
-        .await?
-        .into_inner();
+    let reply = client.control().service_history(request).await?.into_inner();
     let all = reply.revisions.into_iter().map(TryInto::try_into);
     Ok((all.collect::<Result<_, _>>()?, reply.previous))
 }
@@ -75,7 +70,7 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
             "Revision": revision.number,
             "Now": if Some(revision.number) == present { "*" } else if revision.number == previous { "previous" } else { "" },
             "CreatedAt": if at.0 == 0 { String::new() } else { at.rfc3339() },
-            "Created": if at.0 == 0 { String::new() } else { moment::ago(at.0) },
+            "Created": if at.0 == 0 { String::new() } else { time::ago(at.0) },
             "By": if revision.origin.by.is_empty() { "(cluster)" } else { &revision.origin.by },
             "Cause": revision.origin.cause,
             "Image": ImageRef::shown(&revision.spec.task.container.image),

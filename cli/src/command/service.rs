@@ -164,13 +164,14 @@ pub(crate) async fn create(
     spec: &ServiceSpec,
     no_resolve_image: bool,
 ) -> Result<String, Fail> {
+    client.check_options(spec).await?;
     let request = CreateRequest {
         spec: Some(Spec {
             spec: Some(spec::Spec::Service(spec.into())),
         }),
         no_resolve_image,
     };
-    let reply = client.control().await?.create(request).await?.into_inner();
+    let reply = client.control().create(request).await?.into_inner();
     reply
         .warnings
         .iter()
@@ -200,6 +201,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 return roll_back(client, &args.service, None, &args.spec.wait).await;
             }
             let mut new = from_update(&args, &old.spec)?;
+            client.check_options(&new).await?;
             let resolve = !args.spec.no_resolve_image;
             registry::prepare(
                 client,
@@ -218,7 +220,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 spec,
                 no_resolve_image: args.spec.no_resolve_image,
             };
-            let mut result = client.control().await?.update(request.clone()).await;
+            let mut result = client.control().update(request.clone()).await;
             // An active rollout changes the service all the time, so the version can be outdated. Apply the options to the
             // current spec and try again.
             for _ in 0..10 {
@@ -233,7 +235,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 });
                 result = client
                     .control()
-                    .await?
                     .update(UpdateRequest {
                         version: now.meta.version,
                         spec,
@@ -282,7 +283,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 known.push(last_rollout(&*get(client, &scale.reference).await?));
             }
             let request = ScaleServicesRequest { scales: list.clone() };
-            let reply = client.control().await?.scale_services(request).await?;
+            let reply = client.control().scale_services(request).await?;
             reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
             list.iter()
                 .for_each(|s| render::line(format!("{} scaled to {}", s.reference, s.replicas)));
@@ -351,7 +352,7 @@ async fn steer(client: &Client, service: &str, steer: Steer) -> Result<Option<Ti
         version: 0,
         steer: steer.into(),
     };
-    client.control().await?.steer_rollout(request).await?;
+    client.control().steer_rollout(request).await?;
     render::line(service);
     Ok(known)
 }
@@ -371,7 +372,7 @@ async fn why(client: &Client, args: &WhyArgs) -> Result<(), Fail> {
         kind: Kind::Service.into(),
         reference: args.service.clone(),
     };
-    let reply = client.control().await?.service_why(request).await?.into_inner();
+    let reply = client.control().service_why(request).await?.into_inner();
     let shown = reply.tasks.iter().filter(|t| !t.nodes.is_empty()).count();
     let waiting = usize::try_from(reply.waiting).unwrap_or(usize::MAX);
     if reply.tasks.is_empty() {
@@ -424,7 +425,6 @@ async fn rebalance(client: &Client, service: String, parallelism: u32, dry_run: 
     };
     let moving = client
         .control()
-        .await?
         .rebalance_service(request)
         .await?
         .into_inner()
@@ -452,7 +452,6 @@ async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait)
     let known = last_rollout(&*get(client, service).await?);
     client
         .control()
-        .await?
         .rollback_service(RollbackServiceRequest {
             reference: service.into(),
             version: 0,

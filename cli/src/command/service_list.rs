@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::docker;
+use client::time;
 use model::object::{Activity, Object, SlotKey};
 use model::spec::{ImageRef, PublishMode, ServiceMode};
 use model::task_state::TaskState;
@@ -12,7 +13,6 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
 use crate::command::job;
-use crate::moment;
 use crate::readiness::not_ready;
 use crate::render::{self, ListArgs};
 
@@ -132,7 +132,7 @@ pub(crate) async fn task_rows(client: &Client, args: &ListArgs) -> Result<(), Fa
         rows.push(json!({
             "ID": id, "Shown": render::short(&id, args.no_trunc), "Name": t.name(), "ShownName": format!("{}{}", if again { " \\_ " } else { "" }, t.name()),
             "Image": image, "Node": t.node.and_then(|n| nodes.get(&n).cloned()).unwrap_or_default(),
-            "DesiredState": desired, "CurrentState": format!("{} {}{activity}", title(t.status.state.as_str()), moment::ago(since.unwrap_or(t.status.at).0).to_lowercase()),
+            "DesiredState": desired, "CurrentState": format!("{} {}{activity}", title(t.status.state.as_str()), time::ago(since.unwrap_or(t.status.at).0).to_lowercase()),
             "Error": error, "Ports": docker::ports(&ports), "Raw": docker::task(t, &networks),
         }));
     }

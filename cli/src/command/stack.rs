@@ -151,7 +151,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         }
         Command::Rm { detach: _, stacks } => {
             let request = RemoveStacksRequest { namespaces: stacks };
-            let reply = client.control().await?.remove_stacks(request).await?.into_inner();
+            let reply = client.control().remove_stacks(request).await?.into_inner();
             reply.changes.iter().for_each(print_change);
         }
     }
@@ -216,7 +216,7 @@ async fn deploy_stack(client: &Client, args: &DeployArgs) -> Result<u8, Fail> {
         prune: args.prune,
         resolve_image: ResolveImage::from(args.resolve_image).into(),
     };
-    let reply = client.control().await?.deploy_stack(request).await?.into_inner();
+    let reply = client.control().deploy_stack(request).await?.into_inner();
     reply
         .warnings
         .iter()
@@ -244,13 +244,7 @@ async fn deploy_stack(client: &Client, args: &DeployArgs) -> Result<u8, Fail> {
 
 /// Prints a change of the stack in one line, in Docker's words.
 fn print_change(change: &StackChange) {
-    let kind = match change.kind() {
-        Kind::Service => "service",
-        Kind::Network => "network",
-        Kind::Secret => "secret",
-        Kind::Config => "config",
-        Kind::Cluster | Kind::Node | Kind::Task | Kind::Volume => "object",
-    };
+    let kind = change.kind().word();
     let (name, id) = (&change.name, &change.id);
     match change.change() {
         Change::Created => render::line(format!("Creating {kind} {name}")),

@@ -84,7 +84,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
 /// Returns the containers to show by node. An empty list stands for all containers of a node.
 async fn targets(client: &Client, args: &Args) -> Result<BTreeMap<SampledNode, Vec<String>>, Fail> {
     let mut targets: BTreeMap<SampledNode, Vec<String>> = BTreeMap::new();
-    let info = client.control().await?.get_info(GetInfoRequest {}).await?;
+    let info = client.control().get_info(GetInfoRequest {}).await?;
     let this_host = info.into_inner().hostname;
     if args.cluster {
         for (node, _) in client.nodes(&[]).await? {
@@ -158,7 +158,7 @@ async fn take_sample(
     let calls = targets.iter().map(|(node, containers)| async move {
         let containers = containers.clone();
         let call = async {
-            let mut host = client.host_of(node.0).await?;
+            let mut host = client.host_of(node.0);
             Ok::<_, Fail>(
                 host.stats(StatsRequest {
                     containers,

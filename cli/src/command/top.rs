@@ -1,11 +1,12 @@
 //! The command `top`, which lists the processes of a container on any node.
 
 use client::process_table::process_table;
+use client::time;
 use proto::host::ContainerRequest;
 
 use crate::client::{Client, Fail};
 use crate::locate::locate;
-use crate::{moment, render};
+use crate::render;
 
 /// Display the running processes of a container
 #[derive(clap::Args)]
@@ -33,7 +34,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         container: located.container.clone(),
     };
     let reply = located.host.top(request).await?.into_inner();
-    let table = process_table(&reply, &args.options, moment::now_ms())?;
+    let table = process_table(&reply, &args.options, time::now().0)?;
     let mut rows = vec![table.titles.iter().map(|title| (*title).to_owned()).collect()];
     rows.extend(table.rows);
     render::table(rows, false);

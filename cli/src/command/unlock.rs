@@ -73,7 +73,7 @@ fn read_key() -> Result<Option<String>, Fail> {
 /// Runs `swarm unlock`.
 pub(crate) async fn run(client: &Client) -> Result<u8, Fail> {
     // Check this before asking for the key, which would be useless.
-    let mut control = client.control().await?;
+    let mut control = client.control();
     if !control.get_info(GetInfoRequest {}).await?.into_inner().locked {
         return Err(Fail::new("this node is not locked"));
     }

@@ -161,6 +161,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .remove_volumes(RemoveVolumesRequest {
                     names: volumes.clone(),
                     force,
+                    local_only: false,
                 })
                 .await?;
             volumes.iter().for_each(render::line);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::docker;
+use client::time;
 use model::object::{Network, Service};
 use model::spec::{
     EndpointMode, HOST_NETWORK, Healthcheck, Hook, ImageRef, Limits, MountKind, NetProbe, OnDisconnect,
@@ -13,7 +14,7 @@ use model::units::format_duration;
 use model::{Bytes, NanoCpus, NetworkId};
 
 use super::Sheet;
-use crate::{moment, render};
+use crate::render;
 
 /// Formats a service. `networks` are only needed for their names.
 pub(crate) fn service(s: &Service, networks: &[Arc<Network>]) -> String {
@@ -25,9 +26,9 @@ pub(crate) fn service(s: &Service, networks: &[Arc<Network>]) -> String {
     if let Some(update) = &s.update {
         sheet.head("UpdateStatus");
         sheet.line(" State", update.state.as_str());
-        sheet.line(" Started", moment::ago(update.started_at.0));
+        sheet.line(" Started", time::ago(update.started_at.0));
         if let Some(at) = update.completed_at {
-            sheet.line(" Completed", moment::ago(at.0));
+            sheet.line(" Completed", time::ago(at.0));
         }
         sheet.line(" Message", &update.message);
     }
@@ -88,7 +89,7 @@ fn mode(sheet: &mut Sheet, s: &Service) {
         let change = format!("{} to {}", last.from, last.to);
         sheet.line(
             " Last Scaled",
-            format!("{change}, {}: {}", moment::ago(last.at.0), last.why),
+            format!("{change}, {}: {}", time::ago(last.at.0), last.why),
         );
     }
     if let Some(schedule) = &s.spec.schedule {
@@ -169,6 +170,19 @@ fn container(sheet: &mut Sheet, task: &TaskSpec) {
         sheet.head("Capabilities");
         sheet.line_if_set(" Add", list(&c.cap_add));
         sheet.line_if_set(" Drop", list(&c.cap_drop));
+    }
+    let options = c.options.given();
+    if !options.is_empty() {
+        sheet.head("Options");
+    }
+    for (flag, value) in options {
+        // A seccomp profile has hundreds of lines.
+        let value = if value.trim_start().starts_with('{') {
+            "custom"
+        } else {
+            &value
+        };
+        sheet.line(&format!(" {flag}"), value);
     }
     if !c.sysctls.is_empty() {
         sheet.head("SysCtls");

@@ -243,7 +243,7 @@ async fn a_context_becomes_an_archive() {
     };
     let send = async {
         let options = BuildOptions::default();
-        let daemon = Daemon::new(services, None);
+        let daemon = Daemon::inside(services, None);
         context::send(
             &session,
             &selection,

@@ -29,7 +29,7 @@ async fn list(daemon: &Daemon, kind: Kind, params: &Params) -> Result<Json<Value
     for filter in filters.iter_mut().filter(|f| f.key == "names") {
         filter.key = "name".into();
     }
-    let objects = daemon.list(kind, filters).await?;
+    let objects = daemon.list_wire(kind, filters).await?;
     let all: Vec<Value> = objects.into_iter().map(shown).collect::<Result<_, _>>()?;
     Ok(Json(all.into()))
 }
@@ -53,7 +53,7 @@ async fn update(
     params: &Params,
     body: &Value,
 ) -> Result<StatusCode, ApiError> {
-    let stored = daemon.get(kind, &id).await?;
+    let stored = daemon.get_wire(kind, &id).await?;
     let mut wanted = to_spec(kind, body)?;
     // Only labels can change, so clients may leave out the data.
     match (&mut wanted, stored.object) {
@@ -91,7 +91,7 @@ pub(crate) async fn secret(
     Extension(daemon): Extension<Daemon>,
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(shown(daemon.get(Kind::Secret, &id).await?)?))
+    Ok(Json(shown(daemon.get_wire(Kind::Secret, &id).await?)?))
 }
 
 /// `POST /secrets/create`.
@@ -133,7 +133,7 @@ pub(crate) async fn config(
     Extension(daemon): Extension<Daemon>,
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(shown(daemon.get(Kind::Config, &id).await?)?))
+    Ok(Json(shown(daemon.get_wire(Kind::Config, &id).await?)?))
 }
 
 /// `POST /configs/create`.

@@ -48,7 +48,7 @@ impl ServiceTexts {
         }
         // Only virtual addresses need the networks.
         if networks.is_none() && !service.vips.is_empty() {
-            *networks = Some(daemon.networks().await?);
+            *networks = Some(daemon.networks(&[]).await?);
         }
         let service = Service::try_from(service)?;
         let text = docker::service(&service, networks.as_deref().unwrap_or_default());

@@ -6,8 +6,6 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
-use model::spec::{ImageRef, SecretSpec};
-use prost::Message;
 use proto::control::{RollbackServiceRequest, spec};
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
@@ -28,7 +26,7 @@ pub(crate) async fn list(
 ) -> Result<Response, ApiError> {
     let mut networks = None;
     let mut all = String::from("[");
-    for object in daemon.list(Kind::Service, params.filters()?).await? {
+    for object in daemon.list_wire(Kind::Service, params.filters()?).await? {
         let Some(types::object::Object::Service(service)) = object.object else {
             continue;
         };
@@ -59,7 +57,7 @@ pub(crate) async fn inspect(
     Extension(texts): Extension<ServiceTexts>,
     Path(id): Path,
 ) -> Result<Response, ApiError> {
-    match daemon.get(Kind::Service, &id).await?.object {
+    match daemon.get_wire(Kind::Service, &id).await?.object {
         Some(types::object::Object::Service(service)) => {
             let shown = texts.get(service, &daemon, &mut None).await?;
             Ok(text(shown.to_string()))
@@ -117,7 +115,7 @@ async fn known(daemon: &Daemon, spec: &Value) -> Result<Known, ApiError> {
         if !fields.iter().any(|field| has_field(spec, field)) {
             continue;
         }
-        for object in daemon.list(kind, Vec::new()).await? {
+        for object in daemon.list_wire(kind, Vec::new()).await? {
             match object.try_into()? {
                 Object::Network(network) => known.networks.push(network),
                 Object::Secret(secret) => known.secrets.push(secret),
@@ -134,36 +132,8 @@ async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Resul
     let Some(login) = images::login(headers) else {
         return Ok(());
     };
-    let secret = SecretSpec {
-        name: ImageRef::parse(image).login_secret(),
-        data: login.encode_to_vec(),
-        ..SecretSpec::default()
-    };
-    let daemon = daemon.clone();
-    uninterrupted(async move {
-        let wanted = || spec::Spec::Secret((&secret).into());
-        match daemon.create(wanted()).await {
-            Err(error) if error.status == StatusCode::CONFLICT => {}
-            created => return created.map(drop),
-        }
-        // The data of a secret never changes, so only the same login is accepted here. Nodes that fetch an image now keep it.
-        if daemon.update(secret.name.clone(), 0, wanted()).await.is_ok() {
-            return Ok(());
-        }
-        daemon.remove(Kind::Secret, secret.name.clone(), false).await?;
-        daemon.create(wanted()).await.map(drop)
-    })
-    .await
-}
-
-/// Tells a client that has disabled AppArmor for a service that the setting has no effect.
-fn apparmor_warning(body: &Value) -> Option<String> {
-    let mode = body
-        .pointer("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Mode")?
-        .as_str()?;
-    mode.eq_ignore_ascii_case("disabled").then(|| {
-        "Privileges.AppArmor is ignored: on a host with AppArmor, each task has the profile rswarm-default".to_owned()
-    })
+    let (daemon, image) = (daemon.clone(), image.to_owned());
+    uninterrupted(async move { client::images::share_login(&daemon, &image, &login).await }).await
 }
 
 /// `POST /services/create`.
@@ -173,10 +143,10 @@ pub(crate) async fn create(
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
+    daemon.check_options(&wanted).await?;
     share_login(&daemon, &headers, &wanted.task.container.image).await?;
     let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
     reply.warnings.extend(wanted.task.log.warning());
-    reply.warnings.extend(apparmor_warning(&body));
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
     Ok((StatusCode::CREATED, Json(shown)))
 }
@@ -196,18 +166,17 @@ pub(crate) async fn update(
             version,
             revision: 0,
         };
-        match daemon.control().rollback_service(request).await {
-            Ok(reply) => reply.into_inner(),
-            Err(status) => return Err(daemon.explain(status).await),
-        }
+        daemon
+            .reply(daemon.control().rollback_service(request).await)
+            .await?
     } else {
         let stored = daemon.service(&id).await?;
         let wanted = client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
+        daemon.check_options(&wanted).await?;
         share_login(&daemon, &headers, &wanted.task.container.image).await?;
         let spec = spec::Spec::Service((&wanted).into());
         let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
         reply.warnings.extend(wanted.task.log.warning());
-        reply.warnings.extend(apparmor_warning(&body));
         reply
     };
     Ok(Json(json!({ "Warnings": reply.warnings })))

@@ -26,7 +26,7 @@ pub(crate) async fn list(
     // All tasks are containers.
     filters
         .retain(|f| f.key != "_up-to-date" && (f.key.as_str(), f.value.as_str()) != ("runtime", "container"));
-    let (networks, objects) = tokio::try_join!(daemon.networks(), daemon.list(Kind::Task, filters))?;
+    let (networks, objects) = tokio::try_join!(daemon.networks(&[]), daemon.list_wire(Kind::Task, filters))?;
     let mut tasks = Vec::new();
     for object in objects {
         if let Object::Task(task) = object.try_into()? {
@@ -54,7 +54,7 @@ pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
-    let (networks, task) = tokio::try_join!(daemon.networks(), daemon.get(Kind::Task, &id))?;
+    let (networks, task) = tokio::try_join!(daemon.networks(&[]), daemon.get_wire(Kind::Task, &id))?;
     match task.try_into()? {
         Object::Task(task) => Ok(Json(docker::task(&task, &networks))),
         _ => Err(ApiError::new(

@@ -1,10 +1,11 @@
 //! `POST /containers/{id}/wait`: tells a client when a container ends.
 
 use axum::Extension;
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use client::wait::Waiter;
+use proto::host::WaitContainerReply;
 use proto::host::wait_container_request::Until;
-use proto::host::{WaitContainerReply, WaitContainerRequest};
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
@@ -39,23 +40,10 @@ pub(crate) async fn wait(
     Path(id): Path,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let request = WaitContainerRequest {
-        container: id.trim_start_matches('/').into(),
-        until: until(params.text("condition"))?.into(),
-    };
-    let mut replies = daemon.host().wait_container(request).await?.into_inner();
-    let lost = || {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "the daemon ended the wait before the container ended",
-        )
-    };
-    let mut reply = replies.message().await?.ok_or_else(lost)?;
+    let until = until(params.text("condition"))?;
+    let mut waiter = Waiter::register(&mut daemon.host(), id.trim_start_matches('/'), until).await?;
     let body = growing(|out| async move {
-        while !reply.ended {
-            reply = replies.message().await?.ok_or_else(lost)?;
-        }
-        out.write(format!("{}\n", ended(&reply))).await;
+        out.write(format!("{}\n", ended(&waiter.end().await?))).await;
         Ok(())
     });
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())

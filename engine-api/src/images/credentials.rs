@@ -6,10 +6,9 @@ use axum::http::HeaderMap;
 use base64::alphabet;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::{DecodePaddingMode, Engine as _};
+use client::images::registry;
 use proto::host::RegistryAuth;
 use serde_json::Value;
-
-use super::names;
 
 /// Decodes the texts of all clients: some leave out the padding.
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
@@ -30,7 +29,7 @@ pub(super) fn logins(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
         return BTreeMap::new();
     };
     all.iter()
-        .filter_map(|(address, login)| Some((names::registry(address), from_json(login)?)))
+        .filter_map(|(address, login)| Some((registry(address), from_json(login)?)))
         .collect()
 }
 

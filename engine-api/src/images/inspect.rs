@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use client::images::has_platform;
 use proto::host::ImageRequest;
 use serde_json::{Value, json};
 
@@ -38,12 +39,6 @@ fn complete(mut image: Value) -> Value {
     image
 }
 
-/// Whether an image is for a platform such as `linux/arm64`. Without a variant, all variants match.
-fn has_platform(image: &Value, wanted: &str) -> bool {
-    let own = ["Os", "Architecture", "Variant"].map(|field| image[field].as_str().unwrap_or_default());
-    wanted.split('/').zip(own).all(|(wanted, own)| wanted == own)
-}
-
 /// Checks that an image is for the platform in a parameter. Images have one platform here. An empty text means any platform.
 pub(super) async fn check_platform(daemon: &Daemon, name: &str, text: &str) -> Result<(), ApiError> {
     let wanted = platform::parse(text)?;
@@ -64,24 +59,6 @@ pub(super) async fn inspect(daemon: &Daemon, name: &str, params: &Params) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_image_matches_its_platform() {
-        let image = json!({"Os": "linux", "Architecture": "arm", "Variant": "v7"});
-        for (wanted, matches) in [
-            ("linux/arm/v7", true),
-            ("linux/arm", true),
-            ("linux/arm/v6", false),
-            ("linux/arm64", false),
-            ("windows/arm", false),
-        ] {
-            assert_eq!(has_platform(&image, wanted), matches, "{wanted}");
-        }
-        assert!(has_platform(
-            &json!({"Os": "linux", "Architecture": "amd64"}),
-            "linux/amd64"
-        ));
-    }
 
     #[test]
     fn an_image_without_a_date_has_a_valid_one() {

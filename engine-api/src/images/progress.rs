@@ -6,8 +6,6 @@ use serde_json::{Value, json};
 
 /// Length of a progress bar, in characters.
 const BAR: usize = 50;
-/// Units of sizes. Each one is 1,000 times as large as the one before.
-const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
 
 /// The direction of a transfer. It determines the words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +45,7 @@ pub(super) fn short(digest: &str) -> &str {
 
 /// A progress bar with sizes. A `total` of 0 means that the total is unknown.
 fn bar(done: u64, total: u64) -> String {
+    let size = |count| client::sizes::bytes(count, 1000, 4);
     let current = format!("{:>8}", size(done));
     if total == 0 {
         return if done == 0 { String::new() } else { current };
@@ -61,46 +60,9 @@ fn bar(done: u64, total: u64) -> String {
     }
 }
 
-/// A number of bytes with four digits, such as `12.35MB`.
-fn size(bytes: u64) -> String {
-    let (mut unit, mut divisor) = (0, 1);
-    while bytes / divisor >= 1000 && unit + 1 < UNITS.len() {
-        (unit, divisor) = (unit + 1, divisor * 1000);
-    }
-    let (places, factor) = match bytes / divisor {
-        0..10 => (3, 1000),
-        10..100 => (2, 100),
-        100..1000 => (1, 10),
-        _ => (0, 1),
-    };
-    let rounded = (u128::from(bytes) * factor + u128::from(divisor) / 2) / u128::from(divisor);
-    let text = format!("{}.{:0places$}", rounded / factor, rounded % factor);
-    format!(
-        "{}{}",
-        text.trim_end_matches('0').trim_end_matches('.'),
-        UNITS[unit]
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_have_four_digits() {
-        for (bytes, wanted) in [
-            (0, "0B"),
-            (999, "999B"),
-            (1_500, "1.5kB"),
-            (2_048, "2.048kB"),
-            (12_345_678, "12.35MB"),
-            (123_456_789, "123.5MB"),
-            (999_960, "1000kB"),
-            (u64::MAX, "18447PB"),
-        ] {
-            assert_eq!(size(bytes), wanted, "{bytes}");
-        }
-    }
 
     #[test]
     fn a_bar_has_the_length_of_dockers() {

@@ -2,12 +2,13 @@
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
+use client::images::registry;
 use model::spec::ImageRef;
 use proto::host::{CheckLoginRequest, ResolveImageReply, ResolveImageRequest};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::{credentials, names};
+use super::credentials;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Path};
@@ -26,7 +27,7 @@ pub(super) async fn login(
     });
     let address = address.and_then(|(_, value)| value.as_str()).unwrap_or_default();
     let request = CheckLoginRequest {
-        registry: names::registry(address),
+        registry: registry(address),
         auth: credentials::from_json(&body),
     };
     let checked = daemon.host().check_login(request).await;

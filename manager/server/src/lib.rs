@@ -39,4 +39,4 @@ pub use random::RandomIds;
 pub use rpc::certificates::CaRpc;
 pub use rpc::control::ControlRpc;
 pub use rpc::dispatcher::DispatcherRpc;
-pub use rpc::gateway::{Gateway, GatewayService, ListenerKind, NODE, REQUEST};
+pub use rpc::gateway::{Gateway, GatewayService, ListenerKind, REQUEST};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent_core::single::Phase;
+use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
-use runtime::merge::{Merge, MergeTimeouts, Next};
 use runtime::{ContainerInfo, LogLine, LogQuery, LogStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;

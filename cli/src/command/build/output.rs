@@ -8,7 +8,7 @@ use tokio::signal::unix::Signal;
 use crate::client::{Client, Fail};
 use crate::command::container::{ExportArgs, export};
 use crate::command::cp;
-use crate::command::image::{SaveArgs, save};
+use crate::command::save::{SaveArgs, save};
 use crate::progress::INTERRUPTED;
 
 /// What `--output` asks for.
@@ -131,19 +131,13 @@ async fn until(interrupts: &mut Signal, work: impl Future<Output = Result<u8, Fa
 
 async fn create(client: &Client, image: &str) -> Result<String, Fail> {
     let config = build_requests::container_of_files(image);
-    Ok(client
-        .host()
-        .await?
-        .create_container(config)
-        .await?
-        .into_inner()
-        .id)
+    Ok(client.host().create_container(config).await?.into_inner().id)
 }
 
 /// Removes the container whose files were read. Returns the exit code of the reading, or its error.
 async fn finish(client: &Client, container: String, read: Result<u8, Fail>) -> Result<u8, Fail> {
     let request = build_requests::removal(container);
-    let removed = client.host().await?.remove_container(request).await;
+    let removed = client.host().remove_container(request).await;
     let code = read?;
     removed?;
     Ok(code)

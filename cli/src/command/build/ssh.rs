@@ -8,12 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use proto::host::SshData;
-use proto::host::host_client::HostClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 use crate::client::Fail;
 
@@ -145,7 +143,7 @@ fn socket_in(folder: &Path) -> PathBuf {
 
 /// Carries data between a command of the build and an agent, until one of them ends the connection.
 pub(super) async fn forward(
-    mut host: HostClient<Channel>,
+    mut host: client::calls::Host,
     socket: PathBuf,
     connection: u64,
 ) -> Result<(), Fail> {

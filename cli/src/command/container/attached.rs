@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use client::detach_keys::DetachKeys;
+use client::wait::Waiter;
 use proto::host::change_container_request::Change;
 use proto::host::{ContainerRequest, ExecStart, StartContainer};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::change::change;
-use super::wait::Waiter;
 use crate::client::{Fail, RemoteHost};
-use crate::detach_keys::{self, DetachKeys};
 use crate::process_streams::{Connection, End, View};
 
 /// Time within which the host reports the end of a container that already ended or could not start.
@@ -26,7 +26,7 @@ pub(super) const NOT_RUN: u8 = 125;
 #[derive(clap::Args)]
 pub(super) struct StreamFlags {
     /// Set the keys that end the connection and leave the container running, if it has a terminal
-    #[arg(long, default_value = detach_keys::DEFAULT, value_name = "KEYS", value_parser = detach_keys::parse)]
+    #[arg(long, default_value = DetachKeys::DEFAULT, value_name = "KEYS", value_parser = DetachKeys::parse)]
     pub(super) detach_keys: DetachKeys,
     /// Pass signals such as SIGINT on to the container; with --sig-proxy=false they end only this command
     #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]

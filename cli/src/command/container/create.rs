@@ -64,7 +64,7 @@ impl NewContainer {
     ) -> Result<(RemoteHost, String), Fail> {
         let file = self.cidfile.as_deref().map(IdFile::create).transpose()?;
         self.provide_image(client, node, &config, false).await?;
-        let mut host = client.host_of(node).await?;
+        let mut host = client.host_of(node);
         let reply = host.create_container(config).await?.into_inner();
         reply.warnings.iter().for_each(|text| render::warn(text));
         if let Some(file) = file {
@@ -96,7 +96,7 @@ pub(crate) async fn create(client: &Client, args: CreateArgs) -> Result<u8, Fail
     let new = args.container;
     let config = new.config(false)?;
     let node = node_id(client, new.node.as_deref()).await?;
-    let mut host = client.host_of(node).await?;
+    let mut host = client.host_of(node);
     if scope(&mut host, &config).await? == Scope::Cluster {
         return Err(Fail::new(
             "only `rswarm run` can publish a port with mode=ingress",

@@ -1,12 +1,12 @@
 //! Provides the image of a new container on its node, so that a wrong name leaves no container behind.
 
+use client::images::has_platform;
 use model::NodeId;
 use model::object::NodeState;
 use model::spec::{ImageId, ImageRef};
 use proto::host::{
     Chunk, ImageRequest, LoadOptions, PullImageRequest, ResolveImageRequest, SaveImagesRequest,
 };
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
@@ -60,15 +60,6 @@ fn full_name(name: &str) -> String {
     }
 }
 
-/// Whether the image, described as by `docker image inspect`, has the platform `OS/ARCH[/VARIANT]`.
-fn has_platform(image: &Value, platform: &str) -> bool {
-    let mut parts = platform.split('/');
-    ["Os", "Architecture", "Variant"].iter().all(|field| {
-        let wanted = parts.next().filter(|part| !part.is_empty());
-        wanted.is_none_or(|wanted| image[field] == wanted)
-    })
-}
-
 impl ImageFlags {
     /// Pulls an image to a node if necessary, and shows the progress.
     ///
@@ -85,7 +76,7 @@ impl ImageFlags {
         name: &str,
         is_shared: bool,
     ) -> Result<(), Fail> {
-        let mut host = client.host_of(node).await?;
+        let mut host = client.host_of(node);
         if self.pull != Pull::Always {
             if self.is_present(&mut host, name).await? {
                 return Ok(());
@@ -167,7 +158,7 @@ async fn copy_from_other_node(client: &Client, host: &mut RemoteHost, name: &str
         if node.status.state == NodeState::Down {
             continue;
         }
-        let mut other = client.host_of(Some(node.id)).await?;
+        let mut other = client.host_of(Some(node.id));
         let request = SaveImagesRequest {
             references: vec![name.to_owned()],
             platform: String::new(),
@@ -208,26 +199,4 @@ async fn copy_from_other_node(client: &Client, host: &mut RemoteHost, name: &str
         "No such image: {}: neither its registry nor a node has it",
         full_name(name)
     )))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn an_image_fits_a_platform_by_each_given_part() {
-        let image = json!({"Os": "linux", "Architecture": "arm", "Variant": "v7"});
-        for (platform, wanted) in [
-            ("", true),
-            ("linux", true),
-            ("linux/arm", true),
-            ("linux/arm/v7", true),
-            ("linux/arm/v6", false),
-            ("linux/amd64", false),
-        ] {
-            assert_eq!(has_platform(&image, platform), wanted, "{platform}");
-        }
-    }
 }

@@ -101,12 +101,7 @@ pub(super) async fn run(
 
 /// Returns the id of this node.
 pub(super) async fn this_node(client: &Client) -> Result<NodeId, Fail> {
-    let info = client
-        .control()
-        .await?
-        .get_info(GetInfoRequest {})
-        .await?
-        .into_inner();
+    let info = client.control().get_info(GetInfoRequest {}).await?.into_inner();
     (info.node_id.parse()).map_err(|_| {
         Fail::new("this host is in no cluster: run `rswarm swarm init` or `rswarm swarm join` first")
     })
@@ -132,7 +127,7 @@ async fn remove(client: &Client, id: &str) -> Result<(), Fail> {
         references: vec![id.to_owned()],
         force: false,
     };
-    client.control().await?.remove(request).await?;
+    client.control().remove(request).await?;
     Ok(())
 }
 
@@ -211,7 +206,7 @@ async fn wait_for_state(client: &Client, id: &str, state: TaskState) -> Result<T
         kinds: vec![Kind::Service.into(), Kind::Task.into()],
         service: id.to_owned(),
     };
-    let mut events = client.control().await?.watch(request).await?.into_inner();
+    let mut events = client.control().watch(request).await?.into_inner();
     while let Some(event) = events.message().await? {
         for object in event.changed {
             let Object::Task(task) = Object::try_from(object)? else {

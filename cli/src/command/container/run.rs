@@ -1,5 +1,6 @@
 //! `run`: creates and starts a container, and shows its output.
 
+use client::wait::Waiter;
 use model::NodeId;
 use proto::host::ContainerConfig;
 use proto::host::wait_container_request::Until;
@@ -8,7 +9,6 @@ use super::attached::{self, Attachment, NOT_RUN, StreamFlags};
 use super::create::NewContainer;
 use super::job::{self, Follow};
 use super::scope::{Scope, scope};
-use super::wait::Waiter;
 
 use crate::client::{Client, Fail};
 use crate::locate::node_id;
@@ -49,7 +49,7 @@ async fn run_container(client: &Client, args: RunArgs) -> Result<u8, Fail> {
     let new = &args.container;
     let config = new.config(args.detach)?;
     let node = node_id(client, new.node.as_deref()).await?;
-    let mut host = client.host_of(node).await?;
+    let mut host = client.host_of(node);
     let how = attachment(&config, &args.streams);
     if scope(&mut host, &config).await? == Scope::Cluster {
         let follow = Follow {

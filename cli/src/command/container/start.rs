@@ -1,11 +1,11 @@
 //! `start` and `attach`: start a container again, and connect this terminal to one that runs.
 
+use client::wait::Waiter;
 use proto::host::wait_container_request::Until;
 use proto::host::{ContainerDetails, ContainerRequest};
 
 use super::attached::{self, Attachment, StreamFlags};
 use super::targets::{Targets, each};
-use super::wait::Waiter;
 use crate::client::{Client, Fail};
 use crate::locate::{Located, locate};
 use crate::process_streams::View;

@@ -1,4 +1,4 @@
-//! `load`, `save` and `import`.
+//! `load` and `import`.
 
 use std::fs;
 use std::io::{self, IsTerminal, Read};
@@ -9,12 +9,8 @@ use proto::host as w;
 use tonic::Streaming;
 
 use super::send;
-use crate::archive_output::ArchiveOutput;
 use crate::client::{Client, Fail};
 use crate::render;
-
-/// Exit code after Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 /// Options of `load`.
 #[derive(clap::Args)]
@@ -28,31 +24,6 @@ pub(crate) struct LoadArgs {
     /// Do not show progress
     #[arg(long, short)]
     quiet: bool,
-}
-
-/// Options of `save`.
-#[derive(clap::Args)]
-pub(crate) struct SaveArgs {
-    /// Images to save, by name or ID; a name without a tag saves all its tags
-    #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<String>,
-    /// File to write the archive to [default: standard output]
-    #[arg(long, short, value_name = "FILE")]
-    output: Option<PathBuf>,
-    /// Fail unless the images are for this platform, such as linux/arm64
-    #[arg(long, value_name = "PLATFORM", default_value = "", hide_default_value = true)]
-    platform: String,
-}
-
-impl SaveArgs {
-    /// `file` may be `-` for standard output.
-    pub(crate) fn new(images: Vec<String>, file: PathBuf) -> Self {
-        Self {
-            images,
-            output: Some(file).filter(|file| file.as_os_str() != "-"),
-            platform: String::new(),
-        }
-    }
 }
 
 /// Options of `import`.
@@ -159,7 +130,7 @@ pub(crate) async fn load(client: &Client, args: LoadArgs) -> Result<u8, Fail> {
         }),
         ..w::Chunk::default()
     };
-    let events = client.host().await?.load_image(send(input, first)).await;
+    let events = client.host().load_image(send(input, first)).await;
     show(&problem, events, args.quiet).await?;
     Ok(0)
 }
@@ -182,35 +153,7 @@ pub(crate) async fn import(client: &Client, args: ImportArgs) -> Result<u8, Fail
         }),
         ..w::Chunk::default()
     };
-    let events = client.host().await?.import_image(send(input, first)).await;
+    let events = client.host().import_image(send(input, first)).await;
     show(&problem, events, true).await?;
-    Ok(0)
-}
-
-pub(crate) async fn save(client: &Client, args: SaveArgs) -> Result<u8, Fail> {
-    if args.output.is_none() {
-        render::refuse_terminal()?;
-    }
-    let request = w::SaveImagesRequest {
-        references: args.images,
-        platform: args.platform,
-    };
-    let mut parts = client.host().await?.save_images(request).await?.into_inner();
-    // Wait for the first message before creating the file, so that an error such as an unknown image leaves no file.
-    let mut part = parts.message().await?;
-    let mut output = ArchiveOutput::open(args.output)?;
-    let write = async {
-        while let Some(w::SavedPart { data }) = part {
-            output.write(&data)?;
-            part = parts.message().await?;
-        }
-        Ok::<_, Fail>(())
-    };
-    tokio::select! {
-        written = write => written?,
-        // Dropping the output removes the incomplete file.
-        _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED),
-    }
-    output.finish()?;
     Ok(0)
 }

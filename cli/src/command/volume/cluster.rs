@@ -67,6 +67,7 @@ pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Re
             let request = RemoveVolumesRequest {
                 names: vec![name.clone()],
                 force: true,
+                local_only: true,
             };
             let removed = client.host_of(Some(home)).remove_volumes(request).await;
             if let Err(status) = removed {

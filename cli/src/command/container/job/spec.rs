@@ -1,19 +1,20 @@
 //! Turns the configuration of a container into a job with one task.
 
+use client::time;
 use model::NodeId;
-use model::spec::{ATTACHED_LABEL, RestartCondition, ServiceMode, ServiceSpec, TaskSpec};
+use model::spec::{ATTACHED_LABEL, RestartCondition, ServiceMode, ServiceSpec};
+use proto::host::ContainerConfig;
 use proto::host::restart_policy::When;
-use proto::host::{ContainerConfig, HostOptions};
 
 use crate::client::Fail;
-use crate::moment;
 
 /// Returns a job with one task for this configuration.
 ///
 /// # Errors
 /// [`Fail`] if the configuration has settings that only containers of one host can have.
 pub(super) fn service_spec(config: ContainerConfig, node: NodeId, detach: bool) -> Result<ServiceSpec, Fail> {
-    let mut flags = host_flags(config.options.as_ref().unwrap_or(&HostOptions::default()));
+    let mut task = config.spec()?;
+    let mut flags = task.container.options.not_for_services();
     if config.publish_all {
         flags.push("--publish-all");
     }
@@ -26,7 +27,6 @@ pub(super) fn service_spec(config: ContainerConfig, node: NodeId, detach: bool) 
             flags.join(", ")
         )));
     }
-    let mut task = TaskSpec::try_from(config.task.unwrap_or_default())?;
     task.restart.condition = RestartCondition::None;
     task.placement.constraints = vec![format!("node.id=={node}")];
     for joined in config.networks {
@@ -46,7 +46,7 @@ pub(super) fn service_spec(config: ContainerConfig, node: NodeId, detach: bool) 
         ..ServiceSpec::default()
     };
     if spec.name.is_empty() {
-        spec.name = format!("run-{:x}", moment::now_ms());
+        spec.name = format!("run-{:x}", time::now().0);
     }
     for port in config.ports {
         spec.endpoint.ports.push(port.try_into()?);
@@ -54,75 +54,10 @@ pub(super) fn service_spec(config: ContainerConfig, node: NodeId, detach: bool) 
     Ok(spec)
 }
 
-/// Returns the flags of `run` whose settings a job cannot have.
-fn host_flags(options: &HostOptions) -> Vec<&'static str> {
-    // A new setting does not compile until it has its row.
-    let HostOptions {
-        privileged,
-        devices,
-        device_rules,
-        pid,
-        ipc,
-        uts,
-        cgroupns,
-        shm_bytes,
-        cpu_shares,
-        cpuset_cpus,
-        cpuset_mems,
-        memory_reservation_bytes,
-        oom_kill_disable,
-        volumes_from,
-        image_mounts,
-        links,
-        domainname,
-        seccomp,
-        apparmor,
-        unmasked,
-        cgroup_parent,
-        mac_address,
-        disk_weight,
-        disks,
-        memory_swappiness,
-    } = options;
-    let rows = [
-        (*privileged, "--privileged"),
-        (!devices.is_empty(), "--device"),
-        (!device_rules.is_empty(), "--device-cgroup-rule"),
-        (!pid.is_empty(), "--pid"),
-        (!ipc.is_empty(), "--ipc"),
-        (!uts.is_empty(), "--uts"),
-        (!cgroupns.is_empty(), "--cgroupns"),
-        (*shm_bytes > 0, "--shm-size"),
-        (*cpu_shares > 0, "--cpu-shares"),
-        (!cpuset_cpus.is_empty(), "--cpuset-cpus"),
-        (!cpuset_mems.is_empty(), "--cpuset-mems"),
-        (*memory_reservation_bytes > 0, "--memory-reservation"),
-        (*oom_kill_disable, "--oom-kill-disable"),
-        (!volumes_from.is_empty(), "--volumes-from"),
-        (!image_mounts.is_empty(), "--mount type=image"),
-        (!links.is_empty(), "--link"),
-        (!domainname.is_empty(), "--domainname"),
-        (!seccomp.is_empty(), "--security-opt seccomp"),
-        (!apparmor.is_empty(), "--security-opt apparmor"),
-        (*unmasked, "--security-opt systempaths"),
-        (!cgroup_parent.is_empty(), "--cgroup-parent"),
-        (!mac_address.is_empty(), "--mac-address"),
-        (*disk_weight > 0, "--blkio-weight"),
-        (
-            !disks.is_empty(),
-            "--blkio-weight-device, --device-read-bps or another limit for a disk",
-        ),
-        (memory_swappiness.is_some(), "--memory-swappiness"),
-    ];
-    rows.into_iter()
-        .filter_map(|(given, flag)| given.then_some(flag))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use model::spec::PublishMode;
-    use proto::host::RestartPolicy;
+    use model::spec::{PublishMode, TaskSpec};
+    use proto::host::{HostOptions, RestartPolicy};
     use proto::types::{self as w, PortSpec};
 
     use super::*;
@@ -180,10 +115,11 @@ mod tests {
             (
                 with(HostOptions {
                     privileged: true,
+                    pid: "container:db".into(),
                     links: vec!["db:db".into()],
                     ..HostOptions::default()
                 }),
-                "--privileged, --link",
+                "cannot have --pid container:NAME, --link",
             ),
             (
                 ContainerConfig {

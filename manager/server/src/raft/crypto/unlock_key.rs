@@ -3,21 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use base64::Engine;
-use base64::alphabet::STANDARD;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use proto::unlock_key::{self, PREFIX};
 use zeroize::Zeroizing;
 
 use super::seal::{Cipher, MasterKey};
 
-const PREFIX: &str = "SWMKEY-1-";
-/// Base64 without padding, as Docker Swarm writes it. Padding that somebody added is accepted.
-const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &STANDARD,
-    GeneralPurposeConfig::new()
-        .with_encode_padding(false)
-        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
 /// Format version of the encrypted data. It is the first byte of the data.
 const FORMAT: u8 = 1;
 
@@ -70,8 +60,7 @@ impl fmt::Debug for UnlockKey {
 
 impl fmt::Display for UnlockKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = Zeroizing::new(BASE64.encode(self.0.bytes()));
-        write!(out, "{PREFIX}{}", text.as_str())
+        out.write_str(&unlock_key::print(self.0.bytes()))
     }
 }
 
@@ -79,8 +68,7 @@ impl FromStr for UnlockKey {
     type Err = UnlockKeyError;
 
     fn from_str(text: &str) -> Result<Self, UnlockKeyError> {
-        let text = text.trim().strip_prefix(PREFIX).ok_or(UnlockKeyError)?;
-        let bytes = Zeroizing::new(BASE64.decode(text).map_err(|_| UnlockKeyError)?);
+        let bytes = unlock_key::parse(text).ok_or(UnlockKeyError)?;
         MasterKey::from_bytes(&bytes).map(Self).ok_or(UnlockKeyError)
     }
 }
@@ -126,6 +114,7 @@ mod tests {
         let key = UnlockKey::random();
         let text = key.to_string();
         assert_eq!((text.len(), text.parse()), (52, Ok(key.clone())));
+        assert!(unlock_key::random().parse::<UnlockKey>().is_ok());
         assert_eq!(
             format!("{text}=\n").parse(),
             Ok(key.clone()),

@@ -12,29 +12,29 @@ const NAMED_MAX: usize = 10;
 
 /// The state of a task that decides about its log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TaskView {
+pub(super) struct TaskView {
     /// Name of the task in warnings.
-    pub name: String,
+    pub(super) name: String,
     /// Node of the task; absent: the task has no node yet.
-    pub node: Option<NodeId>,
+    pub(super) node: Option<NodeId>,
     /// Whether the task has or had a container, and therefore a log.
-    pub started: bool,
+    pub(super) started: bool,
     /// Whether the task has ended, so that its log no longer grows.
-    pub ended: bool,
+    pub(super) ended: bool,
 }
 
 /// The state of a node that decides whether its logs can be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeView {
+pub(super) struct NodeView {
     /// Name of the node in warnings.
-    pub hostname: String,
+    pub(super) hostname: String,
     /// Whether the node does not answer.
-    pub down: bool,
+    pub(super) down: bool,
 }
 
 /// An action for the caller.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub(super) enum Action {
     /// Read logs from a node.
     Open {
         /// Number of the new stream.
@@ -68,7 +68,7 @@ struct OpenStream {
 ///
 /// Arguments such as `now_ms` are milliseconds since any fixed time.
 #[derive(Debug)]
-pub struct LogStreamPlan {
+pub(super) struct LogStreamPlan {
     /// The options for each log.
     query: LogsRequest,
     tasks: BTreeMap<TaskId, TaskView>,
@@ -89,7 +89,7 @@ pub struct LogStreamPlan {
 
 impl LogStreamPlan {
     /// Creates a plan. `query` has the options for all logs: `tail`, `since_ns` and `follow`.
-    pub fn new(query: LogsRequest) -> Self {
+    pub(super) fn new(query: LogsRequest) -> Self {
         Self {
             query,
             tasks: BTreeMap::new(),
@@ -105,41 +105,41 @@ impl LogStreamPlan {
     }
 
     /// Adds or updates a task.
-    pub fn update_task(&mut self, id: TaskId, view: TaskView) {
+    pub(super) fn update_task(&mut self, id: TaskId, view: TaskView) {
         self.tasks.insert(id, view);
     }
 
     /// Removes a task. An open stream with its log continues to the end.
-    pub fn remove_task(&mut self, id: TaskId) {
+    pub(super) fn remove_task(&mut self, id: TaskId) {
         self.tasks.remove(&id);
         self.finished.remove(&id);
         self.read.remove(&id);
     }
 
     /// Adds or updates a node.
-    pub fn update_node(&mut self, id: NodeId, view: NodeView) {
+    pub(super) fn update_node(&mut self, id: NodeId, view: NodeView) {
         self.nodes.insert(id, view);
     }
 
     /// Removes a node.
-    pub fn remove_node(&mut self, id: NodeId) {
+    pub(super) fn remove_node(&mut self, id: NodeId) {
         self.nodes.remove(&id);
     }
 
     /// Records that the service gets no further tasks.
-    pub fn close(&mut self) {
+    pub(super) fn close(&mut self) {
         self.closed = true;
     }
 
     /// Records that a node has opened a stream.
-    pub fn stream_opened(&mut self, stream: u64) {
+    pub(super) fn stream_opened(&mut self, stream: u64) {
         if let Some(open) = self.streams.get(&stream) {
             self.warned.remove(&open.node);
         }
     }
 
     /// Records a line of a stream. Returns false if an earlier stream has already delivered this line.
-    pub fn accept_line(&mut self, stream: u64, entry: &LogEntry) -> bool {
+    pub(super) fn accept_line(&mut self, stream: u64, entry: &LogEntry) -> bool {
         let Some(open) = self.streams.get_mut(&stream) else {
             return false;
         };
@@ -171,7 +171,12 @@ impl LogStreamPlan {
     }
 
     /// Records the end or failure of a stream. Returns a warning if the user has to know about it.
-    pub fn stream_ended(&mut self, stream: u64, result: Result<(), String>, now_ms: u64) -> Option<Action> {
+    pub(super) fn stream_ended(
+        &mut self,
+        stream: u64,
+        result: Result<(), String>,
+        now_ms: u64,
+    ) -> Option<Action> {
         let open = self.streams.remove(&stream)?;
         let mut missing = Vec::new();
         for id in open.tasks.keys() {
@@ -192,7 +197,7 @@ impl LogStreamPlan {
     }
 
     /// Returns the actions for the present state. A second call at the same time returns none.
-    pub fn next_actions(&mut self, now_ms: u64) -> Vec<Action> {
+    pub(super) fn next_actions(&mut self, now_ms: u64) -> Vec<Action> {
         let covered: BTreeSet<TaskId> = self
             .streams
             .values()
@@ -229,12 +234,12 @@ impl LogStreamPlan {
     }
 
     /// Returns the time of the next retry, when [`Self::next_actions`] must be called even without a change.
-    pub fn next_retry_ms(&self, now_ms: u64) -> Option<u64> {
+    pub(super) fn next_retry_ms(&self, now_ms: u64) -> Option<u64> {
         self.retry_at.values().copied().filter(|at| *at > now_ms).min()
     }
 
     /// Whether all logs were read and no further lines can come.
-    pub fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         let pending = |(id, task): (&TaskId, &TaskView)| {
             let reachable = task
                 .node

@@ -1,0 +1,380 @@
+//! The calls of the daemon, over its socket or inside its process.
+
+use std::convert::Infallible;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::{Arc, Once};
+use std::task::{Context, Poll};
+
+use model::NodeId;
+use model::object::{Cluster, Network, Node, Object, Service, Task};
+use proto::authz::User;
+use proto::channel::ConnectError;
+use proto::control::control_client::ControlClient;
+use proto::control::{
+    CreateReply, CreateRequest, Filter, GetInfoRequest, GetRequest, Info, ListRequest, RemoveRequest, Spec,
+    UpdateReply, UpdateRequest, spec,
+};
+use proto::convert::WireError;
+use proto::host::host_client::HostClient;
+use proto::host::{ContainerDetails, ContainerRequest};
+use proto::types::{self, JobTally, Kind, ManagerStatus, ServiceStatus};
+use tokio::sync::OnceCell;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::metadata::MetadataValue;
+use tonic::{Status, transport::Channel};
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, ServiceExt};
+
+/// Maximum size of an answer of the daemon, in bytes. A list of 20,000 tasks has about 30 MB.
+const ANSWER_MAX: usize = 256 << 20;
+
+/// The gRPC services of the daemon. Calls reach them without a connection between.
+pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+/// A client for calls about the cluster.
+pub type Control = ControlClient<Transport>;
+/// A client for calls to one host, which may be another one than this.
+pub type Host = HostClient<Transport>;
+
+/// The way to the daemon.
+enum Route {
+    Socket(PathBuf),
+    /// The user makes the calls; absent: it is unknown.
+    Inside(Services, Option<User>),
+}
+
+/// Carries calls to the daemon. All clients use this one type, because the code of each call is compiled once for each such type.
+#[derive(Clone)]
+pub struct Transport {
+    route: Arc<Route>,
+    /// The first call opens the connection. Each client has its own, so that a stream that nobody reads does not block other clients.
+    channel: Arc<OnceCell<Channel>>,
+    /// ID of the node that must answer; absent: this node.
+    node: Option<HeaderValue>,
+}
+
+impl Transport {
+    async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        if let Some(node) = self.node {
+            request.headers_mut().insert(proto::status::NODE, node);
+        }
+        match &*self.route {
+            Route::Socket(path) => {
+                let connect = || proto::channel::connect(path);
+                let channel = self.channel.get_or_try_init(connect).await.map_err(|error| {
+                    let mut status = Status::unknown(error.to_string());
+                    status.set_source(Arc::new(error));
+                    status
+                })?;
+                Ok(channel.clone().oneshot(request).await?)
+            }
+            Route::Inside(services, user) => {
+                if let Some(user) = user {
+                    request.extensions_mut().insert(user.clone());
+                }
+                Ok(services.clone().oneshot(request).await?)
+            }
+        }
+    }
+}
+
+impl tower::Service<Request<Body>> for Transport {
+    type Response = Response<Body>;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, BoxError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        Box::pin(self.clone().send(request))
+    }
+}
+
+/// Whether a call failed because no daemon answers at the socket. Such a call had no effect.
+pub fn is_unreachable(status: &Status) -> bool {
+    std::error::Error::source(status).is_some_and(|source| source.is::<ConnectError>())
+}
+
+/// The error type of a client, which has the words and codes that its users know.
+pub trait CallError: From<Status> + From<WireError> + Send + 'static {
+    /// Translates the error of a call about the cluster. It may ask the daemon for the cause.
+    fn explain(_: &Client<Self>, status: Status) -> impl Future<Output = Self> + Send {
+        async { status.into() }
+    }
+}
+
+/// Receives the warning that a reply was made from the last known state.
+type Warn = Box<dyn Fn(&str) + Send + Sync>;
+
+/// The calls of one user to the daemon, with errors of the type `E`.
+pub struct Client<E> {
+    route: Arc<Route>,
+    /// Present if reads accept the last known state without a quorum.
+    old_state: Option<Arc<(Once, Warn)>>,
+    error: PhantomData<fn() -> E>,
+}
+
+impl<E> Clone for Client<E> {
+    fn clone(&self) -> Self {
+        Self {
+            route: self.route.clone(),
+            old_state: self.old_state.clone(),
+            error: PhantomData,
+        }
+    }
+}
+
+impl<E: CallError> Client<E> {
+    /// Returns a client of the daemon at a Unix socket.
+    pub fn new(socket: PathBuf) -> Self {
+        Self::by(Route::Socket(socket))
+    }
+
+    /// Returns a client inside the daemon. `user` makes the calls; absent: it is unknown.
+    pub fn inside(services: Services, user: Option<User>) -> Self {
+        Self::by(Route::Inside(services, user))
+    }
+
+    fn by(route: Route) -> Self {
+        Self {
+            route: Arc::new(route),
+            old_state: None,
+            error: PhantomData,
+        }
+    }
+
+    /// Returns the socket of the daemon; absent inside the daemon.
+    pub fn socket(&self) -> Option<&Path> {
+        match &*self.route {
+            Route::Socket(path) => Some(path),
+            Route::Inside(..) => None,
+        }
+    }
+
+    /// Returns a client whose reads accept the last known state while the cluster has no quorum. It is for callers that only show or
+    /// save the state, and decide nothing from it. `warn` gets the warning of the first such reply.
+    pub fn accepting_old(&self, warn: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self {
+            old_state: Some(Arc::new((Once::new(), Box::new(warn)))),
+            ..self.clone()
+        }
+    }
+
+    /// Makes the request of a call that reads the state.
+    pub fn read_request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if self.old_state.is_some() {
+            let yes = MetadataValue::from_static("1");
+            request.metadata_mut().insert(proto::status::ACCEPT_OLD, yes);
+        }
+        request
+    }
+
+    /// Returns the message of a reply about the cluster, and passes on the warning if the reply is marked as old.
+    pub async fn reply<T>(&self, reply: Result<tonic::Response<T>, Status>) -> Result<T, E> {
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(status) => return Err(E::explain(self, status).await),
+        };
+        if let Some((once, warn)) = self.old_state.as_deref()
+            && let Some(warning) = reply.metadata().get(proto::status::OLD)
+        {
+            once.call_once(|| warn(&String::from_utf8_lossy(warning.as_bytes())));
+        }
+        Ok(reply.into_inner())
+    }
+
+    fn transport(&self, node: Option<NodeId>) -> Transport {
+        Transport {
+            route: self.route.clone(),
+            channel: Arc::default(),
+            node: node.and_then(|node| node.to_string().try_into().ok()),
+        }
+    }
+
+    /// Returns a client for calls about the cluster.
+    pub fn control(&self) -> Control {
+        ControlClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls to this host.
+    pub fn host(&self) -> Host {
+        self.host_of(None)
+    }
+
+    /// Returns a client for calls to a node through the managers; without a node, for calls to this host.
+    pub fn host_of(&self, node: Option<NodeId>) -> Host {
+        HostClient::new(self.transport(node)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns the configuration and state of a container of this host.
+    pub async fn container(&self, reference: &str) -> Result<ContainerDetails, E> {
+        let container = reference.trim_start_matches('/').to_owned();
+        let request = ContainerRequest { container };
+        Ok(self.host().inspect_container(request).await?.into_inner())
+    }
+
+    /// Returns what this node knows about itself and its cluster.
+    pub async fn info(&self) -> Result<Info, E> {
+        Ok(self.control().get_info(GetInfoRequest {}).await?.into_inner())
+    }
+
+    /// Lists objects of the cluster as messages, which also have the fields that only clients get.
+    pub async fn list_wire(&self, kind: Kind, filters: Vec<Filter>) -> Result<Vec<types::Object>, E> {
+        let kind = kind.into();
+        let request = self.read_request(ListRequest { kind, filters });
+        Ok(self.reply(self.control().list(request).await).await?.objects)
+    }
+
+    /// Returns one object as a message, by its ID, its name, or a unique prefix of its ID.
+    pub async fn get_wire(&self, kind: Kind, reference: &str) -> Result<types::Object, E> {
+        let (kind, reference) = (kind.into(), reference.into());
+        let request = self.read_request(GetRequest { kind, reference });
+        self.reply(self.control().get(request).await).await
+    }
+
+    /// Returns the objects of a kind that match the filters. Each filter is `key=value`.
+    pub async fn list(&self, kind: Kind, filters: &[String]) -> Result<Vec<Object>, E> {
+        let objects = self.list_wire(kind, read_filters(filters)?).await?.into_iter();
+        Ok(objects.map(Object::try_from).collect::<Result<_, _>>()?)
+    }
+
+    /// Returns one object by its ID, its name, or a unique prefix of its ID.
+    pub async fn get(&self, kind: Kind, reference: &str) -> Result<Object, E> {
+        Ok(self.get_wire(kind, reference).await?.try_into()?)
+    }
+
+    /// Creates an object.
+    pub async fn create(&self, spec: spec::Spec) -> Result<CreateReply, E> {
+        let request = CreateRequest {
+            spec: Some(Spec { spec: Some(spec) }),
+            no_resolve_image: false,
+        };
+        self.reply(self.control().create(request).await).await
+    }
+
+    /// Changes an object, if it still has this version.
+    pub async fn update(&self, reference: String, version: u64, spec: spec::Spec) -> Result<UpdateReply, E> {
+        let request = UpdateRequest {
+            reference,
+            version,
+            spec: Some(Spec { spec: Some(spec) }),
+            no_resolve_image: false,
+        };
+        self.reply(self.control().update(request).await).await
+    }
+
+    /// Removes one object.
+    pub async fn remove(&self, kind: Kind, reference: String, force: bool) -> Result<(), E> {
+        let request = RemoveRequest {
+            kind: kind.into(),
+            references: vec![reference],
+            force,
+        };
+        self.reply(self.control().remove(request).await).await.map(drop)
+    }
+
+    /// Returns the settings and state of the cluster.
+    pub async fn cluster(&self) -> Result<Arc<Cluster>, E> {
+        match self.get(Kind::Cluster, "").await? {
+            Object::Cluster(cluster) => Ok(cluster),
+            _ => Err(other_kind().into()),
+        }
+    }
+
+    /// Refuses options of containers that the cluster cannot store. A leader of an earlier release would drop them without a word.
+    pub async fn check_options(&self, spec: &model::spec::ServiceSpec) -> Result<(), E> {
+        let needed = model::Level::CONTAINER_OPTIONS;
+        match spec.task.container.options.given().first() {
+            Some((flag, _)) if self.cluster().await?.level < needed => Err(Status::invalid_argument(format!(
+                "E_LEVEL: service {}: {flag}: this needs level {needed}: upgrade all hosts, and raise the level with rswarm swarm update --level newest",
+                spec.name
+            ))
+            .into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns one service.
+    pub async fn service(&self, reference: &str) -> Result<Arc<Service>, E> {
+        match self.get(Kind::Service, reference).await? {
+            Object::Service(service) => Ok(service),
+            _ => Err(other_kind().into()),
+        }
+    }
+
+    /// Returns the networks that match the filters.
+    pub async fn networks(&self, filters: &[String]) -> Result<Vec<Arc<Network>>, E> {
+        let objects = self.list(Kind::Network, filters).await?.into_iter();
+        Ok(objects
+            .filter_map(|o| if let Object::Network(n) = o { Some(n) } else { None })
+            .collect())
+    }
+
+    /// Returns the tasks that match the filters.
+    pub async fn tasks(&self, filters: &[String]) -> Result<Vec<Arc<Task>>, E> {
+        let objects = self.list(Kind::Task, filters).await?.into_iter();
+        Ok(objects
+            .filter_map(|o| if let Object::Task(t) = o { Some(t) } else { None })
+            .collect())
+    }
+
+    /// Returns the nodes that match the filters, each with its status as a manager; absent for workers.
+    pub async fn nodes(&self, filters: &[String]) -> Result<Vec<(Arc<Node>, Option<ManagerStatus>)>, E> {
+        let mut nodes = Vec::new();
+        for object in self.list_wire(Kind::Node, read_filters(filters)?).await? {
+            let manager = match &object.object {
+                Some(types::object::Object::Node(node)) => node.manager.clone(),
+                _ => None,
+            };
+            if let Object::Node(node) = object.try_into()? {
+                nodes.push((node, manager));
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// Returns the status of a node as a manager; absent for workers.
+    pub async fn manager(&self, node: &Node) -> Result<Option<ManagerStatus>, E> {
+        let found = self.nodes(&[format!("id={}", node.id)]).await?;
+        Ok(found.into_iter().find_map(|(_, manager)| manager))
+    }
+
+    /// Returns the services that match the filters, each with its numbers of running tasks and, for a job, of completed tasks.
+    pub async fn services(
+        &self,
+        filters: &[String],
+    ) -> Result<Vec<(Arc<Service>, ServiceStatus, Option<JobTally>)>, E> {
+        let mut services = Vec::new();
+        for object in self.list_wire(Kind::Service, read_filters(filters)?).await? {
+            let (status, tally) = match &object.object {
+                Some(types::object::Object::Service(service)) => (service.status, service.tally),
+                _ => (None, None),
+            };
+            if let Object::Service(service) = object.try_into()? {
+                services.push((service, status.unwrap_or_default(), tally));
+            }
+        }
+        Ok(services)
+    }
+}
+
+fn other_kind() -> Status {
+    Status::internal("the daemon answered another kind of object")
+}
+
+/// Reads filters that are written as `key=value`.
+pub fn read_filters(texts: &[String]) -> Result<Vec<Filter>, Status> {
+    let read = |text: &String| {
+        let (key, value) = text.split_once('=').ok_or_else(|| {
+            Status::invalid_argument(format!("the filter \"{text}\" cannot be read: write KEY=VALUE"))
+        })?;
+        let (key, value) = (key.into(), value.into());
+        Ok(Filter { key, value })
+    };
+    texts.iter().map(read).collect()
+}

@@ -1,0 +1,331 @@
+//! Follows the logs of a service on all nodes. `plan` decides which streams are open, and this module reads them.
+
+mod plan;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::merge::{Merge, MergeTimeouts, Next};
+use model::object::{Key, Node, NodeState, Object, Task};
+use model::{NodeId, ServiceId, TaskId};
+use proto::control::{WatchEvent, WatchRequest};
+use proto::host::{LogEntry, LogsRequest};
+use proto::types::Kind;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use crate::calls::{CallError, Client, Host};
+use plan::{Action, LogStreamPlan, NodeView, TaskView};
+
+/// Maximum number of lines of one node that wait for a slow reader, or for earlier lines of other nodes. A line has at most 16 KiB.
+const WAITING_LINES_MAX: usize = 32;
+/// Capacity of the queue for events of all nodes.
+const QUEUE: usize = 64;
+/// Time limit for opening a log stream. After it, the node counts as unreachable.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long lines wait for a silent node, in a log that ends. The long limits keep the lines in order.
+pub const SORTED: MergeTimeouts = MergeTimeouts {
+    first_ms: 2000,
+    later_ms: 1000,
+};
+/// The same for a log that is followed, where new lines should appear soon.
+pub const SOON: MergeTimeouts = MergeTimeouts {
+    first_ms: 2000,
+    later_ms: 100,
+};
+/// Lines never wait for other nodes, as in Docker.
+pub const AT_ONCE: MergeTimeouts = MergeTimeouts {
+    first_ms: 0,
+    later_ms: 0,
+};
+
+/// The tasks whose logs a client wants.
+#[derive(Debug, Clone, Copy)]
+pub struct Subject {
+    /// The service of the tasks.
+    pub service: ServiceId,
+    /// The only task; absent for all tasks of the service.
+    pub task: Option<TaskId>,
+}
+
+/// What a follower has to tell. A task and its node come before the first line of the task.
+#[derive(Debug)]
+pub enum LogItem {
+    /// A line, or a piece of a long line, and the node that sent it.
+    Line(NodeId, LogEntry),
+    /// A node cannot be reached, so lines are missing.
+    Warning(String),
+    /// A node is new or has changed.
+    Node(Arc<Node>),
+    /// A task is new or has changed.
+    Task(Arc<Task>),
+    /// A task was removed. Its last lines may still come.
+    TaskRemoved(TaskId),
+    /// The next item needs time, so the reader should show what it has.
+    Idle,
+}
+
+/// An event of a log stream or of the cluster. Streams have numbers.
+enum Event {
+    Opened(u64),
+    /// A line, and the permit that limits the waiting lines of its node.
+    Line(u64, LogEntry, OwnedSemaphorePermit),
+    Ended(u64, Result<(), String>),
+    /// Nodes, tasks or the service have changed.
+    Changed(WatchEvent),
+    /// The daemon no longer reports changes.
+    Lost(Status),
+}
+
+/// Reads the logs of a service or task from all nodes, and sorts the lines by time.
+pub struct Follower<E> {
+    client: Client<E>,
+    subject: Subject,
+    plan: LogStreamPlan,
+    merge: Merge<(LogItem, OwnedSemaphorePermit)>,
+    /// The node of each open stream.
+    nodes: BTreeMap<u64, NodeId>,
+    /// Items that come before the next line. Each call of `next` empties this before it takes further events.
+    news: VecDeque<LogItem>,
+    events: mpsc::Sender<Event>,
+    queue: mpsc::Receiver<Event>,
+    /// The tasks that read streams. They end with this follower.
+    readers: JoinSet<()>,
+    began: Instant,
+    /// When the plan has to be asked for actions again.
+    due_ms: Option<u64>,
+    /// Whether the last item was [`LogItem::Idle`].
+    is_idle: bool,
+}
+
+impl<E: CallError> Follower<E> {
+    /// Learns the nodes and the tasks. `request` has the options for all logs, and `patience` is [`SORTED`], [`SOON`] or [`AT_ONCE`].
+    pub async fn open(
+        client: &Client<E>,
+        subject: Subject,
+        request: LogsRequest,
+        patience: MergeTimeouts,
+    ) -> Result<Self, E> {
+        let (events, queue) = mpsc::channel(QUEUE);
+        let follow = request.follow;
+        let mut follower = Self {
+            client: client.clone(),
+            subject,
+            plan: LogStreamPlan::new(request),
+            merge: Merge::new(patience),
+            nodes: BTreeMap::new(),
+            news: VecDeque::new(),
+            events,
+            queue,
+            readers: JoinSet::new(),
+            began: Instant::now(),
+            due_ms: Some(0),
+            is_idle: false,
+        };
+        let service = subject.service.to_string();
+        if follow {
+            follower.watch(vec![Kind::Node.into()], String::new()).await?;
+            let kinds = vec![Kind::Task.into(), Kind::Service.into()];
+            follower.watch(kinds, service).await?;
+            // Streams start only after both snapshots have arrived. Otherwise a node that is still unknown would count as removed.
+            let mut snapshots = 0;
+            while snapshots < 2
+                && let Some(event) = follower.queue.recv().await
+            {
+                snapshots += usize::from(matches!(&event, Event::Changed(change) if change.snapshot));
+                follower.take(event)?;
+            }
+        } else {
+            let filter = [format!("service={service}")];
+            let (nodes, tasks) =
+                tokio::try_join!(client.list(Kind::Node, &[]), client.list(Kind::Task, &filter))?;
+            nodes.into_iter().chain(tasks).for_each(|o| follower.update(o));
+        }
+        Ok(follower)
+    }
+
+    /// Returns the next item; absent at the end of all logs.
+    pub async fn next(&mut self) -> Result<Option<LogItem>, E> {
+        loop {
+            if let Some(item) = self.news.pop_front() {
+                self.is_idle = false;
+                return Ok(Some(item));
+            }
+            let now = self.now();
+            if self.due_ms.is_some_and(|due| due <= now) {
+                for action in self.plan.next_actions(now) {
+                    self.act(action);
+                }
+                self.due_ms = self.plan.next_retry_ms(now);
+                continue;
+            }
+            if let Ok(event) = self.queue.try_recv() {
+                self.take(event)?;
+                continue;
+            }
+            let until = match self.merge.next(now) {
+                Next::Item((line, _permit)) => {
+                    self.is_idle = false;
+                    return Ok(Some(line));
+                }
+                Next::End if self.plan.is_complete() => return Ok(None),
+                Next::End => None,
+                Next::Wait { until_ms } => until_ms,
+            };
+            if !std::mem::replace(&mut self.is_idle, true) {
+                return Ok(Some(LogItem::Idle));
+            }
+            let wake = until.into_iter().chain(self.due_ms).min();
+            let pause = wake.map(|at| Duration::from_millis(at.saturating_sub(now)));
+            tokio::select! {
+                Some(event) = self.queue.recv() => self.take(event)?,
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+            }
+        }
+    }
+
+    fn now(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    async fn watch(&mut self, kinds: Vec<i32>, service: String) -> Result<(), E> {
+        let opened = self.client.control().watch(WatchRequest { kinds, service }).await;
+        let mut changes = self.client.reply(opened).await?;
+        let events = self.events.clone();
+        self.readers.spawn(async move {
+            let end = loop {
+                match changes.message().await {
+                    Ok(Some(event)) => drop(events.send(Event::Changed(event)).await),
+                    Ok(None) => break Status::unavailable("its connection ended"),
+                    Err(status) => break status,
+                }
+            };
+            let reason = end.message();
+            let text =
+                format!("this node's daemon does not say any more what changes in the cluster: {reason}");
+            let _ = events.send(Event::Lost(Status::new(end.code(), text))).await;
+        });
+        Ok(())
+    }
+
+    fn take(&mut self, event: Event) -> Result<(), E> {
+        match event {
+            Event::Opened(stream) => self.plan.stream_opened(stream),
+            Event::Line(stream, entry, permit) => {
+                if let Some(node) = self.nodes.get(&stream)
+                    && self.plan.accept_line(stream, &entry)
+                {
+                    let time = entry.time_ns;
+                    self.merge
+                        .push(stream, time, (LogItem::Line(*node, entry), permit));
+                }
+            }
+            Event::Ended(stream, result) => {
+                self.merge.end(stream);
+                self.nodes.remove(&stream);
+                while self.readers.try_join_next().is_some() {}
+                if let Some(action) = self.plan.stream_ended(stream, result, self.now()) {
+                    self.act(action);
+                }
+                self.due_ms = Some(0);
+            }
+            Event::Changed(change) => {
+                self.change(change)?;
+                self.due_ms = Some(0);
+            }
+            Event::Lost(status) => return Err(status.into()),
+        }
+        Ok(())
+    }
+
+    fn change(&mut self, event: WatchEvent) -> Result<(), E> {
+        for object in event.changed {
+            self.update(object.try_into()?);
+        }
+        for key in event.removed {
+            match key.try_into()? {
+                Key::Node(id) => self.plan.remove_node(id),
+                Key::Task(id) => {
+                    self.plan.remove_task(id);
+                    self.news.push_back(LogItem::TaskRemoved(id));
+                }
+                Key::Service(_) => self.plan.close(),
+                _ => {}
+            }
+        }
+        if self.subject.task.is_some() {
+            // The log of a single task never includes other tasks.
+            self.plan.close();
+        }
+        Ok(())
+    }
+
+    fn update(&mut self, object: Object) {
+        match object {
+            Object::Node(node) => {
+                let view = NodeView {
+                    hostname: node.description.hostname.clone(),
+                    down: node.status.state == NodeState::Down,
+                };
+                self.plan.update_node(node.id, view);
+                self.news.push_back(LogItem::Node(node));
+            }
+            Object::Task(task) if self.subject.task.is_none_or(|only| only == task.id) => {
+                let view = TaskView {
+                    name: task.name(),
+                    node: task.node,
+                    started: task.status.container.is_some(),
+                    ended: task.status.state.is_terminal(),
+                };
+                self.plan.update_task(task.id, view);
+                self.news.push_back(LogItem::Task(task));
+            }
+            _ => {}
+        }
+    }
+
+    fn act(&mut self, action: Action) {
+        match action {
+            Action::Warn(text) => self.news.push_back(LogItem::Warning(text)),
+            Action::Open {
+                stream,
+                node,
+                request,
+            } => {
+                self.merge.add(stream, self.now());
+                self.nodes.insert(stream, node);
+                let (host, events) = (self.client.host_of(Some(node)), self.events.clone());
+                self.readers.spawn(async move {
+                    let result = read(host, request, stream, &events).await;
+                    let _ = events.send(Event::Ended(stream, result)).await;
+                });
+            }
+        }
+    }
+}
+
+/// Reads a log stream of a node to its end. The error is the reason in the warning about this node.
+async fn read(
+    mut host: Host,
+    request: LogsRequest,
+    stream: u64,
+    events: &mpsc::Sender<Event>,
+) -> Result<(), String> {
+    let reason = |status: Status| status.message().to_owned();
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, host.logs(request)).await;
+    let opened = opened.map_err(|_| format!("no answer within {} s", OPEN_TIMEOUT.as_secs()))?;
+    let mut entries = opened.map_err(reason)?.into_inner();
+    let _ = events.send(Event::Opened(stream)).await;
+    let permits = Arc::new(Semaphore::new(WAITING_LINES_MAX));
+    while let Ok(permit) = permits.clone().acquire_owned().await
+        && let Some(entry) = entries.message().await.map_err(reason)?
+    {
+        if entry.absent.is_empty() {
+            let _ = events.send(Event::Line(stream, entry, permit)).await;
+        }
+    }
+    Ok(())
+}
