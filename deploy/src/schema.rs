@@ -108,6 +108,7 @@ const fn refused(name: &'static str, why: &'static str) -> SchemaKey {
 }
 
 const SWARM: &str = "ignored: containers of services do not support it";
+const FLAG: &str = "ignored: stacks do not support it, but `rswarm service create` has a flag for it";
 /// Why the gateway of a network cannot be chosen.
 pub const NO_GATEWAY: &str = "ignored: containers have a route of their own";
 /// Why no part of a subnet can be reserved.
@@ -175,21 +176,21 @@ const SERVICE: Shape = Shape::Object(&[
         "build",
         "ignored: a stack does not build images; use `rswarm image build`",
     ),
-    ignored("cgroupns_mode", SWARM),
-    ignored("cgroup_parent", SWARM),
-    ignored("devices", SWARM),
-    ignored("domainname", SWARM),
+    ignored("cgroupns_mode", FLAG),
+    ignored("cgroup_parent", FLAG),
+    ignored("devices", FLAG),
+    ignored("domainname", FLAG),
     ignored("external_links", SWARM),
-    ignored("ipc", SWARM),
+    ignored("ipc", FLAG),
     ignored(
         "links",
         "ignored: services of one network find each other by name",
     ),
     ignored("mac_address", SWARM),
     ignored("network_mode", "ignored: use networks"),
-    ignored("pid", SWARM),
-    ignored("privileged", SWARM),
-    ignored("shm_size", SWARM),
+    ignored("pid", FLAG),
+    ignored("privileged", FLAG),
+    ignored("shm_size", FLAG),
     ignored("userns_mode", SWARM),
     ignored("isolation", SWARM),
     ignored("credential_spec", SWARM),

@@ -75,6 +75,10 @@ impl Level {
     pub const SPREAD: Self = Self(5);
     /// Lowest level at which a cluster can choose its VXLAN port. An older agent would use the default port.
     pub const DATA_PATH_PORT: Self = Self(5);
+    /// Lowest level with privileges, devices, namespaces and shares for the containers of services. An older manager would lose them.
+    pub const CONTAINER_OPTIONS: Self = Self(5);
+    /// Lowest level at which services can send their logs over TLS. An older agent would send no line.
+    pub const LOG_TLS: Self = Self(5);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(5);
 

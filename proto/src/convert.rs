@@ -9,6 +9,7 @@ mod dependencies;
 mod health;
 mod job;
 mod object;
+mod options;
 mod spec;
 mod volume;
 

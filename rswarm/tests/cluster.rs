@@ -46,6 +46,8 @@ mod monitoring;
 mod needs;
 #[path = "cluster/network.rs"]
 mod network;
+#[path = "cluster/options.rs"]
+mod options;
 #[path = "cluster/order.rs"]
 mod order;
 #[path = "cluster/placement.rs"]
@@ -384,6 +386,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "hooks run around a task",
         Start::Cluster(1, 1),
         hooks::hooks_run_around_a_task,
+    ),
+    (
+        "a service has the options of run",
+        Start::Cluster(1, 1),
+        options::a_service_has_the_options_of_run,
     ),
     (
         "services start, change and go in order",

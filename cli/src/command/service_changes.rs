@@ -7,8 +7,9 @@ use model::spec::{ConfigRef, HOST_NETWORK, Mount, NetworkAttachment, PortSpec, S
 
 use crate::caller::Caller;
 use crate::client::Fail;
+use crate::command::given::set;
 use crate::command::network::pairs;
-use crate::command::service_flags::{FORMATS, Ports, SpecArgs, amounts, parse_all, preference, set};
+use crate::command::service_flags::{FORMATS, Ports, SpecArgs, amounts, parse_all, preference};
 use crate::render;
 
 /// A published port to remove.
@@ -128,6 +129,12 @@ pub(crate) struct UpdateArgs {
     /// Remove a kernel parameter of the container (repeatable)
     #[arg(long, value_name = "NAME")]
     sysctl_rm: Vec<String>,
+    /// Remove a device, by its name or by its path on the node or in the container (repeatable)
+    #[arg(long, value_name = "DEVICE")]
+    device_rm: Vec<String>,
+    /// Remove a rule for the access to devices, written as when it was added (repeatable)
+    #[arg(long, value_name = "RULE")]
+    device_cgroup_rule_rm: Vec<String>,
     /// Add a supplementary group to the container's process, by name or ID (repeatable)
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
@@ -254,6 +261,15 @@ pub(super) fn from_update(args: &UpdateArgs, old: &ServiceSpec) -> Result<Servic
     remove_entries("config-rm", &args.config_rm, &mut c.configs, is_config);
     c.configs
         .extend(parse_all(&args.config_add, grammar::parse_config)?);
+    remove_entries("device-rm", &args.device_rm, &mut c.options.devices, |d, name| {
+        d.host == name || d.container == name
+    });
+    edit(
+        "device-cgroup-rule",
+        &mut c.options.device_rules,
+        &[],
+        &args.device_cgroup_rule_rm,
+    );
     let ulimits = parse_all(&args.ulimit_add, grammar::parse_ulimit)?;
     remove_entries("ulimit-rm", &args.ulimit_rm, &mut c.ulimits, |u, name| {
         u.name == name

@@ -14,6 +14,8 @@ use crate::caller::Caller;
 use crate::choice::choice;
 use crate::client::Fail;
 use crate::command::check_flags::CheckArgs;
+use crate::command::container_options::{OptionFlags, ShareFlags};
+use crate::command::given::set;
 use crate::command::job::JobArgs;
 use crate::command::network::pairs;
 use crate::render;
@@ -224,16 +226,10 @@ pub(crate) struct SpecArgs {
     /// Addresses that the service's name resolves to: vip (one virtual IP) or dnsrr (the IPs of all tasks) [default: vip]
     #[arg(long, value_name = "MODE", value_parser = choice(ENDPOINT), hide_possible_values = true)]
     endpoint_mode: Option<EndpointMode>,
-    /// Add a Linux capability, such as NET_ADMIN, or ALL (repeatable)
-    #[arg(long, value_name = "CAPABILITY")]
-    cap_add: Vec<String>,
-    /// Drop a Linux capability, such as CHOWN, or ALL (repeatable)
-    #[arg(long, value_name = "CAPABILITY")]
-    cap_drop: Vec<String>,
-    /// Set a security option (repeatable): no-new-privileges[=true|false] forbids that set-user-ID programs and file capabilities grant
-    /// more rights
-    #[arg(long, value_name = "OPTION")]
-    security_opt: Vec<String>,
+    #[command(flatten)]
+    options: OptionFlags,
+    #[command(flatten)]
+    shares: ShareFlags,
     /// Add a placement preference: spread=node.labels.NAME spreads tasks evenly over the values of a node label (repeatable)
     #[arg(long, value_name = "spread=LABEL")]
     placement_pref: Vec<String>,
@@ -351,16 +347,6 @@ pub(crate) struct CreateArgs {
     args: Vec<String>,
 }
 
-/// Replaces a value if an option was given.
-pub(super) fn set<T>(from: &Option<T>, into: &mut T)
-where
-    T: Clone,
-{
-    if let Some(value) = from {
-        into.clone_from(value);
-    }
-}
-
 /// Parses the size of the swap space; -1 means unlimited.
 fn swap(text: &str) -> Result<Bytes, UnitError> {
     match text {
@@ -399,11 +385,8 @@ impl SpecArgs {
         set(&self.tty, &mut c.tty);
         c.init = self.init.or(c.init);
         c.stop_grace = self.stop_grace_period.or(c.stop_grace);
-        c.cap_add.extend(self.cap_add.clone());
-        c.cap_drop.extend(self.cap_drop.clone());
-        for text in &self.security_opt {
-            c.no_new_privileges = grammar::parse_security_opt(text)?;
-        }
+        self.shares.apply(&mut c.options);
+        self.options.apply(c, &Caller::this())?;
         self.checks.apply(c);
         let r = &mut s.task.resources;
         set(&self.limit_cpu, &mut r.limits.cpu);

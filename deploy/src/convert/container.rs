@@ -52,6 +52,8 @@ pub(super) fn container(service: &ComposeService, stack: &mut StackContext<'_>) 
         ulimits: service.ulimits.clone(),
         sysctls: service.sysctls.clone(),
         oom_score_adj: service.oom_score_adj.unwrap_or(0),
+        // As in Docker, stacks ignore keys such as `privileged`.
+        options: model::spec::ContainerOptions::default(),
     }
 }
 

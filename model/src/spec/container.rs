@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use super::{Amounts, Healthcheck, Hook, Labels, Names, TmpfsMount};
+use super::{Amounts, ContainerOptions, Healthcheck, Hook, Labels, Names, TmpfsMount};
 use crate::{Bytes, ConfigId, NanoCpus, SecretId};
 
 /// Default time between the stop signal and SIGKILL.
@@ -25,7 +25,7 @@ pub const ATTACHED_LABEL: &str = "rswarm.attached";
 /// container.
 pub const ATTACHMENT_LABEL: &str = "rswarm.attachment";
 
-/// The spec of a task's container.
+/// The spec of a container, with or without a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerSpec {
     /// Image reference, as the user gave it. The manager may add the digest of the image that the name meant when the
@@ -98,6 +98,8 @@ pub struct ContainerSpec {
     pub sysctls: BTreeMap<String, String>,
     /// Preference of the kernel's OOM killer for this container, from -1000 (never killed) to 1000 (killed first).
     pub oom_score_adj: i32,
+    /// Privileges, devices, namespaces and shares.
+    pub options: ContainerOptions,
 }
 
 impl ContainerSpec {
@@ -211,7 +213,7 @@ impl DnsConfig {
 }
 
 /// A resource limit of a process (setrlimit(2)). The value -1 means no limit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ulimit {
     /// Name of the limit without `RLIMIT_`, in lower case, such as `nofile`.
     pub name: String,

@@ -71,7 +71,8 @@ impl ServiceSpec {
             .flatten()
             .chain(&self.task.placement.affinity)
             .map(String::len);
-        let words = words.chain(hooks).chain(checks);
+        let options = c.options.given().into_iter().map(|(_, value)| value.len());
+        let words = words.chain(hooks).chain(checks).chain(options);
         let pairs = (self
             .labels
             .iter()

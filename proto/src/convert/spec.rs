@@ -225,6 +225,7 @@ impl From<&m::ContainerSpec> for w::ContainerSpec {
                 })
                 .collect(),
             sysctls: c.sysctls.clone(),
+            options: (c.options != m::ContainerOptions::default()).then(|| Box::new((&c.options).into())),
             oom_score_adj: c.oom_score_adj,
         }
     }
@@ -309,6 +310,11 @@ impl TryFrom<w::ContainerSpec> for m::ContainerSpec {
                 })
                 .collect(),
             sysctls: c.sysctls,
+            options: c
+                .options
+                .map(|o| (*o).try_into())
+                .transpose()?
+                .unwrap_or_default(),
             oom_score_adj: c.oom_score_adj,
         })
     }

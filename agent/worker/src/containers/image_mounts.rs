@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use proto::host as w;
+use proto::types::ImageMount;
 use runtime::{ContainerConfig, MountConfig, MountSource};
 
 use super::options::Moment;
@@ -14,14 +15,14 @@ use crate::error_chain::chain;
 /// Subfolder of a container's folder. It has the empty upper folders that the overlays of the mounts need.
 const SCRATCH: &str = "image-mounts";
 
-fn of(config: &w::ContainerConfig) -> &[w::ImageMount] {
+fn of(config: &w::ContainerConfig) -> &[ImageMount] {
     config
         .options
         .as_ref()
         .map_or(&[], |options| &options.image_mounts)
 }
 
-fn refused(mount: &w::ImageMount, why: &str) -> ContainerError {
+fn refused(mount: &ImageMount, why: &str) -> ContainerError {
     // The docker command takes "not found" for the image of the container, and would pull that one.
     ContainerError::Invalid(format!(
         "cannot mount the image {:.200} at {:.200}: {why}",
@@ -100,7 +101,7 @@ pub(super) fn apply(
 
 /// Describes the image mounts of a container for clients.
 pub(super) fn shown(config: &w::ContainerConfig) -> Vec<w::MountPoint> {
-    let shown = |mount: &w::ImageMount| w::MountPoint {
+    let shown = |mount: &ImageMount| w::MountPoint {
         kind: "image".into(),
         source: mount.image.clone(),
         target: mount.target.clone(),

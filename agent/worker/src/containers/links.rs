@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::object::Task;
 use model::spec::Protocol;
 use proto::host as w;
 
 use super::networks::DEFAULT_NETWORK;
 use super::{ContainerError, HostContainers};
 use crate::exposed_ports::all_ports;
+use crate::tasks::Described;
 use crate::tasks::container_config::env;
 
 /// Variables that every container has, so those of a linked one say nothing.
@@ -79,18 +79,18 @@ pub(super) fn additional(
 pub(super) fn add(
     host: &HostContainers,
     config: &w::ContainerConfig,
-    task: Arc<Task>,
-) -> Result<Arc<Task>, ContainerError> {
+    own: &mut Described,
+) -> Result<(), ContainerError> {
     let links = of(config);
     if links.is_empty() {
-        return Ok(task);
+        return Ok(());
     }
     let own_image = host.tasks.images.store.image(&config.image_id).ok();
     let of_own_image: BTreeSet<String> = (own_image.iter())
         .flat_map(|image| &image.config.env)
         .filter_map(|variable| Some(variable.split_once('=')?.0.to_owned()))
         .collect();
-    let mut spec = (*task.spec).clone();
+    let spec = Arc::make_mut(&mut own.spec);
     for link in links {
         let (name, alias) = parts(link);
         let other = host.find(name).ok();
@@ -129,10 +129,7 @@ pub(super) fn add(
             spec.container.env.splice(0..0, variables);
         }
     }
-    Ok(Arc::new(Task {
-        spec: Arc::new(spec),
-        ..(*task).clone()
-    }))
+    Ok(())
 }
 
 /// The environment variables about a linked container, with the names that Docker gives them. `ports` are those that it exposes, in order.

@@ -13,7 +13,7 @@ use model::spec::HOST_GATEWAY;
 use proto::host as w;
 use runtime::{
     ContainerConfig, FileMount, LogConfig, LogQuery, MountConfig, MountSource, NetworkNamespace, Runtime,
-    StartError, TmpfsOptions, Ulimit,
+    StartError, TmpfsOptions,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -23,9 +23,10 @@ use tonic::Status;
 use super::ssh_agents::{AgentSocket, WaitingConnections};
 use super::{Events, HostService, QUEUE, done};
 use crate::build_containers::BuildContainer;
-use crate::containers::{HostContainers, check_memory, resources};
+use crate::containers::{HostContainers, check_memory};
 use crate::error_chain::chain;
 use crate::images::{FetchStatus, Images, credentials};
+use crate::tasks::container_config;
 
 /// Interval at which a build checks whether its client is still connected. The daemon waits longer than this when it
 /// stops, so running builds can end.
@@ -43,6 +44,7 @@ pub(crate) fn build(
 ) -> Result<Events<w::ImageEvent>, Status> {
     let limits = options.limits.unwrap_or_default();
     check_memory(&limits).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let limits = container_config::limited(&limits.spec()?).map_err(Status::invalid_argument)?;
     let hosts = options.hosts.into_iter().map(|h| (h.name, h.address));
     let secrets = options
         .secrets
@@ -85,7 +87,7 @@ pub(crate) fn build(
         events,
         tokio: Handle::current(),
         logins,
-        limits: self::limits(limits),
+        limits,
         ssh_connections: host.ssh_connections.clone(),
     };
     let log = host.containers.events.clone();
@@ -344,27 +346,6 @@ impl BuildClient {
             source,
             read_only: mount.read_only,
         })
-    }
-}
-
-/// Returns the configuration of a container that has only these limits.
-fn limits(config: w::ContainerConfig) -> ContainerConfig {
-    let resources = resources(&config);
-    let shm_bytes = config.options.map_or(0, |options| options.shm_bytes);
-    let ulimits = config
-        .task
-        .and_then(|task| task.container)
-        .map(|container| container.ulimits);
-    let ulimit = |limit: proto::types::Ulimit| Ulimit {
-        name: limit.name,
-        soft: limit.soft,
-        hard: limit.hard,
-    };
-    ContainerConfig {
-        resources,
-        shm_bytes,
-        ulimits: ulimits.unwrap_or_default().into_iter().map(ulimit).collect(),
-        ..ContainerConfig::default()
     }
 }
 

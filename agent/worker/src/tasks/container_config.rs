@@ -515,6 +515,7 @@ fn volume_use(mount: &Mount, of: &Described, facts: &HostFacts<'_>) -> Result<Op
             created_ms: now().0,
             anonymous_of: is_anonymous.then(|| of.number().to_string()),
             mounts: true,
+            must_be_local: driver == model::spec::LOCAL_DRIVER,
         },
         target: of.expand(&mount.target, facts)?,
         subpath: subpath.clone(),

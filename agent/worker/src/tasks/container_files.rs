@@ -11,7 +11,7 @@ use model::spec::HOST_GATEWAY;
 use model::template::{self, TaskValues};
 use runtime::FileMount;
 
-use super::container_config;
+use super::described::Described;
 use super::host_facts::HostFacts;
 use super::{host_resolver_copies, resolvers};
 
@@ -62,29 +62,30 @@ fn values(task: &Task, set: &AssignmentSet, facts: &HostFacts<'_>) -> Result<Tas
     values.configs = by_name(configs.collect());
     for variable in &spec.env {
         if let Some((name, value)) = variable.split_once('=') {
-            values
-                .env
-                .insert(name.to_owned(), container_config::template(value, task, facts)?);
+            values.env.insert(
+                name.to_owned(),
+                template::expand(value, task, facts.for_templates())?,
+            );
         }
     }
     Ok(values)
 }
 
-/// Creates the files for the container of a task.
+/// Creates the files for a container.
 ///
 /// # Errors
 /// One sentence: a secret or config of the task was removed.
 pub(super) fn files(
-    task: &Task,
+    of: &Described,
     set: &AssignmentSet,
     hostname: &str,
     facts: &HostFacts<'_>,
 ) -> Result<Vec<FileMount>, String> {
-    let spec = &task.spec.container;
+    let spec = &of.spec.container;
     let content = |data: &[u8], is_template: bool, name: &str| {
-        if !is_template {
+        let Some(task) = of.task().filter(|_| is_template) else {
             return Ok(data.to_vec());
-        }
+        };
         let values = values(task, set, facts)?;
         let filled = template::expand_file(data, task, facts.for_templates(), values);
         filled.map_err(|why| format!("the template in {name}: {why}"))
@@ -132,7 +133,7 @@ pub(super) fn files(
     if facts.has_ipv6 {
         hosts.push_str(HOSTS_OF_IPV6);
     }
-    hosts.push_str(&own_lines(&task.addresses, hostname, facts.domainname));
+    hosts.push_str(&own_lines(&of.addresses, hostname, &spec.options.domainname));
     for (name, address) in &spec.hosts {
         match address.as_str() {
             HOST_GATEWAY => hosts.push_str(&format!("{}\t{name}\n", facts.address)),
@@ -140,7 +141,7 @@ pub(super) fn files(
         }
     }
     let mut resolvers = resolvers::file(&spec.dns, &facts.resolvers);
-    if task.spec.host_network {
+    if of.spec.host_network {
         // A task in the network of the host resolves names as the host does. Its own lines come first.
         resolvers = host_resolver_copies::content();
         hosts.push_str(&std::fs::read_to_string("/etc/hosts").unwrap_or_default());

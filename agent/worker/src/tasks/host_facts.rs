@@ -17,10 +17,8 @@ pub(crate) struct HostFacts<'a> {
     pub(crate) resolvers: Resolvers,
     /// Whether the kernel of the host has IPv6.
     pub(crate) has_ipv6: bool,
-    /// Whether texts of the spec contain template fields such as `{{.Node.Hostname}}`.
-    pub(crate) has_templates: bool,
-    /// Domain name of the container. Empty for tasks, because services have no such option.
-    pub(crate) domainname: &'a str,
+    /// Whether programs get no additional privileges, even if their spec allows them.
+    pub(crate) no_new_privileges: bool,
 }
 
 impl HostFacts<'_> {

@@ -1,13 +1,13 @@
-//! Mounts and fills the volumes of a task before its container starts, and unmounts them after its end.
+//! Mounts and fills the volumes of a container before it starts, and unmounts them after its end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::object::Task;
 use model::spec::LOCAL_DRIVER;
 
 use super::container_config;
 use super::context::TaskContext;
+use super::described::Described;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::error_chain::chain;
@@ -22,7 +22,7 @@ impl TaskContext {
             .any(|all| contains(&all, Some(volume)))
     }
 
-    /// Mounts the volumes of a task, and fills empty ones with the files of the image. The container must exist, and
+    /// Mounts the volumes of a container, and fills empty ones with the files of the image. The container must exist, and
     /// must not have started.
     ///
     /// # Errors
@@ -30,23 +30,23 @@ impl TaskContext {
     /// files to the wrong place.
     pub(crate) async fn prepare_volumes(
         self: &Arc<Self>,
-        task: &Arc<Task>,
+        of: &Described,
         container: &str,
     ) -> Result<(), String> {
-        let (context, task, container) = (self.clone(), task.clone(), container.to_owned());
+        let (context, of, container) = (self.clone(), of.clone(), container.to_owned());
         blocking(move || {
             let image = context
                 .images
                 .store
-                .resolve(&task.spec.container.image)
+                .resolve(&of.spec.container.image)
                 .map_err(chain)?;
-            for wanted in container_config::volumes_of(&task, &image, &context.facts())? {
+            for wanted in container_config::volumes_of(&of, &image, &context.facts())? {
                 let name = &wanted.record.name;
                 let failed = |why: String| format!("volume {name}: {why}");
                 let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
                 context
                     .volumes
-                    .mount(&wanted.record, task.id, &is_used)
+                    .mount(&wanted.record, of.number(), &is_used)
                     .map_err(failed)?;
                 if wanted.is_filled {
                     let fill = |folder: &std::path::Path| {
@@ -72,11 +72,11 @@ impl TaskContext {
     }
 
     /// Adds an event for each volume of a container: `mount` before its program starts, `unmount` after its end.
-    pub(crate) fn report_volumes(&self, task: &Task, container: &str, action: &str) {
-        let Ok(image) = self.images.store.resolve(&task.spec.container.image) else {
+    pub(crate) fn report_volumes(&self, of: &Described, container: &str, action: &str) {
+        let Ok(image) = self.images.store.resolve(&of.spec.container.image) else {
             return;
         };
-        for used in container_config::volumes_of(task, &image, &self.facts()).unwrap_or_default() {
+        for used in container_config::volumes_of(of, &image, &self.facts()).unwrap_or_default() {
             let driver = Some(used.record.driver).filter(|driver| !driver.is_empty());
             let mut attributes = BTreeMap::from([
                 ("container".to_owned(), shown_id(container)),
@@ -101,14 +101,14 @@ impl TaskContext {
     }
 
     /// Unmounts the volumes of an ended container, except for those that another container uses.
-    pub(crate) async fn release_volumes(self: &Arc<Self>, task: &Arc<Task>, container: &str) {
-        self.report_volumes(task, container, "unmount");
-        let names = container_config::names_of_volumes(task, &self.facts());
+    pub(crate) async fn release_volumes(self: &Arc<Self>, of: &Described, container: &str) {
+        self.report_volumes(of, container, "unmount");
+        let names = container_config::names_of_volumes(of, &self.facts());
         if names.is_empty() {
             return;
         }
-        let (context, id, container) = (self.clone(), task.id, container.to_owned());
-        let claims = task.volumes.clone();
+        let (context, id, container) = (self.clone(), of.number(), container.to_owned());
+        let claims = of.task().map(|task| task.volumes.clone()).unwrap_or_default();
         let done = blocking(move || {
             claims.iter().for_each(|claim| context.volumes.claim_late(claim));
             for name in names {
@@ -117,7 +117,7 @@ impl TaskContext {
             }
         });
         if let Err(error) = done.await {
-            tracing::warn!(%error, task = %task.id, "cannot unmount the volumes of a task");
+            tracing::warn!(%error, task = %of.number(), "cannot unmount the volumes of a task");
         }
     }
 }

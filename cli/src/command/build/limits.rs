@@ -3,7 +3,7 @@
 use deploy::grammar;
 use model::Bytes;
 use model::spec::TaskSpec;
-use proto::host::{ContainerConfig, HostOptions};
+use proto::host::ContainerConfig;
 
 use crate::client::Fail;
 use crate::command::container::ResourceFlags;
@@ -25,17 +25,10 @@ pub(super) struct StepLimits {
 impl StepLimits {
     /// Returns the limits for a request; `None` if no option sets one.
     pub(super) fn config(&self) -> Result<Option<ContainerConfig>, Fail> {
-        let (mut task, mut options) = (TaskSpec::default(), HostOptions::default());
-        self.resources.apply(&mut task.resources.limits, &mut options)?;
+        let mut task = TaskSpec::default();
+        self.resources.apply(&mut task)?;
         task.container.ulimits = parse_all(&self.ulimit, grammar::parse_ulimit)?;
-        options.shm_bytes = self.shm_size.unwrap_or_default().0;
-        if task == TaskSpec::default() && options == HostOptions::default() {
-            return Ok(None);
-        }
-        Ok(Some(ContainerConfig {
-            task: Some((&task).into()),
-            options: Some(options),
-            ..ContainerConfig::default()
-        }))
+        task.container.options.shm_size = self.shm_size.unwrap_or_default();
+        Ok((task != TaskSpec::default()).then(|| ContainerConfig::default().with_spec(&task)))
     }
 }

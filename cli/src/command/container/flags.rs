@@ -1,7 +1,6 @@
 //! The options of `create` and `run` that describe a container, and the configuration that results from them.
 
 mod health;
-mod isolation;
 mod limits;
 mod mounts;
 mod network;
@@ -10,13 +9,14 @@ mod unsupported;
 
 use model::spec::{LogDriver, TaskSpec};
 use proto::host::restart_policy::When;
-use proto::host::{ContainerConfig, HostOptions, RestartPolicy};
+use proto::host::{ContainerConfig, RestartPolicy};
 
 pub(crate) use self::limits::ResourceFlags;
 pub(super) use self::limits::total_swap;
 pub(super) use self::network::is_default;
 use crate::caller::Caller;
 use crate::client::Fail;
+use crate::command::container_options::OptionFlags;
 use crate::command::network::pairs;
 
 /// A stream of the main process.
@@ -75,7 +75,7 @@ pub(super) struct ContainerFlags {
     #[command(flatten)]
     limits: limits::LimitFlags,
     #[command(flatten)]
-    isolation: isolation::IsolationFlags,
+    options: OptionFlags,
     #[command(flatten)]
     health: health::HealthFlags,
     /// Use this logging driver: json-file or local (the node keeps the log, see `rswarm logs`), none, or journald, syslog, gelf or fluentd
@@ -99,7 +99,6 @@ pub(super) struct ContainerFlags {
 #[derive(Default)]
 struct Draft {
     task: TaskSpec,
-    options: HostOptions,
     config: ContainerConfig,
 }
 
@@ -116,7 +115,7 @@ impl ContainerFlags {
         self.network.apply(&mut draft)?;
         self.mounts.apply(&mut draft, caller)?;
         self.limits.apply(&mut draft)?;
-        self.isolation.apply(&mut draft, caller)?;
+        self.options.apply(&mut draft.task.container, caller)?;
         self.health.apply(&mut draft.task.container.healthcheck);
         draft.task.log = LogDriver {
             name: self.log_driver.clone(),
@@ -134,13 +133,11 @@ impl ContainerFlags {
         }
         Ok(ContainerConfig {
             name: self.name.clone(),
-            task: Some((&draft.task).into()),
             restart: self.restart,
             auto_remove: self.rm,
             stdin_once: stdin,
             attached: attached.iter().map(|stream| stream.as_str().to_owned()).collect(),
-            options: Some(draft.options),
-            ..draft.config
+            ..draft.config.with_spec(&draft.task)
         })
     }
 

@@ -64,11 +64,11 @@ fn message(args: &UpdateArgs, known: Option<&ContainerDetails>) -> Result<Update
         memory_bytes: given.memory.map(|bytes| bytes.0),
         swap_bytes: swap.map(|bytes| bytes.0),
         pids: given.pids(),
-        cpu_shares: given.cpu_shares,
-        cpuset_cpus: given.cpuset_cpus.clone(),
-        cpuset_mems: given.cpuset_mems.clone(),
-        memory_reservation_bytes: given.memory_reservation.map(|bytes| bytes.0),
-        disk_weight: given.blkio_weight,
+        cpu_shares: given.shares.cpu_shares,
+        cpuset_cpus: given.shares.cpuset_cpus.clone(),
+        cpuset_mems: given.shares.cpuset_mems.clone(),
+        memory_reservation_bytes: given.shares.memory_reservation.map(|bytes| bytes.0),
+        disk_weight: given.shares.blkio_weight,
     })
 }
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, Object, Service};
 use model::spec::{
-    ATTACHMENT_LABEL, ContainerOptions, HOST_NETWORK, Mount, MountKind, NetworkAttachment, OnDisconnect,
-    PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy,
-    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
+    ATTACHMENT_LABEL, ContainerOptions, HOST_NETWORK, LogAddress, LogReceiver, Mount, MountKind,
+    NetworkAttachment, OnDisconnect, PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode,
+    REPLICAS_MAX, Rebalance, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+    is_local_driver, volume_mount,
 };
 use model::units::format_duration;
 use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, template};
@@ -264,6 +265,17 @@ fn check_level_of_nodes(state: &State, spec: &ServiceSpec) -> Result<(), Refusal
             &what,
             "reserve any resource of its kind",
         )?;
+    }
+    if let Ok(Some(
+        LogReceiver::Syslog {
+            address: LogAddress::Tls(..),
+            ..
+        }
+        | LogReceiver::Fluentd(LogAddress::Tls(..)),
+    )) = spec.task.log.receiver()
+    {
+        let what = format!("service {}: a log driver with TLS", spec.name);
+        level::require(state, Level::LOG_TLS, &what, "send no line")?;
     }
     let mut numbers = BTreeSet::new();
     let mut fixed = spec.endpoint.ports.iter().filter(|p| p.published != 0);

@@ -1,16 +1,14 @@
-//! Options for the resources of a container: CPUs, memory, disks, processes and limits of the kernel.
-
-use std::str::FromStr;
+//! Options for the resources of a container: CPUs, memory, processes and limits of the kernel.
 
 use deploy::grammar;
-use model::spec::Limits;
+use model::spec::{Limits, TaskSpec};
 use model::units::UnitError;
 use model::{Bytes, NanoCpus};
-use proto::DiskLimit;
-use proto::host::{DiskLimits, HostOptions};
 
 use super::Draft;
 use crate::client::Fail;
+use crate::command::container_options::ShareFlags;
+use crate::command::network::pairs;
 use crate::command::service_flags::parse_all;
 
 /// Length of the period to which --cpu-quota refers by default, in microseconds.
@@ -33,30 +31,17 @@ pub(crate) struct ResourceFlags {
     /// Set the time to which --cpu-quota refers, in microseconds [default: 100000]
     #[arg(long, value_name = "MICROSECONDS", requires = "cpu_quota")]
     cpu_period: Option<u64>,
-    /// Set the share of the CPU time when the CPUs are busy, relative to other containers [default: 1024]
-    #[arg(long, short, value_name = "NUMBER")]
-    pub(in crate::command::container) cpu_shares: Option<u64>,
-    /// Use only these CPUs, such as 0-2,7 [default: all]
-    #[arg(long, value_name = "CPUS")]
-    pub(in crate::command::container) cpuset_cpus: Option<String>,
-    /// Use only the memory of these NUMA nodes, such as 0,1 [default: all]
-    #[arg(long, value_name = "NUMBERS")]
-    pub(in crate::command::container) cpuset_mems: Option<String>,
+    #[command(flatten)]
+    pub(in crate::command::container) shares: ShareFlags,
     /// Limit the memory, such as 512m; 0: no limit [default: no limit]
     #[arg(long, short, value_name = "BYTES")]
     pub(in crate::command::container) memory: Option<Bytes>,
     /// Limit memory and swap space together, such as 1g; -1: no limit for swap [default: twice --memory]
     #[arg(long, value_name = "BYTES", allow_hyphen_values = true, value_parser = total)]
     pub(in crate::command::container) memory_swap: Option<Bytes>,
-    /// Keep this amount of memory for the container when the host runs short of it, such as 256m [default: none]
-    #[arg(long, value_name = "BYTES")]
-    pub(in crate::command::container) memory_reservation: Option<Bytes>,
     /// Limit the number of processes and threads; 0 or -1: no limit [default: no limit]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pids_limit: Option<i64>,
-    /// Set the share of the disk traffic when the disks are busy, relative to other containers, from 10 to 1000 [default: 500]
-    #[arg(long, value_name = "NUMBER")]
-    pub(in crate::command::container) blkio_weight: Option<u32>,
 }
 
 impl ResourceFlags {
@@ -80,18 +65,15 @@ impl ResourceFlags {
     ///
     /// # Errors
     /// [`Fail`] if the limit of memory and swap space does not fit that of the memory.
-    pub(crate) fn apply(&self, limits: &mut Limits, options: &mut HostOptions) -> Result<(), Fail> {
+    pub(crate) fn apply(&self, task: &mut TaskSpec) -> Result<(), Fail> {
+        let limits = &mut task.resources.limits;
         limits.cpu = self.nano_cpus().unwrap_or_default();
         limits.memory = self.memory.unwrap_or_default();
         limits.pids = self.pids().unwrap_or_default();
         if let Some(total) = self.memory_swap {
             limits.swap = total_swap(total, limits.memory)?;
         }
-        options.cpu_shares = self.cpu_shares.unwrap_or_default();
-        options.cpuset_cpus = self.cpuset_cpus.clone().unwrap_or_default();
-        options.cpuset_mems = self.cpuset_mems.clone().unwrap_or_default();
-        options.memory_reservation_bytes = self.memory_reservation.unwrap_or_default().0;
-        options.disk_weight = self.blkio_weight.unwrap_or_default();
+        self.shares.apply(&mut task.container.options);
         Ok(())
     }
 }
@@ -138,70 +120,17 @@ pub(super) struct LimitFlags {
     /// killed first [default: 0]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
     oom_score_adj: Option<i32>,
-    /// Never kill a process of the container because its memory limit is reached; the process waits instead
-    #[arg(long)]
-    oom_kill_disable: bool,
-    /// Set how readily the kernel swaps the memory of the container, from 0 to 100; -1: as the host says. Hosts with cgroup v2 ignore this
-    /// [default: -1]
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1..=100))]
-    memory_swappiness: Option<i32>,
-    /// Set --blkio-weight for one disk, such as /dev/sda:300 (repeatable)
-    #[arg(long, value_name = "DISK:NUMBER")]
-    blkio_weight_device: Vec<String>,
-    /// Limit how much the container reads from a disk each second, such as /dev/sda:10mb (repeatable)
-    #[arg(long, value_name = "DISK:BYTES")]
-    device_read_bps: Vec<String>,
-    /// Limit how often the container reads from a disk each second, such as /dev/sda:1000 (repeatable)
-    #[arg(long, value_name = "DISK:NUMBER")]
-    device_read_iops: Vec<String>,
-    /// Limit how much the container writes to a disk each second, such as /dev/sda:10mb (repeatable)
-    #[arg(long, value_name = "DISK:BYTES")]
-    device_write_bps: Vec<String>,
-    /// Limit how often the container writes to a disk each second, such as /dev/sda:1000 (repeatable)
-    #[arg(long, value_name = "DISK:NUMBER")]
-    device_write_iops: Vec<String>,
-}
-
-/// Parses a limit for one disk, such as `/dev/sda:10mb`.
-fn of_disk<N: FromStr>(text: &str) -> Result<(String, N), String> {
-    let disk = text.rsplit_once(':').filter(|(path, _)| path.starts_with('/'));
-    let read = disk.and_then(|(path, value)| Some((path.to_owned(), value.parse().ok()?)));
-    read.ok_or_else(|| {
-        format!(
-            "\"{text}\" is not a limit for a disk: write its device file and the limit, such as /dev/sda:100"
-        )
-    })
+    /// Set a kernel parameter of the container, such as net.core.somaxconn=1024 (repeatable)
+    #[arg(long, value_name = "NAME=VALUE")]
+    sysctl: Vec<String>,
 }
 
 impl LimitFlags {
-    fn disks(&self) -> Result<Vec<DiskLimits>, Fail> {
-        let bytes = |text: &str| of_disk(text).map(|(path, Bytes(bytes))| (path, bytes));
-        let all: [(Vec<(String, u64)>, DiskLimit); 5] = [
-            (parse_all(&self.blkio_weight_device, of_disk)?, |d| &mut d.weight),
-            (parse_all(&self.device_read_bps, bytes)?, |d| &mut d.read_bytes),
-            (parse_all(&self.device_write_bps, bytes)?, |d| &mut d.write_bytes),
-            (parse_all(&self.device_read_iops, of_disk)?, |d| {
-                &mut d.read_operations
-            }),
-            (parse_all(&self.device_write_iops, of_disk)?, |d| {
-                &mut d.write_operations
-            }),
-        ];
-        let all = all.into_iter().flat_map(|(disks, limit)| {
-            let disks = disks.into_iter();
-            disks.map(move |(path, value)| DiskLimits::of(path, limit, value))
-        });
-        Ok(all.collect())
-    }
-
     pub(super) fn apply(&self, draft: &mut Draft) -> Result<(), Fail> {
-        self.resources
-            .apply(&mut draft.task.resources.limits, &mut draft.options)?;
-        draft.options.oom_kill_disable = self.oom_kill_disable;
-        draft.options.memory_swappiness = self.memory_swappiness.and_then(|n| u32::try_from(n).ok());
-        draft.options.disks = self.disks()?;
+        self.resources.apply(&mut draft.task)?;
         let c = &mut draft.task.container;
         c.ulimits = parse_all(&self.ulimit, grammar::parse_ulimit)?;
+        c.sysctls = pairs(&self.sysctl);
         c.oom_score_adj = self.oom_score_adj.unwrap_or_default();
         Ok(())
     }

@@ -68,8 +68,8 @@ impl NetworkFlags {
         c.dns.servers.clone_from(&self.dns);
         c.dns.search.clone_from(&self.dns_search);
         c.dns.options.clone_from(&self.dns_option);
-        draft.options.mac_address = mac(&self.mac_address)?;
-        draft.options.links = self
+        c.options.mac_address = mac(&self.mac_address)?;
+        c.options.links = self
             .link
             .iter()
             .map(|text| link(text))

@@ -57,9 +57,6 @@ pub(super) struct ProcessFlags {
         value_name = "HOSTNAME"
     )]
     hostname: String,
-    /// Set the domain name of the container [default: none]
-    #[arg(long, default_value = "", hide_default_value = true, value_name = "DOMAIN")]
-    domainname: String,
     /// Add a label to the container (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE")]
     label: Vec<String>,
@@ -92,7 +89,6 @@ impl ProcessFlags {
             Err(_) => Duration::from_nanos(u64::MAX),
         });
         c.hostname.clone_from(&self.hostname);
-        draft.options.domainname.clone_from(&self.domainname);
         Ok(())
     }
 }
