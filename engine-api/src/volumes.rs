@@ -108,6 +108,7 @@ async fn remove(
     let request = RemoveVolumesRequest {
         names: vec![name],
         force,
+        local_only: false,
     };
     uninterrupted(async move {
         match daemon.host().remove_volumes(request).await {

@@ -111,8 +111,9 @@ fn test(
         "ancestor" => {
             let (id, key) = (image_id(&value), ImageRef::parse(&value).key());
             Box::new(move |c| match &id {
-                _ if ImageRef::parse(&c.image).key() == key && !value.contains('@') => true,
+                // A name that has moved to another image no longer means the containers of the former one.
                 Some(id) => c.image_id == *id,
+                None if ImageRef::parse(&c.image).key() == key && !value.contains('@') => true,
                 None => c.image == value || begins_id(&value, &c.image_id),
             })
         }
@@ -216,7 +217,11 @@ mod tests {
 
     fn found(text: &str, all: bool) -> Result<String, FilterError> {
         let mut found = containers();
-        let image_id = |name: &str| (name == "nginx").then(|| "sha256:77aa".to_owned());
+        let image_id = |name: &str| match name {
+            "nginx" => Some("sha256:77aa".to_owned()),
+            "postgres" => Some("sha256:newer".to_owned()),
+            _ => None,
+        };
         keep(&mut found, all, &filters(text), &image_id)?;
         Ok(found.into_iter().map(|c| c.name).collect::<Vec<_>>().join(" "))
     }
@@ -247,6 +252,7 @@ mod tests {
             ("ancestor=nginx", "web"),
             ("ancestor=nginx:1", "web"),
             ("ancestor=docker.io/library/postgres", "db"),
+            ("ancestor=postgres", ""),
             ("ancestor=postgres@sha256:00", ""),
             ("ancestor=77a", "web"),
             ("ancestor=redis", ""),

@@ -48,7 +48,6 @@ mod metrics;
 
 pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
-use causes as error_chain;
 pub use causes::chain;
 pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;

@@ -45,6 +45,9 @@ pub(crate) struct VolumeRecord {
     /// stored the options, and wrote the files into the folder of the volume.
     #[serde(default)]
     pub(crate) mounts: bool,
+    /// Whether a new volume must be a folder of this host, even if a plugin has a volume with its name.
+    #[serde(skip)]
+    pub(crate) must_be_local: bool,
 }
 
 /// Why a volume cannot be created.

@@ -6,7 +6,7 @@ use deploy::healthcheck::{parse_http, parse_port};
 use model::spec::{ContainerSpec, Healthcheck, Hook, NetProbe};
 use model::units::parse_duration;
 
-use super::service_flags::set;
+use super::given::set;
 
 /// Options for health checks, readiness checks and hooks.
 #[derive(clap::Args, Default)]

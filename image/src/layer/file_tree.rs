@@ -254,6 +254,7 @@ fn read_all(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> rustix::io
 }
 
 /// Whether an extended attribute is a part of the image. Other attributes belong to the kernel or to this host.
+/// Builders without root leave `user.overlay.` behind, which only an overlay with the option `userxattr` reads.
 pub(crate) fn is_kept(name: &str) -> bool {
     name == "security.capability" || (name.starts_with("user.") && !name.starts_with("user.overlay."))
 }

@@ -1573,3 +1573,16 @@ fn a_rollout_does_not_wait_for_tasks_without_a_node() {
     sim.run(60);
     assert_eq!((sim.images(), sim.nodes()), (vec!["b"; 4], vec![1, 1, 2, 2]));
 }
+
+#[test]
+fn logs_over_tls_need_agents_that_can_send_them() {
+    for (level, is_refused) in [(Level::new(4), true), (Level::LOG_TLS, false)] {
+        let mut sim = Sim::new(1);
+        sim.write_at(level);
+        let mut web = spec("a", 1);
+        web.task.log.name = "syslog".into();
+        (web.task.log.options).insert("syslog-address".into(), "tcp+tls://logs:6514".into());
+        let made = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
+        assert_eq!(made.is_err(), is_refused, "level {level}");
+    }
+}

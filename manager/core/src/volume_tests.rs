@@ -575,3 +575,20 @@ fn a_spec_that_endangers_the_files_of_a_volume_gets_a_warning() {
         );
     }
 }
+
+#[test]
+fn the_reservation_of_a_rejected_task_does_not_keep_its_successor_out() {
+    let mut sim = Sim::new(1);
+    sim.describes(1, |about| about.volume_disk = Bytes(30 << 30));
+    let made = admit::create_service(&sim.state, sized("web", "data", "20g"), sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.settle();
+    let mut rejected = sim.live("web")[0].clone();
+    rejected.status.state = TaskState::Rejected;
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(model::object::Object::Task(rejected.into()))],
+    });
+    sim.run(30);
+    assert_eq!(sim.host_of("web"), 1);
+}

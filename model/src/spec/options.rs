@@ -342,7 +342,7 @@ impl fmt::Display for Device {
 }
 
 fn is_access(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|c| "rwm".contains(c))
+    !text.is_empty() && "rwm".chars().filter(|c| text.contains(*c)).count() == text.len()
 }
 
 /// Checks a rule such as `c 189:* rmw`: a kind, two numbers or `*`, and the access.
@@ -411,6 +411,7 @@ mod tests {
                 "--device ttyUSB0: write a path",
             ),
             (|o| o.devices.push("/dev/a:/dev/b:rx".into()), "write a path"),
+            (|o| o.devices.push("/dev/a:/dev/b:rr".into()), "write a path"),
             (|o| o.device_rules.push("x 1:2 r".into()), "write a kind"),
             (|o| o.cpu_shares = 1, "between 2 and 262144"),
             (|o| o.cpu_shares = 262_145, "between 2 and 262144"),

@@ -11,8 +11,8 @@ use model::spec::DnsConfig;
 use super::networks::DEFAULT_NETWORK;
 use super::place::to_network;
 use super::{ContainerError, HostContainers};
-use crate::error_chain::chain;
 use crate::tasks::resolver_file;
+use causes::chain;
 
 /// The numbers of build steps have these bits in their middle. A new daemon recognizes the namespaces of interrupted builds by them.
 const MARK: u128 = 0x6275_696c_6473_7465 << 32;

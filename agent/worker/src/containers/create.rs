@@ -16,8 +16,8 @@ use super::{
 };
 use crate::clock::now;
 use crate::container_labels::ID_DIGITS;
-use crate::error_chain::chain;
 use crate::records;
+use causes::chain;
 
 /// Number of random names that are tried before a number is added.
 const NAME_TRIES: usize = 8;

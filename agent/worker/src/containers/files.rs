@@ -9,8 +9,8 @@ use runtime::{ContainerConfig, ContainerState, MountConfig};
 use super::create::random;
 use super::options::Moment;
 use super::{HostContainers, image_mounts};
-use crate::error_chain::chain;
 use crate::tasks::{Described, TaskContext, container_config};
+use causes::chain;
 
 /// The volumes that are mounted for a copy. Dropping this value unmounts those that no container uses.
 pub(crate) struct LentVolumes {

@@ -10,7 +10,7 @@ use runtime::{ContainerConfig, MountConfig, MountSource};
 use super::options::Moment;
 use super::{ContainerError, Entry, HostContainers};
 use crate::container_labels::MOUNTED_IMAGES_LABEL;
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Subfolder of a container's folder. It has the empty upper folders that the overlays of the mounts need.
 const SCRATCH: &str = "image-mounts";

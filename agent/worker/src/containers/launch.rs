@@ -22,10 +22,10 @@ use super::place::{Place, interfaces, mac, memberships, names, place};
 use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK};
 use crate::blocking::blocking;
 use crate::container_labels::IMAGE_LABEL;
-use crate::error_chain::chain;
 use crate::exposed_ports::{all_ports, exposed_ports};
 use crate::tasks::container_config::ConfigError;
 use crate::tasks::{Described, container_config};
+use causes::chain;
 
 /// Exit code of a container that could not start because of its host, as in Docker.
 const HOST_FAILED: i32 = 128;

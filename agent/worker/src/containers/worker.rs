@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 use super::{ContainerError, Entry, Handled, HostContainers, Request, exit_of, launch};
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
-use crate::error_chain::chain;
 use crate::records;
 use crate::tasks::StopOptions;
 use crate::tasks::probes::{Check, ProbeTarget};
+use causes::chain;
 
 /// Longest wait of a removal until the container has left the networks of the cluster.
 const DETACH_LIMIT: Duration = Duration::from_secs(5);

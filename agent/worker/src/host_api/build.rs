@@ -24,9 +24,9 @@ use super::ssh_agents::{AgentSocket, WaitingConnections};
 use super::{Events, HostService, QUEUE, done};
 use crate::build_containers::BuildContainer;
 use crate::containers::{HostContainers, check_memory};
-use crate::error_chain::chain;
 use crate::images::{FetchStatus, Images, credentials};
 use crate::tasks::container_config;
+use causes::chain;
 
 /// Interval at which a build checks whether its client is still connected. The daemon waits longer than this when it
 /// stops, so running builds can end.

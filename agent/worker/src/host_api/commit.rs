@@ -9,9 +9,9 @@ use tonic::Status;
 use super::HostService;
 use crate::blocking::blocking;
 use crate::container_labels::IMAGE_ID_LABEL;
-use crate::error_chain::chain;
 use crate::exposed_ports::all_ports;
 use crate::tasks::container_config::env;
+use causes::chain;
 
 /// The files that a container has changed, compared with its image.
 pub(super) async fn changes(host: &HostService, reference: &str) -> Result<w::ContainerChangesReply, Status> {

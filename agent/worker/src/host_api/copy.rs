@@ -14,7 +14,7 @@ use tonic::{Response, Status, Streaming};
 use super::{Events, HostService, admit};
 use crate::blocking::blocking;
 use crate::chunk_streams::{ChunkReader, ChunkWriter};
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Maximum number of pieces that wait for a slow client; each has 128 KiB.
 const QUEUE: usize = 4;

@@ -15,7 +15,7 @@ use tonic::{Response, Status, Streaming};
 use super::exec_registry::PreparedExec;
 use super::{Events, HostService, QUEUE, admit};
 use crate::containers::{Entry, HostContainers};
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Maximum number of bytes of output in one message.
 const PIECE: usize = 32 << 10;

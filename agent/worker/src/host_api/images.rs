@@ -11,7 +11,7 @@ use tonic::{Response, Status, Streaming};
 use super::{Events, HostService, admit, done, first, image_job, store_status};
 use crate::blocking::blocking;
 use crate::chunk_streams::{ChunkReader, ChunkWriter};
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Maximum number of pieces of an archive that wait for a slow client; each has 128 KiB.
 const QUEUE: usize = 4;

@@ -18,9 +18,9 @@ use super::find::Named;
 use super::{Events, HostService};
 use crate::container_labels::SERVICE_LABEL;
 use crate::containers::{ContainerError, Entry, HostContainers};
-use crate::error_chain::chain;
 use crate::tasks::StopOptions;
 use crate::watching;
+use causes::chain;
 
 pub(super) async fn create(
     host: &HostService,

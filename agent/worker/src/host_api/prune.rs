@@ -154,6 +154,7 @@ impl Prune {
             let request = w::RemoveVolumesRequest {
                 names: vec![name.clone()],
                 force: false,
+                local_only: true,
             };
             let removal = async { volumes::remove(&host, request).await.map(drop) };
             if self.remove(&name, sizes.get(&name), removal).await {

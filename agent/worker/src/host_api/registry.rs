@@ -15,8 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
 use super::{Events, HostService, QUEUE};
-use crate::error_chain::chain;
 use crate::images::{ImageFinder, Images, credentials};
+use causes::chain;
 
 /// Longest wait for a registry while a service is created or updated.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(10);

@@ -61,6 +61,7 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         created_ms: now().0,
         anonymous_of: (!has_name).then(String::new),
         mounts: true,
+        must_be_local: r.driver == model::spec::LOCAL_DRIVER,
     };
     let (volumes, wanted) = (host.volumes.clone(), record.clone());
     blocking(move || volumes.ensure(&wanted))
@@ -123,10 +124,14 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
 
 pub(super) async fn remove(
     host: &HostService,
-    r: w::RemoveVolumesRequest,
+    mut r: w::RemoveVolumesRequest,
 ) -> Result<w::RemoveVolumesReply, Status> {
     let host = host.clone();
     let removed = blocking(move || {
+        if r.local_only {
+            r.names
+                .retain(|name| host.volumes.get(name).is_some_and(|v| v.driver.is_empty()));
+        }
         // One wrong name changes nothing.
         for name in &r.names {
             if host.volumes.get(name).is_some() {

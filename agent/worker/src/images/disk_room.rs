@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Images;
 use crate::blocking::blocking;
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Interval at which the agent checks whether the disk is nearly full. Each check needs only one system call.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

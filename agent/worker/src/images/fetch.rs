@@ -23,8 +23,8 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 use crate::blocking::blocking;
-use crate::error_chain::chain;
 use crate::peers::Peers;
+use causes::chain;
 use claims::Claims;
 use neighbours::Neighbours;
 use transfer::{Description, FinishedTransfer, IncomingLayer, TransferOutcome};

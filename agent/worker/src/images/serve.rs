@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::membership::{MemberCache, MemberSource};
 use crate::blocking::blocking;
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Maximum size of a request or reply of this service, in bytes.
 pub(crate) const MESSAGE_MAX: usize = 1 << 20;

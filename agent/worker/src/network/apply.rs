@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 
 use super::problem_log::ProblemLog;
 use super::translate::{endpoint, host_endpoint, translate};
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Interval at which the agent checks whether the kernel still has the network configuration that it was given.
 const REPAIR_EVERY: Duration = Duration::from_secs(60);

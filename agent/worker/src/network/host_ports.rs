@@ -11,7 +11,7 @@ use net::{Dataplane, Listener, Protocol};
 use tokio::sync::watch;
 
 use super::apply::TaskNetwork;
-use crate::error_chain::chain;
+use causes::chain;
 
 /// Interval between two checks of the ports.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use net::Dataplane;
 use tokio::sync::{Notify, watch};
 
 use super::apply::TaskNetwork;
-use crate::error_chain::chain;
 use crate::random::random_share;
+use causes::chain;
 
 /// Lifetime of a key, with a random deviation of up to a tenth. Docker Swarm uses the same lifetime.
 const KEY_PERIOD: Duration = Duration::from_secs(12 * 3600);

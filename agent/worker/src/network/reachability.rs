@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::apply::TaskNetwork;
 use crate::clock::boottime;
-use crate::error_chain::chain;
+use causes::chain;
 
 /// The result of the probes: which nodes do not answer.
 pub(crate) struct Reachability {

@@ -19,7 +19,7 @@ use super::container_config;
 use super::context::TaskContext;
 use super::health::ProbeVerdict;
 use crate::clock::{boottime, now};
-use crate::error_chain::chain;
+use causes::chain;
 
 /// How long the agent continues to read the output of a process after its end. Other processes may keep the output
 /// open.

@@ -10,8 +10,8 @@ use super::context::TaskContext;
 use super::described::Described;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
-use crate::error_chain::chain;
 use crate::mount_table::{MountLocation, contains, mounts_of};
+use causes::chain;
 
 impl TaskContext {
     /// Whether a running container other than `container` has a volume mounted.

@@ -35,9 +35,9 @@ use super::described::Described;
 use super::stop::StopOptions;
 use crate::blocking::blocking;
 use crate::clock::{boottime, now};
-use crate::error_chain::chain;
 use crate::exposed_ports::exposed_ports;
 use crate::manager_contact::ManagerAbsence;
+use causes::chain;
 use checks::Checks;
 pub(super) use hooks::pre_stop;
 

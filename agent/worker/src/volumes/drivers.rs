@@ -130,7 +130,7 @@ impl VolumeDrivers {
     }
 
     /// Returns the description to store for a volume that is new to this host. The plugin that `wanted` names creates the volume.
-    /// Without a driver and options, the name means the volume of a plugin if one has it, and never an empty folder beside it. Blocks.
+    /// Without a driver and options, the name means the volume of a plugin if one says that it has it. Blocks.
     pub(super) fn provide(&self, wanted: &VolumeRecord) -> Result<VolumeRecord, VolumeError> {
         let mut record = wanted.clone();
         if !wanted.driver.is_empty() {
@@ -140,7 +140,7 @@ impl VolumeDrivers {
             created
                 .map_err(VolumeError::NoDriver)?
                 .map_err(VolumeError::Refused)?;
-        } else if wanted.options.is_empty() && wanted.anonymous_of.is_none() {
+        } else if wanted.options.is_empty() && wanted.anonymous_of.is_none() && !wanted.must_be_local {
             record.driver = self
                 .find(&wanted.name)
                 .map(|found| found.driver)
@@ -244,6 +244,19 @@ mod tests {
         }
         assert_eq!(shown(&volumes.list()), ["acme:new", "acme:old", ":plain"]);
         assert_eq!(shown(&volumes.list_with_plugins().0), shown(&volumes.list()));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reset_gives_an_empty_folder_and_not_the_volume_of_a_plugin() {
+        let dir = tempfile::tempdir().unwrap();
+        let (_asked, volumes) = (serve(&dir.path().join("acme.sock")), volumes(dir.path()));
+        let claim = model::object::VolumeClaim {
+            name: "old".into(),
+            epoch: 2,
+            role: model::object::VolumeRole::Reset,
+        };
+        volumes.claim(&wanted("old", "", ""), &claim).unwrap();
+        assert_eq!(shown(&volumes.list()), [":old"]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

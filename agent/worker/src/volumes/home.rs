@@ -108,7 +108,11 @@ impl Volumes {
                 Ok(()) | Err(_) => Ok(()),
             }
         })?;
-        self.ensure(wanted).map_err(|e| failed(io::Error::other(e)))
+        let wanted = VolumeRecord {
+            must_be_local: wanted.must_be_local || claim.role != VolumeRole::Create,
+            ..wanted.clone()
+        };
+        self.ensure(&wanted).map_err(|e| failed(io::Error::other(e)))
     }
 
     /// Records the epoch of a volume whose files this node adopts, without the start of a task. From now on, a prune spares the volume.

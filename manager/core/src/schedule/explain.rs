@@ -182,7 +182,8 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
             format!("{}: the node has {} free", asked(), free.join(" and "))
         }
         ExclusionReason::VolumeSpace => {
-            let (reserved, disk) = (state.reserved_disk(node.id), node.description.volume_disk);
+            let reserved = super::homes::VolumeNeeds::of(state, task).reserved_by_others(state, node.id);
+            let disk = node.description.volume_disk;
             format!("{}: other volumes reserve {reserved} of {disk}", asked())
         }
         ExclusionReason::HostPort => {

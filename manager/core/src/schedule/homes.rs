@@ -86,7 +86,17 @@ impl VolumeNeeds {
     /// Whether the disk of a node has unreserved space for the new volumes. A node that tells no size has.
     pub(super) fn fit(&self, state: &State, node: &Node) -> bool {
         let (wanted, disk) = (self.space.0, node.description.volume_disk.0);
-        wanted == 0 || disk == 0 || state.reserved_disk(node.id).0.saturating_add(wanted) <= disk
+        wanted == 0 || disk == 0 || self.reserved_by_others(state, node.id).0.saturating_add(wanted) <= disk
+    }
+
+    /// The reserved space of a node, without that of the task's own new volumes. A task that was rejected has reserved it.
+    pub(super) fn reserved_by_others(&self, state: &State, node: NodeId) -> Bytes {
+        let new = self.surveys.iter().filter(|s| s.volume.home.is_none());
+        let stored = new.filter_map(|s| state.volume_by_id(s.volume.id));
+        let own = stored.filter(|v| v.home == Some(node));
+        Bytes(own.fold(state.reserved_disk(node).0, |rest, v| {
+            rest.saturating_sub(v.size.0)
+        }))
     }
 
     /// The only node on which the task may run.

@@ -19,9 +19,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::chunk_streams::ChunkReader;
-use crate::error_chain::chain;
 use crate::images::serve::{MESSAGE_MAX, PIECE};
 use crate::peers::Peers;
+use causes::chain;
 
 /// Longest wait for a connection, a reply, or the next piece of a layer.
 pub(super) const PIECE_LIMIT: Duration = Duration::from_secs(if cfg!(test) { 5 } else { 10 });

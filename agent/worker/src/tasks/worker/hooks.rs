@@ -17,11 +17,11 @@ use runtime::{ExecConfig, LogQuery};
 use super::{ContainerEvent, Preparation, Worker};
 use crate::blocking::blocking;
 use crate::clock::boottime;
-use crate::error_chain::chain;
 use crate::tasks::container_config;
 use crate::tasks::context::TaskContext;
 use crate::tasks::described::Described;
 use crate::tasks::probes::outcome;
+use causes::chain;
 
 /// While a pre_start hook runs, the agent checks at this interval whether the task may still run.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

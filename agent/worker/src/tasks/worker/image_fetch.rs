@@ -9,8 +9,8 @@ use proto::host::RegistryAuth;
 
 use super::{Preparation, Worker};
 use crate::blocking::blocking;
-use crate::error_chain::chain;
 use crate::images::{FetchStatus, credentials};
+use causes::chain;
 
 impl Worker {
     /// Waits until this host has the image of the task, and reports the progress.
