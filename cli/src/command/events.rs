@@ -98,7 +98,10 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     let node = node_id(client, args.node.as_deref()).await?;
     let request = EventsRequest {
         since_ns: args.since.unwrap_or(0),
-        until_ns: args.until.unwrap_or(0),
+        // The daemon takes 0 for no end.
+        until_ns: args
+            .until
+            .map_or(0, |until| if until == 0 { client::time::now_ns() } else { until }),
         filters: args.filter.clone(),
     };
     let reply = client.host_of(node).events(request).await?;

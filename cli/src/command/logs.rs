@@ -146,7 +146,7 @@ pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
             }
         };
         // An older host sends later lines too.
-        if args.until.is_some_and(|until| entry.time_ns > until) {
+        if args.until.is_some_and(|until| until > 0 && entry.time_ns > until) {
             break;
         }
         if lines.take(entry).is_some_and(|line| !show(&line, &mut out)) {

@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 
 use crate::cluster::service_texts::ServiceTexts;
 use crate::daemon::Daemon;
+use client::api_version::Version;
+
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params, Path};
 use crate::http::uninterrupted::uninterrupted;
@@ -136,17 +138,42 @@ async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Resul
     uninterrupted(async move { client::images::share_login(&daemon, &image, &login).await }).await
 }
 
+/// The first version of the API with the seccomp filter and the AppArmor profile of a service. Older clients drop both.
+const PROFILES_OF_SERVICES: Version = Version(1, 44);
+
+/// Takes `Privileges.AppArmor` out of a spec that the cluster cannot store yet, and returns a warning. Releases of level 4 accept
+/// this field.
+async fn ignore_apparmor_below_its_level(
+    daemon: &Daemon,
+    spec: &mut model::spec::ServiceSpec,
+) -> Result<Option<String>, ApiError> {
+    let (profile, needed) = (
+        &mut spec.task.container.options.apparmor,
+        model::Level::CONTAINER_OPTIONS,
+    );
+    if profile != "unconfined" || daemon.cluster().await?.level >= needed {
+        return Ok(None);
+    }
+    profile.clear();
+    Ok(Some(format!(
+        "Privileges.AppArmor has no effect below level {needed}: upgrade all hosts, and raise the level with rswarm swarm update --level newest"
+    )))
+}
+
 /// `POST /services/create`.
 pub(crate) async fn create(
     Extension(daemon): Extension<Daemon>,
     headers: HeaderMap,
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
+    let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
+    let ignored = ignore_apparmor_below_its_level(&daemon, &mut wanted).await?;
     daemon.check_options(&wanted).await?;
     share_login(&daemon, &headers, &wanted.task.container.image).await?;
     let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
-    reply.warnings.extend(wanted.task.log.warning());
+    reply
+        .warnings
+        .extend(wanted.task.log.warning().into_iter().chain(ignored));
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
     Ok((StatusCode::CREATED, Json(shown)))
 }
@@ -154,6 +181,7 @@ pub(crate) async fn create(
 /// `POST /services/{id}/update`: a new spec, or the previous one with `rollback=previous`.
 pub(crate) async fn update(
     Extension(daemon): Extension<Daemon>,
+    Extension(api): Extension<Version>,
     Path(id): Path,
     params: Params,
     headers: HeaderMap,
@@ -171,12 +199,23 @@ pub(crate) async fn update(
             .await?
     } else {
         let stored = daemon.service(&id).await?;
-        let wanted = client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
+        let mut wanted =
+            client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
+        if api < PROFILES_OF_SERVICES {
+            let (old, new) = (
+                &stored.spec.task.container.options,
+                &mut wanted.task.container.options,
+            );
+            (new.seccomp, new.apparmor) = (old.seccomp.clone(), old.apparmor.clone());
+        }
+        let ignored = ignore_apparmor_below_its_level(&daemon, &mut wanted).await?;
         daemon.check_options(&wanted).await?;
         share_login(&daemon, &headers, &wanted.task.container.image).await?;
         let spec = spec::Spec::Service((&wanted).into());
         let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
-        reply.warnings.extend(wanted.task.log.warning());
+        reply
+            .warnings
+            .extend(wanted.task.log.warning().into_iter().chain(ignored));
         reply
     };
     Ok(Json(json!({ "Warnings": reply.warnings })))

@@ -405,7 +405,7 @@ mod tests {
 
     #[test]
     fn values_that_are_wrong_on_every_node_are_refused() {
-        let rows: [(Change, &str); 9] = [
+        let rows: [(Change, &str); 10] = [
             (
                 |o| o.devices.push("ttyUSB0".into()),
                 "--device ttyUSB0: write a path",

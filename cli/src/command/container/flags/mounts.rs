@@ -117,12 +117,19 @@ fn image_mount(text: &str) -> Result<Option<ImageMount>, Fail> {
 /// Parses `[NAME-OR-PATH:]TARGET[:OPTIONS]`. As in Docker, a path of the node may be relative, and the path of an anonymous volume may lack
 /// its first slash.
 fn volume(text: &str, driver: &str, caller: &Caller<'_>) -> Result<Mount, Fail> {
-    let complete = match text.split_once(':') {
-        Some((source, rest)) if source.starts_with('.') => format!("{}:{rest}", caller.absolute(source)),
-        None if !text.starts_with(['/', '.']) => format!("/{text}"),
-        Some(_) | None => text.to_owned(),
-    };
-    client::spec::bind(&complete, driver).map_err(|e| Fail::new(e.to_string()))
+    let parse = |text: &str| client::spec::bind(text, driver).map_err(|e| Fail::new(e.to_string()));
+    match text.split_once(':') {
+        Some((relative, rest)) if relative.starts_with('.') => {
+            // The working folder may have a colon in its path, so it is not part of the parsed text.
+            let mut mount = parse(&format!("/{relative}:{rest}"))?;
+            if let model::spec::MountKind::Bind { source, .. } = &mut mount.kind {
+                *source = caller.absolute(relative);
+            }
+            Ok(mount)
+        }
+        None if !text.starts_with(['/', '.']) => parse(&format!("/{text}")),
+        Some(_) | None => parse(text),
+    }
 }
 
 /// Parses `PATH[:OPTIONS]` of a file system in memory.
