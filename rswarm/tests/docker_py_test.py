@@ -1909,6 +1909,24 @@ class Services(Case):
         self.assertEqual(inside.exec_run(["busybox", "hostname"]).output, b"h1\n")
         self.assertEqual(inside.labels["com.docker.swarm.service.name"], name)
 
+    def test_a_client_that_knows_no_profiles_of_services_keeps_them(self):
+        profiles = {"Seccomp": {"Mode": "unconfined"}, "AppArmor": {"Mode": "disabled"}}
+        service = self.service(mode=types.ServiceMode("replicated", replicas=0))
+
+        def update(version, privileges):
+            service.reload()
+            spec = service.attrs["Spec"]
+            spec["TaskTemplate"]["ContainerSpec"]["Privileges"] = privileges
+            url = f"{self.api.base_url}/v{version}/services/{service.id}/update?version={service.version}"
+            self.api.post(url, json=spec).raise_for_status()
+            service.reload()
+            shown = service.attrs["Spec"]["TaskTemplate"]["ContainerSpec"].get("Privileges") or {}
+            return {name: shown.get(name) for name in profiles}
+
+        self.assertEqual(update("1.44", profiles), profiles)
+        self.assertEqual(update("1.43", {}), profiles)
+        self.assertNotEqual(update("1.44", {}), profiles)
+
     def test_a_service_gets_a_name(self):
         service = self.docker.services.create(IMAGE, PATIENT)
         self.gone(service.remove)

@@ -146,3 +146,22 @@ fn tmpfs(text: &str) -> Result<Mount, Fail> {
         read_only,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_relative_source_can_be_in_a_folder_with_a_colon() {
+        let caller = Caller {
+            variable: &|_| None,
+            file: &|_| Ok(String::new()),
+            folder: "/run-10:30".into(),
+        };
+        let mount = volume("./a:/b:ro", "", &caller).unwrap();
+        assert!(
+            matches!(&mount.kind, model::spec::MountKind::Bind { source, .. } if source == "/run-10:30/a")
+        );
+        assert!(mount.read_only && mount.target == "/b");
+    }
+}
