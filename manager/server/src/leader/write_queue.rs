@@ -107,7 +107,7 @@ async fn run(log: Arc<Log>, turn: Arc<Mutex<()>>, mut requests: mpsc::Receiver<Q
     let mut batch = Vec::new();
     let mut term = None;
     while requests.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        let _turn = turn.lock().await;
+        let held = turn.lock().await;
         // A new leader must know everything that earlier leaders committed before it decides: they may have carried out
         // these requests.
         let role = *log.role().borrow();
@@ -127,19 +127,29 @@ async fn run(log: Arc<Log>, turn: Arc<Mutex<()>>, mut requests: mpsc::Receiver<Q
         {
             batch.push(more);
         }
-        if commit(&log, &mut batch).await {
+        if let Some(answers) = commit(&log, &mut batch).await {
+            // A thread of tokio first runs the task that it woke last. In this order, that is the caller, and not the control loop.
+            drop(held);
+            send(answers);
             continue;
         }
         // Together they are too large for one entry, so each gets its own.
         for one in std::mem::take(&mut batch) {
-            commit(&log, &mut vec![one]).await;
+            send(commit(&log, &mut vec![one]).await.unwrap_or_default());
         }
     }
 }
 
-/// Handles all requests of a batch, and writes their changes as one entry of the Raft log. Returns false, and leaves
-/// the batch unchanged, if the changes of several requests are together too large for one entry.
-async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> bool {
+fn send(answers: Vec<(QueuedRequest, Decision)>) {
+    for (waiting, answer) in answers {
+        // The send fails when the caller has gone. Its request is carried out nevertheless.
+        let _ = waiting.answer.send(answer);
+    }
+}
+
+/// Handles all requests of a batch, writes their changes as one entry of the Raft log, and returns their answers. Returns
+/// `None`, and leaves the batch unchanged, if the changes of several requests are together too large for one entry.
+async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> Option<Vec<(QueuedRequest, Decision)>> {
     let mut attempt = 1;
     loop {
         let state = log.read();
@@ -151,20 +161,16 @@ async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> bool {
         };
         match written {
             Err(ProposeError::Stale(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
-            Err(ProposeError::TooLarge { .. }) if batch.len() > 1 => return false,
+            Err(ProposeError::TooLarge { .. }) if batch.len() > 1 => return None,
             written => {
-                for (waiting, decision) in batch.drain(..).zip(decisions) {
-                    let answer = match decision {
-                        RequestOutcome::Accepted(admitted) => {
-                            written.clone().map(|index| (admitted, index)).map_err(Into::into)
-                        }
-                        RequestOutcome::Repeated(admitted, index) => Ok((admitted, index)),
-                        RequestOutcome::Refused(refusal) => Err(refusal.into()),
-                    };
-                    // The send fails when the caller has gone. Its request is carried out nevertheless.
-                    let _ = waiting.answer.send(answer);
-                }
-                return true;
+                let answers = decisions.into_iter().map(|decision| match decision {
+                    RequestOutcome::Accepted(admitted) => {
+                        written.clone().map(|index| (admitted, index)).map_err(Into::into)
+                    }
+                    RequestOutcome::Repeated(admitted, index) => Ok((admitted, index)),
+                    RequestOutcome::Refused(refusal) => Err(refusal.into()),
+                });
+                return Some(batch.drain(..).zip(answers).collect());
             }
         }
     }
@@ -188,6 +194,7 @@ fn decide_all(state: &State, now: Timestamp, batch: &mut [QueuedRequest]) -> (Tx
     let mut all = Txn::default();
     let mut touched = BTreeSet::new();
     let mut decisions = Vec::with_capacity(batch.len());
+    let count = batch.len();
     for waiting in batch {
         if let Some(known) = waiting.request.and_then(|r| Some((r, ahead.answer(r.id)?))) {
             decisions.push(repeated(known));
@@ -210,8 +217,12 @@ fn decide_all(state: &State, now: Timestamp, batch: &mut [QueuedRequest]) -> (Tx
                 txn,
             };
             // The transaction was decided with exactly this state, so it cannot be stale. If it were, the log would
-            // refuse it too.
-            let changes = ahead.apply(&entry).unwrap_or_default();
+            // refuse it too. Only a later request of the batch needs the result.
+            let has_next = decisions.len() + 1 < count;
+            let changes = has_next
+                .then(|| ahead.apply(&entry).ok())
+                .flatten()
+                .unwrap_or_default();
             // An object that this batch has already changed gets a version that is not known yet. It needs no check,
             // because no other write comes between.
             let unseen = |(key, _): &&(Key, u64)| !touched.contains(key);

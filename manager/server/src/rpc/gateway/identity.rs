@@ -1,10 +1,16 @@
 //! Finds out who makes a call, and passes the name of the user on to other nodes.
 
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 use proto::authz::{Caller, Standing, User};
 use proto::listener::Remote;
 use tonic::transport::server::UdsConnectInfo;
 
 use super::{Gateway, ListenerKind, OPERATOR, Request};
+
+/// Time for which the name of the last user is kept, so that a series of writes reads `/etc/passwd` once.
+const NAME_KEPT: Duration = Duration::from_secs(1);
 
 impl Gateway {
     /// Returns the caller, which only the connection shows.
@@ -45,11 +51,20 @@ fn user(call: &http::Extensions) -> Option<User> {
 
 /// Returns the name of a user of this host from `/etc/passwd`, or the user ID if the file does not contain the user.
 fn user_name(uid: u32) -> String {
+    static LAST: Mutex<Option<(u32, Instant, String)>> = Mutex::new(None);
+    if let Some((known, at, name)) = &*LAST.lock()
+        && *known == uid
+        && at.elapsed() < NAME_KEPT
+    {
+        return name.clone();
+    }
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let named = users.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
         (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
     });
-    named.unwrap_or_else(|| uid.to_string())
+    let name = named.unwrap_or_else(|| uid.to_string());
+    *LAST.lock() = Some((uid, Instant::now(), name.clone()));
+    name
 }
