@@ -5,5 +5,5 @@ mod network_settings;
 mod state;
 mod summary;
 
-pub use inspection::inspection;
+pub use inspection::{inspection, inspection_text};
 pub use summary::{Sizes, summary};

@@ -26,10 +26,12 @@ mod tests;
 
 pub use decode::{decode, field};
 pub use file::{config, secret};
-pub(crate) use host_config::port_bindings;
+pub use form::to_text;
 pub use host_config::{
-    Shown, WantedEndpoint, bind, changed_limits, check_name, container, endpoint, port_name, step_limits,
+    MASKED, READ_ONLY, WantedEndpoint, bind, changed_limits, check_name, container, endpoint, port_name,
+    step_limits,
 };
+pub(crate) use host_config::{PortBindingJson, Shown, port_bindings};
 pub use names::Names;
 pub use network::network;
 pub use node::node;

@@ -1,214 +1,224 @@
 //! The description of a container for `docker inspect`.
 
-use proto::host::{Container, ContainerDetails, HealthResult};
-use serde_json::{Value, json};
+use std::borrow::Cow;
 
-use super::network_settings;
-use super::summary::mount;
+use proto::convert::WireError;
+use proto::host::{Container, ContainerDetails};
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::network_settings::{self, NetworkSettingsJson};
+use super::summary::{MountPointJson, SizeJson, Sizes, mount};
 use crate::api_version::Version;
-use crate::docker::with;
-use crate::spec::Shown;
+use crate::spec::{Shown, to_text};
 use crate::time::shown as time;
 use select::containers::is_running;
 
-/// Returns a container in the JSON of `docker inspect`.
+/// The lists that Docker shows as null if they are empty.
+const NULL_IF_EMPTY: [&str; 12] = [
+    "/ExecIDs",
+    "/Config/Env",
+    "/HostConfig/Binds",
+    "/HostConfig/CapAdd",
+    "/HostConfig/CapDrop",
+    "/HostConfig/DeviceCgroupRules",
+    "/HostConfig/DeviceRequests",
+    "/HostConfig/ExtraHosts",
+    "/HostConfig/GroupAdd",
+    "/HostConfig/Links",
+    "/HostConfig/SecurityOpt",
+    "/HostConfig/VolumesFrom",
+];
+
+/// Everything about a container.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct InspectionJson<'a> {
+    id: &'a str,
+    created: String,
+    path: &'a str,
+    args: &'a [String],
+    state: StateJson<'a>,
+    image: &'a str,
+    resolv_conf_path: &'a str,
+    hostname_path: &'a str,
+    hosts_path: &'a str,
+    log_path: &'a str,
+    name: String,
+    restart_count: u32,
+    driver: &'a str,
+    platform: &'a str,
+    mount_label: &'a str,
+    process_label: &'a str,
+    app_armor_profile: &'a str,
+    #[serde(rename = "ExecIDs")]
+    exec_ids: Option<&'a [String]>,
+    graph_driver: GraphDriverJson,
+    mounts: Vec<MountPointJson<'a>>,
+    network_settings: NetworkSettingsJson<'a>,
+    #[serde(flatten)]
+    settings: Shown,
+    #[serde(flatten)]
+    size: Option<SizeJson>,
+}
+
+/// The kind of the root file system.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct GraphDriverJson {
+    name: &'static str,
+    data: image::Empty,
+}
+
+/// The state of the program. Docker leaves out `Health` for a container without a health check, and templates test for it.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct StateJson<'a> {
+    status: &'a str,
+    running: bool,
+    paused: bool,
+    restarting: bool,
+    #[serde(rename = "OOMKilled")]
+    oom_killed: bool,
+    dead: bool,
+    pid: u32,
+    exit_code: i32,
+    error: &'a str,
+    started_at: String,
+    finished_at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<HealthJson<'a>>,
+}
+
+/// The verdict of the health check, with its last results.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HealthJson<'a> {
+    status: &'a str,
+    failing_streak: u32,
+    log: Vec<HealthResultJson<'a>>,
+}
+
+/// One run of the health check.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HealthResultJson<'a> {
+    start: String,
+    end: String,
+    exit_code: i32,
+    output: &'a str,
+}
+
+/// Returns a container for the `rswarm` command. It has empty lists and maps where Docker has null, because the templates of the command
+/// have no types by which they could print a null as one.
 ///
 /// # Errors
 /// The container has settings that Docker's JSON cannot have.
-pub fn inspection(details: &ContainerDetails, version: Version) -> Result<Value, proto::convert::WireError> {
-    let mut container = details.container.clone().unwrap_or_default();
-    if container.endpoints.is_empty() {
-        container.endpoints.clone_from(&details.endpoints);
+pub fn inspection(details: &ContainerDetails, version: Version) -> Result<Value, WireError> {
+    let text = inspection_text(details, None, version)?;
+    let mut shown: Value = serde_json::from_str(&text).expect("the text was written as JSON");
+    let fill = |value: Option<&mut Value>, empty: Value| {
+        if let Some(value) = value.filter(|value| value.is_null()) {
+            *value = empty;
+        }
+    };
+    for list in NULL_IF_EMPTY {
+        fill(shown.pointer_mut(list), Value::Array(Vec::new()));
     }
-    let asked = details.config.clone().unwrap_or_default();
-    let Shown {
-        mut config,
-        mut host_config,
-    } = Shown::try_from(&asked)?;
-    add_defaults(
-        &mut config,
-        &serde_json::from_str(&details.image_config).unwrap_or_default(),
-    );
-    add_result(&mut config, details, &container);
-    if asked.network_mode.is_empty() {
-        host_config["NetworkMode"] = json!(network_settings::mode(&container));
+    fill(shown.pointer_mut("/Config/Volumes"), Map::new().into());
+    let networks = shown["NetworkSettings"]["Networks"].as_object_mut();
+    for (_, endpoint) in networks.into_iter().flatten() {
+        fill(endpoint.get_mut("Aliases"), Value::Array(Vec::new()));
+        fill(endpoint.get_mut("IPAMConfig"), Map::new().into());
     }
+    Ok(shown)
+}
+
+/// Returns a container in the JSON of `docker inspect`; with `sizes`, also with its disk usage.
+///
+/// # Errors
+/// The container has settings that Docker's JSON cannot have.
+pub fn inspection_text(
+    details: &ContainerDetails,
+    sizes: Option<&Sizes>,
+    version: Version,
+) -> Result<String, WireError> {
+    let mut container = (details.container.as_ref()).map_or_else(Cow::default, Cow::Borrowed);
+    if container.endpoints.is_empty() && !details.endpoints.is_empty() {
+        container.to_mut().endpoints.clone_from(&details.endpoints);
+    }
+    let settings = Shown::new(details, &container, network_settings::mode(&container))?;
     let argv = if details.argv.is_empty() {
         &container.command
     } else {
         &details.argv
     };
-    let (program, arguments) = argv.split_first().map_or(("", &[][..]), |(p, a)| (p.as_str(), a));
-    let image_id = if details.image_id.is_empty() {
+    let (path, args) = argv.split_first().map_or(("", &[][..]), |(p, a)| (p.as_str(), a));
+    let image = if details.image_id.is_empty() {
         &container.image_id
     } else {
         &details.image_id
     };
-    let shown = json!({
-        "Id": container.id, "Name": format!("/{}", container.name), "Created": time(container.created_at_ms),
-        "Path": program, "Args": arguments, "State": state(details, &container), "Image": image_id,
-        "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": details.log_path,
-        "RestartCount": details.restarts, "Driver": "overlay2", "Platform": "linux",
-        "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": details.apparmor_profile, "ExecIDs": details.execs,
-        "GraphDriver": {"Name": "overlay2", "Data": {}},
-        "Mounts": details.mounts.iter().map(mount).collect::<Vec<_>>(),
+    Ok(to_text(&InspectionJson {
+        id: &container.id,
+        created: time(container.created_at_ms),
+        path,
+        args,
+        state: state(details, &container),
+        image,
+        resolv_conf_path: "",
+        hostname_path: "",
+        hosts_path: "",
+        log_path: &details.log_path,
+        name: format!("/{}", container.name),
+        restart_count: details.restarts,
+        driver: "overlay2",
+        platform: "linux",
+        mount_label: "",
+        process_label: "",
+        app_armor_profile: &details.apparmor_profile,
+        exec_ids: Some(&details.execs[..]).filter(|all| !all.is_empty()),
+        graph_driver: GraphDriverJson {
+            name: "overlay2",
+            data: image::Empty {},
+        },
+        mounts: details.mounts.iter().map(mount).collect(),
+        network_settings: network_settings::inspected(
+            details,
+            &container,
+            settings.config.exposed_ports(),
+            version,
+        ),
+        settings,
+        size: sizes.map(|sizes| sizes.of(&container.id, image)),
+    }))
+}
+
+fn state<'a>(details: &'a ContainerDetails, container: &'a Container) -> StateJson<'a> {
+    let log = details.health_log.iter().map(|result| HealthResultJson {
+        start: time(result.started_at_ms),
+        end: time(result.ended_at_ms),
+        exit_code: result.exit_code,
+        output: &result.output,
     });
-    let network = network_settings(details, &container, &config, version);
-    let long = [
-        ("NetworkSettings", network),
-        ("Config", config),
-        ("HostConfig", host_config),
-    ];
-    Ok(with(shown, long))
-}
-
-fn state(details: &ContainerDetails, container: &Container) -> Value {
-    let is = |state: &str| container.state == state;
-    let result = |r: &HealthResult| {
-        let (start, end) = (time(r.started_at_ms), time(r.ended_at_ms));
-        json!({"Start": start, "End": end, "ExitCode": r.exit_code, "Output": r.output})
-    };
-    let mut state = json!({
-        "Status": container.state, "Running": is_running(container), "Paused": is("paused"), "Restarting": is("restarting"),
-        "OOMKilled": details.oom_killed, "Dead": is("dead"), "Pid": container.pid, "ExitCode": container.exit_code.unwrap_or(0),
-        "Error": details.error, "StartedAt": time(container.started_at_ms), "FinishedAt": time(container.finished_at_ms),
-    });
-    // Docker leaves out this field for a container without a health check, and templates test for it.
-    if !container.health.is_empty() {
-        state["Health"] = json!({
-            "Status": container.health, "FailingStreak": details.failing_streak,
-            "Log": details.health_log.iter().map(result).collect::<Vec<_>>(),
-        });
+    StateJson {
+        status: &container.state,
+        running: is_running(container),
+        paused: container.state == "paused",
+        restarting: container.state == "restarting",
+        oom_killed: details.oom_killed,
+        dead: container.state == "dead",
+        pid: container.pid,
+        exit_code: container.exit_code.unwrap_or(0),
+        error: &details.error,
+        started_at: time(container.started_at_ms),
+        finished_at: time(container.finished_at_ms),
+        health: (!container.health.is_empty()).then(|| HealthJson {
+            status: &container.health,
+            failing_streak: details.failing_streak,
+            log: log.collect(),
+        }),
     }
-    state
-}
-
-/// Adds the settings that the container takes from its image. Programs that create a container again compare them with those of the
-/// image.
-fn add_defaults(config: &mut Value, image: &Value) {
-    let is_empty =
-        |value: &Value| value.is_null() || value == "" || *value == json!([]) || *value == json!({});
-    // A container with an entrypoint of its own does not get the arguments of the image.
-    if is_empty(&config["Entrypoint"]) && is_empty(&config["Cmd"]) {
-        config["Cmd"] = image["Cmd"].clone();
-    }
-    if config["Entrypoint"].is_null() {
-        config["Entrypoint"] = image["Entrypoint"].clone();
-    }
-    for field in ["User", "WorkingDir", "StopSignal", "Healthcheck", "Env"] {
-        if is_empty(&config[field]) && !is_empty(&image[field]) {
-            config[field] = image[field].clone();
-        }
-    }
-    if let (Some(check), Some(usual)) = (
-        config["Healthcheck"].as_object_mut(),
-        image["Healthcheck"].as_object(),
-    ) {
-        for (field, value) in usual {
-            let own = check.entry(field.clone()).or_insert(Value::Null);
-            if is_empty(own) || *own == 0 {
-                *own = value.clone();
-            }
-        }
-    }
-    for field in ["ExposedPorts", "Volumes", "Labels"] {
-        let (Some(own), Some(usual)) = (config[field].as_object_mut(), image[field].as_object()) else {
-            continue;
-        };
-        for (name, value) in usual {
-            own.entry(name.clone()).or_insert_with(|| value.clone());
-        }
-    }
-    // Reading a missing field above has added it.
-    if let Some(config) = config.as_object_mut() {
-        config.retain(|field, value| {
-            !value.is_null() || ["Cmd", "Entrypoint", "OnBuild"].contains(&field.as_str())
-        });
-    }
-}
-
-/// Replaces settings by the values that the host chose.
-fn add_result(config: &mut Value, details: &ContainerDetails, container: &Container) {
-    for (field, value) in [
-        ("Hostname", &details.hostname),
-        ("WorkingDir", &details.dir),
-        ("User", &details.user),
-        ("Image", &container.image),
-    ] {
-        if !value.is_empty() {
-            config[field] = json!(value);
-        }
-    }
-    if !details.env.is_empty() {
-        // A name without a value removes the variable of the image. A copy of the container needs it for that.
-        let own = config["Env"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str);
-        let is_set = |name: &str| {
-            details
-                .env
-                .iter()
-                .any(|entry| entry.split('=').next() == Some(name))
-        };
-        let removed = own.filter(|entry| !entry.contains('=') && !is_set(entry));
-        let all: Value = details.env.iter().map(String::as_str).chain(removed).collect();
-        config["Env"] = all;
-    }
-    if !container.labels.is_empty() {
-        config["Labels"] = json!(container.labels);
-    }
-}
-
-/// The networks and published ports. The fields outside of `Networks` describe the network `bridge`, as for the oldest clients.
-fn network_settings(
-    details: &ContainerDetails,
-    container: &Container,
-    config: &Value,
-    version: Version,
-) -> Value {
-    let asked = details.config.as_ref().map(|config| config.networks.as_slice());
-    let mut networks = network_settings::networks(container, asked.unwrap_or_default(), version);
-    let options = details.config.as_ref().and_then(|config| config.options.as_ref());
-    if let Some(options) = options.filter(|options| !options.links.is_empty()) {
-        // A link applies to all networks of the container. Docker shows those of `bridge` only in `HostConfig`.
-        let endpoints = networks.as_object_mut().into_iter().flatten();
-        for (_, endpoint) in endpoints.filter(|(name, _)| *name != "bridge") {
-            endpoint["Links"] = json!(options.links);
-        }
-    }
-    let exposed = config["ExposedPorts"]
-        .as_object()
-        .map(|ports| ports.keys().cloned().collect());
-    let exposed: Vec<String> = exposed.unwrap_or_default();
-    let ports = if is_running(container) {
-        network_settings::bindings(&details.ports, exposed)
-    } else {
-        json!({})
-    };
-    let mut settings = json!({
-        "Bridge": "", "SandboxID": "", "SandboxKey": "", "HairpinMode": false, "LinkLocalIPv6Address": "",
-        "LinkLocalIPv6PrefixLen": 0, "SecondaryIPAddresses": null, "SecondaryIPv6Addresses": null, "Ports": ports,
-    });
-    if container.pid > 0 {
-        // A path that `nsenter --net` takes.
-        settings["SandboxKey"] = json!(format!("/proc/{}/ns/net", container.pid));
-    }
-    for (field, usual) in [
-        ("EndpointID", json!("")),
-        ("Gateway", json!("")),
-        ("GlobalIPv6Address", json!("")),
-        ("GlobalIPv6PrefixLen", json!(0)),
-        ("IPAddress", json!("")),
-        ("IPPrefixLen", json!(0)),
-        ("IPv6Gateway", json!("")),
-        ("MacAddress", json!("")),
-    ] {
-        settings[field] = networks["bridge"].get(field).cloned().unwrap_or(usual);
-    }
-    settings["Networks"] = networks;
-    settings
 }
 
 #[cfg(test)]
@@ -217,6 +227,7 @@ mod tests {
     use proto::host::container_config::ImageDefaults;
     use proto::host::{ContainerConfig, Endpoint};
     use proto::types::{ContainerSpec, PortSpec, TaskSpec};
+    use serde_json::json;
 
     /// A running container with these words in its configuration.
     fn details(command: &[&str], args: &[&str], defaults: ImageDefaults) -> ContainerDetails {
@@ -336,5 +347,22 @@ mod tests {
             assert_eq!(shown.pointer(field), Some(&expected), "{field}");
         }
         assert_eq!(shown["Config"].get("StopSignal"), None);
+    }
+
+    #[test]
+    fn the_api_has_null_where_the_command_has_an_empty_list() {
+        let details = details(&[], &[], ImageDefaults::Entrypoint);
+        let text = inspection_text(&details, None, Version::MAX).expect("the configuration is valid");
+        let of_api: Value = serde_json::from_str(&text).expect("the text is JSON");
+        let of_command = inspection(&details, Version::MAX).expect("the configuration is valid");
+        for list in NULL_IF_EMPTY
+            .into_iter()
+            .chain(["/NetworkSettings/Networks/bridge/Aliases"])
+        {
+            assert_eq!(of_api.pointer(list), Some(&Value::Null), "{list}");
+            assert_eq!(of_command.pointer(list), Some(&json!([])), "{list}");
+        }
+        // A key that two flattened structs write would make the text longer than its tree.
+        assert_eq!(of_api.to_string().len(), text.len());
     }
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use model::Timestamp;
 use proto::host::{Container, MountPoint};
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::network_settings;
+use super::network_settings::{self, Networks, PortJson};
 use super::state::status;
 use crate::api_version::Version;
-use crate::docker::with;
 
 /// Disk usage in bytes: of the changed files of each container, and of each image, by their IDs.
 #[derive(Debug, Default)]
@@ -20,28 +19,109 @@ pub struct Sizes {
     pub images: BTreeMap<String, u64>,
 }
 
-/// A container in Docker's form for lists.
-pub fn summary(container: &Container, sizes: Option<&Sizes>, now: Timestamp, version: Version) -> Value {
-    let shown = json!({
-        "Id": container.id, "Names": [format!("/{}", container.name)],
-        "Image": if container.image.is_empty() { &container.image_id } else { &container.image }, "ImageID": container.image_id,
-        "Command": command(&container.command), "Created": container.created_at_ms / 1000,
-        "State": container.state, "Status": status(container, now), "Labels": container.labels,
-        "HostConfig": {"NetworkMode": network_settings::mode(container)},
-        "NetworkSettings": {},
-    });
-    let networks = network_settings::networks(container, &[], version);
-    let mounts = container.mounts.iter().map(mount).collect();
-    let ports = network_settings::ports(&container.ports);
-    let mut shown = with(shown, [("Mounts", mounts), ("Ports", ports)]);
-    shown["NetworkSettings"]["Networks"] = networks;
-    if let Some(sizes) = sizes {
-        let changed = sizes.containers.get(&container.id).copied().unwrap_or(0);
-        let image = sizes.images.get(&container.image_id).copied().unwrap_or(0);
-        shown["SizeRw"] = json!(changed);
-        shown["SizeRootFs"] = json!(image.saturating_add(changed));
+impl Sizes {
+    pub(super) fn of(&self, container: &str, image: &str) -> SizeJson {
+        let size_rw = self.containers.get(container).copied().unwrap_or(0);
+        let size_root_fs = size_rw.saturating_add(self.images.get(image).copied().unwrap_or(0));
+        SizeJson {
+            size_rw,
+            size_root_fs,
+        }
     }
-    shown
+}
+
+/// The bytes of the changed files of a container, without and with its image.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct SizeJson {
+    size_rw: u64,
+    size_root_fs: u64,
+}
+
+/// A container in a list.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SummaryJson<'a> {
+    id: &'a str,
+    names: [String; 1],
+    image: &'a str,
+    #[serde(rename = "ImageID")]
+    image_id: &'a str,
+    command: String,
+    created: u64,
+    ports: Vec<PortJson<'a>>,
+    labels: &'a BTreeMap<String, String>,
+    state: &'a str,
+    status: String,
+    host_config: ModeJson<'a>,
+    network_settings: NetworksJson<'a>,
+    mounts: Vec<MountPointJson<'a>>,
+    #[serde(flatten)]
+    size: Option<SizeJson>,
+}
+
+/// The part of `HostConfig` that lists have.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ModeJson<'a> {
+    network_mode: &'a str,
+}
+
+/// The part of `NetworkSettings` that lists have.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NetworksJson<'a> {
+    networks: Networks<'a>,
+}
+
+/// A mount of a container. Only a volume has a name and a driver.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct MountPointJson<'a> {
+    r#type: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    source: &'a str,
+    destination: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    driver: Option<&'a str>,
+    mode: &'a str,
+    #[serde(rename = "RW")]
+    is_writable: bool,
+    propagation: &'a str,
+}
+
+/// A container in Docker's form for lists.
+pub fn summary<'a>(
+    container: &'a Container,
+    sizes: Option<&Sizes>,
+    now: Timestamp,
+    version: Version,
+) -> impl Serialize + use<'a> {
+    SummaryJson {
+        id: &container.id,
+        names: [format!("/{}", container.name)],
+        image: given(&container.image).unwrap_or(&container.image_id),
+        image_id: &container.image_id,
+        command: command(&container.command),
+        created: container.created_at_ms / 1000,
+        ports: container.ports.iter().map(network_settings::port).collect(),
+        labels: &container.labels,
+        state: &container.state,
+        status: status(container, now),
+        host_config: ModeJson {
+            network_mode: network_settings::mode(container),
+        },
+        network_settings: NetworksJson {
+            networks: network_settings::networks(container, version),
+        },
+        mounts: container.mounts.iter().map(mount).collect(),
+        size: sizes.map(|sizes| sizes.of(&container.id, &container.image_id)),
+    }
+}
+
+fn given(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
 }
 
 /// The program and its arguments in one line. Arguments with spaces are in quotation marks.
@@ -58,7 +138,7 @@ fn command(argv: &[String]) -> String {
 }
 
 /// A mount of a container, as lists and inspections show it.
-pub(super) fn mount(mount: &MountPoint) -> Value {
+pub(super) fn mount(mount: &MountPoint) -> MountPointJson<'_> {
     let mode = match mount.mode.as_str() {
         "" if mount.read_only => "ro",
         mode => mode,
@@ -67,24 +147,22 @@ pub(super) fn mount(mount: &MountPoint) -> Value {
         ("bind" | "image", "") => "rprivate",
         (_, propagation) => propagation,
     };
-    let mut shown = json!({
-        "Type": mount.kind, "Source": mount.source, "Destination": mount.target, "Mode": mode,
-        "RW": !mount.read_only, "Propagation": propagation,
-    });
-    if !mount.name.is_empty() {
-        shown["Name"] = json!(mount.name);
-        shown["Driver"] = json!(if mount.driver.is_empty() {
-            "local"
-        } else {
-            &mount.driver
-        });
+    MountPointJson {
+        r#type: &mount.kind,
+        name: given(&mount.name),
+        source: &mount.source,
+        destination: &mount.target,
+        driver: given(&mount.name).map(|_| given(&mount.driver).unwrap_or("local")),
+        mode,
+        is_writable: !mount.read_only,
+        propagation,
     }
-    shown
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_container_has_the_fields_that_clients_read() {
@@ -108,7 +186,7 @@ mod tests {
             containers: [("4f1e".to_owned(), 5)].into(),
             images: [("sha256:aa".to_owned(), 70)].into(),
         };
-        let shown = summary(&container, Some(&sizes), Timestamp(62_000), Version::MAX);
+        let shown = json!(summary(&container, Some(&sizes), Timestamp(62_000), Version::MAX));
         for (field, expected) in [
             ("/Names/0", json!("/web")),
             ("/Image", json!("sha256:aa")),

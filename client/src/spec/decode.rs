@@ -18,7 +18,7 @@ pub fn decode<T: DeserializeOwned>(json: &Value) -> Result<T, SpecError> {
 }
 
 /// A field whose content does not matter. Replies have an empty object there.
-#[derive(Default, Serialize)]
+#[derive(Default, PartialEq, Serialize)]
 pub(super) struct Anything {}
 
 impl<'de> Deserialize<'de> for Anything {
@@ -77,7 +77,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Extension<T> {
 }
 
 /// A list of texts. As in Docker, one text stands for a list of one item.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct Words(pub(super) Vec<String>);
 
 impl<'de> Deserialize<'de> for Words {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::{Bytes, NanoCpus};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::decode::{Anything, Kept, Words};
@@ -62,6 +62,11 @@ pub(crate) fn to_json(form: &impl Serialize) -> Value {
     serde_json::to_value(form).expect("the keys of all maps in a form are texts")
 }
 
+/// Writes a form as the text of JSON, without a tree of values between.
+pub fn to_text(form: &impl Serialize) -> String {
+    serde_json::to_string(form).expect("the keys of all maps in a form are texts")
+}
+
 /// A duration in Docker's unit.
 pub(crate) fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
@@ -70,6 +75,14 @@ pub(crate) fn nanoseconds(duration: Duration) -> u64 {
 /// For fields that Docker leaves out if they have no value.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// For lists and maps that Docker shows as null if they are empty.
+pub(super) fn null_if_empty<T: Default + PartialEq + Serialize, S: Serializer>(
+    value: &T,
+    out: S,
+) -> Result<S::Ok, S::Error> {
+    (!is_default(value)).then_some(value).serialize(out)
 }
 
 /// Ties plain types: the type in JSON, that of rswarm, and the conversions to JSON and back.

@@ -5,9 +5,9 @@
 
 use model::spec::{ContainerOptions, TaskSpec};
 use proto::convert::WireError;
-use proto::host::{ContainerConfig, DockerForm};
-use serde::Deserialize;
+use proto::host::{Container, ContainerConfig, ContainerDetails, DockerForm};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::SpecError;
@@ -35,8 +35,9 @@ pub use binds::read as bind;
 pub use endpoints::{WantedEndpoint, endpoint};
 pub use limits::changed_limits;
 pub use name::check as check_name;
-pub(crate) use ports::bindings as port_bindings;
 pub use ports::port_name;
+pub(crate) use ports::{PortBindingJson, bindings as port_bindings};
+pub use security::{MASKED, READ_ONLY};
 
 /// Docker's field for the domain name of a container.
 const DOMAIN: &str = "Domainname";
@@ -133,52 +134,76 @@ fn parts(body: &Value) -> Result<Parts, SpecError> {
     Ok(parts)
 }
 
-/// The configuration of a container in Docker's form.
-#[derive(Debug)]
-pub struct Shown {
-    /// The object `Config`: settings that do not depend on the host.
-    pub(crate) config: Value,
-    /// The object `HostConfig`, with the default values of all fields that rswarm does not have.
-    pub(crate) host_config: Value,
+/// The configuration of a container in an inspection.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Shown {
+    pub(crate) config: process::ConfigJson,
+    host_config: HostConfigJson,
 }
 
-impl TryFrom<&ContainerConfig> for Shown {
-    type Error = WireError;
-
-    fn try_from(config: &ContainerConfig) -> Result<Self, WireError> {
-        let parts = Parts::try_from(config)?;
+impl Shown {
+    /// `network_mode` is shown for a container whose creator named none.
+    pub(crate) fn new(
+        details: &ContainerDetails,
+        container: &Container,
+        network_mode: &str,
+    ) -> Result<Self, WireError> {
+        let mut parts = Parts::try_from(details.config.as_ref().unwrap_or(&ContainerConfig::default()))?;
+        if parts.config.network_mode.is_empty() {
+            network_mode.clone_into(&mut parts.form.network_mode);
+        }
         Ok(Self {
-            config: to_json(&process::shown(&parts)),
-            host_config: shown(&parts).into(),
+            config: process::in_effect(&parts, details, container),
+            host_config: shown(&parts),
         })
     }
 }
 
-/// The object `HostConfig`.
-fn shown(parts: &Parts) -> Map<String, Value> {
-    let mut host_config = Map::new();
-    for part in [
-        unsupported::shown(),
-        to_json(&lifecycle::shown(parts)),
-        to_json(&mounts::shown(parts)),
-        to_json(&limits::shown(parts)),
-        to_json(&disks::shown(&parts.options)),
-        to_json(&devices::shown(parts)),
-        to_json(&security::shown(parts)),
-        to_json(&hosts::shown(parts)),
-        to_json(&ports::shown(parts)),
-        to_json(&endpoints::shown(parts)),
-    ] {
-        if let Value::Object(part) = part {
-            host_config.extend(part);
-        }
+/// The object `HostConfig`, with the default values of all fields that rswarm does not have.
+#[derive(Serialize)]
+struct HostConfigJson {
+    #[serde(flatten)]
+    unsupported: unsupported::UnsupportedJson,
+    #[serde(flatten)]
+    lifecycle: lifecycle::LifecycleJson,
+    #[serde(flatten)]
+    mounts: mounts::MountsJson,
+    #[serde(flatten)]
+    limits: limits::ResourcesJson,
+    #[serde(flatten)]
+    disks: disks::DisksJson,
+    #[serde(flatten)]
+    devices: devices::DevicesJson,
+    #[serde(flatten)]
+    security: security::SecurityJson,
+    #[serde(flatten)]
+    hosts: hosts::HostsJson,
+    #[serde(flatten)]
+    ports: ports::PortsJson,
+    #[serde(flatten)]
+    endpoints: endpoints::NetworkModeJson,
+}
+
+fn shown(parts: &Parts) -> HostConfigJson {
+    HostConfigJson {
+        unsupported: unsupported::UnsupportedJson,
+        lifecycle: lifecycle::shown(parts),
+        mounts: mounts::shown(parts),
+        limits: limits::shown(parts),
+        disks: disks::shown(&parts.options),
+        devices: devices::shown(parts),
+        security: security::shown(parts),
+        hosts: hosts::shown(parts),
+        ports: ports::shown(parts),
+        endpoints: endpoints::shown(parts),
     }
-    host_config
 }
 
 /// The fields of `HostConfig` that differ from those of a container without any settings.
 fn unusual(parts: &Parts) -> Map<String, Value> {
-    let (mut own, usual) = (shown(parts), shown(&Parts::default()));
+    let (mut own, usual) = (to_json(&shown(parts)), to_json(&shown(&Parts::default())));
+    let mut own = own.as_object_mut().map(std::mem::take).unwrap_or_default();
     own.retain(|name, value| usual.get(name) != Some(value));
     own
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
 use proto::control::{RollbackServiceRequest, spec};
@@ -15,6 +15,7 @@ use crate::daemon::Daemon;
 use client::api_version::Version;
 
 use crate::error::ApiError;
+use crate::http::body::json_text;
 use crate::http::request::{JsonBody, Params, Path};
 use crate::http::uninterrupted::uninterrupted;
 use crate::images;
@@ -50,7 +51,7 @@ pub(crate) async fn list(
         }
     }
     all.push(']');
-    Ok(text(all))
+    Ok(json_text(all))
 }
 
 /// `GET /services/{id}`.
@@ -62,18 +63,13 @@ pub(crate) async fn inspect(
     match daemon.get_wire(Kind::Service, &id).await?.object {
         Some(types::object::Object::Service(service)) => {
             let shown = texts.get(service, &daemon, &mut None).await?;
-            Ok(text(shown.to_string()))
+            Ok(json_text(shown.to_string()))
         }
         _ => Err(ApiError::new(
             StatusCode::NOT_FOUND,
             format!("service {id} not found"),
         )),
     }
-}
-
-/// An answer that is JSON already.
-fn text(json: String) -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
 /// The objects that a spec may name.
@@ -141,23 +137,13 @@ async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Resul
 /// The first version of the API with the seccomp filter and the AppArmor profile of a service. Older clients drop both.
 const PROFILES_OF_SERVICES: Version = Version(1, 44);
 
-/// Takes `Privileges.AppArmor` out of a spec that the cluster cannot store yet, and returns a warning. Releases of level 4 accept
-/// this field.
-async fn ignore_apparmor_below_its_level(
-    daemon: &Daemon,
-    spec: &mut model::spec::ServiceSpec,
-) -> Result<Option<String>, ApiError> {
-    let (profile, needed) = (
-        &mut spec.task.container.options.apparmor,
-        model::Level::CONTAINER_OPTIONS,
-    );
-    if profile != "unconfined" || daemon.cluster().await?.level >= needed {
-        return Ok(None);
+/// Refuses options that an older manager would drop. Older releases accept a disabled AppArmor profile here, so it passes.
+async fn check_managers_know(daemon: &Daemon, spec: &model::spec::ServiceSpec) -> Result<(), ApiError> {
+    let mut options = spec.task.container.options.clone();
+    if options.apparmor == "unconfined" {
+        options.apparmor.clear();
     }
-    profile.clear();
-    Ok(Some(format!(
-        "Privileges.AppArmor has no effect below level {needed}: upgrade all hosts, and raise the level with rswarm swarm update --level newest"
-    )))
+    daemon.check_managers_know(&options.given()).await
 }
 
 /// `POST /services/create`.
@@ -166,14 +152,11 @@ pub(crate) async fn create(
     headers: HeaderMap,
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
-    let ignored = ignore_apparmor_below_its_level(&daemon, &mut wanted).await?;
-    daemon.check_options(&wanted).await?;
+    let wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
+    check_managers_know(&daemon, &wanted).await?;
     share_login(&daemon, &headers, &wanted.task.container.image).await?;
     let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
-    reply
-        .warnings
-        .extend(wanted.task.log.warning().into_iter().chain(ignored));
+    reply.warnings.extend(wanted.task.log.warning());
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
     Ok((StatusCode::CREATED, Json(shown)))
 }
@@ -208,14 +191,11 @@ pub(crate) async fn update(
             );
             (new.seccomp, new.apparmor) = (old.seccomp.clone(), old.apparmor.clone());
         }
-        let ignored = ignore_apparmor_below_its_level(&daemon, &mut wanted).await?;
-        daemon.check_options(&wanted).await?;
+        check_managers_know(&daemon, &wanted).await?;
         share_login(&daemon, &headers, &wanted.task.container.image).await?;
         let spec = spec::Spec::Service((&wanted).into());
         let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
-        reply
-            .warnings
-            .extend(wanted.task.log.warning().into_iter().chain(ignored));
+        reply.warnings.extend(wanted.task.log.warning());
         reply
     };
     Ok(Json(json!({ "Warnings": reply.warnings })))

@@ -1,24 +1,29 @@
 //! `GET /containers/json`, the list behind `docker ps`.
 
-use axum::{Extension, Json};
+use axum::Extension;
+use axum::response::Response;
 use proto::host::{DiskUseRequest, ListContainersRequest, ListImagesRequest};
-use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::http::body::json_text;
 use crate::http::request::{Params, Version};
 use client::container_json::{Sizes, summary};
+use client::spec::to_text;
 use client::time;
 
-/// Measures the files of all containers. This takes long on a host with many files.
-pub(crate) async fn sizes(daemon: &Daemon) -> Result<Sizes, ApiError> {
+/// Measures the files of all containers, if the request asks for sizes. This takes long on a host with many files.
+pub(super) async fn sizes(daemon: &Daemon, params: &Params) -> Result<Option<Sizes>, ApiError> {
+    if !params.is_set("size") {
+        return Ok(None);
+    }
     let mut host = daemon.host();
     let images = host
         .list_images(ListImagesRequest::default())
         .await?
         .into_inner()
         .images;
-    Ok(Sizes {
+    Ok(Some(Sizes {
         containers: host
             .disk_use(DiskUseRequest {})
             .await?
@@ -28,7 +33,7 @@ pub(crate) async fn sizes(daemon: &Daemon) -> Result<Sizes, ApiError> {
             .into_iter()
             .map(|image| (image.id, image.size_bytes))
             .collect(),
-    })
+    }))
 }
 
 /// The maximum number of containers in the list. Python's client sends -1 for no limit.
@@ -50,7 +55,7 @@ pub(super) async fn list(
     Extension(daemon): Extension<Daemon>,
     Extension(version): Extension<Version>,
     params: Params,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Response, ApiError> {
     let limit = limit(&params)?;
     let request = ListContainersRequest {
         all: params.is_set("all") || limit.is_some(),
@@ -63,14 +68,11 @@ pub(super) async fn list(
         .into_inner()
         .containers;
     containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
-    let sizes = if params.is_set("size") {
-        Some(sizes(&daemon).await?)
-    } else {
-        None
-    };
+    containers.truncate(limit.unwrap_or(usize::MAX));
+    let sizes = sizes(&daemon, &params).await?;
     let now = time::now();
     let shown = containers
         .iter()
         .map(|c| summary(c, sizes.as_ref(), now, version));
-    Ok(Json(shown.take(limit.unwrap_or(usize::MAX)).collect()))
+    Ok(json_text(to_text(&shown.collect::<Vec<_>>())))
 }

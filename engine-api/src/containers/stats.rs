@@ -1,18 +1,20 @@
 //! `GET /containers/{id}/stats`: the resource use of a container.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use proto::host::{ContainerStats, InterfaceStats, StatsReply, StatsRequest};
-use serde_json::{Map, Value, json};
+use serde::Serialize;
 
 use crate::containers::attach::id_of;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::http::body::growing;
+use crate::http::body::{growing, json_text};
 use crate::http::request::{Params, Path};
+use client::spec::to_text;
 use client::time::{self, NEVER};
 
 /// Time between two measurements.
@@ -41,88 +43,142 @@ impl Sample {
     }
 }
 
+/// Numbers by their names.
+type Counters = BTreeMap<&'static str, u64>;
+
+/// A measurement, with the CPU time of the measurement before it. A container in the network of its host has no interfaces, and clients
+/// expect no field `networks` then.
+#[derive(Serialize)]
+struct StatsJson<'a> {
+    id: &'a str,
+    name: String,
+    read: String,
+    preread: String,
+    num_procs: u32,
+    storage_stats: Counters,
+    cpu_stats: CpuJson,
+    precpu_stats: CpuJson,
+    pids_stats: Counters,
+    memory_stats: MemoryJson,
+    blkio_stats: BTreeMap<&'a str, Vec<DiskTrafficJson>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    networks: BTreeMap<&'a str, Counters>,
+}
+
 /// The CPU time at a measurement. Clients compute the use from two of them.
-fn cpu(sample: Option<&Sample>) -> Value {
-    let Some(Sample {
-        host_cpu,
-        cpus,
-        container,
-        ..
-    }) = sample
-    else {
-        return json!({
-            "cpu_usage": {"total_usage": 0, "usage_in_kernelmode": 0, "usage_in_usermode": 0},
-            "throttling_data": {"periods": 0, "throttled_periods": 0, "throttled_time": 0},
-        });
-    };
-    json!({
-        "cpu_usage": {
-            "total_usage": container.cpu_ns, "usage_in_usermode": container.user_cpu_ns,
-            "usage_in_kernelmode": container.cpu_ns.saturating_sub(container.user_cpu_ns),
-        },
-        "system_cpu_usage": host_cpu, "online_cpus": cpus,
-        "throttling_data": {
-            "periods": container.cpu_periods, "throttled_periods": container.throttled_periods, "throttled_time": container.throttled_ns,
-        },
-    })
+#[derive(Serialize)]
+struct CpuJson {
+    cpu_usage: Counters,
+    throttling_data: Counters,
+    #[serde(flatten)]
+    of_host: Option<Counters>,
 }
 
 /// The memory use. Clients subtract `inactive_file`, the file cache that the kernel can free.
-fn memory(container: &ContainerStats) -> Value {
-    json!({
-        "usage": container.memory_bytes + container.cache_bytes, "limit": container.memory_limit_bytes,
-        "stats": {"inactive_file": container.cache_bytes, "file": container.cache_bytes, "anon": container.memory_bytes},
-    })
+#[derive(Default, Serialize)]
+struct MemoryJson {
+    #[serde(flatten)]
+    sums: Counters,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    stats: Counters,
 }
 
-fn disk(container: &ContainerStats) -> Value {
-    let entry =
-        |op: &str, bytes: Option<u64>| Some(json!({"major": 0, "minor": 0, "op": op, "value": bytes?}));
-    let traffic = [
-        entry("read", container.disk_read_bytes),
-        entry("write", container.disk_written_bytes),
-    ];
-    let traffic: Vec<Value> = traffic.into_iter().flatten().collect();
-    json!({
-        "io_service_bytes_recursive": traffic, "io_serviced_recursive": [], "io_queue_recursive": [], "io_service_time_recursive": [],
-        "io_wait_time_recursive": [], "io_merged_recursive": [], "io_time_recursive": [], "sectors_recursive": [],
-    })
+/// The bytes that were read from all disks, or written to them.
+#[derive(Serialize)]
+struct DiskTrafficJson {
+    major: u32,
+    minor: u32,
+    op: &'static str,
+    value: u64,
 }
 
-fn interface(i: &InterfaceStats) -> (String, Value) {
-    let numbers = json!({
-        "rx_bytes": i.received_bytes, "rx_packets": i.received_packets, "rx_errors": i.received_errors, "rx_dropped": i.received_dropped,
-        "tx_bytes": i.sent_bytes, "tx_packets": i.sent_packets, "tx_errors": i.sent_errors, "tx_dropped": i.sent_dropped,
+fn cpu(sample: Option<&Sample>) -> CpuJson {
+    let idle = ContainerStats::default();
+    let c = sample.map_or(&idle, |sample| &sample.container);
+    CpuJson {
+        cpu_usage: Counters::from([
+            ("total_usage", c.cpu_ns),
+            ("usage_in_usermode", c.user_cpu_ns),
+            ("usage_in_kernelmode", c.cpu_ns.saturating_sub(c.user_cpu_ns)),
+        ]),
+        throttling_data: Counters::from([
+            ("periods", c.cpu_periods),
+            ("throttled_periods", c.throttled_periods),
+            ("throttled_time", c.throttled_ns),
+        ]),
+        of_host: sample.map(|s| [("system_cpu_usage", s.host_cpu), ("online_cpus", s.cpus.into())].into()),
+    }
+}
+
+fn memory(container: &ContainerStats) -> MemoryJson {
+    let (own, cache) = (container.memory_bytes, container.cache_bytes);
+    MemoryJson {
+        sums: [("usage", own + cache), ("limit", container.memory_limit_bytes)].into(),
+        stats: [("inactive_file", cache), ("file", cache), ("anon", own)].into(),
+    }
+}
+
+fn disk(container: Option<&ContainerStats>) -> BTreeMap<&str, Vec<DiskTrafficJson>> {
+    let traffic = container.map(|c| [("read", c.disk_read_bytes), ("write", c.disk_written_bytes)]);
+    let traffic = traffic.into_iter().flatten().filter_map(|(op, bytes)| {
+        bytes.map(|value| DiskTrafficJson {
+            major: 0,
+            minor: 0,
+            op,
+            value,
+        })
     });
-    (i.name.clone(), numbers)
+    BTreeMap::from([
+        ("io_service_bytes_recursive", traffic.collect()),
+        ("io_serviced_recursive", Vec::new()),
+        ("io_queue_recursive", Vec::new()),
+        ("io_service_time_recursive", Vec::new()),
+        ("io_wait_time_recursive", Vec::new()),
+        ("io_merged_recursive", Vec::new()),
+        ("io_time_recursive", Vec::new()),
+        ("sectors_recursive", Vec::new()),
+    ])
 }
 
-/// The JSON of a measurement, with the CPU time of the measurement before it.
-fn shown(id: &str, name: &str, before: Option<&Sample>, now: Option<&Sample>) -> Value {
+fn interface(i: &InterfaceStats) -> (&str, Counters) {
+    let numbers = [
+        ("rx_bytes", i.received_bytes),
+        ("rx_packets", i.received_packets),
+        ("rx_errors", i.received_errors),
+        ("rx_dropped", i.received_dropped),
+        ("tx_bytes", i.sent_bytes),
+        ("tx_packets", i.sent_packets),
+        ("tx_errors", i.sent_errors),
+        ("tx_dropped", i.sent_dropped),
+    ];
+    (&i.name, numbers.into())
+}
+
+/// The line of JSON for a measurement.
+fn line(id: &str, name: &str, before: Option<&Sample>, now: Option<&Sample>) -> String {
     // The numbers of a container that does not run are all zero, and those of clients must not become negative.
     let before = before.filter(|_| now.is_some());
     let time =
         |sample: Option<&Sample>| sample.map_or_else(|| NEVER.to_owned(), |s| time::rfc3339(s.read_at));
-    let mut shown = json!({
-        "id": id, "name": format!("/{name}"), "read": time(now), "preread": time(before), "num_procs": 0, "storage_stats": {},
-        "cpu_stats": cpu(now), "precpu_stats": cpu(before), "pids_stats": {}, "memory_stats": {}, "blkio_stats": disk(&ContainerStats::default()),
-    });
-    let Some(Sample { container, .. }) = now else {
-        return shown;
-    };
+    let container = now.map(|now| &now.container);
     // Docker's number for "no limit".
-    let pids_limit = Some(container.pids_limit)
-        .filter(|limit| *limit > 0)
-        .unwrap_or(u64::MAX);
-    shown["pids_stats"] = json!({"current": container.pids, "limit": pids_limit});
-    shown["memory_stats"] = memory(container);
-    shown["blkio_stats"] = disk(container);
-    // A container in the network of its host has no interfaces, and clients expect no field then.
-    if !container.interfaces.is_empty() {
-        let networks: Map<String, Value> = container.interfaces.iter().map(interface).collect();
-        shown["networks"] = networks.into();
-    }
-    shown
+    let limit = |pids: u64| if pids > 0 { pids } else { u64::MAX };
+    let pids = container.map(|c| [("current", c.pids), ("limit", limit(c.pids_limit))].into());
+    let shown = StatsJson {
+        id,
+        name: format!("/{name}"),
+        read: time(now),
+        preread: time(before),
+        num_procs: 0,
+        storage_stats: Counters::new(),
+        cpu_stats: cpu(now),
+        precpu_stats: cpu(before),
+        pids_stats: pids.unwrap_or_default(),
+        memory_stats: container.map(memory).unwrap_or_default(),
+        blkio_stats: disk(container),
+        networks: (container.iter().flat_map(|c| &c.interfaces).map(interface)).collect(),
+    };
+    to_text(&shown) + "\n"
 }
 
 /// How often a client wants measurements.
@@ -174,10 +230,9 @@ pub(crate) async fn stats(
         tokio::time::sleep(INTERVAL).await;
         before = std::mem::replace(&mut now, measure(&daemon, &id).await?);
     }
-    let first = format!("{}\n", shown(&id, &name, before.as_ref(), now.as_ref()));
-    let json = [(header::CONTENT_TYPE, "application/json")];
+    let first = line(&id, &name, before.as_ref(), now.as_ref());
     if mode != Mode::Stream {
-        return Ok((json, first).into_response());
+        return Ok(json_text(first));
     }
     let body = growing(|out| async move {
         out.write(first).await;
@@ -190,17 +245,21 @@ pub(crate) async fn stats(
                 Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(()),
                 measured => measured?,
             };
-            out.write(format!("{}\n", shown(&id, &name, now.as_ref(), next.as_ref())))
-                .await;
+            out.write(line(&id, &name, now.as_ref(), next.as_ref())).await;
             now = next;
         }
     });
-    Ok((json, body).into_response())
+    Ok(json_text(body))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
+
+    fn shown(id: &str, name: &str, before: Option<&Sample>, now: Option<&Sample>) -> Value {
+        serde_json::from_str(&line(id, name, before, now)).expect("the line is JSON")
+    }
 
     fn sample(read_at: u64, cpu_ns: u64, host_cpu: u64) -> Sample {
         let container = ContainerStats {

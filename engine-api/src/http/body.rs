@@ -1,9 +1,11 @@
-//! Bodies that grow while the client reads them, and request bodies of which only the beginning counts.
+//! Answers with JSON, bodies that grow while the client reads them, and request bodies of which only the beginning counts.
 
 use std::future::Future;
 use std::io;
 
 use axum::body::{Body, Bytes};
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -16,6 +18,12 @@ use crate::http::request::json_problem;
 const QUEUE: usize = 16;
 /// Maximum size of the JSON that starts a process, in bytes.
 const START_MAX: usize = 64 << 10;
+
+/// An answer that is JSON already.
+pub(crate) fn json_text(json: impl Into<Body>) -> Response {
+    let kind = HeaderValue::from_static("application/json");
+    ([(header::CONTENT_TYPE, kind)], json.into()).into_response()
+}
 
 /// The writing end of a response body.
 pub(crate) struct BodyWriter(mpsc::Sender<Result<Bytes, io::Error>>);

@@ -63,7 +63,7 @@ pub(crate) async fn disk_use(
         };
         let now = time::now();
         let each = containers.iter().map(|c| summary(c, Some(&sizes), now, version));
-        shown["Containers"] = each.collect();
+        shown["Containers"] = json!(each.collect::<Vec<_>>());
     }
     if has("volume") {
         shown["Volumes"] = volumes::all(&daemon)

@@ -1,39 +1,63 @@
 //! `GET /events`: what happens to containers, images, volumes, networks and the objects of the cluster.
 
+use std::collections::BTreeMap;
+
 use axum::Extension;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use proto::host::{Event, EventsRequest};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use crate::http::body::growing;
+use crate::http::body::{growing, json_text};
 use crate::http::request::Params;
+use client::spec::to_text;
 use client::time;
 
-fn scope_of(event: &Event) -> &'static str {
-    if event.cluster { "swarm" } else { "local" }
+/// An event. Old clients read `status`, `id` and `from`, which only containers and images have.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<&'a String>,
+    #[serde(rename = "Type")]
+    kind: &'a str,
+    #[serde(rename = "Action")]
+    action: &'a str,
+    #[serde(rename = "Actor")]
+    actor: ActorJson<'a>,
+    scope: &'a str,
+    time: u64,
+    time_nano: u64,
 }
 
-/// The JSON of an event. Old clients read `status`, `id` and `from`, which only containers and images have.
-fn shown(event: &Event) -> Value {
-    let mut shown = json!({
-        "Type": event.kind, "Action": event.action, "Actor": {"ID": event.id, "Attributes": event.attributes},
-        "scope": scope_of(event), "time": event.time_ns / 1_000_000_000, "timeNano": event.time_ns,
-    });
-    if matches!(event.kind.as_str(), "container" | "image") {
-        shown["status"] = json!(event.action);
-        shown["id"] = json!(event.id);
+/// The object of an event.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ActorJson<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    attributes: &'a BTreeMap<String, String>,
+}
+
+fn shown(event: &Event) -> EventJson<'_> {
+    let Event { id, attributes, .. } = event;
+    let is_old_kind = matches!(event.kind.as_str(), "container" | "image");
+    EventJson {
+        status: is_old_kind.then_some(&event.action),
+        id: is_old_kind.then_some(id),
+        from: attributes.get("image").filter(|_| event.kind == "container"),
+        kind: &event.kind,
+        action: &event.action,
+        actor: ActorJson { id, attributes },
+        scope: if event.cluster { "swarm" } else { "local" },
+        time: event.time_ns / 1_000_000_000,
+        time_nano: event.time_ns,
     }
-    if let Some(image) = event
-        .attributes
-        .get("image")
-        .filter(|_| event.kind == "container")
-    {
-        shown["from"] = json!(image);
-    }
-    shown
 }
 
 /// Reads the period and the filters. A client that gives only an end wants all stored events until then.
@@ -61,16 +85,17 @@ pub(crate) async fn events(
     let mut events = daemon.host().events(request).await?.into_inner();
     let body = growing(|out| async move {
         while let Some(event) = events.message().await? {
-            out.write(format!("{}\n", shown(&event))).await;
+            out.write(to_text(&shown(&event)) + "\n").await;
         }
         Ok(())
     });
-    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
+    Ok(json_text(body))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn event(kind: &str, action: &str, id: &str, attributes: &[(&str, &str)]) -> Event {
         Event {
@@ -90,14 +115,14 @@ mod tests {
     fn old_clients_find_their_fields() {
         let start = event("container", "start", "abc", &[("image", "nginx")]);
         assert_eq!(
-            shown(&start),
+            json!(shown(&start)),
             json!({
                 "status": "start", "id": "abc", "from": "nginx", "Type": "container", "Action": "start",
                 "Actor": {"ID": "abc", "Attributes": {"image": "nginx"}}, "scope": "local",
                 "time": 1_700_000_000, "timeNano": 1_700_000_000_000_000_005_u64,
             })
         );
-        let removed = shown(&event("service", "remove", "s1", &[]));
+        let removed = json!(shown(&event("service", "remove", "s1", &[])));
         assert_eq!(
             (&removed["scope"], removed.get("status")),
             (&json!("swarm"), None)

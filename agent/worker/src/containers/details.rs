@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use agent_core::host_addresses::HostSubnet;
 use agent_core::single::Phase;
@@ -46,8 +47,17 @@ impl HostContainers {
 
     /// A container, as lists show it.
     pub(crate) fn summary(&self, entry: &Entry) -> w::Container {
-        let (image, of) = self.image_and_description(entry);
-        self.summary_of(entry, image.as_ref(), of.as_ref())
+        let config = entry.config();
+        let image = self.tasks.images.store.without_layers(&config.image_id).ok();
+        // Only mounts need the description, which converts the whole spec.
+        let has_mounts = spec_of(&config).is_some_and(|spec| !spec.mounts.is_empty())
+            || image.as_ref().is_some_and(|image| image.config.volumes.is_some());
+        let described = || entry.described(&self.networks.addresses(&entry.id)).ok();
+        self.summary_of(
+            entry,
+            image.as_ref(),
+            has_mounts.then(described).flatten().as_ref(),
+        )
     }
 
     fn summary_of(&self, entry: &Entry, image: Option<&Image>, of: Option<&Described>) -> w::Container {
@@ -57,18 +67,14 @@ impl HostContainers {
             Some(ContainerState::Running { pid }) => pid,
             Some(ContainerState::Created | ContainerState::Exited(_)) | None => 0,
         };
-        let spec = config
-            .task
-            .as_ref()
-            .and_then(|t| t.container.clone())
-            .unwrap_or_default();
+        let spec = spec_of(&config);
         let mut labels = image.and_then(|i| i.config.labels.clone()).unwrap_or_default();
-        labels.extend(spec.labels);
+        labels.extend(spec.into_iter().flat_map(|spec| spec.labels.clone()));
         let was_started = record.started_ms > 0 || record.exit_code != 0;
         w::Container {
             id: entry.id.clone(),
             name: config.name.clone(),
-            image: spec.image,
+            image: spec.map(|spec| spec.image.clone()).unwrap_or_default(),
             command: info.map(|info| info.argv).unwrap_or_default(),
             created_at_ms: entry.created_ms,
             state: state_word(record.phase).into(),
@@ -82,14 +88,11 @@ impl HostContainers {
             health: self.tasks.health.word(entry.number()),
             image_id: config.image_id.clone(),
             ports: ports(entry, image),
-            mounts: match (image, of) {
-                (Some(image), Some(of)) => {
-                    let own = self.mounts(of, image).into_iter();
-                    let own = own.map(|mount| with_mode_of_bind(mount, &config));
-                    own.chain(super::image_mounts::shown(&config)).collect()
-                }
-                _ => Vec::new(),
-            },
+            mounts: (image.zip(of).into_iter())
+                .flat_map(|(image, of)| self.mounts(of, image))
+                .map(|mount| with_mode_of_bind(mount, &config))
+                .chain(super::image_mounts::shown(&config))
+                .collect(),
             endpoints: self.endpoints(entry),
             network_mode: config.network_mode.clone(),
         }
@@ -114,6 +117,9 @@ impl HostContainers {
                 };
                 endpoints.insert(name, endpoint);
             }
+        }
+        if endpoints.is_empty() {
+            return Vec::new();
         }
         let mac = super::place::mac(&config).ok().flatten();
         let mac = mac.unwrap_or_else(|| net::default_mac(&entry.number().to_string()));
@@ -227,7 +233,9 @@ impl HostContainers {
         let (image, of) = self.image_and_description(entry);
         let (config, record) = (entry.config(), entry.record());
         let container = self.summary_of(entry, image.as_ref(), of.as_ref());
-        let mut spec = of.map(|t| t.spec.container.clone()).unwrap_or_default();
+        let mut spec = of
+            .map(|t| Arc::unwrap_or_clone(t.spec).container)
+            .unwrap_or_default();
         let mut argv = container.command.clone();
         if let Some(image) = &image {
             argv = super::launch::argv(&config, &spec, image);
@@ -384,6 +392,10 @@ impl HostContainers {
         });
         Ok(shared.collect())
     }
+}
+
+fn spec_of(config: &w::ContainerConfig) -> Option<&proto::types::ContainerSpec> {
+    config.task.as_ref()?.container.as_ref()
 }
 
 /// Writes an address into the fields of its family.

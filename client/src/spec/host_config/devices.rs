@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{Parts, host_config};
 use crate::spec::SpecError;
 use crate::spec::decode::Anything;
-use crate::spec::form::{Form, forms};
+use crate::spec::form::{Form, forms, null_if_empty};
 
 /// Name of the driver for devices that their vendors describe in files of the host.
 const CDI: &str = "cdi";
@@ -18,7 +18,9 @@ const VISIBLE: &str = "NVIDIA_VISIBLE_DEVICES=";
 forms! {
     struct DevicesJson for Parts {
         devices: Vec<DeviceMappingJson> => options.devices,
+        #[serde(serialize_with = "null_if_empty")]
         device_cgroup_rules: Vec<String> => options.device_rules,
+        #[serde(serialize_with = "null_if_empty")]
         device_requests: Vec<DeviceRequestJson>,
         #[serde(skip_serializing)]
         runtime: String,
@@ -31,6 +33,7 @@ forms! {
     }
 
     /// Devices that a driver chooses, such as GPUs.
+    #[derive(PartialEq)]
     struct DeviceRequestJson {
         driver: String,
         count: i64,

@@ -4,14 +4,16 @@ use serde_json::Value;
 
 use super::{Parts, host_config};
 use crate::spec::SpecError;
-use crate::spec::form::{Form, forms};
+use crate::spec::form::{Form, forms, null_if_empty};
 
 forms! {
     struct HostsJson for Parts {
         dns: Vec<String> => task.container.dns.servers,
         dns_options: Vec<String> => task.container.dns.options,
         dns_search: Vec<String> => task.container.dns.search,
+        #[serde(serialize_with = "null_if_empty")]
         extra_hosts: Vec<String>,
+        #[serde(serialize_with = "null_if_empty")]
         links: Vec<String>,
     }
 }

@@ -7,14 +7,16 @@ use serde_json::Value;
 
 use super::{Parts, binds, host_config, tmpfs};
 use crate::spec::SpecError;
-use crate::spec::form::{Form, forms};
+use crate::spec::form::{Form, forms, null_if_empty};
 use crate::spec::mount::{self, MountJson};
 
 forms! {
     struct MountsJson for Parts {
+        #[serde(serialize_with = "null_if_empty")]
         binds: Vec<String> => form.binds,
         mounts: Vec<MountJson>,
         tmpfs: BTreeMap<String, String> => form.tmpfs,
+        #[serde(serialize_with = "null_if_empty")]
         volumes_from: Vec<String> => options.volumes_from,
         volume_driver: String => form.volume_driver,
     }

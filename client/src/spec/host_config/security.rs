@@ -8,11 +8,11 @@ use serde_json::Value;
 use super::{Parts, host_config};
 use crate::spec::choice::choice;
 use crate::spec::decode::Words;
-use crate::spec::form::{Form, forms};
+use crate::spec::form::{Form, forms, null_if_empty};
 use crate::spec::{SpecError, refuse};
 
-/// Paths that a container cannot see, as the runtime chooses them.
-const MASKED: [&str; 12] = [
+/// Paths that a container cannot see, as the runtime chooses them. A test in `cli` compares both lists with the runtime's.
+pub const MASKED: [&str; 12] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -27,7 +27,7 @@ const MASKED: [&str; 12] = [
     "/sys/devices/virtual/powercap",
 ];
 /// Paths that a container cannot change.
-const READ_ONLY: [&str; 5] = [
+pub const READ_ONLY: [&str; 5] = [
     "/proc/bus",
     "/proc/fs",
     "/proc/irq",
@@ -38,12 +38,16 @@ const READ_ONLY: [&str; 5] = [
 forms! {
     struct SecurityJson for Parts {
         privileged: bool => options.privileged,
+        #[serde(serialize_with = "null_if_empty")]
         cap_add: Words => task.container.cap_add,
+        #[serde(serialize_with = "null_if_empty")]
         cap_drop: Words => task.container.cap_drop,
+        #[serde(serialize_with = "null_if_empty")]
         security_opt: Vec<String> => form.security,
         masked_paths: Option<Vec<String>>,
         readonly_paths: Option<Vec<String>>,
         readonly_rootfs: bool => task.container.read_only,
+        #[serde(serialize_with = "null_if_empty")]
         group_add: Vec<String> => task.container.groups,
         sysctls: BTreeMap<String, String> => task.container.sysctls,
         init: Option<bool> => task.container.init,

@@ -8,7 +8,7 @@ use proto::host::ContainerConfig;
 use proto::types::{ContainerSpec, Limits};
 use serde_json::{Value, json};
 
-use super::{Shown, container};
+use super::{Parts, container, process, shown, to_json};
 
 /// The configuration for a request with these fields of `HostConfig`.
 fn with(host_config: &Value) -> ContainerConfig {
@@ -30,8 +30,8 @@ fn limits_of(config: &ContainerConfig) -> Limits {
 
 /// Both objects of an inspection as the body of a new request.
 fn again(config: &ContainerConfig) -> Value {
-    let shown = Shown::try_from(config).expect("the configuration is valid");
-    let mut body = shown.config;
-    body["HostConfig"] = shown.host_config;
+    let parts = Parts::try_from(config).expect("the configuration is valid");
+    let mut body = to_json(&process::shown(&parts));
+    body["HostConfig"] = to_json(&shown(&parts));
     body
 }

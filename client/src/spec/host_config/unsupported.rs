@@ -1,6 +1,7 @@
 //! Settings of Docker's object `HostConfig` that rswarm does not have.
 
-use serde_json::{Value, json};
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::Value;
 
 use crate::spec::decode::field;
 use crate::spec::{SpecError, refuse};
@@ -30,10 +31,17 @@ pub(super) fn refuse_all(json: &Value) -> Result<(), SpecError> {
 }
 
 /// These settings with their default values, and those that have no effect.
-pub(super) fn shown() -> Value {
-    let mut all = json!({"ConsoleSize": [0, 0], "ContainerIDFile": "", "Cgroup": ""});
-    for (name, _) in SETTINGS {
-        all[name] = 0.into();
+pub(super) struct UnsupportedJson;
+
+impl Serialize for UnsupportedJson {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let mut fields = out.serialize_map(None)?;
+        fields.serialize_entry("ConsoleSize", &[0, 0])?;
+        fields.serialize_entry("ContainerIDFile", "")?;
+        fields.serialize_entry("Cgroup", "")?;
+        for (name, _) in SETTINGS {
+            fields.serialize_entry(name, &0)?;
+        }
+        fields.end()
     }
-    all
 }

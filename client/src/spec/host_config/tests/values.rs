@@ -193,7 +193,7 @@ fn a_container_of_another_client_is_shown_too() {
     let shown = &again(&config)["HostConfig"];
     for (field, expected) in [
         ("/Mounts/0/Source", json!("a")),
-        ("/Binds", json!([])),
+        ("/Binds", json!(null)),
         ("/NetworkMode", json!("bridge")),
         ("/LogConfig/Type", json!("json-file")),
         ("/RestartPolicy/Name", json!("no")),
@@ -221,9 +221,7 @@ fn gpus_are_shown_as_requests_for_described_devices() {
     ] {
         let body = json!({"Image": "a", "HostConfig": {"DeviceRequests": [request], "Devices": [{"PathOnHost": "/dev/fuse"}]}});
         let made = container(&body, "").expect("a valid request");
-        let shown = crate::spec::Shown::try_from(&made)
-            .expect("a valid configuration")
-            .host_config;
+        let shown = again(&made)["HostConfig"].take();
         assert_eq!(shown["DeviceRequests"][0]["DeviceIDs"], names);
         assert_eq!(shown["Devices"].as_array().map(Vec::len), Some(1));
         let again =
