@@ -4,12 +4,16 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+#[macro_use]
+mod table;
+
 mod assignment;
 mod dependencies;
 mod health;
 mod job;
 mod object;
 mod options;
+mod plain;
 mod spec;
 mod volume;
 
@@ -25,12 +29,9 @@ pub struct WireError {
     pub problem: String,
 }
 
-impl WireError {
-    fn missing(field: &'static str) -> Self {
-        Self {
-            field,
-            problem: "is missing".into(),
-        }
+impl From<std::convert::Infallible> for WireError {
+    fn from(never: std::convert::Infallible) -> Self {
+        match never {}
     }
 }
 
@@ -41,7 +42,10 @@ impl From<WireError> for tonic::Status {
 }
 
 fn need<T>(value: Option<T>, field: &'static str) -> Result<T, WireError> {
-    value.ok_or_else(|| WireError::missing(field))
+    value.ok_or_else(|| WireError {
+        field,
+        problem: "is missing".into(),
+    })
 }
 
 fn parse<T: FromStr>(text: &str, field: &'static str) -> Result<T, WireError>
@@ -83,15 +87,6 @@ fn all<W, M: TryFrom<W, Error = WireError>>(items: Vec<W>) -> Result<Vec<M>, Wir
 
 fn wire<M, W: From<M>>(items: impl IntoIterator<Item = M>) -> Vec<W> {
     items.into_iter().map(W::from).collect()
-}
-
-/// Converts a tunnel key to bytes. The result is empty if there is no key.
-fn key_bytes(key: Option<model::object::TunnelKey>) -> Vec<u8> {
-    key.map(|key| key.0.to_vec()).unwrap_or_default()
-}
-
-fn key_of(bytes: &[u8]) -> Option<model::object::TunnelKey> {
-    bytes.try_into().ok().map(model::object::TunnelKey)
 }
 
 /// Converts the ID of an object to text. The ID `nil`, which stands for no object, becomes an empty text.

@@ -5,125 +5,32 @@ use std::sync::Arc;
 
 use model::assignment as m;
 use model::object::Key;
-use model::spec::{EndpointMode, Protocol};
+use model::spec::Protocol;
 
-use super::object::{addresses, wire_addresses};
+use super::table::{Field, read};
 use super::{WireError, all, parse, wire};
 use crate::dispatch as w;
 
-impl From<&m::ServiceEndpoints> for w::ServiceEndpoints {
-    fn from(s: &m::ServiceEndpoints) -> Self {
-        Self {
-            id: s.id.to_string(),
-            name: s.name.clone(),
-            dnsrr: s.mode == EndpointMode::DnsRr,
-            networks: s
-                .networks
-                .iter()
-                .map(|n| w::ServiceNetwork {
-                    network: n.network.to_string(),
-                    aliases: n.aliases.clone(),
-                    vip: n.vips.first().map(|v| v.to_string()).unwrap_or_default(),
-                    more_vips: n.vips.iter().skip(1).map(|v| v.to_string()).collect(),
-                })
-                .collect(),
-            ports: wire(&s.ports),
-            backends: s.backends.iter().map(backend).collect(),
-            others: s.others.iter().map(backend).collect(),
-            encrypted: s.encrypted.iter().map(ToString::to_string).collect(),
-            gone: s.gone,
-            stack: s.stack.clone(),
-            single: s.is_single,
-        }
-    }
-}
-
-fn backend(b: &m::Backend) -> w::Backend {
-    w::Backend {
-        task: b.task.to_string(),
-        name: b.name.clone(),
-        hostname: b.hostname.clone(),
-        addresses: wire_addresses(&b.addresses),
-        node: b.node.map(|node| node.to_string()).unwrap_or_default(),
-        earlier: (b.earlier.iter())
-            .map(|p| w::EarlierPort {
-                udp: p.protocol == Protocol::Udp,
-                published: p.published.into(),
-                address: p.address.map(|a| a.to_string()).unwrap_or_default(),
-                target: p.target.into(),
-            })
-            .collect(),
-    }
-}
-
-fn earlier(port: w::EarlierPort) -> Result<m::EarlierPort, WireError> {
-    let number = |n: u32| {
-        u16::try_from(n).map_err(|_| WireError {
-            field: "services.backends.earlier",
-            problem: format!("{n} is not a port number"),
-        })
+checked_messages! {
+    s: m::ServiceEndpoints, w::ServiceEndpoints, in "services" {
+        id, name, stack, networks, ports, backends, others, encrypted, gone;
+        is_single: single, mode: dnsrr
     };
-    Ok(m::EarlierPort {
-        protocol: if port.udp { Protocol::Udp } else { Protocol::Tcp },
-        published: number(port.published)?,
-        address: port.address.parse().ok(),
-        target: number(port.target)?,
-    })
-}
-
-impl TryFrom<w::ServiceEndpoints> for m::ServiceEndpoints {
-    type Error = WireError;
-    fn try_from(s: w::ServiceEndpoints) -> Result<Self, WireError> {
-        let network = |n: w::ServiceNetwork| {
-            Ok(m::ServiceNetwork {
-                network: parse(&n.network, "services.networks.network")?,
-                aliases: n.aliases,
-                vips: (Some(&n.vip).filter(|vip| !vip.is_empty()).into_iter())
-                    .chain(&n.more_vips)
-                    .map(|vip| parse(vip, "services.networks.vip"))
-                    .collect::<Result<_, _>>()?,
-            })
-        };
-        let backend = |b: w::Backend| {
-            Ok(m::Backend {
-                task: parse(&b.task, "services.backends.task")?,
-                node: if b.node.is_empty() {
-                    None
-                } else {
-                    Some(parse(&b.node, "services.backends.node")?)
-                },
-                name: b.name,
-                hostname: b.hostname,
-                addresses: addresses(b.addresses)?,
-                earlier: b.earlier.into_iter().map(earlier).collect::<Result<_, _>>()?,
-            })
-        };
-        let backends =
-            |list: Vec<w::Backend>| list.into_iter().map(backend).collect::<Result<_, WireError>>();
-        Ok(Self {
-            id: parse(&s.id, "services.id")?,
-            name: s.name,
-            stack: s.stack,
-            is_single: s.single,
-            mode: if s.dnsrr {
-                EndpointMode::DnsRr
-            } else {
-                EndpointMode::Vip
-            },
-            networks: s
-                .networks
-                .into_iter()
-                .map(network)
-                .collect::<Result<_, WireError>>()?,
-            ports: all(s.ports)?,
-            backends: backends(s.backends)?,
-            others: backends(s.others)?,
-            encrypted: (s.encrypted.iter())
-                .map(|id| parse(id, "services.encrypted"))
-                .collect::<Result<_, WireError>>()?,
-            gone: s.gone,
-        })
+    n: m::ServiceNetwork, w::ServiceNetwork, in "services.networks" { network, aliases }
+    write {
+        vip: n.vips.first().copied().to_wire(),
+        more_vips: n.vips.iter().skip(1).map(ToString::to_string).collect()
     }
+    read {
+        vips: (Some(&n.vip).filter(|vip| !vip.is_empty()).into_iter())
+            .chain(&n.more_vips)
+            .map(|vip| parse(vip, "services.networks.vip"))
+            .collect::<Result<_, _>>()?
+    };
+    b: m::Backend, w::Backend, in "services.backends" { task, node, name, hostname, addresses, earlier };
+    p: m::EarlierPort, w::EarlierPort, in "services.backends.earlier" { published, target }
+    write { udp: p.protocol == Protocol::Udp, address: p.address.to_wire() }
+    read { protocol: if p.udp { Protocol::Udp } else { Protocol::Tcp }, address: p.address.parse().ok() };
 }
 
 /// Converts a difference to one message. The sender splits a large message into frames.
@@ -148,9 +55,9 @@ impl From<&m::AssignmentDiff> for w::AssignmentsMessage {
                 .map(|(node, peer)| crate::types::Peer {
                     node_id: node.to_string(),
                     address: peer.address.clone(),
-                    tunnel_key: super::key_bytes(peer.key),
+                    tunnel_key: peer.key.to_wire(),
                     answers: peer.answers,
-                    data_path_port: peer.data_path_port.map_or(0, u32::from),
+                    data_path_port: peer.data_path_port.to_wire(),
                 })
                 .collect(),
             removed_peers: d.remove_peers.iter().map(ToString::to_string).collect(),
@@ -184,11 +91,10 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
         for peer in f.peers {
             let node = parse(&peer.node_id, "peers.node_id")?;
             let peer = m::Peer {
-                key: super::key_of(&peer.tunnel_key),
+                key: read(peer.tunnel_key),
                 address: peer.address,
                 answers: peer.answers,
-                data_path_port: Some(super::small(peer.data_path_port, "peers.data_path_port")?)
-                    .filter(|port| *port != 0),
+                data_path_port: Field::from_wire(peer.data_path_port, "peers.data_path_port")?,
             };
             Arc::make_mut(&mut diff.update.peers).insert(node, peer);
         }

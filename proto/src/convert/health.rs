@@ -1,86 +1,55 @@
 //! Converts health checks, readiness checks and hooks.
 
-use std::time::Duration;
-
 use model::spec as m;
 
-use super::{WireError, nanos, small};
+use super::table::Field;
+use super::{WireError, small};
 use crate::types as w;
+use crate::types::healthcheck::Net;
 
-impl From<&m::Healthcheck> for w::Healthcheck {
-    fn from(h: &m::Healthcheck) -> Self {
-        Self {
-            test: h.test.clone(),
-            interval_ns: nanos(h.interval),
-            timeout_ns: nanos(h.timeout),
-            retries: h.retries,
-            start_period_ns: nanos(h.start_period),
-            start_interval_ns: nanos(h.start_interval),
-            net: h.net.as_ref().map(|net| match net {
-                m::NetProbe::Http { port, path, status } => w::healthcheck::Net::Http(w::HttpProbe {
-                    port: (*port).into(),
-                    path: path.clone(),
-                    status_first: (*status.start()).into(),
-                    status_last: (*status.end()).into(),
-                }),
-                m::NetProbe::Tcp { port } => w::healthcheck::Net::Tcp((*port).into()),
-            }),
-        }
-    }
+checked_messages! {
+    h: m::Healthcheck, w::Healthcheck {
+        test, net, retries;
+        interval: interval_ns, timeout: timeout_ns, start_period: start_period_ns, start_interval: start_interval_ns
+    };
 }
 
-impl TryFrom<w::Healthcheck> for m::Healthcheck {
+messages! {
+    h: m::Hook, w::Hook { command, user, dir, env };
+}
+
+impl Field<Net> for m::NetProbe {
     type Error = WireError;
-    fn try_from(h: w::Healthcheck) -> Result<Self, WireError> {
-        let net = |net| {
-            Ok(match net {
-                w::healthcheck::Net::Http(http) => m::NetProbe::Http {
-                    port: small(http.port, "healthcheck.http.port")?,
-                    path: http.path,
-                    status: small(http.status_first, "healthcheck.http.status_first")?
-                        ..=small(http.status_last, "healthcheck.http.status_last")?,
-                },
-                w::healthcheck::Net::Tcp(port) => m::NetProbe::Tcp {
-                    port: small(port, "healthcheck.tcp")?,
-                },
-            })
-        };
-        Ok(Self {
-            test: h.test,
-            net: h.net.map(net).transpose()?,
-            interval: Duration::from_nanos(h.interval_ns),
-            timeout: Duration::from_nanos(h.timeout_ns),
-            retries: h.retries,
-            start_period: Duration::from_nanos(h.start_period_ns),
-            start_interval: Duration::from_nanos(h.start_interval_ns),
+    fn to_wire(&self) -> Net {
+        match self {
+            Self::Http { port, path, status } => Net::Http(w::HttpProbe {
+                port: (*port).into(),
+                path: path.clone(),
+                status_first: (*status.start()).into(),
+                status_last: (*status.end()).into(),
+            }),
+            Self::Tcp { port } => Net::Tcp((*port).into()),
+        }
+    }
+    fn from_wire(net: Net, _: &'static str) -> Result<Self, WireError> {
+        Ok(match net {
+            Net::Http(http) => Self::Http {
+                port: small(http.port, "healthcheck.http.port")?,
+                path: http.path,
+                status: small(http.status_first, "healthcheck.http.status_first")?
+                    ..=small(http.status_last, "healthcheck.http.status_last")?,
+            },
+            Net::Tcp(port) => Self::Tcp {
+                port: small(port, "healthcheck.tcp")?,
+            },
         })
-    }
-}
-
-impl From<&m::Hook> for w::Hook {
-    fn from(h: &m::Hook) -> Self {
-        Self {
-            command: h.command.clone(),
-            user: h.user.clone(),
-            dir: h.dir.clone(),
-            env: h.env.clone(),
-        }
-    }
-}
-
-impl From<w::Hook> for m::Hook {
-    fn from(h: w::Hook) -> Self {
-        Self {
-            command: h.command,
-            user: h.user,
-            dir: h.dir,
-            env: h.env,
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,5 @@
 //! Converts the options of a container, and the configuration of a container without a service, which has them beside its spec.
 
-use model::Bytes;
 use model::spec as m;
 
 use super::WireError;
@@ -20,128 +19,36 @@ classify! {
     w::Device { host, container, access }
 }
 
-/// Converts a list of structs to structs with the same fields.
-macro_rules! same_fields {
-    ($list:expr, $module:ident::$name:ident { $($field:ident),* }) => {
-        $list.into_iter().map(|item| $module::$name { $($field: item.$field),* }).collect()
-    };
+checked_messages! {
+    o: m::ContainerOptions, w::HostOptions, in "options" {
+        privileged, devices, device_rules, pid, ipc, cgroup_parent, seccomp, apparmor, unmasked, domainname, cpu_shares,
+        cpuset_cpus, cpuset_mems, memory_swappiness, oom_kill_disable, disk_weight, disks, mac_address, volumes_from,
+        links, image_mounts;
+        shm_size: shm_bytes, memory_reservation: memory_reservation_bytes
+    }
+    write { uts: namespace(o.uts_of_host), cgroupns: namespace(o.cgroups_of_host) }
+    read { uts_of_host: o.uts == "host", cgroups_of_host: o.cgroupns == "host" };
 }
 
-impl From<&m::ContainerOptions> for w::HostOptions {
-    fn from(options: &m::ContainerOptions) -> Self {
-        let o = options.clone();
-        let namespace = |is_of_host| if is_of_host { "host" } else { "" }.to_owned();
-        Self {
-            privileged: o.privileged,
-            devices: same_fields!(
-                o.devices,
-                w::Device {
-                    host,
-                    container,
-                    access
-                }
-            ),
-            device_rules: o.device_rules,
-            pid: o.pid.to_string(),
-            ipc: o.ipc.to_string(),
-            uts: namespace(o.uts_of_host),
-            cgroupns: namespace(o.cgroups_of_host),
-            cgroup_parent: o.cgroup_parent,
-            seccomp: o.seccomp.as_str().to_owned(),
-            apparmor: o.apparmor,
-            unmasked: o.unmasked,
-            domainname: o.domainname,
-            shm_bytes: o.shm_size.0,
-            cpu_shares: o.cpu_shares,
-            cpuset_cpus: o.cpuset_cpus,
-            cpuset_mems: o.cpuset_mems,
-            memory_reservation_bytes: o.memory_reservation.0,
-            memory_swappiness: o.memory_swappiness,
-            oom_kill_disable: o.oom_kill_disable,
-            disk_weight: o.disk_weight,
-            disks: same_fields!(
-                o.disks,
-                w::DiskLimits {
-                    path,
-                    weight,
-                    read_bytes,
-                    write_bytes,
-                    read_operations,
-                    write_operations
-                }
-            ),
-            mac_address: o.mac_address,
-            volumes_from: o.volumes_from,
-            links: o.links,
-            image_mounts: same_fields!(
-                o.image_mounts,
-                w::ImageMount {
-                    image,
-                    subpath,
-                    target,
-                    image_id
-                }
-            ),
-        }
-    }
+messages! {
+    i: m::ImageMount, w::ImageMount { image, subpath, target, image_id };
+    d: m::DiskLimits, w::DiskLimits { path, weight, read_bytes, write_bytes, read_operations, write_operations };
+    d: m::Device, w::Device { host, container, access };
 }
 
-impl TryFrom<w::HostOptions> for m::ContainerOptions {
-    type Error = WireError;
-    fn try_from(o: w::HostOptions) -> Result<Self, WireError> {
-        Ok(Self {
-            privileged: o.privileged,
-            devices: same_fields!(
-                o.devices,
-                m::Device {
-                    host,
-                    container,
-                    access
-                }
-            ),
-            device_rules: o.device_rules,
-            pid: super::parse(&o.pid, "options.pid")?,
-            ipc: super::parse(&o.ipc, "options.ipc")?,
-            uts_of_host: o.uts == "host",
-            cgroups_of_host: o.cgroupns == "host",
-            cgroup_parent: o.cgroup_parent,
-            seccomp: o.seccomp.into(),
-            apparmor: o.apparmor,
-            unmasked: o.unmasked,
-            domainname: o.domainname,
-            shm_size: Bytes(o.shm_bytes),
-            cpu_shares: o.cpu_shares,
-            cpuset_cpus: o.cpuset_cpus,
-            cpuset_mems: o.cpuset_mems,
-            memory_reservation: Bytes(o.memory_reservation_bytes),
-            memory_swappiness: o.memory_swappiness,
-            oom_kill_disable: o.oom_kill_disable,
-            disk_weight: o.disk_weight,
-            disks: same_fields!(
-                o.disks,
-                m::DiskLimits {
-                    path,
-                    weight,
-                    read_bytes,
-                    write_bytes,
-                    read_operations,
-                    write_operations
-                }
-            ),
-            mac_address: o.mac_address,
-            volumes_from: o.volumes_from,
-            links: o.links,
-            image_mounts: same_fields!(
-                o.image_mounts,
-                m::ImageMount {
-                    image,
-                    subpath,
-                    target,
-                    image_id
-                }
-            ),
-        })
-    }
+values! {
+    m::Seccomp, String: |seccomp| seccomp.as_str().to_owned(), Self::from;
+}
+
+checked_values! {
+    // A spec omits options that all have their defaults.
+    m::ContainerOptions, Option<Box<w::HostOptions>>:
+        |options| (*options != Self::default()).then(|| Box::new(options.into())),
+        |options, _| options.map_or_else(|| Ok(Self::default()), |options| (*options).try_into());
+}
+
+fn namespace(is_of_host: bool) -> String {
+    if is_of_host { "host" } else { "" }.to_owned()
 }
 
 impl ContainerConfig {
