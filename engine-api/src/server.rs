@@ -14,6 +14,7 @@ use axum::{Extension, Router};
 use proto::authz::{User, UserRole};
 
 use crate::access::answer_as;
+use crate::cluster::files::{CONFIGS, SECRETS};
 use crate::cluster::service_texts::ServiceTexts;
 use crate::cluster::{files, nodes, services, swarm, tasks};
 use crate::daemon::{Daemon, Services};
@@ -84,14 +85,20 @@ fn router() -> Router {
         .route("/nodes", get(nodes::list))
         .route("/nodes/{id}", get(nodes::inspect).delete(nodes::remove))
         .route("/nodes/{id}/update", post(nodes::update))
-        .route("/secrets", get(files::secrets))
-        .route("/secrets/create", post(files::create_secret))
-        .route("/secrets/{id}", get(files::secret).delete(files::remove_secret))
-        .route("/secrets/{id}/update", post(files::update_secret))
-        .route("/configs", get(files::configs))
-        .route("/configs/create", post(files::create_config))
-        .route("/configs/{id}", get(files::config).delete(files::remove_config))
-        .route("/configs/{id}/update", post(files::update_config))
+        .route("/secrets", get(files::list::<SECRETS>))
+        .route("/secrets/create", post(files::create::<SECRETS>))
+        .route(
+            "/secrets/{id}",
+            get(files::inspect::<SECRETS>).delete(files::remove::<SECRETS>),
+        )
+        .route("/secrets/{id}/update", post(files::update::<SECRETS>))
+        .route("/configs", get(files::list::<CONFIGS>))
+        .route("/configs/create", post(files::create::<CONFIGS>))
+        .route(
+            "/configs/{id}",
+            get(files::inspect::<CONFIGS>).delete(files::remove::<CONFIGS>),
+        )
+        .route("/configs/{id}/update", post(files::update::<CONFIGS>))
         .merge(buildkit::routes())
         .merge(containers::routes())
         .merge(images::routes())

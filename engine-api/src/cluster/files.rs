@@ -12,6 +12,14 @@ use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params, Path};
 use client::docker;
 
+/// Values of the parameter `IS_SECRET` of the endpoints.
+pub(crate) const SECRETS: bool = true;
+pub(crate) const CONFIGS: bool = false;
+
+const fn kind(is_secret: bool) -> Kind {
+    if is_secret { Kind::Secret } else { Kind::Config }
+}
+
 /// A secret or config in Docker's form.
 fn shown(object: types::Object) -> Result<Value, ApiError> {
     match object.try_into()? {
@@ -24,14 +32,26 @@ fn shown(object: types::Object) -> Result<Value, ApiError> {
     }
 }
 
-async fn list(daemon: &Daemon, kind: Kind, params: &Params) -> Result<Json<Value>, ApiError> {
+/// `GET /secrets` and `GET /configs`.
+pub(crate) async fn list<const IS_SECRET: bool>(
+    Extension(daemon): Extension<Daemon>,
+    params: Params,
+) -> Result<Json<Value>, ApiError> {
     let mut filters = params.filters()?;
     for filter in filters.iter_mut().filter(|f| f.key == "names") {
         filter.key = "name".into();
     }
-    let objects = daemon.list_wire(kind, filters).await?;
+    let objects = daemon.list_wire(kind(IS_SECRET), filters).await?;
     let all: Vec<Value> = objects.into_iter().map(shown).collect::<Result<_, _>>()?;
     Ok(Json(all.into()))
+}
+
+/// `GET /secrets/{id}` and `GET /configs/{id}`.
+pub(crate) async fn inspect<const IS_SECRET: bool>(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(shown(daemon.get_wire(kind(IS_SECRET), &id).await?)?))
 }
 
 fn to_spec(kind: Kind, body: &Value) -> Result<spec::Spec, ApiError> {
@@ -41,20 +61,24 @@ fn to_spec(kind: Kind, body: &Value) -> Result<spec::Spec, ApiError> {
     })
 }
 
-async fn create(daemon: &Daemon, kind: Kind, body: &Value) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let reply = daemon.create(to_spec(kind, body)?).await?;
+/// `POST /secrets/create` and `POST /configs/create`.
+pub(crate) async fn create<const IS_SECRET: bool>(
+    Extension(daemon): Extension<Daemon>,
+    JsonBody(body): JsonBody,
+) -> Result<(StatusCode, Json<Value>), ApiError> {
+    let reply = daemon.create(to_spec(kind(IS_SECRET), &body)?).await?;
     Ok((StatusCode::CREATED, Json(json!({ "ID": reply.id }))))
 }
 
-async fn update(
-    daemon: &Daemon,
-    kind: Kind,
-    id: String,
-    params: &Params,
-    body: &Value,
+/// `POST /secrets/{id}/update` and `POST /configs/{id}/update`.
+pub(crate) async fn update<const IS_SECRET: bool>(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+    params: Params,
+    JsonBody(body): JsonBody,
 ) -> Result<StatusCode, ApiError> {
-    let stored = daemon.get_wire(kind, &id).await?;
-    let mut wanted = to_spec(kind, body)?;
+    let stored = daemon.get_wire(kind(IS_SECRET), &id).await?;
+    let mut wanted = to_spec(kind(IS_SECRET), &body)?;
     // Only labels can change, so clients may leave out the data.
     match (&mut wanted, stored.object) {
         (spec::Spec::Secret(new), Some(types::object::Object::Secret(old))) if new.data.is_empty() => {
@@ -69,95 +93,14 @@ async fn update(
     Ok(StatusCode::OK)
 }
 
-/// Removes a secret or config. One that a service uses has Docker's status 400.
-async fn remove(daemon: &Daemon, kind: Kind, id: String) -> Result<StatusCode, ApiError> {
-    match daemon.remove(kind, id, false).await {
+/// `DELETE /secrets/{id}` and `DELETE /configs/{id}`. An object that a service uses has Docker's status 400.
+pub(crate) async fn remove<const IS_SECRET: bool>(
+    Extension(daemon): Extension<Daemon>,
+    Path(id): Path,
+) -> Result<StatusCode, ApiError> {
+    match daemon.remove(kind(IS_SECRET), id, false).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(error) if error.status == StatusCode::CONFLICT => Err(ApiError::bad_request(error.message)),
         Err(error) => Err(error),
     }
-}
-
-/// `GET /secrets`.
-pub(crate) async fn secrets(
-    Extension(daemon): Extension<Daemon>,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
-    list(&daemon, Kind::Secret, &params).await
-}
-
-/// `GET /secrets/{id}`.
-pub(crate) async fn secret(
-    Extension(daemon): Extension<Daemon>,
-    Path(id): Path,
-) -> Result<Json<Value>, ApiError> {
-    Ok(Json(shown(daemon.get_wire(Kind::Secret, &id).await?)?))
-}
-
-/// `POST /secrets/create`.
-pub(crate) async fn create_secret(
-    Extension(daemon): Extension<Daemon>,
-    JsonBody(body): JsonBody,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
-    create(&daemon, Kind::Secret, &body).await
-}
-
-/// `POST /secrets/{id}/update`.
-pub(crate) async fn update_secret(
-    Extension(daemon): Extension<Daemon>,
-    Path(id): Path,
-    params: Params,
-    JsonBody(body): JsonBody,
-) -> Result<StatusCode, ApiError> {
-    update(&daemon, Kind::Secret, id, &params, &body).await
-}
-
-/// `DELETE /secrets/{id}`.
-pub(crate) async fn remove_secret(
-    Extension(daemon): Extension<Daemon>,
-    Path(id): Path,
-) -> Result<StatusCode, ApiError> {
-    remove(&daemon, Kind::Secret, id).await
-}
-
-/// `GET /configs`.
-pub(crate) async fn configs(
-    Extension(daemon): Extension<Daemon>,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
-    list(&daemon, Kind::Config, &params).await
-}
-
-/// `GET /configs/{id}`.
-pub(crate) async fn config(
-    Extension(daemon): Extension<Daemon>,
-    Path(id): Path,
-) -> Result<Json<Value>, ApiError> {
-    Ok(Json(shown(daemon.get_wire(Kind::Config, &id).await?)?))
-}
-
-/// `POST /configs/create`.
-pub(crate) async fn create_config(
-    Extension(daemon): Extension<Daemon>,
-    JsonBody(body): JsonBody,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
-    create(&daemon, Kind::Config, &body).await
-}
-
-/// `POST /configs/{id}/update`.
-pub(crate) async fn update_config(
-    Extension(daemon): Extension<Daemon>,
-    Path(id): Path,
-    params: Params,
-    JsonBody(body): JsonBody,
-) -> Result<StatusCode, ApiError> {
-    update(&daemon, Kind::Config, id, &params, &body).await
-}
-
-/// `DELETE /configs/{id}`.
-pub(crate) async fn remove_config(
-    Extension(daemon): Extension<Daemon>,
-    Path(id): Path,
-) -> Result<StatusCode, ApiError> {
-    remove(&daemon, Kind::Config, id).await
 }

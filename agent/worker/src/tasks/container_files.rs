@@ -7,7 +7,7 @@ use std::path::Path;
 use model::NetworkId;
 use model::assignment::AssignmentSet;
 use model::object::Task;
-use model::spec::HOST_GATEWAY;
+use model::spec::{ConfigRef, FileTarget, HOST_GATEWAY, SecretRef};
 use model::template::{self, TaskValues};
 use runtime::FileMount;
 
@@ -82,52 +82,38 @@ pub(super) fn files(
     facts: &HostFacts<'_>,
 ) -> Result<Vec<FileMount>, String> {
     let spec = &of.spec.container;
-    let content = |data: &[u8], is_template: bool, name: &str| {
-        let Some(task) = of.task().filter(|_| is_template) else {
-            return Ok(data.to_vec());
+    // A relative target lies in `folder`.
+    let file = |data: &[u8], is_template: bool, name: &str, target: &FileTarget, folder: &str| {
+        let content = match of.task().filter(|_| is_template) {
+            Some(task) => template::expand_file(data, task, facts.for_templates(), values(task, set, facts)?)
+                .map_err(|why| format!("the template in {name}: {why}"))?,
+            None => data.to_vec(),
         };
-        let values = values(task, set, facts)?;
-        let filled = template::expand_file(data, task, facts.for_templates(), values);
-        filled.map_err(|why| format!("the template in {name}: {why}"))
+        let folder = if target.name.starts_with('/') { "" } else { folder };
+        Ok::<_, String>(FileMount {
+            target: format!("{folder}{}", target.name),
+            content,
+            uid: target.uid,
+            gid: target.gid,
+            mode: target.mode,
+            writable: false,
+        })
     };
+    let removed = |kind: &str, name: &str| format!("the {kind} {name} was removed from the cluster");
     let mut files = Vec::new();
-    for reference in &spec.secrets {
-        let secret = set
-            .secrets
-            .get(&reference.id)
-            .ok_or_else(|| format!("the secret {} was removed from the cluster", reference.name))?;
-        let name = &reference.target.name;
-        files.push(FileMount {
-            target: if name.starts_with('/') {
-                name.clone()
-            } else {
-                format!("/run/secrets/{name}")
-            },
-            content: content(&secret.spec.data, secret.spec.is_template, &reference.name)?,
-            uid: reference.target.uid,
-            gid: reference.target.gid,
-            mode: reference.target.mode,
-            writable: false,
-        });
+    for SecretRef { id, name, target } in &spec.secrets {
+        let secret = &set.secrets.get(id).ok_or_else(|| removed("secret", name))?.spec;
+        files.push(file(
+            &secret.data,
+            secret.is_template,
+            name,
+            target,
+            "/run/secrets/",
+        )?);
     }
-    for reference in &spec.configs {
-        let config = set
-            .configs
-            .get(&reference.id)
-            .ok_or_else(|| format!("the config {} was removed from the cluster", reference.name))?;
-        let name = &reference.target.name;
-        files.push(FileMount {
-            target: if name.starts_with('/') {
-                name.clone()
-            } else {
-                format!("/{name}")
-            },
-            content: content(&config.spec.data, config.spec.is_template, &reference.name)?,
-            uid: reference.target.uid,
-            gid: reference.target.gid,
-            mode: reference.target.mode,
-            writable: false,
-        });
+    for ConfigRef { id, name, target } in &spec.configs {
+        let config = &set.configs.get(id).ok_or_else(|| removed("config", name))?.spec;
+        files.push(file(&config.data, config.is_template, name, target, "/")?);
     }
     let mut hosts = String::from("127.0.0.1\tlocalhost\n");
     if facts.has_ipv6 {

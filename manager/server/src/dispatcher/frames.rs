@@ -24,34 +24,27 @@ pub(super) fn split(
         bytes: 0,
     };
     // The objects that tasks need come before the tasks.
-    whole
-        .networks
-        .into_iter()
-        .for_each(|x| frames.room(&x).networks.push(x));
-    whole
-        .secrets
-        .into_iter()
-        .for_each(|x| frames.room(&x).secrets.push(x));
-    whole
-        .configs
-        .into_iter()
-        .for_each(|x| frames.room(&x).configs.push(x));
-    whole
-        .peers
-        .into_iter()
-        .for_each(|x| frames.room(&x).peers.push(x));
-    whole
-        .services
-        .into_iter()
-        .for_each(|x| frames.room(&x).services.push(x));
-    whole
-        .tasks
-        .into_iter()
-        .for_each(|x| frames.room(&x).tasks.push(x));
-    whole
-        .removed
-        .into_iter()
-        .for_each(|x| frames.room(&x).removed.push(x));
+    for network in whole.networks {
+        frames.room(&network).networks.push(network);
+    }
+    for secret in whole.secrets {
+        frames.room(&secret).secrets.push(secret);
+    }
+    for config in whole.configs {
+        frames.room(&config).configs.push(config);
+    }
+    for peer in whole.peers {
+        frames.room(&peer).peers.push(peer);
+    }
+    for service in whole.services {
+        frames.room(&service).services.push(service);
+    }
+    for task in whole.tasks {
+        frames.room(&task).tasks.push(task);
+    }
+    for key in whole.removed {
+        frames.room(&key).removed.push(key);
+    }
     for node in whole.removed_peers {
         frames.room(&node).removed_peers.push(node);
     }
