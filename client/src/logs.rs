@@ -73,7 +73,7 @@ enum Event {
     Opened(u64),
     /// A line, and the permit that limits the waiting lines of its node.
     Line(u64, LogEntry, OwnedSemaphorePermit),
-    Ended(u64, Result<(), String>),
+    Ended(u64, Result<(), Status>),
     /// Nodes, tasks or the service have changed.
     Changed(WatchEvent),
     /// The daemon no longer reports changes.
@@ -307,21 +307,20 @@ impl<E: CallError> Follower<E> {
     }
 }
 
-/// Reads a log stream of a node to its end. The error is the reason in the warning about this node.
+/// Reads a log stream of a node to its end. The message of the error is the reason in the warning about this node.
 async fn read(
     mut host: Host,
     request: LogsRequest,
     stream: u64,
     events: &mpsc::Sender<Event>,
-) -> Result<(), String> {
-    let reason = |status: Status| status.message().to_owned();
+) -> Result<(), Status> {
     let opened = tokio::time::timeout(OPEN_TIMEOUT, host.logs(request)).await;
-    let opened = opened.map_err(|_| format!("no answer within {} s", OPEN_TIMEOUT.as_secs()))?;
-    let mut entries = opened.map_err(reason)?.into_inner();
+    let silent = |_| Status::unavailable(format!("no answer within {} s", OPEN_TIMEOUT.as_secs()));
+    let mut entries = opened.map_err(silent)??.into_inner();
     let _ = events.send(Event::Opened(stream)).await;
     let permits = Arc::new(Semaphore::new(WAITING_LINES_MAX));
     while let Ok(permit) = permits.clone().acquire_owned().await
-        && let Some(entry) = entries.message().await.map_err(reason)?
+        && let Some(entry) = entries.message().await?
     {
         if entry.absent.is_empty() {
             let _ = events.send(Event::Line(stream, entry, permit)).await;

@@ -234,7 +234,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     }
     let generic = GenericResources::parse(args.node_generic_resource.iter().map(String::as_str))
         .map_err(DaemonError::new)?;
-    agent_worker::check_devices(&generic).map_err(DaemonError::new)?;
+    agent_worker::check_devices(&generic).map_err(|e| DaemonError::new(e.to_string()))?;
     // If nobody answers at an existing socket, a killed daemon left it. Otherwise another daemon runs.
     if tokio::net::UnixStream::connect(&socket).await.is_ok() {
         return Err(DaemonError::new(format!(

@@ -25,17 +25,17 @@ mod registry;
 pub use archive::{CommitRequest, ImportRequest, LoadError, LoadedImage, SaveError};
 pub use build::{
     BuildCommand, BuildError, BuildEvent, BuildFile, BuildHost, BuildMount, BuildNeeds, BuildNetwork,
-    BuildRequest, BuildSecret, BuildSource, IgnoreRules, NoCommands, Repository, RepositoryFiles,
-    RuleMatches, StepEvent,
+    BuildRequest, BuildSecret, BuildSource, IgnoreRules, NoCommands, Repository, RepositoryError,
+    RepositoryFiles, RuleMatches, StepEvent,
 };
 pub use config::{Empty, HistoryEntry, ImageConfig, ImageHealthcheck};
 pub use layer::UnpackError;
 pub use platform::{Platform, PlatformError};
 pub use reference::{Reference, ReferenceError};
 pub use registry::{
-    FoundRepository, LayerPeers, LayerProgress, LayerStream, OnProgress, Progress, PullRequest, PulledImage,
-    PushRequest, PushedImage, Registries, RegistryError, RegistryImage, RegistryLogin, RegistrySettings,
-    ServerVerifier, split_search,
+    DownloadError, FoundRepository, LayerPeers, LayerProgress, LayerStream, OnProgress, Progress,
+    PullRequest, PulledImage, PushRequest, PushedImage, Registries, RegistryError, RegistryImage,
+    RegistryLogin, RegistrySettings, ServerVerifier, split_search,
 };
 pub use store::{
     ContextFile, Disk, DiskShare, HistoryLine, Image, ImageOffer, ImageStore, ImageSummary, InventoryImage,

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 pub use auth::RegistryLogin;
 pub use error::RegistryError;
+pub use file::DownloadError;
 pub use pull::{LayerPeers, LayerStream, PullRequest, PulledImage};
 pub use push::{PushRequest, PushedImage};
 pub use search::{FoundRepository, split_search};

@@ -249,8 +249,9 @@ impl DataplaneWorker {
     }
 
     /// The public key of this host, or the reason why it cannot encrypt.
-    pub(crate) fn key(&self) -> Result<Key, String> {
-        self.wireguard.as_ref().map(Wireguard::key).map_err(String::clone)
+    pub(crate) fn key(&self) -> Result<Key, NetError> {
+        let key = self.wireguard.as_ref().map(Wireguard::key);
+        key.map_err(|why| NetError::NoEncryption(why.clone()))
     }
 
     /// Replaces the key of this host, if it can encrypt.

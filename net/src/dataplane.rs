@@ -282,10 +282,9 @@ impl Dataplane {
     /// The public key of this host for encrypted networks.
     ///
     /// # Errors
-    /// A text for the operator why this host cannot encrypt.
-    pub async fn key(&self) -> Result<Key, String> {
-        let key = self.worker.run(|worker| Ok(worker.key()));
-        key.await.map_err(|e| e.to_string())?
+    /// [`NetError::NoEncryption`] if this host cannot encrypt.
+    pub async fn key(&self) -> Result<Key, NetError> {
+        self.worker.run(|worker| worker.key()).await
     }
 
     /// Replaces the key of this host. No encrypted packet arrives until the other hosts know the new key.

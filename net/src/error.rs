@@ -17,6 +17,9 @@ pub enum NetError {
     /// The thread that does the work has ended.
     #[error("network: the dataplane's thread has ended: restart the daemon")]
     Gone,
+    /// This host cannot encrypt. The text tells the operator why.
+    #[error("{0}")]
+    NoEncryption(String),
     /// The text is not a valid name for a dataplane.
     #[error("network: \"{0}\" is not a valid name for a dataplane: use 1 to 8 characters of a-z and 0-9")]
     Name(String),

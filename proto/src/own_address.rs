@@ -2,7 +2,25 @@
 //! or host (`eth0`, `eth0:2377`). Otherwise, it is the address from which this host sends packets to the other hosts.
 //! The address may change with each DHCP lease.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+/// Why the name of an interface or host gives no address.
+#[derive(Debug, thiserror::Error)]
+pub enum OwnAddressError {
+    /// The kernel does not list the interfaces.
+    #[error("cannot list the network interfaces of this host")]
+    Interfaces(#[source] io::Error),
+    /// The interface has only link-local addresses.
+    #[error("the interface {0} has no address that others can reach")]
+    Unreachable(String),
+    /// The interface has several addresses: its name, their family, and the addresses.
+    #[error("the interface {0} has several {1} addresses: give one of {all}", all = .2.join(", "))]
+    Several(String, &'static str, Vec<String>),
+    /// The lookup of the name failed. It may succeed later.
+    #[error("{0} is neither an interface nor a host name with an address")]
+    Lookup(String, #[source] io::Error),
+}
 
 fn name_and_port(text: &str) -> (&str, Option<&str>) {
     match text.rsplit_once(':') {
@@ -15,11 +33,10 @@ fn name_and_port(text: &str) -> (&str, Option<&str>) {
 /// returned unchanged.
 ///
 /// # Errors
-/// A message if the interface has no suitable address, or more than one.
-pub fn resolved(text: &str) -> Result<String, String> {
+/// [`OwnAddressError`] if the interface has no suitable address, or more than one.
+pub fn resolved(text: &str) -> Result<String, OwnAddressError> {
     let (name, port) = name_and_port(text);
-    let listed = if_addrs::get_if_addrs()
-        .map_err(|e| format!("cannot list the network interfaces of this host: {e}"))?;
+    let listed = if_addrs::get_if_addrs().map_err(OwnAddressError::Interfaces)?;
     let own: Vec<IpAddr> = (listed.iter())
         .filter(|i| i.name == name)
         .map(if_addrs::Interface::ip)
@@ -40,20 +57,19 @@ pub fn resolved(text: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// Like [`resolved`], and if the host name has no address.
-pub fn looked_up(text: &str) -> Result<String, String> {
+pub fn looked_up(text: &str) -> Result<String, OwnAddressError> {
     let text = resolved(text)?;
     if text.parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok() {
         return Ok(text);
     }
     let (name, port) = name_and_port(&text);
-    let wrong =
-        |why: String| format!("{name} is neither an interface nor a host name with an address: {why}");
-    let mut all = resolver::lookup_blocking(name).map_err(|e| wrong(e.to_string()))?;
+    let wrong = |why| OwnAddressError::Lookup(name.into(), why);
+    let mut all = resolver::lookup_blocking(name).map_err(wrong)?;
     // Prefer IPv4 addresses.
     all.sort_by_key(IpAddr::is_ipv6);
     let ip = *all
         .first()
-        .ok_or_else(|| wrong("the lookup found no address".into()))?;
+        .ok_or_else(|| wrong(io::Error::other("the lookup found no address")))?;
     Ok(match port.and_then(|port| port.parse().ok()) {
         Some(port) => SocketAddr::new(ip, port).to_string(),
         None => ip.to_string(),
@@ -114,7 +130,7 @@ pub(crate) fn moved<'a>(
 }
 
 /// Chooses the only IPv4 address of an interface, or else its only IPv6 address that other hosts can reach.
-fn preferred(name: &str, own: &[IpAddr]) -> Result<IpAddr, String> {
+fn preferred(name: &str, own: &[IpAddr]) -> Result<IpAddr, OwnAddressError> {
     let four: Vec<&IpAddr> = own.iter().filter(|ip| ip.is_ipv4()).collect();
     let link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(six) if six.is_unicast_link_local());
     let six: Vec<&IpAddr> = own.iter().filter(|ip| ip.is_ipv6() && !link_local(ip)).collect();
@@ -125,15 +141,10 @@ fn preferred(name: &str, own: &[IpAddr]) -> Result<IpAddr, String> {
     };
     match of.as_slice() {
         [one] => Ok(**one),
-        [] => Err(format!(
-            "the interface {name} has no address that others can reach"
-        )),
+        [] => Err(OwnAddressError::Unreachable(name.into())),
         several => {
-            let several: Vec<String> = several.iter().map(ToString::to_string).collect();
-            Err(format!(
-                "the interface {name} has several {kind} addresses: give one of {}",
-                several.join(", ")
-            ))
+            let several = several.iter().map(ToString::to_string).collect();
+            Err(OwnAddressError::Several(name.into(), kind, several))
         }
     }
 }
@@ -157,7 +168,7 @@ mod tests {
             let addresses: Vec<IpAddr> = own.iter().map(|a| a.parse().unwrap()).collect();
             match (preferred("eth0", &addresses), wanted) {
                 (Ok(got), Ok(wanted)) => assert_eq!(got.to_string(), wanted),
-                (Err(got), Err(part)) => assert!(got.contains(part), "{got}"),
+                (Err(got), Err(part)) => assert!(got.to_string().contains(part), "{got}"),
                 (got, _) => panic!("{own:?}: {got:?}"),
             }
         }

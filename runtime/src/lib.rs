@@ -34,7 +34,7 @@ pub use logs::{LOG_LINE_MAX, LogLine, LogQuery, LogStream};
 pub use operations::changes::{ChangeKind, FileChange};
 pub use operations::container::{ContainerInfo, ContainerState, Runtime, RuntimeConfig, Started};
 pub use operations::error::{
-    CreateError, ExecError, OpenError, RemoveError, ResizeError, StartError, StopError,
+    CreateError, ExecError, OpenError, RemoveError, ResizeError, StartError, StopError, UpdateError,
 };
 pub use operations::exec::{ExecConfig, ExecSession};
 pub use operations::processes::Process;

@@ -53,4 +53,4 @@ pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;
 pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;
-pub use tasks::check_devices;
+pub use tasks::{MissingDevice, check_devices};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use model::NodeId;
-use proto::channel::{self, Expect};
+use proto::channel::{self, Expect, RemoteError};
 use proto::identity::Keychain;
 use tonic::transport::Channel;
 
@@ -13,15 +13,14 @@ pub trait Peers: Send + Sync {
     /// Connects to a node at the address that a manager has sent. The channel verifies the identity of the node.
     ///
     /// # Errors
-    /// Why the node cannot be reached, as a text for people.
-    async fn connect(&self, node: NodeId, address: &str) -> Result<Channel, String>;
+    /// [`RemoteError`] if the node cannot be reached.
+    async fn connect(&self, node: NodeId, address: &str) -> Result<Channel, RemoteError>;
 }
 
 #[tonic::async_trait]
 impl Peers for Keychain {
-    async fn connect(&self, node: NodeId, address: &str) -> Result<Channel, String> {
-        let channel = channel::connect_bulk(self, address, Expect::Node(node)).await;
-        channel.map_err(|e| e.chain())
+    async fn connect(&self, node: NodeId, address: &str) -> Result<Channel, RemoteError> {
+        channel::connect_bulk(self, address, Expect::Node(node)).await
     }
 }
 

@@ -39,7 +39,7 @@ use attachments::is_attachment;
 pub(crate) use attachments::{Attachments, container_of};
 pub(crate) use context::{HostSettings, StartLimits, TaskContext};
 pub(crate) use described::{Described, Identity};
-pub use devices::check_devices;
+pub use devices::{MissingDevice, check_devices};
 pub(crate) use health::HealthReports;
 pub(crate) use host_shutdown::{GRACE_MAX, stop_containers};
 pub(crate) use resolvers::{Resolvers, file as resolver_file};

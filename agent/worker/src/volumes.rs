@@ -2,6 +2,7 @@
 //! mounted at this folder.
 
 mod drivers;
+mod error;
 mod home;
 mod mount;
 mod plugin;
@@ -13,15 +14,18 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use causes::chain;
 use model::TaskId;
 use model::spec::{VolumeMount, is_local_driver, volume_mount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::drivers::VolumeDrivers;
+use self::error::MountError;
+pub(crate) use self::error::VolumeError;
 use crate::blocking::in_place;
 use crate::mount_table::{self, MountLocation};
-use crate::records::{self, DamagedRecord, Stored};
+use crate::records::{self, Stored};
 
 /// The file with the description of a volume, in its folder.
 const RECORD: &str = "volume.json";
@@ -48,20 +52,6 @@ pub(crate) struct VolumeRecord {
     /// Whether a new volume must be a folder of this host, even if a plugin has a volume with its name.
     #[serde(skip)]
     pub(crate) must_be_local: bool,
-}
-
-/// Why a volume cannot be created.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum VolumeError {
-    /// The plugin is not installed, does not answer, or is not a volume driver.
-    #[error("{0}")]
-    NoDriver(String),
-    /// The plugin refuses the volume, for example because of its options.
-    #[error("{0}")]
-    Refused(String),
-    /// The disk of this host failed, or the stored description is damaged.
-    #[error(transparent)]
-    Disk(#[from] io::Error),
 }
 
 /// How a task uses a volume.
@@ -161,7 +151,7 @@ impl Volumes {
                 tracing::error!(
                     volume = volume.name,
                     "no container can start with a volume: {}",
-                    advice(&damage)
+                    VolumeError::Damaged(damage)
                 );
             }
         }
@@ -183,16 +173,13 @@ impl Volumes {
 
     /// Creates a volume, unless it exists already.
     pub(crate) fn ensure(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
-        let exists = || match self.read(&record.name) {
-            Ok(found) => Ok(found.is_some()),
-            Err(damage) => Err(io::Error::other(advice(&damage))),
-        };
-        if exists()? {
+        let stored = || self.read(&record.name).map_err(VolumeError::Damaged);
+        if stored()?.is_some() {
             return Ok(());
         }
         self.alone(&record.name, || {
             // Tasks of one service start at the same time.
-            if exists()? {
+            if stored()?.is_some() {
                 return Ok(());
             }
             let record = &self.drivers.provide(record)?;
@@ -227,11 +214,10 @@ impl Volumes {
     pub(crate) fn remove(&self, name: &str, force: bool) -> io::Result<()> {
         let path = self.path(name);
         let driver = self.get(name).map(|r| r.driver).unwrap_or_default();
-        let judge = |asked: Result<(), String>| match asked {
+        let judge = |asked: Result<(), VolumeError>| match asked {
             Err(problem) if force => {
                 tracing::warn!(
-                    volume = name,
-                    problem,
+                    volume = name, %problem,
                     "removed a volume that its driver may still have"
                 );
                 Ok(())
@@ -270,19 +256,18 @@ impl Volumes {
     /// running container has a location mounted.
     ///
     /// # Errors
-    /// One sentence: the mount failed, other containers use the volume with other options, or the mount would hide
-    /// files.
+    /// [`MountError`]; the container must not start then.
     pub(crate) fn mount(
         &self,
         wanted: &VolumeRecord,
         task: TaskId,
         is_used: &dyn Fn(&MountLocation) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), MountError> {
         let name = &wanted.name;
         let users = self.users_of(name);
         let mut users = users.lock();
-        let Some(mut record) = self.read(name).map_err(|damage| advice(&damage))? else {
-            return Err("the volume was removed while the task was starting".into());
+        let Some(mut record) = self.read(name).map_err(VolumeError::Damaged)? else {
+            return Err(MountError::Removed);
         };
         // A service without driver and options uses the volume as it is.
         let mut next = record.clone();
@@ -290,22 +275,24 @@ impl Volumes {
             (next.driver, next.options) = (wanted.driver.clone(), wanted.options.clone());
         }
         let is_same = (&next.driver, &next.options) == (&record.driver, &record.options);
-        let Some(source) = next
-            .source()
-            .or_else(|e| if is_same { Ok(None) } else { Err(e) })?
+        let Some(source) = next.source().or_else(|e| {
+            if is_same {
+                Ok(None)
+            } else {
+                Err(MountError::Options(e))
+            }
+        })?
         else {
             return Ok(());
         };
-        let path = self.path(name).canonicalize().map_err(|e| e.to_string())?;
+        let path = self.path(name).canonicalize().map_err(VolumeError::Disk)?;
         if mount_table::is_mounted(&path) {
             if is_same {
                 users.insert(task);
                 return Ok(());
             }
             if mount_table::location_of(&path).is_some_and(|location| is_used(&location)) {
-                return Err(
-                    "other containers of this node use the volume with another driver or other options: stop these containers first, or use the same driver and options".into(),
-                );
+                return Err(MountError::InUse);
             }
             self.unmount(&record, &path)?;
         }
@@ -318,10 +305,8 @@ impl Volumes {
                 );
                 return Ok(());
             }
-            return Err(format!(
-                "the volume already has files on the disk of this node, and the mount would hide them: move them from {} to another folder, or remove the volume on this node (`rswarm volume rm {name}`)",
-                path.display()
-            ));
+            let name = name.clone();
+            return Err(MountError::WouldHide { name, path });
         }
         match source {
             VolumeSource::Mount(described) => mount::mount(&described, &path)?,
@@ -336,16 +321,17 @@ impl Volumes {
         users.insert(task);
         record = VolumeRecord { mounts: true, ..next };
         self.remember(&record)
-            .map_err(|e| format!("cannot store the description of the volume: {e}"))
+            .map_err(|e| MountError::Step("store the description of the volume".into(), e))
     }
 
-    fn unmount(&self, record: &VolumeRecord, path: &Path) -> Result<(), String> {
-        mount::unmount(path).map_err(|e| format!("cannot unmount the volume: {e}"))?;
+    fn unmount(&self, record: &VolumeRecord, path: &Path) -> Result<(), MountError> {
+        mount::unmount(path).map_err(|e| MountError::Step("unmount the volume".into(), e.into()))?;
         if record.driver.is_empty() {
             return Ok(());
         }
-        self.drivers
-            .ask(&record.driver, async |plugin| plugin.unmount(&record.name).await)
+        Ok(self
+            .drivers
+            .ask(&record.driver, async |plugin| plugin.unmount(&record.name).await)?)
     }
 
     /// Unmounts the file system of a volume if `task` was the last task that used it.
@@ -364,18 +350,14 @@ impl Volumes {
         {
             // Processes that still use files of the mount continue. The next container mounts the volume again.
             if let Err(error) = self.unmount(&record, &path) {
-                tracing::warn!(volume = name, %error, "cannot unmount a volume");
+                tracing::warn!(volume = name, error = chain(error), "cannot unmount a volume");
             }
         }
     }
 
     /// Calls `work` to copy files into a volume, if the volume is empty. Other calls for the same volume wait until
     /// `work` has finished.
-    pub(crate) fn fill(
-        &self,
-        name: &str,
-        work: impl FnOnce(&Path) -> Result<(), String>,
-    ) -> Result<(), String> {
+    pub(crate) fn fill<E>(&self, name: &str, work: impl FnOnce(&Path) -> Result<(), E>) -> Result<(), E> {
         let path = self.path(name);
         self.alone(name, || if is_empty(&path) { work(&path) } else { Ok(()) })
     }
@@ -392,13 +374,6 @@ impl Volumes {
             }
         }
     }
-}
-
-/// Says what to do about the damaged description of a volume.
-fn advice(damage: &DamagedRecord) -> String {
-    format!(
-        "{damage}: restore this file, or delete it and run `rswarm volume create` with the options that the volume had. The files of the volume stay"
-    )
 }
 
 fn is_empty(folder: &Path) -> bool {
@@ -439,12 +414,8 @@ mod tests {
         let file = dir.path().join("data").join(RECORD);
         fs::write(&file, "").unwrap();
         assert!(volumes.ensure(&record).unwrap_err().to_string().contains(RECORD));
-        assert!(
-            volumes
-                .mount(&record, TaskId(1), &|_| false)
-                .unwrap_err()
-                .contains(RECORD)
-        );
+        let error = volumes.mount(&record, TaskId(1), &|_| false).unwrap_err();
+        assert!(chain(error).contains(RECORD));
         assert!(volumes.list()[0].labels[DAMAGE_LABEL].contains(RECORD));
         assert_eq!(fs::read(&file).unwrap(), b"");
     }

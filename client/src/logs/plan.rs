@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{NodeId, TaskId};
 use proto::host::{LogEntry, LogsRequest};
+use tonic::Status;
 
 /// Pause before a new stream to a node whose last stream has ended, in milliseconds.
 const RETRY_MS: u64 = 1000;
@@ -174,7 +175,7 @@ impl LogStreamPlan {
     pub(super) fn stream_ended(
         &mut self,
         stream: u64,
-        result: Result<(), String>,
+        result: Result<(), Status>,
         now_ms: u64,
     ) -> Option<Action> {
         let open = self.streams.remove(&stream)?;
@@ -193,7 +194,7 @@ impl LogStreamPlan {
         let reason = result.err()?;
         self.warned
             .insert(open.node)
-            .then(|| self.warning(open.node, &missing, &reason))
+            .then(|| self.warning(open.node, &missing, reason.message()))
     }
 
     /// Returns the actions for the present state. A second call at the same time returns none.
@@ -403,18 +404,27 @@ mod tests {
         let mut plan = plan(true);
         plan.next_actions(0);
         plan.stream_opened(1);
-        assert!(plan.stream_ended(1, Err("broke".into()), 100).is_some());
+        assert!(
+            plan.stream_ended(1, Err(Status::unavailable("broke")), 100)
+                .is_some()
+        );
         assert_eq!(plan.next_actions(100), []);
         assert_eq!(plan.next_retry_ms(100), Some(1100));
         assert_eq!(opened_and_warnings(&plan.next_actions(1100)).0, [(2, 2, 1)]);
-        assert_eq!(plan.stream_ended(2, Err("refused".into()), 1200), None);
+        assert_eq!(
+            plan.stream_ended(2, Err(Status::unavailable("refused")), 1200),
+            None
+        );
         assert_eq!(
             opened_and_warnings(&plan.next_actions(2200)),
             (vec![(3, 2, 1)], vec![])
         );
         // The node answered in the meantime, so its next failure causes a new warning.
         plan.stream_opened(3);
-        assert!(plan.stream_ended(3, Err("broke".into()), 5000).is_some());
+        assert!(
+            plan.stream_ended(3, Err(Status::unavailable("broke")), 5000)
+                .is_some()
+        );
     }
 
     #[test]
@@ -424,7 +434,7 @@ mod tests {
         for time in [5, 7, 7] {
             assert!(plan.accept_line(1, &line(21, time)));
         }
-        plan.stream_ended(1, Err("broke".into()), 0);
+        plan.stream_ended(1, Err(Status::unavailable("broke")), 0);
         let actions = plan.next_actions(1000);
         let [Action::Open { request, .. }] = actions.as_slice() else {
             panic!("{actions:?}");
@@ -436,7 +446,7 @@ mod tests {
             .collect();
         assert_eq!(shown, [false, false, false, true, true]);
         // The position counts the lines of both streams.
-        plan.stream_ended(2, Err("broke".into()), 1000);
+        plan.stream_ended(2, Err(Status::unavailable("broke")), 1000);
         plan.next_actions(2000);
         assert!(!plan.accept_line(3, &line(21, 8)) && plan.accept_line(3, &line(21, 8)));
     }

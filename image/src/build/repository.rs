@@ -47,6 +47,14 @@ pub struct Repository {
     folder: String,
 }
 
+/// Why a repository was not fetched. It keeps only texts, from which the login in the address was removed.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot fetch the repository {address}: {problem}{}", advice(problem))]
+pub struct RepositoryError {
+    address: String,
+    problem: String,
+}
+
 /// The files of a repository.
 #[derive(Debug)]
 pub struct RepositoryFiles {
@@ -116,12 +124,12 @@ impl Repository {
     /// terminal ends `git` as well, and `ssh` may ask there for a password.
     ///
     /// # Errors
-    /// A sentence that says why the files are not there.
+    /// [`RepositoryError`]; the folder may contain a part of the files.
     pub fn fetch(
         &self,
         into: &Path,
         cancelled: Option<&dyn Fn() -> bool>,
-    ) -> Result<RepositoryFiles, String> {
+    ) -> Result<RepositoryFiles, RepositoryError> {
         let is_interrupted = Cell::new(false);
         let asks_nobody = cancelled.is_some() && !has_own_ssh(into);
         let ssh = asks_nobody.then_some("ssh -o BatchMode=yes -o ConnectTimeout=60");
@@ -134,10 +142,9 @@ impl Repository {
             if status.success() { Ok(output) } else { Err(output) }
         };
         let fetched = self.fetch_files(into, &git);
-        fetched.map_err(|problem| {
-            let advice = advice(&problem);
-            let problem = self.without_password(&problem);
-            format!("cannot fetch the repository {self}: {problem}{advice}")
+        fetched.map_err(|problem| RepositoryError {
+            address: self.to_string(),
+            problem: self.without_password(&problem),
         })
     }
 

@@ -301,7 +301,8 @@ impl Build<'_> {
         tree: &FileTree,
     ) -> Result<Vec<FoundSource>, String> {
         fs::create_dir(folder).map_err(text("create a temporary folder"))?;
-        let files = repository.fetch(folder, Some(&|| self.host.cancelled()))?;
+        let fetched = repository.fetch(folder, Some(&|| self.host.cancelled()));
+        let files = fetched.map_err(causes::chain)?;
         if let Some(wanted) = spec.checksum.as_ref().filter(|wanted| !files.is_commit(wanted)) {
             return Err(format!(
                 "the commit of the repository is {}, not {wanted}",

@@ -9,6 +9,14 @@ use reqwest::header::{LAST_MODIFIED, LOCATION};
 use super::Registries;
 use super::http::{REDIRECTS_MAX, SILENCE_LIMIT, authority};
 
+/// Why a file was not downloaded.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot download {address}: {why}")]
+pub struct DownloadError {
+    address: String,
+    why: String,
+}
+
 impl Registries {
     /// Downloads a file and passes its bytes to `write`, piece by piece. Returns the modification time of the file in
     /// seconds since 1970, if the server sends it.
@@ -16,13 +24,16 @@ impl Registries {
     /// The request contains no login.
     ///
     /// # Errors
-    /// A sentence with the address and the reason of the failure.
+    /// [`DownloadError`] with the address and the reason of the failure.
     pub async fn fetch_file(
         &self,
         address: &str,
         write: &mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
-    ) -> Result<Option<i64>, String> {
-        let failed = |why: &dyn std::fmt::Display| format!("cannot download {address}: {why}");
+    ) -> Result<Option<i64>, DownloadError> {
+        let failed = |why: &dyn std::fmt::Display| DownloadError {
+            address: address.into(),
+            why: why.to_string(),
+        };
         let mut url: Url = address.parse().map_err(|e| failed(&e))?;
         for _ in 0..=REDIRECTS_MAX {
             if !url.has_host() {
@@ -117,6 +128,6 @@ mod tests {
             .await;
         assert_eq!((time, text.as_slice()), (Ok(Some(100)), &b"hi"[..]));
         let refused = registries.fetch_file(&address, &mut |_| Ok(())).await;
-        assert!(refused.expect_err("it is gone").contains("404 Not Found"));
+        assert!(refused.expect_err("it is gone").why.contains("404 Not Found"));
     }
 }

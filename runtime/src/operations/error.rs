@@ -171,6 +171,26 @@ pub enum StopError {
     },
 }
 
+/// Why the limits of a container were not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum UpdateError {
+    /// The container with this ID does not exist.
+    #[error("there is no container {0} on this host")]
+    Unknown(String),
+    /// The container with this ID is not running.
+    #[error("container {0} is not running")]
+    NotRunning(String),
+    /// A state file of the container cannot be read.
+    #[error(transparent)]
+    Damaged(#[from] DamagedFile),
+    /// The host or the container cannot have a limit. The text names the limit.
+    #[error("{0}")]
+    Limit(String),
+    /// A step failed on this host: what was attempted, and the cause.
+    #[error("cannot {0}")]
+    Step(String, #[source] io::Error),
+}
+
 /// Why the files of a container were not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {

@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 
 use crate::config::Resources;
 use crate::operations::container::Runtime;
+use crate::operations::error::UpdateError;
 use crate::resources::cgroup;
 use crate::resources::limits::{self, CPUSET, CgroupPlace, CgroupPlan, cgroup_name};
 use crate::state::run_record;
@@ -29,15 +30,13 @@ impl Runtime {
     /// changed, the old limits stay.
     ///
     /// # Errors
-    /// A sentence that names the container or the limit, and the reason.
-    pub fn update(&self, id: &str, resources: &Resources) -> Result<(), String> {
+    /// [`UpdateError`], which names the container or the limit.
+    pub fn update(&self, id: &str, resources: &Resources) -> Result<(), UpdateError> {
         let (dir, facts) = (self.dir(id), self.facts());
-        let mut identity = state_dir::identity(&dir)
-            .map_err(|damage| damage.to_string())?
-            .ok_or_else(|| format!("there is no container {id} on this host"))?;
+        let mut identity = state_dir::identity(&dir)?.ok_or_else(|| UpdateError::Unknown(id.into()))?;
         let running = run_record::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
         if running.is_none() {
-            return Err(format!("container {id} is not running"));
+            return Err(UpdateError::NotRunning(id.into()));
         }
         let (docker_id, chosen) = (identity.docker_id.clone(), identity.cgroup_parent.clone());
         let place = CgroupPlace {
@@ -51,33 +50,31 @@ impl Runtime {
             },
         };
         let available = cgroup::cpu_sets(facts, place.parent);
-        let wanted = limits::cgroups(resources, facts, &[], &available, place)?;
+        let wanted = limits::cgroups(resources, facts, &[], &available, place).map_err(UpdateError::Limit)?;
         let mut values = limits::values(resources, facts, &available, place, true);
         let has_cpu_set = |(file, _): &(PathBuf, String)| is_of(file, CPUSET) && file.exists();
         if resources.limits_cpu_set() {
             cgroup::prepare_cpu_set(&wanted, place.parent)
-                .map_err(|e| format!("cannot limit the CPUs of container {id}: {e}"))?;
+                .map_err(|e| UpdateError::Step(format!("limit the CPUs of container {id}"), e))?;
         } else if !values.iter().any(has_cpu_set) {
             values.retain(|(file, _)| !is_of(file, CPUSET));
         }
-        fits(&identity.cgroups, &values)?;
-        apply(values)?;
+        fits(&identity.cgroups, &values).map_err(UpdateError::Limit)?;
+        apply(values).map_err(UpdateError::Limit)?;
         let missing: Vec<PathBuf> = (wanted.folders.into_iter())
             .filter(|folder| !identity.cgroups.folders.contains(folder))
             .collect();
         for folder in &missing {
             enter(&identity.cgroups, folder).map_err(|e| {
-                format!(
-                    "cannot move the processes of container {id} to {}: {e}",
-                    folder.display()
-                )
+                let step = format!("move the processes of container {id} to {}", folder.display());
+                UpdateError::Step(step, e)
             })?;
         }
         if !missing.is_empty() {
             // Processes that `exec` starts later join all folders in this file.
             identity.cgroups.folders.extend(missing);
             state_dir::write(&dir, IDENTITY, &identity, false)
-                .map_err(|e| format!("cannot write to {}: {e}", dir.display()))?;
+                .map_err(|e| UpdateError::Step(format!("write to {}", dir.display()), e))?;
         }
         Ok(())
     }

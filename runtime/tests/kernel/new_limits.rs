@@ -192,7 +192,7 @@ fn too_low(host: Host) -> Result<(), Failed> {
             .update("a", &limits(10 << 20, 40))
             .err()
             .ok_or("it was accepted")?;
-        contains(&error, "the container uses")?;
+        contains(&error.to_string(), "the container uses")?;
         equal(runtime.stats("a").ok_or("it was killed")?.memory_limit, 100 << 20)
     })
 }

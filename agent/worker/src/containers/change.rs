@@ -76,7 +76,7 @@ impl HostContainers {
             return Ok(());
         }
         let (runtime, id) = (self.tasks.runtime.clone(), entry.id.clone());
-        let updated = blocking(move || runtime.update(&id, &resources)).await;
+        let updated = blocking(move || runtime.update(&id, &resources).map_err(causes::chain)).await;
         if let Err(error) = updated.unwrap_or_else(|e| Err(e.into())) {
             self.change_config(turn, |config| *config = (*before).clone())?;
             return Err(ContainerError::Invalid(format!(

@@ -120,7 +120,7 @@ impl HostContainers {
             let mounted = context
                 .volumes
                 .mount(record, lent.user, &|at| context.is_mounted_elsewhere("", at));
-            mounted.map_err(failed)?;
+            mounted.map_err(|e| failed(chain(e)))?;
             lent.names.push(name.clone());
             // The start fills only an empty volume, so the files of the image must arrive before those of the copy.
             if wanted.is_filled && (write || is_new) {

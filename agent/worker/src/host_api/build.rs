@@ -233,7 +233,8 @@ impl BuildHost for BuildClient {
                 loop {
                     let current = status.borrow_and_update().clone();
                     if let FetchStatus::Ended(result) = current {
-                        return result.map_err(|error| format!("cannot fetch image {name}: {error}"));
+                        return result
+                            .map_err(|error| format!("cannot fetch image {name}: {}", chain(error)));
                     }
                     if status.changed().await.is_err() {
                         return Err(format!("the fetch of image {name} was cancelled"));
@@ -252,7 +253,7 @@ impl BuildHost for BuildClient {
         self.tokio.block_on(async {
             tokio::select! {
                 () = self.events.closed() => Err("the build was cancelled".into()),
-                result = self.images.registries.fetch_file(address, &mut write) => result,
+                result = self.images.registries.fetch_file(address, &mut write) => result.map_err(chain),
             }
         })
     }

@@ -69,8 +69,8 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         .map_err(|error| {
             let text = format!("cannot create the volume {}: {error}", r.name);
             match error {
-                VolumeError::NoDriver(_) => Status::not_found(text),
-                VolumeError::Refused(_) | VolumeError::Disk(_) => Status::internal(text),
+                VolumeError::NoDriver { .. } => Status::not_found(text),
+                _ => Status::internal(text),
             }
         })?;
     let record = host.volumes.get(&r.name).unwrap_or(record);

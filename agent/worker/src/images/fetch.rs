@@ -10,19 +10,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use agent_core::fetch::{FetchPlan, FetchStep, SourceFault};
+use agent_core::fetch::{FetchFailure, FetchPlan, FetchStep, SourceFault};
 use image::{
     ImageStore, LayerProgress, OnProgress, Platform, Progress, PullRequest, Reference, Registries,
-    RegistryLogin,
+    RegistryError, RegistryLogin, StoreError,
 };
 use model::spec::ImageId;
 use model::{NodeId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tonic::transport::Channel;
 
-use crate::blocking::blocking;
+use crate::blocking::{ThreadError, blocking};
 use crate::peers::Peers;
 use causes::chain;
 use claims::Claims;
@@ -73,15 +73,42 @@ pub(crate) trait ImageFinder: Send + Sync {
     }
 }
 
+/// Why this host did not get an image.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error(transparent)]
+    Find(#[from] FindError),
+    #[error("{0}; {registry}", registry = chain(.1))]
+    Pull(FindError, RegistryError),
+    #[error("the image is not for the platform {} of this node", Platform::host())]
+    Platform,
+    #[error("the nodes have the image only for other platforms than {host}; {registry}", host = Platform::host(), registry = chain(.0))]
+    PullForPlatform(RegistryError),
+    #[error("this agent cannot reach other nodes")]
+    NoPeers,
+    #[error(transparent)]
+    Nodes(#[from] FetchFailure),
+    #[error("a transfer of the image stopped unexpectedly")]
+    Transfer(#[from] JoinError),
+    #[error("the transfer of the image took longer than an hour")]
+    TooSlow,
+    #[error("{0}")]
+    Unpack(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Thread(#[from] ThreadError),
+}
+
 /// The progress of the fetch of one image.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum FetchStatus {
     /// The agent asks the manager which nodes have the image.
     FindingNodes,
     /// Number of bytes that have arrived, and the total size.
     Transferring(u64, u64),
     /// This host has the image, or the error tells why the fetch failed.
-    Ended(Result<(), String>),
+    Ended(Result<(), Arc<FetchError>>),
 }
 
 /// Fetches images. If several tasks wait for the same image, it is fetched only once.
@@ -149,7 +176,7 @@ impl Fetcher {
             ));
             loop {
                 tokio::select! {
-                    result = &mut work => break result.unwrap_or_else(|_| Err("the transfer of the image took longer than an hour".into())),
+                    result = &mut work => break result.unwrap_or(Err(FetchError::TooSlow)),
                     () = status.closed() => {
                         let mut running = self.running();
                         // Another caller may have joined in the meantime.
@@ -162,11 +189,11 @@ impl Fetcher {
             }
         };
         if let Err(error) = &result {
-            tracing::warn!(image = %reference, %error, "cannot fetch an image");
+            tracing::warn!(image = %reference, error = chain(error), "cannot fetch an image");
         }
         // Remove the fetch first, so that a later caller begins a new one.
         self.running().remove(&reference);
-        status.send_replace(FetchStatus::Ended(result));
+        status.send_replace(FetchStatus::Ended(result.map_err(Arc::new)));
     }
 
     async fn fetch(
@@ -174,14 +201,14 @@ impl Fetcher {
         reference: &str,
         credentials: Option<RegistryLogin>,
         status: &watch::Sender<FetchStatus>,
-    ) -> Result<(), String> {
-        let _slot = self.slots.acquire().await.map_err(|e| e.to_string())?;
+    ) -> Result<(), FetchError> {
+        let _slot = self.slots.acquire().await;
         let found = match self.finder.find(reference).await {
             Ok(found) => found,
             Err(error) => {
                 return match self.pull(reference, credentials, status).await {
-                    Some(pulled) => pulled.map_err(|why| format!("{error}; {why}")),
-                    None => Err(error.to_string()),
+                    Some(pulled) => pulled.map_err(|why| FetchError::Pull(error, why)),
+                    None => Err(error.into()),
                 };
             }
         };
@@ -196,13 +223,13 @@ impl Fetcher {
             }
             own.map_or(Ok(()), |name| images.add_name(&id, &name))?;
             digest.map_or(Ok(()), |digest| images.add_manifest_digest(&id, &digest))?;
-            Ok::<_, image::StoreError>(true)
+            Ok::<_, StoreError>(true)
         });
-        if here.await?.map_err(|e| chain(&e))? {
+        if here.await?? {
             return Ok(());
         }
         let Some(peers) = self.peers.clone() else {
-            return Err("this agent cannot reach other nodes".into());
+            return Err(FetchError::NoPeers);
         };
         let began = Instant::now();
         let run = FetchRun {
@@ -224,21 +251,14 @@ impl Fetcher {
         if !run.finish(names).await? {
             // The registry may have the image for the platform of this host.
             return match self.pull(reference, credentials, status).await {
-                Some(pulled) => pulled.map_err(|why| {
-                    let host = Platform::host();
-                    format!("the nodes have the image only for other platforms than {host}; {why}")
-                }),
-                None => Err(format!(
-                    "the image is not for the platform {} of this node",
-                    Platform::host()
-                )),
+                Some(pulled) => pulled.map_err(FetchError::PullForPlatform),
+                None => Err(FetchError::Platform),
             };
         }
         let Some(digest) = manifest else {
             return Ok(());
         };
-        let added = blocking(move || images.add_manifest_digest(&id, &digest)).await?;
-        added.map_err(|e| chain(&e))
+        Ok(blocking(move || images.add_manifest_digest(&id, &digest)).await??)
     }
 }
 
@@ -251,7 +271,7 @@ impl Fetcher {
         reference: &str,
         credentials: Option<RegistryLogin>,
         status: &watch::Sender<FetchStatus>,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), RegistryError>> {
         let registries = self.registries.as_ref()?;
         let is_id = reference.parse::<ImageId>().is_ok();
         let name = reference.parse::<Reference>().ok().filter(|_| !is_id)?;
@@ -282,7 +302,7 @@ impl Fetcher {
         let pulled = registries
             .pull(&self.images, &request, neighbours, &progress)
             .await;
-        Some(pulled.map(drop).map_err(|e| chain(&e)))
+        Some(pulled.map(drop))
     }
 }
 
@@ -336,7 +356,7 @@ impl FetchRun<'_> {
 
     /// Fetches the missing layers and adds the image to the store. Returns `false` and fetches nothing if the image is
     /// for another platform.
-    async fn finish(mut self, name: Option<Reference>) -> Result<bool, String> {
+    async fn finish(mut self, name: Option<Reference>) -> Result<bool, FetchError> {
         // Every node describes the same config, which lists the layers.
         self.until(|run| run.config.is_some()).await?;
         let config = self.config.clone().unwrap_or_default();
@@ -346,13 +366,11 @@ impl FetchRun<'_> {
         let claims = self.fetcher.claims.clone();
         let (images, document) = (self.fetcher.images.clone(), config.clone());
         // Until the image has its name, its layers must not be removed.
-        let held = blocking(move || images.hold_layers_of(&document)).await?;
-        let held = held.map_err(|e| chain(&e))?;
+        let held = blocking(move || images.hold_layers_of(&document)).await??;
         loop {
             let mut released = claims.released();
             let (images, document) = (self.fetcher.images.clone(), config.clone());
-            let missing = blocking(move || images.missing(&document)).await?;
-            let missing = missing.map_err(|e| chain(&e))?;
+            let missing = blocking(move || images.missing(&document)).await??;
             if missing.is_empty() {
                 break;
             }
@@ -371,18 +389,18 @@ impl FetchRun<'_> {
             drop(held);
             added
         };
-        let added = blocking(add).await?;
-        added.map(|_| true).map_err(|e| chain(&e))
+        blocking(add).await??;
+        Ok(true)
     }
 
     /// Executes the steps of the fetch plan until all wanted layers have arrived, or until `enough` returns `true`.
-    async fn until(&mut self, enough: impl Fn(&Self) -> bool) -> Result<(), String> {
+    async fn until(&mut self, enough: impl Fn(&Self) -> bool) -> Result<(), FetchError> {
         let mut tick = tokio::time::interval(PROGRESS_EVERY);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !enough(self) {
             let wake = match self.plan.next(self.now()) {
                 FetchStep::Done => return Ok(()),
-                FetchStep::Failed(why) => return Err(why.to_string()),
+                FetchStep::Failed(why) => return Err(why.into()),
                 FetchStep::AskManager(at) => {
                     tokio::time::sleep(at.since(self.now())).await;
                     self.ask_again().await?;
@@ -409,10 +427,7 @@ impl FetchRun<'_> {
                 }
             };
             tokio::select! {
-                Some(ended) = self.under_way.join_next() => {
-                    let ended = ended.map_err(|e| format!("a transfer of the image stopped unexpectedly: {e}"))?;
-                    self.took(ended)?;
-                }
+                Some(ended) = self.under_way.join_next() => self.took(ended?)?,
                 () = pause => {}
                 _ = tick.tick() => self.tell(),
             }
@@ -420,12 +435,12 @@ impl FetchRun<'_> {
         Ok(())
     }
 
-    async fn ask_again(&mut self) -> Result<(), String> {
+    async fn ask_again(&mut self) -> Result<(), FetchError> {
         // Ask by the ID, because the name may mean another image by now.
         let found = match self.fetcher.finder.find(&self.id).await {
             Ok(found) => found,
             Err(FindError::Nobody | FindError::Alone) => ImageSources::default(),
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         };
         self.plan.asked(found.nodes.iter().map(|(node, _)| *node));
         self.addresses.extend(found.nodes);
@@ -459,7 +474,7 @@ impl FetchRun<'_> {
     }
 
     /// Passes the result of a request to the plan.
-    fn took(&mut self, ended: FinishedJob) -> Result<(), String> {
+    fn took(&mut self, ended: FinishedJob) -> Result<(), FetchError> {
         let (now, image) = (self.now(), self.reference);
         match ended {
             FinishedJob::Described(node, Ok((channel, description))) => {
@@ -484,7 +499,7 @@ impl FetchRun<'_> {
                 }
                 match outcome {
                     TransferOutcome::Verified => self.plan.verified(layer),
-                    TransferOutcome::Here(why) => return Err(why),
+                    TransferOutcome::Here(why) => return Err(FetchError::Unpack(why)),
                     TransferOutcome::Failed(fault, why) => match self.plan.broken(layer, fault, now) {
                         Some(liar) => {
                             tracing::error!(node = %liar, %layer, %image, %why, "a node sent a damaged layer, so this host does not fetch the image from that node again");

@@ -296,7 +296,7 @@ pub(crate) fn container(
     let mut mounts = mount_configs(of, image, volumes, facts)?;
     let (id, docker_id) = match &of.identity {
         Identity::Task(task) => {
-            mounts.extend(devices::mounts(&task.granted)?);
+            mounts.extend(devices::mounts(&task.granted).map_err(causes::chain)?);
             (task.id.to_string(), task.id.container_id())
         }
         Identity::Single { id, .. } => (id.clone(), id.clone()),
@@ -594,13 +594,13 @@ fn translate_mount(
                 .flat_map(|task| &task.volumes)
                 .find(|claim| claim.name == *name)
             {
-                volumes.claim(&wanted.record, claim)?;
+                volumes.claim(&wanted.record, claim).map_err(causes::chain)?;
             }
             volumes.ensure(&wanted.record).map_err(|error| {
                 let text = format!("cannot use the volume {name}: {error}");
                 match error {
-                    VolumeError::NoDriver(_) | VolumeError::Refused(_) => ConfigError::Spec(text),
-                    VolumeError::Disk(_) => ConfigError::Host(text),
+                    VolumeError::NoDriver { .. } | VolumeError::Refused { .. } => ConfigError::Spec(text),
+                    VolumeError::Damaged(_) | VolumeError::Disk(_) => ConfigError::Host(text),
                 }
             })?;
             match wanted.subpath.as_str() {

@@ -11,17 +11,27 @@ use runtime::{MountConfig, MountSource};
 /// A generic resource is a device if its name begins with this folder.
 const FOLDER: &str = "/dev/";
 
+/// A generic resource below `/dev/` that is not a device of this host.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "generic resource {resource} is not on this host ({problem}): start its daemon with devices that exist (--node-generic-resource)"
+)]
+pub struct MissingDevice {
+    resource: String,
+    problem: String,
+}
+
 /// Checks that the generic resources below `/dev/` are devices of this host.
 ///
 /// # Errors
-/// One sentence about the first resource that is not a device, for the operator.
-pub fn check_devices(resources: &GenericResources) -> Result<(), String> {
+/// The first resource that is not a device.
+pub fn check_devices(resources: &GenericResources) -> Result<(), MissingDevice> {
     devices(&resources.named).try_for_each(|(kind, path)| check(kind, path))
 }
 
 /// Mounts for the devices that a task has reserved. The runtime allows a container to open the devices in its bind
 /// mounts.
-pub(crate) fn mounts(granted: &Names) -> Result<Vec<MountConfig>, String> {
+pub(crate) fn mounts(granted: &Names) -> Result<Vec<MountConfig>, MissingDevice> {
     devices(granted)
         .map(|(kind, path)| {
             check(kind, path)?;
@@ -44,7 +54,7 @@ fn devices(named: &Names) -> impl Iterator<Item = (&String, &String)> {
     all.filter(|(_, name)| name.starts_with(FOLDER))
 }
 
-fn check(kind: &str, path: &str) -> Result<(), String> {
+fn check(kind: &str, path: &str) -> Result<(), MissingDevice> {
     let is_clean = path
         .split('/')
         .skip(1)
@@ -59,9 +69,8 @@ fn check(kind: &str, path: &str) -> Result<(), String> {
         Some(Err(e)) => e.to_string(),
         None => "the path contains \".\", \"..\" or an empty part".to_owned(),
     };
-    Err(format!(
-        "generic resource {kind}={path} is not on this host ({problem}): start its daemon with devices that exist (--node-generic-resource)"
-    ))
+    let resource = format!("{kind}={path}");
+    Err(MissingDevice { resource, problem })
 }
 
 #[cfg(test)]
@@ -84,7 +93,7 @@ mod tests {
             (file.as_str(), Some("not a device")),
         ] {
             let resources = GenericResources::parse([text]).expect("resources");
-            let got = check_devices(&resources);
+            let got = check_devices(&resources).map_err(|e| e.to_string());
             match problem {
                 None => assert_eq!(got, Ok(()), "{text}"),
                 Some(part) => assert!(got.is_err_and(|e| e.contains(part)), "{text}"),

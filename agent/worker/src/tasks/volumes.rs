@@ -46,8 +46,7 @@ impl TaskContext {
                 let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
                 context
                     .volumes
-                    .mount(&wanted.record, of.number(), &is_used)
-                    .map_err(failed)?;
+                    .mount(&wanted.record, of.number(), &is_used).map_err(|e| failed(chain(e)))?;
                 if wanted.is_filled {
                     let fill = |folder: &std::path::Path| {
                         let copied = context.runtime.copy_folder(&container, &wanted.target, folder);

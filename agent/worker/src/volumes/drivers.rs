@@ -8,8 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::error::VolumeError;
 use super::plugin::{Plugin, PluginVolume};
-use super::{VolumeError, VolumeRecord, Volumes};
+use super::{VolumeRecord, Volumes};
 use crate::blocking::in_place;
 
 /// Time limit of a question that goes to all plugins. A plugin that hangs must not stop lists or local volumes.
@@ -38,7 +39,7 @@ impl VolumeDrivers {
         }
     }
 
-    async fn open(&self, driver: &str) -> Result<Option<Plugin>, String> {
+    async fn open(&self, driver: &str) -> Result<Option<Plugin>, VolumeError> {
         let addresses: Vec<&Path> = self.addresses.iter().map(PathBuf::as_path).collect();
         Plugin::open(driver, &self.sockets, &addresses).await
     }
@@ -47,10 +48,13 @@ impl VolumeDrivers {
     pub(super) fn ask<T>(
         &self,
         driver: &str,
-        question: impl AsyncFnOnce(Plugin) -> Result<T, String>,
-    ) -> Result<T, String> {
+        question: impl AsyncFnOnce(Plugin) -> Result<T, VolumeError>,
+    ) -> Result<T, VolumeError> {
         wait(async {
-            let other = || format!("volume driver {driver}: this plugin is not a volume driver");
+            let other = || VolumeError::NoDriver {
+                driver: driver.into(),
+                why: "this plugin is not a volume driver".into(),
+            };
             question(self.open(driver).await?.ok_or_else(other)?).await
         })
     }
@@ -77,9 +81,9 @@ impl VolumeDrivers {
         by_socket.chain(by_address).collect()
     }
 
-    /// Asks all plugins at the same time for one volume, or for all. Returns the volumes, and a sentence about each plugin that failed.
+    /// Asks all plugins at the same time for one volume, or for all. Returns the volumes, and the error of each plugin that failed.
     /// Blocks.
-    fn search(&self, name: Option<&str>, limit: Duration) -> (Vec<VolumeRecord>, Vec<String>) {
+    fn search(&self, name: Option<&str>, limit: Duration) -> (Vec<VolumeRecord>, Vec<VolumeError>) {
         let drivers = self.names();
         let (mut found, mut problems) = (Vec::new(), Vec::new());
         if drivers.is_empty() {
@@ -100,10 +104,8 @@ impl VolumeDrivers {
             };
             let answer = tokio::time::timeout(limit, volumes).await;
             answer.unwrap_or_else(|_| {
-                Err(format!(
-                    "volume driver {driver}: no answer in {} s",
-                    limit.as_secs()
-                ))
+                let (driver, why) = (driver.clone(), format!("no answer in {} s", limit.as_secs()));
+                Err(VolumeError::NoDriver { driver, why })
             })
         };
         let answers = wait(futures::future::join_all(drivers.iter().map(&ask)));
@@ -121,8 +123,7 @@ impl VolumeDrivers {
         let (found, problems) = self.search(Some(name), SEARCH_LIMIT);
         for problem in problems {
             tracing::warn!(
-                volume = name,
-                problem,
+                volume = name, %problem,
                 "cannot ask a plugin whether it has a volume"
             );
         }
@@ -134,12 +135,9 @@ impl VolumeDrivers {
     pub(super) fn provide(&self, wanted: &VolumeRecord) -> Result<VolumeRecord, VolumeError> {
         let mut record = wanted.clone();
         if !wanted.driver.is_empty() {
-            let created = self.ask(&wanted.driver, async |plugin| {
-                Ok(plugin.ensure(&wanted.name, &wanted.options).await)
-            });
-            created
-                .map_err(VolumeError::NoDriver)?
-                .map_err(VolumeError::Refused)?;
+            self.ask(&wanted.driver, async |plugin| {
+                plugin.ensure(&wanted.name, &wanted.options).await
+            })?;
         } else if wanted.options.is_empty() && wanted.anonymous_of.is_none() && !wanted.must_be_local {
             record.driver = self
                 .find(&wanted.name)
@@ -229,7 +227,7 @@ mod tests {
         ] {
             let error = volumes.ensure(&wanted(name, driver, option)).err();
             assert_eq!(
-                matches!(error, Some(VolumeError::NoDriver(_))),
+                matches!(error, Some(VolumeError::NoDriver { .. })),
                 driver == "typo",
                 "{name}"
             );
@@ -244,6 +242,20 @@ mod tests {
         }
         assert_eq!(shown(&volumes.list()), ["acme:new", "acme:old", ":plain"]);
         assert_eq!(shown(&volumes.list_with_plugins().0), shown(&volumes.list()));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_driver_local_gives_a_folder_although_a_plugin_has_the_name() {
+        for (must_be_local, expected) in [(false, "acme:old"), (true, ":old")] {
+            let dir = tempfile::tempdir().unwrap();
+            let (_asked, volumes) = (serve(&dir.path().join("acme.sock")), volumes(dir.path()));
+            let record = VolumeRecord {
+                must_be_local,
+                ..wanted("old", "", "")
+            };
+            volumes.ensure(&record).unwrap();
+            assert_eq!(shown(&volumes.list()), [expected]);
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -6,11 +6,13 @@ use std::time::Duration;
 use std::{fs, io};
 
 use agent_core::volume_home::{Folder, HomeStep, next};
+use causes::chain;
 use model::object::{NodeVolumes, VolumeClaim, VolumeContent, VolumeRole};
 use model::spec::NODE_VOLUMES_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::error::VolumeError;
 use super::{VolumeRecord, Volumes, is_empty};
 use crate::blocking::blocking;
 use crate::clock::now;
@@ -26,6 +28,27 @@ const PAUSE: u32 = 100;
 struct HomeRecord {
     epoch: u64,
     was_reset: bool,
+}
+
+/// Why a task must not start with a volume whose home is this node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClaimError {
+    #[error("volume {name}: {why}: {}", way_out(name))]
+    Unreadable { name: String, why: String },
+    #[error(
+        "the data of volume {name} is not on its node any more, and the task does not start without it: restore the folder {}; or {}",
+        folder.display(),
+        way_out(name)
+    )]
+    Lost { name: String, folder: PathBuf },
+    #[error("cannot prepare the folder of volume {0}")]
+    Folder(String, #[source] VolumeError),
+}
+
+fn way_out(name: &str) -> String {
+    format!(
+        "after `rswarm service scale SERVICE=0`, `rswarm volume adopt {name} NODE` takes the files that a node has, and `rswarm volume reset {name}` starts empty"
+    )
 }
 
 impl Volumes {
@@ -73,28 +96,31 @@ impl Volumes {
     /// Makes the folder of a volume ready for a task with this claim. May block.
     ///
     /// # Errors
-    /// One sentence: the data is not on this node, or the disk failed. The task must not start then.
-    pub(crate) fn claim(&self, wanted: &VolumeRecord, claim: &VolumeClaim) -> Result<(), String> {
+    /// [`ClaimError`]: the data is not on this node, or the disk failed. The task must not start then.
+    pub(crate) fn claim(&self, wanted: &VolumeRecord, claim: &VolumeClaim) -> Result<(), ClaimError> {
         let name = &claim.name;
-        let way_out = format!(
-            "after `rswarm service scale SERVICE=0`, `rswarm volume adopt {name} NODE` takes the files that a node has, and `rswarm volume reset {name}` starts empty"
-        );
-        let failed = |e: io::Error| format!("cannot prepare the folder of volume {name}: {e}");
+        let failed = |e: io::Error| ClaimError::Folder(name.clone(), e.into());
         self.alone(name, || {
             let folder = match self.folder(name, claim.epoch) {
                 // The operator has decided about the contents, so the damaged record has no meaning any more.
-                Err(_) if matches!(claim.role, VolumeRole::Adopt | VolumeRole::Reset) && self.path(name).exists() => Folder::Unclaimed,
-                found => found.map_err(|why| format!("volume {name}: {why}: {way_out}"))?,
+                Err(_)
+                    if matches!(claim.role, VolumeRole::Adopt | VolumeRole::Reset)
+                        && self.path(name).exists() =>
+                {
+                    Folder::Unclaimed
+                }
+                found => found.map_err(|why| ClaimError::Unreadable {
+                    name: name.clone(),
+                    why,
+                })?,
             };
             match next(folder, claim) {
                 HomeStep::Use => return Ok(()),
                 HomeStep::Claim => {}
                 HomeStep::Empty => self.set_files_aside(name).map_err(failed)?,
                 HomeStep::Refuse => {
-                    return Err(format!(
-                        "the data of volume {name} is not on its node any more, and the task does not start without it: restore the folder {}; or {way_out}",
-                        self.root.join(name).display()
-                    ));
+                    let (name, folder) = (name.clone(), self.root.join(name));
+                    return Err(ClaimError::Lost { name, folder });
                 }
             }
             records::create_folder(&self.path(name)).map_err(failed)?;
@@ -112,7 +138,8 @@ impl Volumes {
             must_be_local: wanted.must_be_local || claim.role != VolumeRole::Create,
             ..wanted.clone()
         };
-        self.ensure(&wanted).map_err(|e| failed(io::Error::other(e)))
+        self.ensure(&wanted)
+            .map_err(|e| ClaimError::Folder(name.clone(), e))
     }
 
     /// Records the epoch of a volume whose files this node adopts, without the start of a task. From now on, a prune spares the volume.
@@ -123,7 +150,7 @@ impl Volumes {
         {
             tracing::warn!(
                 volume = claim.name,
-                error,
+                error = chain(error),
                 "cannot record that this node is the home of a volume"
             );
         }
@@ -191,11 +218,7 @@ mod tests {
             let name = "data".into();
             volumes.claim(&record, &VolumeClaim { name, epoch, role })
         };
-        assert!(
-            claim(1, VolumeRole::Home)
-                .unwrap_err()
-                .contains("not on its node")
-        );
+        assert!(matches!(claim(1, VolumeRole::Home), Err(ClaimError::Lost { .. })));
         assert!(volumes.list().is_empty());
         claim(1, VolumeRole::Create).unwrap();
         assert!(volumes.contents().is_empty());
@@ -203,11 +226,7 @@ mod tests {
         assert_eq!(volumes.contents()["data"], VolumeContent::Files);
 
         fs::write(volumes.home_file("data"), "").unwrap();
-        assert!(
-            claim(1, VolumeRole::Home)
-                .unwrap_err()
-                .contains("home.json is damaged")
-        );
+        assert!(chain(claim(1, VolumeRole::Home).unwrap_err()).contains("home.json is damaged"));
         claim(2, VolumeRole::Reset).unwrap();
         assert!(is_empty(&volumes.path("data")));
         let beside = fs::read_dir(dir.path().join("data")).unwrap().flatten();

@@ -8,6 +8,8 @@ use std::path::Path;
 use model::spec::VolumeMount;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 
+use super::error::MountError;
+
 /// Mount options that the kernel expects as flags: name of the option, flag, and whether the option sets (`true`) or
 /// clears the flag.
 const FLAGS: &[(&str, MountFlags, bool)] = &[
@@ -91,7 +93,7 @@ fn is_remote(mount: &VolumeMount) -> bool {
 
 /// Adds the IP address of the file server to the options, as mount(8) does, because the kernel does not resolve host
 /// names.
-fn with_address(mount: &VolumeMount, data: &str) -> Result<String, String> {
+fn with_address(mount: &VolumeMount, data: &str) -> Result<String, MountError> {
     if !is_remote(mount) {
         return Ok(data.to_owned());
     }
@@ -110,8 +112,9 @@ fn with_address(mount: &VolumeMount, data: &str) -> Result<String, String> {
     for option in &mut options {
         if let Some(server) = option.strip_prefix("addr=") {
             let server = server.trim_start_matches('[').trim_end_matches(']');
-            let found = resolver::lookup_blocking(server)
-                .map_err(|e| format!("cannot resolve the host name of the file server {server}: {e}"))?;
+            let found = resolver::lookup_blocking(server).map_err(|e| {
+                MountError::Step(format!("resolve the host name of the file server {server}"), e)
+            })?;
             *option = format!("addr={}", found[0]);
         }
     }
@@ -122,17 +125,16 @@ fn with_address(mount: &VolumeMount, data: &str) -> Result<String, String> {
 /// the kernel waits.
 ///
 /// # Errors
-/// One sentence with the device and the cause. It never contains the mount options, because they may include a
-/// password.
-pub(super) fn mount(wanted: &VolumeMount, at: &Path) -> Result<(), String> {
+/// [`MountError`] with the device and the cause.
+pub(super) fn mount(wanted: &VolumeMount, at: &Path) -> Result<(), MountError> {
     let VolumeMount { kind, device, .. } = wanted;
     let options = MountOptions::of(wanted);
     let done = if wanted.is_bind() {
         bind(wanted, &options, at)
     } else {
         let data = with_address(wanted, &options.data)?;
-        let data =
-            CString::new(data).map_err(|_| "a mount option of the volume contains a NUL byte".to_owned())?;
+        let data = CString::new(data)
+            .map_err(|_| MountError::Options("a mount option of the volume contains a NUL byte".into()))?;
         rustix::mount::mount(
             device.as_str(),
             at,
@@ -157,7 +159,8 @@ pub(super) fn mount(wanted: &VolumeMount, at: &Path) -> Result<(), String> {
             }
             other => io::Error::from(other).to_string(),
         };
-        format!("cannot mount {device}: {why}")
+        let cause = io::Error::new(error.kind(), why);
+        MountError::Step(format!("mount {device}"), cause)
     })
 }
 
@@ -180,10 +183,10 @@ fn bind(wanted: &VolumeMount, options: &MountOptions, at: &Path) -> rustix::io::
 /// Mounts a folder of this host at another path, including all mounts inside the folder.
 ///
 /// # Errors
-/// One sentence with the folder and the cause.
-pub(super) fn show(folder: &Path, at: &Path) -> Result<(), String> {
+/// [`MountError::Step`] with the folder and the cause.
+pub(super) fn show(folder: &Path, at: &Path) -> Result<(), MountError> {
     let shown = rustix::mount::mount_bind_recursive(folder, at);
-    shown.map_err(|e| format!("cannot mount {}: {}", folder.display(), io::Error::from(e)))
+    shown.map_err(|e| MountError::Step(format!("mount {}", folder.display()), e.into()))
 }
 
 /// Unmounts the file system at a path. Processes that still use its files can continue to use them.
@@ -233,8 +236,8 @@ mod tests {
             ("tmpfs", "tmpfs", "size=8m", "size=8m"),
         ] {
             assert_eq!(
-                with_address(&mount_of(kind, device, ""), data).as_deref(),
-                Ok(want),
+                with_address(&mount_of(kind, device, ""), data).unwrap(),
+                want,
                 "{device}"
             );
         }

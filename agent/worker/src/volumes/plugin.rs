@@ -9,6 +9,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::error::VolumeError;
+
 /// Media type of requests and replies, with the version of the plugin protocol.
 const PROTOCOL: &str = "application/vnd.docker.plugins.v1.2+json";
 /// Time limit of one call to a plugin. The plugin may have to attach the volume to this host first.
@@ -108,13 +110,16 @@ impl Plugin {
     /// Finds a plugin by its name. Returns `None` if it is not a volume driver.
     ///
     /// # Errors
-    /// One sentence: the plugin is not installed, or does not answer.
+    /// [`VolumeError::NoDriver`]: the plugin is not installed, or does not answer.
     pub(super) async fn open(
         name: &str,
         sockets: &Path,
         addresses: &[&Path],
-    ) -> Result<Option<Self>, String> {
-        let failed = |why: String| format!("volume driver {name}: {why}");
+    ) -> Result<Option<Self>, VolumeError> {
+        let failed = |why: String| VolumeError::NoDriver {
+            driver: name.into(),
+            why,
+        };
         // The HTTP client needs trusted certificates, although plugins speak no TLS.
         let tls = rustls::ClientConfig::builder_with_provider(proto::identity::provider())
             .with_safe_default_protocol_versions()
@@ -134,13 +139,22 @@ impl Plugin {
             client: builder.build().map_err(|e| failed(e.to_string()))?,
             address,
         };
-        let answer = plugin.call("Plugin.Activate", &json!({})).await?;
+        let answer = plugin.post("Plugin.Activate", &json!({})).await.map_err(failed)?;
         let is_driver = answer.implements.iter().any(|what| what == "VolumeDriver");
         Ok(is_driver.then_some(plugin))
     }
 
-    async fn call(&self, method: &str, body: &Value) -> Result<PluginReply, String> {
-        let failed = |why: String| format!("volume driver {}: {method}: {why}", self.name);
+    fn refused(&self, why: String) -> VolumeError {
+        let driver = self.name.clone();
+        VolumeError::Refused { driver, why }
+    }
+
+    async fn call(&self, method: &str, body: &Value) -> Result<PluginReply, VolumeError> {
+        self.post(method, body).await.map_err(|why| self.refused(why))
+    }
+
+    async fn post(&self, method: &str, body: &Value) -> Result<PluginReply, String> {
+        let failed = |why: String| format!("{method}: {why}");
         let request = self
             .client
             .post(format!("{}/{method}", self.address))
@@ -184,7 +198,7 @@ impl Plugin {
     }
 
     /// Returns all volumes that the plugin has.
-    pub(super) async fn list(&self) -> Result<Vec<PluginVolume>, String> {
+    pub(super) async fn list(&self) -> Result<Vec<PluginVolume>, VolumeError> {
         let reply = self.call("VolumeDriver.List", &json!({})).await?;
         Ok(reply.volumes.unwrap_or_default())
     }
@@ -194,7 +208,7 @@ impl Plugin {
         &self,
         volume: &str,
         options: &BTreeMap<String, String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeError> {
         if self.get(volume).await.is_none() {
             let wanted = json!({"Name": volume, "Opts": options});
             self.call("VolumeDriver.Create", &wanted).await?;
@@ -208,7 +222,7 @@ impl Plugin {
         &self,
         volume: &str,
         options: &BTreeMap<String, String>,
-    ) -> Result<PathBuf, String> {
+    ) -> Result<PathBuf, VolumeError> {
         self.ensure(volume, options).await?;
         let mounted = self
             .call("VolumeDriver.Mount", &json!({"Name": volume, "ID": user(volume)}))
@@ -216,21 +230,19 @@ impl Plugin {
         if mounted.mountpoint.starts_with('/') {
             Ok(mounted.mountpoint.into())
         } else {
-            Err(format!(
-                "volume driver {}: the reply of the plugin does not contain the path of the mounted volume",
-                self.name
-            ))
+            let why = "the reply of the plugin does not contain the path of the mounted volume";
+            Err(self.refused(why.into()))
         }
     }
 
     /// Lets the plugin unmount a volume from this host.
-    pub(super) async fn unmount(&self, volume: &str) -> Result<(), String> {
+    pub(super) async fn unmount(&self, volume: &str) -> Result<(), VolumeError> {
         let request = json!({"Name": volume, "ID": user(volume)});
         self.call("VolumeDriver.Unmount", &request).await.map(drop)
     }
 
     /// Lets the plugin remove a volume and its data.
-    pub(super) async fn remove(&self, volume: &str) -> Result<(), String> {
+    pub(super) async fn remove(&self, volume: &str) -> Result<(), VolumeError> {
         self.call("VolumeDriver.Remove", &json!({"Name": volume}))
             .await
             .map(drop)
@@ -342,12 +354,16 @@ pub(super) mod tests {
             .expect("the plugin answers")
             .expect("a volume driver");
         let options = BTreeMap::from([("size".to_owned(), "1g".to_owned())]);
-        assert_eq!(plugin.mount("data", &options).await, Ok("/mnt/data".into()));
-        assert_eq!(plugin.unmount("data").await, Ok(()));
+        assert_eq!(
+            plugin.mount("data", &options).await.unwrap(),
+            Path::new("/mnt/data")
+        );
+        plugin.unmount("data").await.unwrap();
         let refused = plugin.remove("data").await.expect_err("the plugin refuses");
-        assert!(
-            refused.contains("acme") && refused.contains("in use elsewhere"),
-            "{refused}"
+        assert!(matches!(refused, VolumeError::Refused { .. }));
+        assert_eq!(
+            refused.to_string(),
+            "volume driver acme: VolumeDriver.Remove: it is in use elsewhere"
         );
         let all: Vec<String> = asked.try_iter().collect();
         assert_eq!(

@@ -33,7 +33,7 @@ pub(super) async fn repository(
     let address = repository.to_string();
     let folder_of_files = temporary.path().to_owned();
     let fetched = tokio::task::spawn_blocking(move || repository.fetch(&folder_of_files, None));
-    let files = fetched.await.map_err(|e| Fail::new(e.to_string()))??;
+    let files = fetched.await.map_err(causes::chain)?.map_err(causes::chain)?;
     let mut dockerfile = file.map(Path::to_owned);
     // An absolute path is a file of the user.
     if file.is_none_or(|file| file.is_relative() && file.as_os_str() != "-") {

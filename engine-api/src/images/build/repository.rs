@@ -37,7 +37,8 @@ pub(crate) async fn fetch(repository: Repository, dockerfile: &str) -> Result<Re
     let fetched = tokio::task::spawn_blocking(move || {
         let to_text = |error: io::Error| format!("cannot store the files of the repository: {error}");
         let folder = tempfile::tempdir().map_err(to_text)?;
-        let files = repository.fetch(folder.path(), Some(&|| remaining.strong_count() == 0))?;
+        let files = repository.fetch(folder.path(), Some(&|| remaining.strong_count() == 0));
+        let files = files.map_err(|error| error.to_string())?;
         let text = read_dockerfile(&files.folder, &dockerfile);
         Ok::<_, String>((pack(&files.folder).map_err(to_text)?, text))
     });

@@ -3,12 +3,18 @@
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use proto::identity::NodeAddresses;
-use proto::own_address;
+use proto::own_address::{self, OwnAddressError};
 
 use super::ClusterError;
 
 /// Default TCP port at which a node accepts connections from other nodes. Docker Swarm uses the same port.
 pub(crate) const PORT: u16 = 2377;
+
+impl From<OwnAddressError> for ClusterError {
+    fn from(error: OwnAddressError) -> Self {
+        Self::Address(causes::chain(error))
+    }
+}
 
 /// Opens a TCP listener at `address`, which has the form `HOST:PORT`.
 pub(super) fn bind(address: &str) -> Result<TcpListener, ClusterError> {
@@ -28,7 +34,7 @@ pub(crate) fn listen_address(text: &str) -> Result<String, ClusterError> {
     if text.is_empty() {
         return Ok(format!("0.0.0.0:{PORT}"));
     }
-    with_port(&own_address::resolved(text).map_err(ClusterError::Address)?, PORT)
+    with_port(&own_address::resolved(text)?, PORT)
 }
 
 /// Adds `port` to an address without a port. Accepts `IP`, `IP:PORT`, `[IPv6]:PORT`, `NAME` and `NAME:PORT`.
@@ -79,7 +85,7 @@ pub(super) fn node_addresses(
         };
         SocketAddr::new(ip, bound.port()).to_string()
     } else {
-        let advertise = own_address::looked_up(advertise).map_err(ClusterError::Address)?;
+        let advertise = own_address::looked_up(advertise)?;
         with_port(&advertise, bound.port())?
     };
     if address

@@ -117,7 +117,7 @@ impl Manager {
             keychain.renew_address()?;
             description.address = keychain.addresses().address;
         } else {
-            let advertised = own_address::looked_up(advertise).map_err(ClusterError::Address)?;
+            let advertised = own_address::looked_up(advertise)?;
             let port = description
                 .address
                 .rsplit_once(':')

@@ -9,6 +9,7 @@ use openraft::ChangeMembers;
 use openraft::Instant as _;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
 use proto::raft as w;
 use tonic::Status;
 
@@ -116,37 +117,27 @@ impl Log {
     /// Executes one change of the members of the Raft log. `address` is the address of a member that the change adds.
     ///
     /// # Errors
-    /// The error text of openraft. The caller plans the change again.
-    pub(crate) async fn change(&self, step: &MemberChange, address: &str) -> Result<(), String> {
-        let said = |e: &dyn std::fmt::Display| e.to_string();
+    /// The error of openraft. The caller plans the change again.
+    pub(crate) async fn change(
+        &self,
+        step: &MemberChange,
+        address: &str,
+    ) -> Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>> {
         match step {
             MemberChange::Nothing => {}
             MemberChange::Listen { raft_id, node } => {
-                let added = self
-                    .raft
-                    .add_learner(*raft_id, member(*node, address), false)
-                    .await;
-                added.map_err(|e| said(&e))?;
+                let learner = member(*node, address);
+                self.raft.add_learner(*raft_id, learner, false).await?;
             }
             MemberChange::Vote { voters } => {
                 // Former voters stay members without a vote until they are removed.
-                let changed = self.raft.change_membership(voters.clone(), true).await;
-                changed.map_err(|e| said(&e))?;
+                self.raft.change_membership(voters.clone(), true).await?;
             }
             MemberChange::Forget { raft_id } => {
                 let gone = ChangeMembers::RemoveNodes(BTreeSet::from([*raft_id]));
-                self.raft
-                    .change_membership(gone, true)
-                    .await
-                    .map_err(|e| said(&e))?;
+                self.raft.change_membership(gone, true).await?;
             }
-            MemberChange::Transfer { to } => {
-                self.raft
-                    .trigger()
-                    .transfer_leader(*to)
-                    .await
-                    .map_err(|e| said(&e))?;
-            }
+            MemberChange::Transfer { to } => self.raft.trigger().transfer_leader(*to).await?,
         }
         Ok(())
     }

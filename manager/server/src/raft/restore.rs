@@ -80,7 +80,7 @@ impl Log {
     }
 
     /// Returns the whole cluster state as a backup, encrypted with `key`, in pieces.
-    pub(crate) fn backup(&self, key: UnlockKey) -> mpsc::Receiver<Result<Vec<u8>, String>> {
+    pub(crate) fn backup(&self, key: UnlockKey) -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
         let (send, pieces) = mpsc::channel(PIECES_QUEUED);
         let (state, keys, dir) = (self.read(), self.keys().clone(), self.dir.clone());
         tokio::task::spawn_blocking(move || {
@@ -107,7 +107,7 @@ impl Log {
             };
             if let Err(error) = make() {
                 // The send fails when the reader has gone.
-                let _ = send.blocking_send(Err(error.to_string()));
+                let _ = send.blocking_send(Err(error));
             }
         });
         pieces

@@ -71,7 +71,8 @@ impl Neighbours {
         let silent = |_| format!("no answer within {PIECE_LIMIT:?}");
         let channel = timeout(PIECE_LIMIT, self.peers.connect(node, address))
             .await
-            .map_err(silent)??;
+            .map_err(silent)?
+            .map_err(causes::chain)?;
         let mut client = ImagesClient::new(channel).max_decoding_message_size(MESSAGE_MAX);
         let mut tries = 0;
         loop {

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 
 use image::{BuildRequest, NoCommands};
 use model::spec::ImageRef;
+use proto::channel::RemoteError;
 use proto::images as w;
 use proto::images::images_client::ImagesClient;
 use proto::images::images_server::{Images, ImagesServer};
@@ -221,10 +222,13 @@ struct Sockets;
 
 #[tonic::async_trait]
 impl Peers for Sockets {
-    async fn connect(&self, _: NodeId, address: &str) -> Result<Channel, String> {
+    async fn connect(&self, _: NodeId, address: &str) -> Result<Channel, RemoteError> {
         proto::channel::connect(Path::new(address))
             .await
-            .map_err(|e| e.to_string())
+            .map_err(|e| RemoteError::Unreachable {
+                address: address.into(),
+                source: std::io::Error::other(e),
+            })
     }
 }
 
@@ -275,7 +279,7 @@ async fn end(mut status: watch::Receiver<FetchStatus>) -> Result<(), String> {
     let over = status.wait_for(|f| matches!(f, FetchStatus::Ended(_)));
     let state = tokio::time::timeout(LIMIT, over).await.expect("an end in time");
     match &*state.expect("a last status") {
-        FetchStatus::Ended(result) => result.clone(),
+        FetchStatus::Ended(result) => result.clone().map_err(chain),
         FetchStatus::FindingNodes | FetchStatus::Transferring(..) => {
             unreachable!("the loop waits for the end")
         }
@@ -654,7 +658,7 @@ async fn a_large_layer_is_fetched_at_some_speed() {
         .await
         .expect("an end in time");
     let took = began.elapsed();
-    assert_eq!(told.pop(), Some(FetchStatus::Ended(Ok(()))));
+    assert!(matches!(told.pop(), Some(FetchStatus::Ended(Ok(())))));
     same(&node, &here, "big:1");
     let most = took.as_secs() + 2;
     assert!(told.len() as u64 <= most, "{} words in {took:?}", told.len());

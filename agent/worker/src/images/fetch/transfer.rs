@@ -116,7 +116,12 @@ pub(super) async fn describe(
     let connected = timeout(PIECE_LIMIT, peers.connect(node, address)).await;
     let channel = connected
         .map_err(|_| silent("cannot connect to the node"))?
-        .map_err(|e| (SourceFault::Lost, format!("cannot connect to the node: {e}")))?;
+        .map_err(|e| {
+            (
+                SourceFault::Lost,
+                format!("cannot connect to the node: {}", chain(e)),
+            )
+        })?;
     let mut client = ImagesClient::new(channel.clone()).max_decoding_message_size(MESSAGE_MAX);
     let request = w::DescribeRequest { reference: id.into() };
     let described = timeout(PIECE_LIMIT, client.describe(request)).await;

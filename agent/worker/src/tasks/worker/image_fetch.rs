@@ -30,7 +30,7 @@ impl Worker {
             let current = status.borrow_and_update().clone();
             match current {
                 FetchStatus::Ended(Ok(())) => return Preparation::Done,
-                FetchStatus::Ended(Err(error)) => return failed(&error),
+                FetchStatus::Ended(Err(error)) => return failed(&chain(error)),
                 FetchStatus::FindingNodes => self.set_activity(Activity::Fetching, "fetching image"),
                 FetchStatus::Transferring(have, total) => {
                     self.set_activity(Activity::Fetching, progress_text(have, total))

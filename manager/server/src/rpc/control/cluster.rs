@@ -164,7 +164,7 @@ impl ControlRpc {
             while let Some(piece) = pieces.recv().await {
                 let piece = piece
                     .map(|data| wire::BackupPiece { data })
-                    .map_err(Status::internal);
+                    .map_err(|e| Status::internal(e.to_string()));
                 if send.send(piece).await.is_err() {
                     return;
                 }
