@@ -96,7 +96,7 @@ fn rpcs(pool: &DescriptorPool) -> Result<String, Box<dyn std::error::Error>> {
             };
             writeln!(
                 text,
-                "Rpc {{ path: {path:?}, allow: &[{allow}], permission: {permission}, answered_by: {answered_by}, hide_secrets: {hide} }},"
+                "Rpc {{ path: {path:?}, allow: &[{allow}], permissions: &[{permission}], answered_by: {answered_by}, hide_secrets: {hide} }},"
             )?;
         }
     }

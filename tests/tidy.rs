@@ -30,7 +30,15 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     ("hosts", &["net"], false),
     (
         "manager-server",
-        &["causes", "files", "manager-core", "proto", "model", "crash"],
+        &[
+            "causes",
+            "files",
+            "manager-core",
+            "proto",
+            "select",
+            "model",
+            "crash",
+        ],
         false,
     ),
     (

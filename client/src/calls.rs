@@ -286,16 +286,20 @@ impl<E: CallError> Client<E> {
         }
     }
 
-    /// Refuses options of containers that the cluster cannot store. A leader of an earlier release would drop them without a word.
-    pub async fn check_options(&self, spec: &model::spec::ServiceSpec) -> Result<(), E> {
-        let needed = model::Level::CONTAINER_OPTIONS;
-        match spec.task.container.options.given().first() {
-            Some((flag, _)) if self.cluster().await?.level < needed => Err(Status::invalid_argument(format!(
-                "E_LEVEL: service {}: {flag}: this needs level {needed}: upgrade all hosts, and raise the level with rswarm swarm update --level newest",
-                spec.name
+    /// Refuses options of a service while a manager runs a release that would drop them without a word.
+    pub async fn check_managers_know(&self, options: &model::spec::ContainerOptions) -> Result<(), E> {
+        let Some(&(flag, _)) = options.given().first() else {
+            return Ok(());
+        };
+        let managers = self.nodes(&["role=manager".into()]).await?;
+        let mut builds = managers.iter().map(|(node, _)| &node.description);
+        match builds.find(|build| build.level < model::Level::CONTAINER_OPTIONS) {
+            Some(old) => Err(Status::invalid_argument(format!(
+                "E_LEVEL: the rswarm on {} does not know {flag} for services: upgrade all hosts, and raise the level with rswarm swarm update --level newest",
+                old.hostname
             ))
             .into()),
-            Some(_) | None => Ok(()),
+            None => Ok(()),
         }
     }
 

@@ -19,8 +19,8 @@ pub struct Rpc {
     /// HTTP/2 path of the method.
     pub path: &'static str,
     allow: &'static [roles::Caller],
-    /// What the role of a user must permit.
-    pub permission: Permission,
+    /// The role of a user needs all of these. No user may call a method without any.
+    pub permissions: &'static [Permission],
     /// The node to which the call of a user goes.
     pub answered_by: AnsweredBy,
     /// Present if viewers may call the method.
@@ -102,11 +102,14 @@ impl Rpc {
     /// Whether a caller with the permissions `standing` may call this method. A manager that forwards the call of a user has
     /// already checked the role of that user.
     pub fn allows(&self, standing: Standing) -> bool {
+        let has_all = |role: UserRole| self.permissions.iter().all(|needed| role.has(*needed));
         let caller = match standing {
             Standing::Anyone => roles::Caller::Anyone,
             Standing::Worker => roles::Caller::Worker,
             Standing::Manager => roles::Caller::Manager,
-            Standing::Operator(role) if role.has(self.permission) => roles::Caller::Operator,
+            Standing::Operator(role) if !self.permissions.is_empty() && has_all(role) => {
+                roles::Caller::Operator
+            }
             Standing::Operator(_) => return false,
         };
         self.allow.contains(&caller) || self.allow.contains(&roles::Caller::Anyone)
@@ -130,7 +133,7 @@ mod tests {
             for (holds, problem) in [
                 (!rpc.allow.is_empty(), "has no option rswarm.roles.allow"),
                 (
-                    rpc.permission != Permission::NoPermission,
+                    !rpc.permissions.is_empty() && !rpc.permissions.contains(&Permission::NoPermission),
                     "has no option rswarm.roles.permission",
                 ),
                 (
@@ -138,7 +141,9 @@ mod tests {
                     "has no option rswarm.roles.answered_by",
                 ),
                 (
-                    is_for_users == UserRole::Admin.has(rpc.permission),
+                    rpc.permissions
+                        .iter()
+                        .all(|p| is_for_users == UserRole::Admin.has(*p)),
                     "has a permission for other callers",
                 ),
                 (
@@ -148,6 +153,38 @@ mod tests {
             ] {
                 assert!(holds, "{} {problem}", rpc.path);
             }
+        }
+    }
+
+    #[test]
+    fn a_prune_needs_the_permission_of_each_removal() {
+        let prune = rpc("/rswarm.host.Host/Prune").unwrap();
+        for removal in [
+            "host.Host/RemoveContainer",
+            "host.Host/RemoveHostNetwork",
+            "host.Host/RemoveVolumes",
+            "host.Host/PruneImages",
+            "host.Host/PruneBuilds",
+            "control.Control/Remove",
+        ] {
+            let needed = rpc(&format!("/rswarm.{removal}")).unwrap().permissions;
+            assert!(needed.iter().all(|p| prune.permissions.contains(p)), "{removal}");
+        }
+    }
+
+    #[test]
+    fn a_user_needs_all_permissions_of_a_call() {
+        for (permissions, wanted) in [
+            (&[Permission::View][..], true),
+            (&[Permission::View, Permission::ManageImages], false),
+            (&[], false),
+        ] {
+            let call = Rpc {
+                permissions,
+                ..*rpc("/rswarm.host.Host/Prune").unwrap()
+            };
+            let found = call.allows(Standing::Operator(UserRole::Viewer));
+            assert_eq!(found, wanted, "{permissions:?}");
         }
     }
 

@@ -713,6 +713,7 @@ fn volumes(host: &mut Host) -> Result<(), Failed> {
             &[part],
         )?;
     }
+    forgotten_beside_a_plugin(host, &shared)?;
     let plugin = Plugin::start(&shared)?;
     let said = host.types("run --rm --mount src=far,dst=/far,volume-driver=hosttest web:v1 cat /far/file");
     let removed = host.types("volume rm far");
@@ -744,6 +745,27 @@ fn volumes(host: &mut Host) -> Result<(), Failed> {
         host.types("run --rm -v plain:/v web:v1 cat /v/file")?.as_str(),
         "mine\n",
     )
+}
+
+/// The managers forget a home, and a plugin's volume of the same name stays.
+fn forgotten_beside_a_plugin(host: &Host, folder: &Path) -> Result<(), Failed> {
+    host.types("service create -q --name twin --stop-grace-period 200ms --mount src=twin,dst=/v web:v1")?;
+    host.types("service rm twin")?;
+    until("the folder is removed", || {
+        Ok(host.types("volume rm twin").is_ok())
+    })?;
+    let _plugin = Plugin::start(folder)?;
+    host.types("volume create -d hosttest twin")?;
+    let home = host.types("volume ls --cluster --filter name=twin --format {{.Home}}")?;
+    equal(home.trim().is_empty(), false)?;
+    until("the home is forgotten", || {
+        Ok(host.types("volume rm --cluster twin").is_ok())
+    })?;
+    equal(
+        host.types("volume inspect -f {{.Driver}} twin")?.as_str(),
+        "hosttest\n",
+    )?;
+    host.types("volume rm twin").map(drop)
 }
 
 /// A volume driver of this test, which has one folder for every volume.

@@ -29,7 +29,8 @@ pub struct PruneRule {
     until_ms: Option<u64>,
     labels: Vec<String>,
     without_labels: Vec<String>,
-    named_volumes: bool,
+    /// Whether volumes with a name go too.
+    pub named_volumes: bool,
     named_images: bool,
 }
 

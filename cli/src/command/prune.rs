@@ -1,6 +1,7 @@
 //! The commands that remove unused objects: their questions and their reports.
 
 use proto::host::{Prunable, PruneReply, PruneRequest};
+use select::prune::PruneRule;
 use tonic::Code;
 
 use crate::client::{Client, Fail};
@@ -124,6 +125,11 @@ pub(crate) async fn networks(client: &Client, NetworkArgs { how }: NetworkArgs) 
     how.run(client, request, &what).await
 }
 
+/// Whether volumes or images with a name may go. A newer daemon may accept filters that this command cannot read.
+fn takes_named(request: &PruneRequest) -> bool {
+    PruneRule::read(request).map_or(true, |rule| rule.named_volumes || rule.images().all)
+}
+
 /// Remove the anonymous volumes of this node that no container uses
 #[derive(clap::Args)]
 pub(crate) struct VolumeArgs {
@@ -137,8 +143,7 @@ pub(crate) struct VolumeArgs {
 pub(crate) async fn volumes(client: &Client, VolumeArgs { all, how }: VolumeArgs) -> Result<u8, Fail> {
     let mut request = how.request(&[Prunable::Volumes])?;
     request.named_volumes = all;
-    let is_wide = all || request.filters.iter().any(|filter| filter.key == "all");
-    let which = if is_wide { "all" } else { "anonymous" };
+    let which = if takes_named(&request) { "all" } else { "anonymous" };
     let what = format!("This will remove {which} local volumes not used by at least one container.");
     how.run(client, request, &what).await
 }
@@ -156,8 +161,11 @@ pub(crate) struct ImageArgs {
 pub(crate) async fn images(client: &Client, ImageArgs { all, how }: ImageArgs) -> Result<u8, Fail> {
     let mut request = how.request(&[Prunable::Images])?;
     request.named_images = all;
-    let is_wide = all || request.filters.iter().any(|filter| filter.key == "dangling");
-    let which = if is_wide { "" } else { " without a name" };
+    let which = if takes_named(&request) {
+        ""
+    } else {
+        " without a name"
+    };
     let what = format!("This will remove all images{which} that no container has and no service needs.");
     how.run(client, request, &what).await
 }
@@ -214,6 +222,31 @@ pub(crate) async fn system(client: &Client, args: SystemArgs) -> Result<u8, Fail
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_question_names_objects_with_a_name_only_if_they_go() {
+        for (kind, all, filter, wanted) in [
+            (Prunable::Images, false, "label=a", false),
+            (Prunable::Images, true, "label=a", true),
+            (Prunable::Images, false, "dangling=true", false),
+            (Prunable::Images, true, "dangling=true", false),
+            (Prunable::Images, false, "dangling=false", true),
+            (Prunable::Volumes, true, "label=a", true),
+            (Prunable::Volumes, false, "all=false", false),
+            (Prunable::Volumes, true, "all=false", false),
+            (Prunable::Volumes, false, "all=1", true),
+            (Prunable::Volumes, false, "newer=1", true),
+        ] {
+            let request = PruneRequest {
+                kinds: vec![kind.into()],
+                filters: client::calls::read_filters(&[filter.into()]).unwrap(),
+                named_images: all && kind == Prunable::Images,
+                named_volumes: all && kind == Prunable::Volumes,
+                ..PruneRequest::default()
+            };
+            assert_eq!(takes_named(&request), wanted, "{all} {filter}");
+        }
+    }
 
     #[test]
     fn the_question_names_everything_that_goes() {

@@ -313,7 +313,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 Some(_) => {
                     render::line(format!("Its log and messages are of level {} now.", reply.level));
                     if reply.level >= model::Level::HOMES.number() {
-                        let volumes = super::volume::cluster::all(client).await?;
+                        let volumes = super::volume::cluster::list(client, &[]).await?;
                         if !volumes.is_empty() {
                             super::volume::cluster::print(&volumes, &render::ListArgs::default())?;
                         }

@@ -102,7 +102,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             };
             render::line(client.host().create_volume(volume).await?.into_inner().name);
         }
-        Command::Ls { cluster: true, args } => cluster::print(&cluster::all(client).await?, &args)?,
+        Command::Ls { cluster: true, args } => {
+            cluster::print(&cluster::list(client, &args.filter).await?, &args)?
+        }
         Command::Adopt { volume, node } => {
             cluster::rehome(client, &volume, Some(node.clone())).await?;
             render::line(format!("The home of volume {volume} is {node} now."));

@@ -143,7 +143,7 @@ async fn check_managers_know(daemon: &Daemon, spec: &model::spec::ServiceSpec) -
     if options.apparmor == "unconfined" {
         options.apparmor.clear();
     }
-    daemon.check_managers_know(&options.given()).await
+    daemon.check_managers_know(&options).await
 }
 
 /// `POST /services/create`.

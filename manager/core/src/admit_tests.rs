@@ -658,6 +658,41 @@ fn host_settings_of_a_container_are_checked_before_placement() {
 }
 
 #[test]
+fn below_its_level_apparmor_unconfined_is_ignored_and_a_profile_is_refused() {
+    // The level, the wanted profile, and the stored one; absent: the request is refused.
+    for (level, profile, stored) in [
+        (4, "unconfined", Some("")),
+        (4, "own", None),
+        (5, "unconfined", Some("unconfined")),
+        (5, "own", Some("own")),
+    ] {
+        for is_update in [false, true] {
+            let row = format!("{level} {profile} {is_update}");
+            let (mut cluster, mut spec) = (Cluster::at(model::Level::new(level)), service("web"));
+            spec.task.container.options.apparmor = profile.into();
+            let asked = if is_update {
+                let made = cluster.create(service("web"));
+                cluster.commit(made);
+                admit::update_service(&cluster.state, "web", None, spec, START)
+            } else {
+                cluster.create(spec)
+            };
+            let Some(stored) = stored else {
+                assert!(
+                    asked.err().is_some_and(|r| r.to_string().contains("E_LEVEL")),
+                    "{row}"
+                );
+                continue;
+            };
+            let warnings = cluster.commit(asked).warnings.concat();
+            assert_eq!(warnings.contains("AppArmor"), stored != profile, "{row}");
+            let found = cluster.state.services().next().unwrap();
+            assert_eq!(found.spec.task.container.options.apparmor, stored, "{row}");
+        }
+    }
+}
+
+#[test]
 fn a_swap_limit_needs_a_memory_limit_and_a_level() {
     let with = |memory: u64| {
         let mut spec = service("web");

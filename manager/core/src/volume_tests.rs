@@ -189,10 +189,19 @@ fn the_scope_follows_from_the_users_unless_it_is_set() {
         spec.task.container.mounts = vec![mount];
         spec
     };
+    let of_driver = |name: &str| {
+        let mut mount = volume("data", None);
+        if let MountKind::Volume { driver, .. } = &mut mount.kind {
+            *driver = name.into();
+        }
+        mount
+    };
     let (cluster, node) = (VolumeScope::Cluster, VolumeScope::Node);
     // The service, the scopes of the known volumes, and the number of nodes with tasks.
     let rows = [
         (with(1, volume("data", None)), vec![cluster], 1),
+        (with(1, of_driver("local")), vec![cluster], 1),
+        (with(1, of_driver("acme")), vec![], 1),
         (with(3, volume("data", None)), vec![node], 3),
         (with(3, volume("data", Some("cluster"))), vec![cluster], 1),
         (with(1, volume("data", Some("node"))), vec![node], 1),

@@ -348,7 +348,7 @@ async fn the_user_travels_with_a_call_and_a_viewer_gets_no_secrets_from_any_host
     }
     let others = authz::TABLE
         .iter()
-        .filter(|rpc| !UserRole::Viewer.has(rpc.permission));
+        .filter(|rpc| !rpc.permissions.iter().all(|p| UserRole::Viewer.has(*p)));
     for rpc in others {
         let answer = through_gateway(&node, viewer, rpc.path, None).await;
         assert_eq!(answer, Err(Code::PermissionDenied), "{}", rpc.path);

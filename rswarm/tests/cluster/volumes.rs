@@ -78,6 +78,15 @@ pub(crate) fn lost_files_need_an_operator(bed: &Bed) -> Outcome {
     says(bed, "volume ls --cluster --format {{.Copies}}", "h2")?;
     bed.ok(1, &format!("{CREATE} web:v1 sleep 1000000"))?;
     equal("the host with the files", host_of_db(bed)?, 2)?;
+    for (filter, wanted) in [("home=h2", "data"), ("home=h1", "")] {
+        let listed = bed.ok(1, &format!("volume ls --cluster -q --filter {filter}"))?;
+        equal(filter, listed.trim(), wanted)?;
+    }
+    bed.refused(
+        1,
+        "volume ls --cluster --filter label=a",
+        "invalid filter 'label'",
+    )?;
     let scale = |replicas: usize| -> Outcome {
         bed.ok(1, &format!("service scale -d db={replicas}"))?;
         if replicas == 0 {

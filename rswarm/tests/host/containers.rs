@@ -173,6 +173,10 @@ pub(super) fn network_and_restarts(host: &mut Host) -> Result<(), Failed> {
         Ok(api.state("beside")? == "exited")
     })?;
     contains(&host.ok(&["logs", "beside"])?, &id[..12])?;
+    // `--until 0` hides nothing, and the events end at once.
+    contains(&host.types("logs --until 0 beside")?, &id[..12])?;
+    let events = "events --since 1h --until 0 -f container=beside --format {{.Action}}";
+    contains(&host.types(events)?, "start")?;
 
     web.name = "second".into();
     api.create(web)?;

@@ -9,10 +9,11 @@ use crate::client::{Client, Fail};
 use crate::filters;
 use crate::render::{self, ListArgs};
 
-/// The volumes of services, and other named volumes of all nodes.
-pub(crate) async fn all(client: &Client) -> Result<Vec<ClusterVolume>, Fail> {
-    let mut control = client.control();
-    let reply = control.list_cluster_volumes(ListClusterVolumesRequest {}).await?;
+/// The volumes of services, and other named volumes of all nodes, that match the values of `--filter`.
+pub(crate) async fn list(client: &Client, filters: &[String]) -> Result<Vec<ClusterVolume>, Fail> {
+    let filters = filters::read(filters)?;
+    let request = ListClusterVolumesRequest { filters };
+    let reply = client.control().list_cluster_volumes(request).await?;
     Ok(reply.into_inner().volumes)
 }
 
@@ -25,9 +26,7 @@ pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fa
             "Services": v.services.join(","), "Copies": v.copies.join(","), "Size": size.unwrap_or_default(),
         })
     };
-    let wanted =
-        select::volumes::cluster_selection(&filters::read(&args.filter)?).map_err(tonic::Status::from)?;
-    let rows: Vec<Value> = volumes.iter().filter(|v| wanted.matches(v)).map(row).collect();
+    let rows: Vec<Value> = volumes.iter().map(row).collect();
     let columns = [
         ("NAME", "Name"),
         ("SCOPE", "Scope"),
@@ -50,7 +49,7 @@ pub(super) async fn rehome(client: &Client, name: &str, node: Option<String>) ->
 
 /// Makes the managers forget each volume, and removes its folder on its home.
 pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), Fail> {
-    let known = all(client).await?;
+    let known = list(client, &[]).await?;
     for name in names {
         let volume = known.iter().find(|v| v.name == *name);
         if force && volume.is_none() {

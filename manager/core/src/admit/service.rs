@@ -85,6 +85,7 @@ pub(super) fn insert(
     warnings: &mut Vec<String>,
 ) -> Result<ServiceId, Refusal> {
     validate::service(&spec)?;
+    ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
     volume::check_settings(scratch, &spec)?;
@@ -115,6 +116,21 @@ pub(super) fn insert(
         ..Service::new(id, meta, spec)
     })));
     Ok(id)
+}
+
+/// Leaves out `apparmor=unconfined` where an older manager would lose it. Releases of level 4 accept it from Docker's clients.
+fn ignore_unconfined(state: &State, spec: &mut ServiceSpec, warnings: &mut Vec<String>) {
+    let (profile, needed) = (
+        &mut spec.task.container.options.apparmor,
+        Level::CONTAINER_OPTIONS,
+    );
+    if profile == "unconfined" && state.level() < needed {
+        profile.clear();
+        warnings.push(format!(
+            "service {}: its containers keep their AppArmor profile below level {needed}: raise the level with rswarm swarm update --level newest, and set the option again",
+            spec.name
+        ));
+    }
 }
 
 /// Leaves out that the user wrote stop-first where it has no meaning, or where an older manager would lose it.
@@ -411,6 +427,7 @@ pub(super) fn change(
     let named = (Kind::Service, service.spec.name.as_str());
     owner::keep(scratch, Key::Service(id), named, &mut spec.labels, warnings)?;
     validate::service(&spec)?;
+    ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
     volume::check_settings(scratch, &spec)?;

@@ -47,11 +47,8 @@ impl VolumeNeeds {
 
     /// As [`Self::of`], for a caller that knows which tasks of the same slot got a node.
     pub(super) fn after(state: &State, task: &Task, earlier: &[&Arc<Task>]) -> Self {
-        if let Some(why) = removed_writer(state, task) {
-            return Self {
-                rule: HomeRule::Nowhere(why),
-                ..Self::default()
-            };
+        if task.spec.container.mounts.is_empty() {
+            return Self::default();
         }
         let mut surveys: Vec<Survey> = Vec::with_capacity(task.spec.container.mounts.len());
         let mut is_shared = false;
@@ -61,11 +58,11 @@ impl VolumeNeeds {
                 surveys.push(survey(state, (task, earlier), name, mount));
             }
         }
-        let rule = match own_rule(state, &surveys) {
-            HomeRule::Anywhere if is_shared => rule_of_group(state, (task, earlier), &surveys),
-            rule @ (HomeRule::Anywhere | HomeRule::Beside(_) | HomeRule::At(..) | HomeRule::Nowhere(_)) => {
-                rule
-            }
+        let rule = match (own_rule(state, &surveys), removed_user(state, task, &surveys)) {
+            (rule @ HomeRule::Nowhere(_), _) => rule,
+            (_, Some(why)) => HomeRule::Nowhere(why),
+            (HomeRule::Anywhere, None) if is_shared => rule_of_group(state, (task, earlier), &surveys),
+            (rule, None) => rule,
         };
         // A volume with data stays on its home, also if it has grown beyond the free space there.
         let new = (surveys.iter().map(|s| &s.volume))
@@ -140,10 +137,7 @@ fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
         return HomeRule::Anywhere;
     };
     match homes.find(|(other, _)| *other != home) {
-        None => match removed_user(state, home, surveys) {
-            Some(why) => HomeRule::Nowhere(why),
-            None => HomeRule::At(home, name.clone()),
-        },
+        None => HomeRule::At(home, name.clone()),
         Some((other, other_name)) => HomeRule::Nowhere(format!(
             "volume {name} is on {}, but volume {other_name} is on {}: copy the files of one to the other node, and run `rswarm volume adopt NAME NODE`",
             host_name(state, home),
@@ -152,41 +146,27 @@ fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
     }
 }
 
-/// The reason to wait for a task of a removed service. Such a task runs on until the services that depend on it have
-/// ended, and its agent does not know that it will stop.
-fn removed_user(state: &State, home: NodeId, surveys: &[Survey]) -> Option<String> {
-    let there = state.tasks_of_node(home);
-    let mut removed = there.filter(|t| t.is_live() && state.service(t.service).is_none());
-    removed.find_map(|task| {
-        let (name, _) =
-            volumes::of_task(task).find(|(name, _)| surveys.iter().any(|s| s.volume.name == *name))?;
-        Some(waits_for(task, &name))
-    })
-}
-
-/// The reason why the only task of a service waits while a task of a removed service writes to one of its volumes on shared
-/// storage. Such a volume has no home, so no agent sees both tasks.
-fn removed_writer(state: &State, task: &Task) -> Option<String> {
-    let mut own = on_shared_storage(task).peekable();
-    own.peek()?;
-    state
-        .service(task.service)
-        .filter(|service| has_one_task(service))?;
-    let own: Vec<&str> = own.collect();
-    let is_up = |node| {
-        state
-            .node(node)
-            .is_some_and(|n| n.status.state != NodeState::Down)
-    };
-    let removed = state
-        .removed_services()
-        .into_iter()
-        .flat_map(|id| state.tasks_of_service(id));
-    let mut placed = removed.filter(|t| !t.status.state.is_terminal() && t.node.is_some_and(is_up));
-    placed.find_map(|old| {
-        Some(waits_for(
-            old,
-            on_shared_storage(old).find(|name| own.contains(name))?,
+/// The reason to wait for a task of a removed service that still has one of the task's volumes. Such a task runs on until
+/// the services that depend on it have ended.
+fn removed_user(state: &State, task: &Task, surveys: &[Survey]) -> Option<String> {
+    let home = surveys.iter().find_map(|s| s.volume.home);
+    let is_alone = || state.service(task.service).is_some_and(|s| has_one_task(s));
+    let shared: Vec<&str> = on_shared_storage(task).filter(|_| is_alone()).collect();
+    // The search for removed services visits all services, so only shared storage pays for it.
+    let removed = (!shared.is_empty()).then(|| state.removed_services());
+    let anywhere = (removed.into_iter().flatten()).flat_map(|id| state.tasks_of_service(id));
+    let tasks = anywhere.chain(home.into_iter().flat_map(|home| state.tasks_of_node(home)));
+    let mut left = tasks.filter(|t| !t.status.state.is_terminal() && state.service(t.service).is_none());
+    left.find_map(|old| {
+        let is_up = (state.node(old.node?)).is_some_and(|n| n.status.state != NodeState::Down);
+        // No agent sees both writers of shared storage. At a home, the agent waits itself once it knows that the task stops.
+        let written = on_shared_storage(old).find(|name| is_up && shared.contains(name));
+        let at_home = volumes::of_task(old).filter(|_| old.is_live() && old.node == home);
+        let mut own = at_home.filter(|(name, _)| surveys.iter().any(|s| s.volume.name == *name));
+        let volume = written.map(str::to_owned).or_else(|| Some(own.next()?.0))?;
+        Some(format!(
+            "waits until task {} of a removed service has left volume {volume}",
+            old.name()
         ))
     })
 }
@@ -205,13 +185,6 @@ fn on_shared_storage(task: &Task) -> impl Iterator<Item = &str> {
             }
             MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
         })
-}
-
-fn waits_for(removed: &Task, volume: &str) -> String {
-    format!(
-        "waits until task {} of a removed service has left volume {volume}",
-        removed.name()
-    )
 }
 
 /// The rule for a task whose volumes have no home yet. Services that share them, directly or through other volumes,

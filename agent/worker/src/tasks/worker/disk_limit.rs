@@ -29,22 +29,29 @@ struct WriteLimit {
     most: Bytes,
 }
 
-/// A limit that a task has exceeded.
+/// A limit that a task has exceeded, or may have exceeded.
 #[derive(Debug)]
 pub(super) struct Excess {
     limit: WriteLimit,
     used: Bytes,
+    /// Why the measurement is incomplete. Present only if the readable files are within the limit.
+    error: Option<std::io::Error>,
 }
 
 impl fmt::Display for Excess {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (used, most) = (self.used, self.limit.most);
-        match &self.limit.volume {
-            Some(name) => write!(
+        match (&self.limit.volume, &self.error) {
+            (volume, Some(error)) => write!(
+                out,
+                "the size of {} cannot be measured: {error}: check the disk of the node",
+                volume.as_deref().unwrap_or("the container")
+            ),
+            (Some(name), None) => write!(
                 out,
                 "volume {name} holds {used}, which is more than its size of {most}: raise the size, or delete files in its folder"
             ),
-            None => write!(
+            (None, None) => write!(
                 out,
                 "the container wrote {used} to the disk of its host, and its limit is {most} (--limit-disk, storage_opt): keep data in a volume, \
                  or raise the limit"
@@ -72,7 +79,7 @@ fn volume_limits(context: &TaskContext, task: &Task) -> Vec<WriteLimit> {
     limits.collect()
 }
 
-/// Returns the first limit that the task exceeds, and the time until the next measurement.
+/// Returns the first limit that the task exceeds, else one that cannot be measured, and the time until the next measurement.
 async fn measure(
     context: &Arc<TaskContext>,
     task: &Task,
@@ -82,13 +89,16 @@ async fn measure(
     let _turn = SCANS.acquire().await;
     let began = Instant::now();
     let excess = blocking(move || {
-        limits.into_iter().find_map(|limit| {
-            let used = Bytes(match &limit.volume {
+        let all = limits.into_iter().filter_map(|limit| {
+            let (used, error) = match &limit.volume {
                 Some(name) => Runtime::used_below(&context.volumes.path(name)),
                 None => context.runtime.written(&id),
-            });
-            (used > limit.most).then_some(Excess { limit, used })
-        })
+            };
+            let (used, is_over) = (Bytes(used), used > limit.most.0);
+            let error = if is_over { None } else { Some(error?) };
+            Some(Excess { limit, used, error })
+        });
+        all.min_by_key(|excess| excess.error.is_some())
     });
     (
         excess.await.unwrap_or(None),
@@ -113,9 +123,12 @@ pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<Disk
                 () = sender.closed() => return,
                 () = tokio::time::sleep(rest) => {}
             }
-            match measure(&context, &task, &limits).await {
-                (Some(excess), _) => return drop(sender.send(excess)),
-                (None, pause) => rest = pause,
+            let (excess, pause) = measure(&context, &task, &limits).await;
+            rest = pause;
+            match excess {
+                Some(excess) if excess.error.is_none() => return drop(sender.send(excess)),
+                Some(doubt) => tracing::warn!("task {} runs on, but {doubt}", task.name()),
+                None => {}
             }
         }
     });

@@ -505,8 +505,9 @@ impl Control for ControlRpc {
 
     async fn list_cluster_volumes(
         &self,
-        _: Request<wire::ListClusterVolumesRequest>,
+        request: Request<wire::ListClusterVolumesRequest>,
     ) -> RpcResult<wire::ListClusterVolumesReply> {
+        let wanted = select::volumes::cluster_selection(&request.get_ref().filters)?;
         let state = self.read().await?;
         let volumes = listing::list(&state).into_iter().map(|row| {
             let (home_id, home) = row
@@ -525,7 +526,7 @@ impl Control for ControlRpc {
             }
         });
         Ok(Response::new(wire::ListClusterVolumesReply {
-            volumes: volumes.collect(),
+            volumes: volumes.filter(|volume| wanted.matches(volume)).collect(),
         }))
     }
 
