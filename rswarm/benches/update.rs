@@ -1,7 +1,7 @@
 //! How long a rolling update takes where nothing makes it wait: what rswarm itself costs, task by task.
 //!
 //! `cargo bench --bench update` prints one JSON object at the end; each figure is the median of rounds. Needs root. Beside Docker the
-//! same is measured by `benches/beside_docker.sh` (`b3_update.sh`).
+//! same is measured by `benches/three_hosts.sh`.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,

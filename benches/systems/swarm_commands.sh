@@ -1,0 +1,43 @@
+# The part of a driver that rswarm and Docker share: both get the same commands. Each defines `cli HOST ARGUMENT...`.
+# shellcheck shell=bash disable=SC2154 # three_hosts.sh sets `work`.
+
+# No registry has the image, and with this name no daemon asks another machine for it.
+IMAGE=localhost/task:1
+
+form_cluster() {
+    local host token
+    for host in "${HOSTS[@]}"; do
+        await cli "$host" info
+        cli "$host" image import "$work/image.tar" "$IMAGE" >/dev/null
+        if [ "$host" = 1 ]; then
+            cli 1 swarm init --advertise-addr "$(address 1)" >/dev/null
+            token=$(cli 1 swarm join-token -q manager)
+        else
+            cli "$host" swarm join --token "$token" "$(address 1):2377" >/dev/null
+        fi
+    done
+}
+
+is_whole() {
+    local host
+    for host in "${HOSTS[@]}"; do
+        [ "$(cli "$host" node ls --format '{{.Status}} {{.ManagerStatus}}' | grep -cE '^Ready (Leader|Reachable)$')" = 3 ] || return
+    done
+}
+
+leader() { cli 1 node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/^h\([0-9]\) Leader$/\1/p' | grep .; }
+
+write() {
+    request "$1" --unix-socket "$work/$1/docker.sock" -H 'Content-Type: application/json' \
+        -d "{\"Name\": \"$2\", \"Data\": \"eA==\"}" http://localhost/configs/create
+}
+
+create() {
+    # Docker takes a time of 0 for its default.
+    cli 1 service create -d --no-resolve-image --name "$1" --replicas "$2" --stop-signal KILL ${4:+--update-monitor 1ms} \
+        "$IMAGE" /bin/busybox sh /task "$3" >/dev/null
+}
+scale() { cli 1 service scale -d "$1=$2" >/dev/null; }
+update() { cli 1 service update -d --no-resolve-image --args "/bin/busybox sh /task $2" "$1" >/dev/null; }
+remove() { cli 1 service rm "$1" >/dev/null; }
+is_settled() { cli 1 service ls --format '{{.Name}} {{.Replicas}}' | grep -E "^$1 ([0-9]+)/\1\$"; }
