@@ -331,6 +331,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         _ = int.recv() => 0,
         () = manager.stopped() => 1,
     };
+    manager.hand_over().await;
     let _ = stop.send(true);
     manager.close().await;
     roles.abort();

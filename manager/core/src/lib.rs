@@ -33,6 +33,9 @@ pub mod allocate;
 // Changes become events for clients.
 pub mod events;
 
+// A follower decides when the leader is lost.
+pub mod failover;
+
 // Facts about nodes that the steps above need.
 pub mod host_ports;
 pub mod members;

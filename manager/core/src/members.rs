@@ -15,6 +15,12 @@ pub const fn quorum(managers: usize) -> usize {
     managers / 2 + 1
 }
 
+/// Whether the managers in `confirmed` are a quorum of each set of voters. There are two sets while the members of the
+/// Raft log change.
+pub fn is_quorum(confirmed: &BTreeSet<u64>, voters: &[BTreeSet<u64>]) -> bool {
+    (voters.iter()).all(|set| set.intersection(confirmed).count() >= quorum(set.len()))
+}
+
 /// A warning for operators if the number of managers has a disadvantage; `None` if it has none.
 pub fn advice(managers: usize) -> Option<String> {
     match managers {
@@ -161,6 +167,32 @@ mod tests {
             caught_up: set(caught_up),
             reached: set(reached),
             leader: reached[0],
+        }
+    }
+
+    #[test]
+    fn every_set_of_voters_needs_a_quorum() {
+        type Row<'a> = (&'a str, &'a [u64], Vec<BTreeSet<u64>>, bool);
+        let rows: [Row<'_>; 6] = [
+            ("the only voter", &[1], vec![set(&[1])], true),
+            ("one of two", &[1], vec![set(&[1, 2])], false),
+            ("two of three", &[1, 3], vec![set(&[1, 2, 3])], true),
+            ("a quorum needs voters", &[1, 4], vec![set(&[1, 2, 3])], false),
+            (
+                "quorums of both sets",
+                &[1, 2, 4],
+                vec![set(&[1, 2, 3]), set(&[1, 4, 5])],
+                true,
+            ),
+            (
+                "a quorum of one set only",
+                &[1, 2],
+                vec![set(&[1, 2, 3]), set(&[1, 4, 5])],
+                false,
+            ),
+        ];
+        for (name, confirmed, voters, wanted) in rows {
+            assert_eq!(is_quorum(&set(confirmed), &voters), wanted, "{name}");
         }
     }
 

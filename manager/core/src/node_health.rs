@@ -19,8 +19,8 @@ pub const GRACE_MIN: Duration = Duration::from_secs(9);
 /// slow, and registering takes longer.
 pub const GRACE_BEATS: u32 = 6;
 /// Number of heartbeats after which a new leader declares a manager node down that neither registered nor answered as a
-/// Raft member. A living node does not miss both for so long, and the election before already took about one heartbeat.
-pub const MUTE_BEATS: u32 = 2;
+/// Raft member. An election takes hardly any time, so the previous leader needs as many as any node to restart its daemon.
+pub const MUTE_BEATS: u32 = MISSES;
 /// Longest time in which an old leader that lost its connection to the others may still accept heartbeats, while there
 /// is already a new leader.
 pub const STALE_LEADER_MAX: Duration = Duration::from_secs(3);
@@ -246,8 +246,23 @@ impl HeartbeatMonitor {
         }
     }
 
+    /// The managers whose Raft member has not answered after the first `period` of this leadership. An earlier answer does
+    /// not count, because a leader that hands over answers its successor before it stops. `silences` has the age of each
+    /// member's last answer.
+    pub fn mute(
+        &self,
+        silences: &[(NodeId, Duration)],
+        period: Duration,
+        now: Timestamp,
+    ) -> BTreeSet<NodeId> {
+        let mute = silences
+            .iter()
+            .filter(|(_, age)| now - *age <= self.since + period);
+        mute.map(|(node, _)| *node).collect()
+    }
+
     /// Checks which nodes are down. `configured` is the time between two heartbeats in the settings of the cluster.
-    /// `mute` contains the nodes whose Raft member has not answered since this leadership began.
+    /// `mute` is the result of [`Self::mute`].
     ///
     /// After the result is written to the log, the next check finds nothing new.
     pub fn review(
@@ -479,22 +494,40 @@ mod tests {
     }
 
     #[test]
+    fn an_answer_at_the_start_of_a_leadership_does_not_show_that_a_manager_runs() {
+        let watch = HeartbeatMonitor::new(at(100.0));
+        for (name, age, is_mute) in [
+            ("it has never answered", Duration::MAX, true),
+            ("it handed over and stopped", Duration::from_millis(14_900), true),
+            (
+                "it answered after the first period",
+                Duration::from_secs(9),
+                false,
+            ),
+            ("it answers", Duration::ZERO, false),
+        ] {
+            let mute = watch.mute(&[(NodeId(1), age)], BEAT, at(115.0));
+            assert_eq!(mute.contains(&NodeId(1)), is_mute, "{name}");
+        }
+    }
+
+    #[test]
     fn a_manager_node_without_any_answer_is_declared_down_early() {
         let mut state = state(3);
         let mut watch = HeartbeatMonitor::new(at(0.0));
         let mute = BTreeSet::from([NodeId(1), NodeId(2)]);
         // The agent of node 2 has registered, so node 2 is alive.
         watch.register(NodeId(2), "a".into(), BEAT, at(0.1));
-        let early = watch.review(&state, BEAT, &mute, at(9.9));
-        assert_eq!((early.declare, early.look_at), (vec![], Some(at(10.0))));
-        let review = watch.review(&state, BEAT, &mute, at(10.0));
+        let early = watch.review(&state, BEAT, &mute, at(14.9));
+        assert_eq!((early.declare, early.look_at), (vec![], Some(at(15.0))));
+        let review = watch.review(&state, BEAT, &mute, at(15.0));
         assert_eq!(review.declare.len(), 1);
         let (node, status) = &review.declare[0];
         // Only the silence counts that no other leader can have interrupted.
-        let silent = Duration::from_secs(10) - STALE_LEADER_MAX;
+        let silent = Duration::from_secs(15) - STALE_LEADER_MAX;
         assert_eq!((*node, status.silent), (NodeId(1), silent));
         told(&mut state, &review);
-        assert_eq!(watch.review(&state, BEAT, &mute, at(10.0)).declare, []);
+        assert_eq!(watch.review(&state, BEAT, &mute, at(15.0)).declare, []);
         // A monitor that started again does not know how long a node was silent before.
         let fresh = self::state(3);
         let mut again = HeartbeatMonitor::again(at(0.0));

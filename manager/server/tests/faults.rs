@@ -172,7 +172,7 @@ fn live(seed: u64, seconds: u64, faults: &[Fault]) -> Result<String, String> {
     };
     while goes_on(began.elapsed()) {
         let fault = faults[dice.below(faults.len())];
-        // An election takes 2.1 to 2.6 s, so some faults end before it and others last longer.
+        // An election begins after at most 2.6 s, so some faults end before it and others last longer.
         let hold = Duration::from_millis(300 + dice.below(5_500) as u64);
         seen.suffers(format!(
             "{fault:?} for {hold:?}, the leader being {:?}",

@@ -147,7 +147,7 @@ fn request(token: String) -> (ca::IssueRequest, String, NodeId) {
         node_id: node.to_string(),
         csr: identity::request(&key).unwrap(),
         hostname: "joiner".into(),
-        address: "10.0.0.9:2377".into(),
+        address: "127.0.0.9:2377".into(),
         level: model::Level::OURS.number(),
         ..ca::IssueRequest::default()
     };

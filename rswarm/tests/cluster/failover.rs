@@ -8,8 +8,8 @@ use hosts::Host;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until, within};
 
-/// Until a write is accepted after the leader was lost. The promise is 3 s on a quiet machine (docs/performance.md); tests share one, and each
-/// time that votes are split (one in eight or so) costs a second.
+/// Until a write is accepted after the leader was lost. Tests share a machine, so this leaves room for Raft's own timeouts and split
+/// votes. `benches/cluster.rs` measures the times.
 const FAILOVER: Duration = Duration::from_secs(6);
 /// Until it is said that there is no quorum.
 const NO_QUORUM: Duration = Duration::from_secs(3);
@@ -17,10 +17,10 @@ const NO_QUORUM: Duration = Duration::from_secs(3);
 const SLOW_DISK: Duration = Duration::from_secs(10);
 /// A write beside a manager that is slow.
 const UNDISTURBED: Duration = Duration::from_secs(2);
-/// Until the host of a leader is Down, once another leads: two periods.
-const LEADER_DOWN: Duration = Duration::from_secs(4);
+/// Until the host of a leader is Down, once another leads: three periods.
+const LEADER_DOWN: Duration = Duration::from_millis(5_500);
 /// And until its tasks run elsewhere.
-const LEADER_REPLACED: Duration = Duration::from_secs(6);
+const LEADER_REPLACED: Duration = Duration::from_millis(7_500);
 /// Until the tasks of a lost worker run elsewhere.
 const ELSEWHERE: Duration = Duration::from_secs(8);
 pub(crate) const SLEEPERS: &str = "service create -q --name web --replicas 5 web:v1 sleep 1000000";
@@ -54,7 +54,13 @@ fn one_history(bed: &Bed, managers: u8) -> Outcome {
     Ok(())
 }
 
-/// The leader is killed: the next write through another manager succeeds, and no task is restarted.
+/// Whether the log of some host contains `text`.
+fn is_logged(bed: &Bed, text: &str) -> bool {
+    bed.hosts.all().iter().any(|host| host.whole_log().contains(text))
+}
+
+/// The leader is killed, and the next one is stopped: the next write through another manager succeeds without Raft's timeouts, and no
+/// task is restarted.
 pub(crate) fn leader_killed(bed: &Bed) -> Outcome {
     bed.ok(1, SLEEPERS)?;
     bed.runs(1, "web", 5)?;
@@ -64,6 +70,15 @@ pub(crate) fn leader_killed(bed: &Bed) -> Outcome {
     let began = Instant::now();
     bed.ok(other.number, "network create after")?;
     within("leader killed: the next write took", began.elapsed(), FAILOVER)?;
+    let is_early = is_logged(bed, "a quorum has lost the leader");
+    equal("the followers noticed the end of the leader", is_early, true)?;
+    leader.start()?;
+    bed.settled(3, 2)?;
+    let (leader, other) = (bed.leader()?, bed.followers(3)?[0]);
+    equal("exit code", leader.stop(), Some(0))?;
+    let has_asked = leader.whole_log().contains("to lead, because this manager stops");
+    equal("the leader handed over", has_asked, true)?;
+    bed.ok(other.number, "network create later")?;
     leader.start()?;
     bed.settled(3, 2)?;
     one_history(bed, 3)?;
@@ -167,6 +182,9 @@ pub(crate) fn leader_cut_off(bed: &Bed) -> Outcome {
         minority
             .join()
             .unwrap_or_else(|_| fail("the minority's operator panicked"))
+    })?;
+    until("an agent follows the call of the new leader", PATIENCE, || {
+        Ok(is(is_logged(bed, "another manager has become the leader"), true))
     })?;
     bed.hosts.heal()?;
     let healed = Instant::now();

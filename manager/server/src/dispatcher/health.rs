@@ -16,9 +16,6 @@ use crate::raft::Log;
 const RETRY: Duration = Duration::from_secs(1);
 /// Interval between two checks whether a quorum of the managers still answers the leader.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// Interval between two checks whether a quorum answers the leader again. It is short, because nodes that register just
-/// after the quorum is back would otherwise have to register again.
-const CHECK_EVERY_WITHOUT_QUORUM: Duration = Duration::from_millis(10);
 
 /// Checks the heartbeats of all nodes whenever this manager is the leader. Returns when the Raft log has stopped.
 pub(super) async fn run(
@@ -44,9 +41,7 @@ async fn lead(sessions: &Sessions, mut agent_is_starting: watch::Receiver<bool>)
     let mut watch: fn(Timestamp) -> HeartbeatMonitor = HeartbeatMonitor::new;
     loop {
         if log.quorum_is_late() {
-            while log.quorum_is_late() {
-                tokio::time::sleep(CHECK_EVERY_WITHOUT_QUORUM).await;
-            }
+            log.wait_for_quorum().await;
             // This manager refused the heartbeats meanwhile, so the silence says nothing about the nodes.
             sessions.restart(watch);
         }
@@ -58,11 +53,18 @@ async fn lead(sessions: &Sessions, mut agent_is_starting: watch::Receiver<bool>)
         watch = HeartbeatMonitor::again;
         let next = declare_down(sessions).await;
         tokio::select! {
-            () = sessions.health_changed.notified() => {}
+            () = registration(sessions) => {}
             () = sleep(next) => {}
             () = quorum_is_late(log) => {}
         }
     }
+}
+
+/// Waits until a node has registered, and a little longer. A check reads all nodes, and after an election thousands of them
+/// register within seconds.
+async fn registration(sessions: &Sessions) {
+    sessions.health_changed.notified().await;
+    tokio::time::sleep(CHECK_EVERY).await;
 }
 
 async fn quorum_is_late(log: &Log) {
@@ -83,7 +85,8 @@ async fn declare_down(sessions: &Sessions) -> Option<Duration> {
     let log = &sessions.log;
     let state = log.read();
     let configured = state.cluster()?.heartbeat;
-    let mute = log.never_answered();
+    let silences = log.silences();
+    let mute = (sessions.nodes().watch).mute(&silences, configured, sessions.uptime());
     let review = (sessions.nodes().watch).review(&state, configured, &mute, sessions.uptime());
     if review.declare.is_empty() {
         return review.look_at.map(|at| at.since(sessions.uptime()));

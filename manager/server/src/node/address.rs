@@ -24,6 +24,9 @@ pub(super) fn bind(address: &str) -> Result<TcpListener, ClusterError> {
         ))
     };
     let listener = TcpListener::bind(address).map_err(refused)?;
+    // The kernel ignores connections beyond this queue, and a leader that ignores probes counts as cut off. Thousands of nodes
+    // connect after an election. The kernel reduces the length to net.core.somaxconn.
+    rustix::net::listen(&listener, i32::MAX).map_err(|e| refused(e.into()))?;
     listener.set_nonblocking(true).map_err(refused)?;
     Ok(listener)
 }

@@ -428,6 +428,14 @@ impl Manager {
         let _ = self.shared.stopped.subscribe().wait_for(|stopped| *stopped).await;
     }
 
+    /// If this node is the leader, lets another manager lead, which takes at most a second. Call it right before
+    /// [`Manager::close`], while other nodes can still reach this node.
+    pub async fn hand_over(&self) {
+        if let Some(cluster) = self.cluster() {
+            cluster.log.hand_over().await;
+        }
+    }
+
     /// Stops the manager on this node after all its data is on the disk. The node stays in its cluster, and
     /// [`Manager::open`] starts the manager again.
     pub async fn close(&self) {
@@ -506,6 +514,7 @@ impl Manager {
         let dispatcher = Dispatcher::new(log.clone(), self.shared.agent_is_starting.subscribe(), &mut tasks);
         tasks.spawn(control_loop::run(writer.clone(), dispatcher.sessions.clone()));
         tasks.spawn(member_changes::run(writer.clone(), dispatcher.sessions.clone()));
+        tasks.spawn(log.clone().watch_leaders());
         tasks.spawn(lock::follow_unlock_key(self.clone(), log.clone()));
         let stopped = self.shared.stopped.clone();
         let mut role = log.role();
@@ -527,6 +536,7 @@ impl Manager {
     }
 
     async fn stop_managing(&self, cluster: &ManagedCluster) {
+        cluster.log.hand_over().await;
         self.shared.cluster.store(None);
         self.shared.raft_id.send_replace(0);
         cluster.stop().await;

@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use manager_core::members::quorum;
+use manager_core::members::is_quorum;
 use openraft::Instant as _;
 use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
+use proto::raft as w;
 
 use super::Log;
+use super::transport::wire;
 use super::types::TypeConfig;
 
 /// Time after which a leader from which no message arrives is probably lost. A leader sends a heartbeat every 250 ms.
@@ -38,12 +40,6 @@ struct CheckResult {
     number: u64,
     term: u64,
     is_leader: bool,
-}
-
-/// Whether the managers in `confirmed` are a quorum of each set of voters. There are two sets while the members of the
-/// Raft log change.
-fn is_quorum(confirmed: &BTreeSet<u64>, voters: &[BTreeSet<u64>]) -> bool {
-    (voters.iter()).all(|set| set.intersection(confirmed).count() >= quorum(set.len()))
 }
 
 impl Log {
@@ -70,7 +66,7 @@ impl Log {
     }
 
     /// Returns the sets of managers that vote. There are two sets while the members of the Raft log change.
-    fn voters(&self) -> Vec<BTreeSet<u64>> {
+    pub(super) fn voters(&self) -> Vec<BTreeSet<u64>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().get_joint_config().clone()
@@ -80,7 +76,7 @@ impl Log {
         let voters = self.voters();
         let mut confirmed = BTreeSet::new();
         // The term is read from the core of openraft, because the metrics are slightly late.
-        if self.term().await.is_some_and(|own| own <= term) {
+        if (self.term_and_last_entry().await).is_some_and(|(own, _)| own <= term) {
             confirmed.insert(self.id);
         }
         if is_quorum(&confirmed, &voters) {
@@ -102,13 +98,21 @@ impl Log {
         false
     }
 
-    /// Returns the last Raft term in which this manager has voted. None if openraft has stopped.
-    pub(super) async fn term(&self) -> Option<u64> {
-        self.in_core(|state| state.vote_ref().leader_id.term).await
+    /// Returns the last Raft term in which this manager has voted, and the last entry of its log. None if openraft has stopped.
+    pub(super) async fn term_and_last_entry(&self) -> Option<(u64, Option<w::LogId>)> {
+        self.in_core(|state| {
+            let last = state.log_ids.last().copied().map(wire::id_out);
+            (state.vote_ref().leader_id.term, last)
+        })
+        .await
     }
 
-    /// Whether this manager knows no leader, or has received no message from the leader for more than two heartbeats.
+    /// Whether this manager knows no leader, has lost it, or has received no message from it for more than two heartbeats.
     pub(crate) async fn leader_is_silent(&self) -> bool {
+        let term = self.role.borrow().term;
+        if self.leader_watch.has_lost(term) {
+            return true;
+        }
         let heard = self.in_core(|state| state.vote_last_modified()).await.flatten();
         heard.is_none_or(|at| at.elapsed() > SILENT)
     }
@@ -122,37 +126,5 @@ impl Log {
         // A separate task waits for the answer, because openraft reports an error when the caller leaves before that.
         let asked = tokio::spawn(async move { raft.with_raft_state(read).await });
         asked.await.ok()?.ok()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_set_of_voters_needs_a_quorum() {
-        let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-        type Row<'a> = (&'a str, &'a [u64], Vec<BTreeSet<u64>>, bool);
-        let rows: [Row<'_>; 6] = [
-            ("the only voter", &[1], vec![set(&[1])], true),
-            ("one of two", &[1], vec![set(&[1, 2])], false),
-            ("two of three", &[1, 3], vec![set(&[1, 2, 3])], true),
-            ("a quorum needs voters", &[1, 4], vec![set(&[1, 2, 3])], false),
-            (
-                "quorums of both sets",
-                &[1, 2, 4],
-                vec![set(&[1, 2, 3]), set(&[1, 4, 5])],
-                true,
-            ),
-            (
-                "a quorum of one set only",
-                &[1, 2],
-                vec![set(&[1, 2, 3]), set(&[1, 4, 5])],
-                false,
-            ),
-        ];
-        for (name, confirmed, voters, wanted) in rows {
-            assert_eq!(is_quorum(&set(confirmed), &voters), wanted, "{name}");
-        }
     }
 }

@@ -100,17 +100,19 @@ impl Log {
         }
     }
 
-    /// Returns the managers that have not answered since this manager became the leader.
-    pub(crate) fn never_answered(&self) -> BTreeSet<NodeId> {
+    /// Returns the other managers with the age of their last answer to this leader, which is [`Duration::MAX`] if there was none.
+    pub(crate) fn silences(&self) -> Vec<(NodeId, Duration)> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
-        let answered = |id: &u64| {
-            let beats = metrics.heartbeat.as_ref();
-            *id == self.id || beats.is_none_or(|all| all.get(id).copied().flatten().is_some())
-        };
         (membership.nodes())
-            .filter(|(id, _)| !answered(id))
-            .filter_map(|(_, member)| Some(parse_member(member)?.0))
+            .filter(|(id, _)| **id != self.id)
+            .filter_map(|(id, member)| {
+                let answer = metrics.heartbeat.as_ref()?.get(id).copied().flatten();
+                Some((
+                    parse_member(member)?.0,
+                    answer.map_or(Duration::MAX, |at| at.elapsed()),
+                ))
+            })
             .collect()
     }
 
@@ -154,11 +156,14 @@ impl Log {
         };
         let metrics = self.metrics();
         let leads = self.role().borrow().leader;
-        let term = (self.term().await).ok_or_else(|| Status::unavailable("this manager has stopped"))?;
+        let position = self.term_and_last_entry().await;
+        let (term, last) = position.ok_or_else(|| Status::unavailable("this manager has stopped"))?;
         Ok(w::StatusReply {
             raft_id: self.id,
             lock: Some(self.keys().lock_digest()),
             term,
+            last,
+            has_lost_leader: self.leader_watch.has_lost(term),
             leader: metrics.current_leader.unwrap_or(0),
             index,
             reached: if leads {

@@ -5,6 +5,7 @@
 
 // The protocol: who leads, who takes part, and what a quorum confirms.
 mod leader_transfer;
+mod leader_watch;
 mod leadership_check;
 mod members;
 mod quorum;
@@ -38,6 +39,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{Config, Raft, ServerState, SnapshotPolicy};
 use tokio::sync::watch;
 
+use leader_watch::LeaderWatch;
 use leadership_check::LeadershipCheck;
 use quorum::QuorumCount;
 use storage::log_store::{LogStore, exit_on_fatal};
@@ -189,6 +191,7 @@ pub(crate) struct Log {
     connections: NodeConnections,
     count: tokio::sync::Mutex<QuorumCount>,
     leadership_check: LeadershipCheck,
+    leader_watch: Arc<LeaderWatch>,
 }
 
 impl Log {
@@ -322,6 +325,7 @@ impl Log {
             connections,
             count: tokio::sync::Mutex::default(),
             leadership_check: LeadershipCheck::default(),
+            leader_watch: Arc::new(LeaderWatch::new()),
         };
         tokio::spawn(leader_transfer::transfer_when_full(log.raft.clone(), log.disk()));
         let sync = log.store.sync();
@@ -429,6 +433,11 @@ impl Log {
         self.store.disk()
     }
 
+    /// The connections of this manager to other nodes.
+    pub(crate) fn connections(&self) -> &NodeConnections {
+        &self.connections
+    }
+
     /// The data keys, which encrypt the files of this log.
     pub(crate) fn keys(&self) -> &KeyRing {
         self.store.keys()
@@ -477,8 +486,10 @@ fn raft_error(e: impl std::fmt::Display) -> LogOpenError {
 fn config() -> Result<Config, LogOpenError> {
     Config {
         cluster_name: "rswarm".into(),
-        heartbeat_interval: 250,
-        // A follower misses a lost leader after the longer time, and the election follows within the shorter one.
+        heartbeat_interval: u64::try_from(manager_core::failover::HEARTBEAT.as_millis())
+            .map_err(raft_error)?,
+        // A silent leader keeps its lease for the longer time, and an election follows after a random time between both.
+        // `leader_watch` replaces a leader earlier if it has ended or is cut off.
         election_timeout_min: 800,
         election_timeout_max: 1_300,
         // Time limit in milliseconds for the whole transfer of a snapshot.

@@ -9,17 +9,21 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use manager_core::State;
 use manager_core::members::quorum;
+use manager_core::node_health::STALE_LEADER_MAX;
 use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use proto::raft as w;
 
-use super::{Log, ProposeError};
+use super::{Log, ProposeError, RaftRole};
 
 /// Time without answers from a quorum after which another manager may have become the leader. It is six heartbeats
 /// long. Together with the time limit of a status request, it is shorter than the 3 seconds within which an operator
 /// gets an answer.
 const QUORUM_LATE: Duration = Duration::from_millis(1500);
+// The next leader may be elected right after the last answer of a quorum, and counts the silence of nodes from then on.
+const _: () = assert!(QUORUM_LATE.as_millis() < STALE_LEADER_MAX.as_millis());
 /// Time limit for a quorum to confirm that this manager is the leader. It is short, so that an operator gets an answer
 /// within 3 seconds.
 const CONFIRM_LIMIT: Duration = Duration::from_millis(1500);
@@ -27,8 +31,8 @@ const CONFIRM_LIMIT: Duration = Duration::from_millis(1500);
 const READ_LIMIT: Duration = Duration::from_secs(12);
 /// Time that a call waits for a leader before it counts the managers that answer. Most elections are over then.
 const QUORUM_CHECK_AFTER: Duration = Duration::from_millis(1000);
-/// Pause between two attempts of a call that found no leader.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Shortest and longest pause between two attempts of a call that found no leader, unless the role changes earlier.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
 /// Time for which the last count of the answering managers is used again.
 const COUNT_VALID: Duration = Duration::from_millis(500);
 /// Time limit for a count that follows one without a quorum. Managers that are back answer well within it.
@@ -50,6 +54,16 @@ impl Log {
             && metrics
                 .last_quorum_acked
                 .is_none_or(|at| at.elapsed() > QUORUM_LATE)
+    }
+
+    /// Waits until [`Self::quorum_is_late`] is false. Never returns if the Raft log stops before that.
+    pub(crate) async fn wait_for_quorum(&self) {
+        let mut metrics = self.raft.metrics();
+        while self.quorum_is_late() {
+            if metrics.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Asks a quorum of the managers to confirm that this manager is the leader. Returns a log index: the cluster state
@@ -91,21 +105,27 @@ impl Log {
     pub(crate) async fn read_latest(&self) -> Result<Arc<State>, ProposeError> {
         let began = Instant::now();
         loop {
-            match self.barrier().await {
+            let role = *self.role.borrow();
+            match self.barrier(role).await {
                 Ok(()) => return Ok(self.read()),
                 Err(error @ ProposeError::Stopped { .. }) => return Err(error),
-                Err(_) => self.wait_before_retry(began, READ_LIMIT).await?,
+                Err(_) => self.wait_before_retry(role, began, READ_LIMIT).await?,
             }
         }
     }
 
-    async fn barrier(&self) -> Result<(), ProposeError> {
-        if self.role().borrow().leader {
+    async fn barrier(&self, role: RaftRole) -> Result<(), ProposeError> {
+        if role.leader {
             return self.confirm().await.map(drop);
         }
         let none = ProposeError::NotLeader { leader: None };
         let (node, address) = self.leader().ok_or_else(|| none.clone())?;
-        let reply = self.connections.status(node, &address, true).await.ok_or(none)?;
+        let mut roles = self.role();
+        // A leader that is cut off never answers, so the read does not wait for it after an election.
+        let reply = tokio::select! {
+            reply = self.connections.status(node, &address, true) => reply.ok_or(none)?,
+            _ = roles.wait_for(|now| *now != role) => return Err(none),
+        };
         let wait = self.raft.wait(Some(CONFIRM_LIMIT));
         wait.applied_index_at_least(Some(reply.index), "the acknowledged writes")
             .await
@@ -115,12 +135,13 @@ impl Log {
             })
     }
 
-    /// Waits before the next attempt of a call that found no leader.
+    /// Waits before the next attempt of a call that found no leader. `tried` is the role at the start of the last attempt.
     ///
     /// # Errors
     /// [`ProposeError::NoLeader`] after `limit`; [`ProposeError::NoQuorum`] when too few managers answer.
     pub(crate) async fn wait_before_retry(
         &self,
+        tried: RaftRole,
         began: Instant,
         limit: Duration,
     ) -> Result<(), ProposeError> {
@@ -133,10 +154,10 @@ impl Log {
             return Err(ProposeError::NoLeader { waited: limit });
         }
         let mut role = self.role();
-        // The next attempt starts when the role changes. The additional pause limits the requests to a leader that is
-        // only slow.
-        let _ = tokio::time::timeout(PAUSE * 4, role.changed()).await;
-        tokio::time::sleep(PAUSE).await;
+        tokio::select! {
+            Ok(_) = role.wait_for(|now| *now != tried) => {}
+            () = tokio::time::sleep((began.elapsed() / 4).clamp(PAUSE.0, PAUSE.1)) => {}
+        }
         Ok(())
     }
 

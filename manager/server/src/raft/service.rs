@@ -65,10 +65,18 @@ impl RaftService for RaftRpc {
         let first = first.ok_or_else(|| Status::invalid_argument("the stream contains no message"))?;
         let raft = self.raft(first.target, &first.cluster_id)?;
         let first = wire::append_in(first)?;
+        let (watch, term) = (self.log()?.leader_watch.clone(), first.vote.leader_id.term);
+        watch.heard(term);
         // An unreadable message ends the stream, and the leader starts a new one.
-        let rest = futures::stream::unfold(messages, |mut messages| async move {
-            let message = messages.message().await.ok().flatten()?;
-            Some((wire::append_in(message).ok()?, messages))
+        let rest = futures::stream::unfold((messages, watch), move |(mut messages, watch)| async move {
+            // The stream of entries stays open while nothing is written, so the end of the leader's process breaks it.
+            let message = messages
+                .message()
+                .await
+                .inspect_err(|_| watch.broke(term))
+                .ok()??;
+            watch.heard(term);
+            Some((wire::append_in(message).ok()?, (messages, watch)))
         });
         let input = futures::stream::once(std::future::ready(first)).chain(rest);
         let (send, answers) = mpsc::channel(ANSWERS_QUEUED);
@@ -91,10 +99,9 @@ impl RaftService for RaftRpc {
     ) -> Result<Response<w::AppendReply>, Status> {
         let message = request.into_inner();
         let raft = self.raft(message.target, &message.cluster_id)?;
-        let reply = raft
-            .append_entries(wire::append_in(message)?)
-            .await
-            .map_err(fatal)?;
+        let message = wire::append_in(message)?;
+        self.log()?.leader_watch.heard(message.vote.leader_id.term);
+        let reply = raft.append_entries(message).await.map_err(fatal)?;
         Ok(Response::new(wire::append_reply_out(reply)))
     }
 

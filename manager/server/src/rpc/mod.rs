@@ -20,6 +20,7 @@ use proto::raft::raft_server::RaftServer;
 use tonic::service::Routes;
 use tonic::{Response, Status};
 
+use crate::membership::Membership;
 use crate::node::{ManagedCluster, Manager};
 use crate::raft::{MESSAGE_MAX, RaftRpc};
 
@@ -58,7 +59,15 @@ impl Manager {
 
     /// Returns the manager's parts. If no manager runs on this node, the error tells the user why.
     fn require_cluster(&self) -> Result<Arc<ManagedCluster>, Status> {
-        self.cluster().ok_or_else(|| self.refusal())
+        self.cluster().ok_or_else(|| {
+            if *self.membership().borrow() != Membership::Manager {
+                return self.refusal();
+            }
+            // A manager that has forwarded the call sends it to the next leader.
+            proto::status::may_retry(Status::unavailable(
+                "this manager is stopping: ask another manager",
+            ))
+        })
     }
 
     fn refusal(&self) -> Status {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use manager_server::Route;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 
 use super::Dice;
@@ -42,6 +42,26 @@ pub(crate) struct Grid {
     /// The address at which each line accepts connections.
     begins: Arc<Vec<Vec<String>>>,
     net: String,
+    silent_port: Arc<SilentPort>,
+}
+
+/// A port that answers no connection, like a host that is cut off: one connection fills its queue for good.
+struct SilentPort {
+    address: String,
+    _open: (TcpListener, TcpStream),
+}
+
+impl SilentPort {
+    async fn open() -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let address = listener.local_addr().unwrap();
+        Self {
+            address: address.to_string(),
+            _open: (listener, TcpStream::connect(address).await.unwrap()),
+        }
+    }
 }
 
 impl Grid {
@@ -68,6 +88,7 @@ impl Grid {
             lines,
             begins: Arc::new(begins),
             net,
+            silent_port: Arc::new(runtime.block_on(SilentPort::open())),
         }
     }
 
@@ -81,13 +102,26 @@ impl Grid {
         self.begins[from][to].clone()
     }
 
-    /// The route of a manager: it connects to its lines and not to the other managers.
+    fn site(&self, address: &str) -> Option<usize> {
+        (0..SITES).find(|site| self.address(*site) == address)
+    }
+
+    /// The route of a manager: it connects to its lines and not to the other managers. Its probes go straight to the other
+    /// manager, unless a line loses them.
     pub(crate) fn route(&self, from: usize) -> Route {
         let grid = self.clone();
-        Route::by(move |address| {
-            let to = (0..SITES).find(|to| grid.address(*to) == address);
-            to.map_or_else(|| address.to_owned(), |to| grid.begins[from][to].clone())
-        })
+        let calls = move |address: &str| {
+            let to = grid.site(address);
+            to.map_or_else(|| address.to_owned(), |to| grid.way(from, to))
+        };
+        let grid = self.clone();
+        let probes = move |address: &str| match grid.site(address) {
+            Some(to) if grid.lines[from][to].loses_probe() || grid.lines[to][from].loses_probe() => {
+                grid.silent_port.address.clone()
+            }
+            _ => address.to_owned(),
+        };
+        Route::by(calls, probes)
     }
 
     /// Cuts or repairs one direction. Like TCP, the line sends lost pieces again after the repair.
@@ -184,6 +218,11 @@ const RESEND_AFTER: Duration = Duration::from_millis(300);
 const AGAIN_MOST: Duration = Duration::from_secs(5);
 
 impl Line {
+    fn loses_probe(&self) -> bool {
+        let mut dice = Dice::new(self.connections.fetch_add(1, Ordering::SeqCst));
+        self.cut.load(Ordering::SeqCst) || dice.below(100) < self.lost_percent.load(Ordering::SeqCst)
+    }
+
     /// The time at which a piece arrives that is sent now. It may be lost several times.
     fn arrival(&self, dice: &mut Dice) -> Instant {
         let mut takes = Duration::from_millis(self.delay_ms.load(Ordering::SeqCst));

@@ -44,21 +44,32 @@ pub(crate) fn parse_member(member: &BasicNode) -> Option<(NodeId, String)> {
 /// Maps the address of a node to the address to which this manager connects. Both are equal by default; a test can put
 /// a proxy between two nodes.
 #[derive(Clone, Default)]
-pub struct Route(Option<Arc<TranslateAddress>>);
+pub struct Route {
+    calls: Option<Arc<TranslateAddress>>,
+    probes: Option<Arc<TranslateAddress>>,
+}
 
 type TranslateAddress = dyn Fn(&str) -> String + Send + Sync;
 
 impl Route {
-    /// Connects to the address that `translate` returns.
-    pub fn by(translate: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(translate)))
+    /// Connects to the address that `calls` returns, and sends each probe to the address that `probes` returns. Probes need a
+    /// route of their own, because a proxy would accept all of them.
+    pub fn by(
+        calls: impl Fn(&str) -> String + Send + Sync + 'static,
+        probes: impl Fn(&str) -> String + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            calls: Some(Arc::new(calls)),
+            probes: Some(Arc::new(probes)),
+        }
     }
 
     fn to(&self, address: &str) -> String {
-        match &self.0 {
-            Some(translate) => translate(address),
-            None => address.to_owned(),
-        }
+        (self.calls.as_ref()).map_or_else(|| address.to_owned(), |translate| translate(address))
+    }
+
+    fn probe_to(&self, address: &str) -> String {
+        (self.probes.as_ref()).map_or_else(|| address.to_owned(), |translate| translate(address))
     }
 }
 
@@ -166,6 +177,11 @@ impl NodeConnections {
             &self.inner.route.to(address),
             Expect::Node(node),
         )
+    }
+
+    /// Finds out whether the host at `address` accepts connections, see [`channel::probe`].
+    pub(crate) async fn probe(&self, address: &str) -> std::io::Result<()> {
+        channel::probe(&self.inner.route.probe_to(address)).await
     }
 
     /// Opens a separate connection for a large transfer, and returns a Raft client that uses it.

@@ -136,7 +136,7 @@ impl Gateway {
             if *log.role().borrow() != role && began.elapsed() < WRITE_LIMIT {
                 continue;
             }
-            if let Err(error) = log.wait_before_retry(began, WRITE_LIMIT).await {
+            if let Err(error) = log.wait_before_retry(role, began, WRITE_LIMIT).await {
                 return Err(Status::unavailable(error.to_string()));
             }
         }
