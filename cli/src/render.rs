@@ -299,6 +299,30 @@ pub(crate) fn inspect(objects: Vec<Inspected>, how: &InspectArgs) -> Result<(), 
     formatted(&values, how.format.as_deref())
 }
 
+/// Prints the objects that were found, as [`inspect`] does.
+///
+/// # Errors
+/// [`Fail`] with the errors of all other objects.
+pub(crate) fn inspect_found(results: Vec<Result<Inspected, Fail>>, how: &InspectArgs) -> Result<(), Fail> {
+    let (mut objects, mut failures) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(object) => objects.push(object),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    if !objects.is_empty() {
+        inspect(objects, how)?;
+    }
+    // Without a daemon, all objects have the same error.
+    failures.dedup_by(|a, b| a.message == b.message);
+    let all = failures.into_iter().reduce(|first, next| Fail {
+        message: format!("{}\n{}", first.message, next.message),
+        code: first.code,
+    });
+    all.map_or(Ok(()), Err)
+}
+
 /// Prints the values as a JSON list, or each value with a Go template if `format` contains one.
 pub(crate) fn formatted(values: &[Value], format: Option<&str>) -> Result<(), Fail> {
     match format {
@@ -306,7 +330,8 @@ pub(crate) fn formatted(values: &[Value], format: Option<&str>) -> Result<(), Fa
         Some(format) => {
             let template = Template::parse(format)?;
             for value in values {
-                template_line(&template.render(value)?);
+                let id = value.get("Id").map(|id| ("ID", id.clone()));
+                template_line(&template.render_with_aliases(value, id.as_slice())?);
             }
         }
     }

@@ -11,8 +11,14 @@ use crate::client::Fail;
 
 /// Maximum number of spaces that `pad` adds on each side.
 const PAD_MAX: u64 = 1_000;
+/// Field of a value that lists its aliases, so that the function `json` can leave them out.
+const ALIASES: &str = "(aliases)";
+
 /// A parsed template.
-pub(crate) struct Template(template::Template);
+pub(crate) struct Template {
+    parsed: template::Template,
+    text: String,
+}
 
 impl Template {
     pub(crate) fn parse(text: &str) -> Result<Self, Fail> {
@@ -66,12 +72,35 @@ impl Template {
                 )))
             });
         let read = template::Template::parse(named, &replace_label_methods(text));
-        read.map(Self).map_err(|why| to_fail(&format!("{why} in {text}")))
+        Ok(Self {
+            parsed: read.map_err(|why| to_fail(&format!("{why} in {text}")))?,
+            text: text.to_owned(),
+        })
     }
 
     pub(crate) fn render(&self, value: &Value) -> Result<String, Fail> {
         let data = gotmpl::to_value(value).map_err(|e| Fail::new(e.to_string()))?;
-        self.0.render(&data).map_err(|why| to_fail(&why))
+        self.parsed.render(&data).map_err(|why| to_fail(&why))
+    }
+
+    /// Renders an object with additional fields that are not part of its JSON. Docker's templates read structs of Go, in which some
+    /// fields have another name than in the JSON.
+    pub(crate) fn render_with_aliases(
+        &self,
+        value: &Value,
+        aliases: &[(&str, Value)],
+    ) -> Result<String, Fail> {
+        let is_needed = |name: &str| self.text.contains(name) && value.get(name).is_none();
+        let needed: Vec<_> = aliases.iter().filter(|(name, _)| is_needed(name)).collect();
+        if needed.is_empty() || !value.is_object() {
+            return self.render(value);
+        }
+        let mut value = value.clone();
+        value[ALIASES] = needed.iter().map(|(name, _)| *name).collect();
+        for (name, alias) in needed {
+            value[*name] = alias.clone();
+        }
+        self.render(&value)
     }
 }
 
@@ -189,7 +218,16 @@ fn json(value: &Go) -> Value {
         Go::Float(n) => (*n).into(),
         Go::String(s) => (**s).into(),
         Go::List(items) => items.iter().map(json).collect(),
-        Go::Map(map) => map.iter().map(|(k, v)| (k.to_string(), json(v))).collect(),
+        Go::Map(map) => {
+            let aliases = map.get(ALIASES).map(json).unwrap_or_default();
+            let is_alias = |key: &str| {
+                aliases
+                    .as_array()
+                    .is_some_and(|all| all.iter().any(|name| name == key))
+            };
+            let own = map.iter().filter(|(key, _)| &***key != ALIASES && !is_alias(key));
+            own.map(|(k, v)| (k.to_string(), json(v))).collect()
+        }
     }
 }
 

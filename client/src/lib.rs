@@ -8,6 +8,7 @@ pub mod calls;
 pub mod api_version;
 pub mod container_json;
 pub mod docker;
+pub mod event_json;
 pub mod spec;
 pub mod zero_value;
 

@@ -28,8 +28,8 @@ pub use decode::{decode, field};
 pub use file::{config, secret};
 pub use form::to_text;
 pub use host_config::{
-    MASKED, READ_ONLY, WantedEndpoint, bind, changed_limits, check_name, container, endpoint, port_name,
-    step_limits,
+    MASKED, READ_ONLY, WantedEndpoint, add_anonymous_volume, bind, changed_limits, check_name, container,
+    endpoint, port_name, step_limits,
 };
 pub(crate) use host_config::{PortBindingJson, Shown, port_bindings};
 pub use names::Names;

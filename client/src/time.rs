@@ -67,9 +67,16 @@ pub fn parse_seconds(name: &str, text: &str) -> Result<u64, SpecError> {
     Ok(seconds.saturating_mul(SECOND).saturating_add(nanoseconds))
 }
 
-/// Reads a time that a user wrote: `10m` (this long before `now_ns`), seconds since 1970, `2024-05-01T12:00:00Z` or `2024-05-01`.
-/// Returns nanoseconds since 1970. All times after the year 2554 are the same.
+/// Reads a time that a user wrote: `10m` (this long before `now_ns`), `-10m` (this long after it), seconds since 1970,
+/// `2024-05-01T12:00:00Z` or `2024-05-01`. Returns nanoseconds since 1970. All times after the year 2554 are the same.
 pub fn parse(text: &str, now_ns: u64) -> Result<u64, SpecError> {
+    match text.strip_prefix('-').map(parse_duration) {
+        Some(Ok(ahead)) => Ok(now_ns.saturating_add(nanoseconds(ahead))),
+        Some(Err(_)) | None => parse_unsigned(text, now_ns),
+    }
+}
+
+fn parse_unsigned(text: &str, now_ns: u64) -> Result<u64, SpecError> {
     let time = match parse_duration(text) {
         // As in Docker, 0 is the year 1970, and no duration.
         Ok(back) if text.trim() != "0" => Some(now_ns.saturating_sub(nanoseconds(back))),
@@ -83,9 +90,10 @@ pub fn parse(text: &str, now_ns: u64) -> Result<u64, SpecError> {
     })
 }
 
-/// Reads the time of a filter such as `until`, in the forms of [`parse`].
+/// Reads the time of a filter such as `until`, in the forms of [`parse`]. A negative duration is refused, because a prune with
+/// `until=-24h` would remove the newest objects too.
 pub fn parse_filter(filter: &str, text: &str, now: Timestamp) -> Result<Timestamp, SpecError> {
-    let ns = parse(text, now.0.saturating_mul(1_000_000))
+    let ns = parse_unsigned(text, now.0.saturating_mul(1_000_000))
         .map_err(|why| SpecError::Invalid(format!("invalid filter '{filter}={text:.200}': {why}")))?;
     Ok(Timestamp(ns / 1_000_000))
 }
@@ -113,6 +121,7 @@ mod tests {
         for (text, wanted) in [
             ("10m", now - 600 * SECOND),
             ("1h30m", now - 5400 * SECOND),
+            ("-2s", now + 2 * SECOND),
             ("1136073845.5", 1_136_073_845 * SECOND + SECOND / 2),
             ("1970-01-01", 0),
             ("0", 0),

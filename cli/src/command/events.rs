@@ -19,11 +19,12 @@ use crate::template::Template;
     after_help = format!("Keys of --filter: {}", select::events::KEYS)
 )]
 pub(crate) struct Args {
-    /// Show also past events since a time: 2024-05-01T12:00:00Z, 10m (ten minutes ago), or seconds since 1970 [default: only new events]
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// Show also past events since a time: 2024-05-01T12:00:00Z (a time without a zone is UTC), 10m (ten minutes ago), or seconds since
+    /// 1970 [default: only new events]
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<u64>,
-    /// Show events until a time, written as for --since [default: without end]
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// Show events until a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes [default: without end]
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     until: Option<u64>,
     /// Show only events that match a condition, such as type=container or event=die (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = condition)]
@@ -47,28 +48,24 @@ fn condition(text: &str) -> Result<Filter, String> {
     Ok(filters.remove(0))
 }
 
-fn scope(event: &Event) -> &'static str {
-    if event.cluster { "swarm" } else { "local" }
-}
-
 /// Returns the event in the JSON of Docker's API.
 fn value(event: &Event) -> Value {
-    json!({
-        "Type": event.kind, "Action": event.action, "Actor": {"ID": event.id, "Attributes": event.attributes},
-        "scope": scope(event), "time": event.time_ns / 1_000_000_000, "timeNano": event.time_ns,
-    })
+    json!(client::event_json::shown(event))
 }
 
-/// Returns the fields for templates, whose names differ from those of the JSON.
-fn fields(event: &Event) -> Value {
-    let mut fields = value(event);
-    fields["ID"] = event.id.as_str().into();
-    fields["Status"] = event.action.as_str().into();
-    fields["From"] = event.attributes.get("image").cloned().unwrap_or_default().into();
-    fields["Scope"] = fields["scope"].take();
-    fields["Time"] = fields["time"].take();
-    fields["TimeNano"] = fields["timeNano"].take();
-    fields
+/// Renders the event with a template, in which some fields have another name than in the JSON.
+fn rendered(template: &Template, event: &Event) -> Result<String, Fail> {
+    let value = value(event);
+    let image = event.attributes.get("image").cloned().unwrap_or_default();
+    let aliases = [
+        ("ID", json!(event.id)),
+        ("Status", json!(event.action)),
+        ("From", json!(image)),
+        ("Scope", value["scope"].clone()),
+        ("Time", value["time"].clone()),
+        ("TimeNano", value["timeNano"].clone()),
+    ];
+    template.render_with_aliases(&value, &aliases)
 }
 
 /// Returns the event as a line, such as `2024-05-01T12:00:00.000000000Z container start 4386fb97867d (image=nginx, name=web)`.
@@ -117,7 +114,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
             continue;
         }
         render::line(match (&template, &args.format) {
-            (Some(template), _) => template.render(&fields(&event))?,
+            (Some(template), _) => rendered(template, &event)?,
             (None, Some(_)) => value(&event).to_string(),
             (None, None) => line(&event),
         });
@@ -157,7 +154,16 @@ mod tests {
             "2024-02-29T12:00:00.000000007Z container health_status: healthy 4386fb97 (env=test, image=nginx:1, name=web)"
         );
         assert_eq!(value(&event)["timeNano"], 1_709_208_000_000_000_007_u64);
-        assert_eq!(fields(&event)["From"], "nginx:1");
+        let render = |text: &str| rendered(&Template::parse(text).unwrap(), &event).unwrap();
+        assert_eq!(
+            render("{{.From}} {{.Time}} {{.Status}}"),
+            "nginx:1 1709208000 health_status: healthy"
+        );
+        for text in ["{{json .}}", "{{if .Time}}{{json .}}{{end}}"] {
+            let shown: Value = serde_json::from_str(&render(text)).unwrap();
+            assert_eq!(shown, value(&event), "{text}");
+            assert_eq!(shown["status"], "health_status: healthy");
+        }
         event.attributes = [("a".to_owned(), "b\u{1b}[2J\nc".to_owned())].into();
         assert!(line(&event).ends_with("(a=b [2J c)"), "{}", line(&event));
     }

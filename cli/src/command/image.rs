@@ -117,20 +117,23 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Rm(args) => return remove(client, args).await,
         Command::Prune(args) => return prune::images(client, args).await,
         Command::Inspect { images, how } => {
-            let mut values = Vec::new();
-            for reference in images {
-                let reply = client
-                    .host()
-                    .inspect_image(ImageRequest { reference })
-                    .await?
-                    .into_inner();
-                let value: Value = serde_json::from_str(&reply.json).map_err(|e| Fail::new(e.to_string()))?;
-                values.push(value.into());
+            let mut results = Vec::new();
+            for reference in &images {
+                results.push(inspect_one(client, reference).await.map(Into::into));
             }
-            render::inspect(values, &how)?;
+            render::inspect_found(results, &how)?;
         }
     }
     Ok(0)
+}
+
+/// Returns the JSON about an image of this node.
+pub(crate) async fn inspect_one(client: &Client, reference: &str) -> Result<Value, Fail> {
+    let request = ImageRequest {
+        reference: reference.into(),
+    };
+    let reply = client.host().inspect_image(request).await?.into_inner();
+    serde_json::from_str(&reply.json).map_err(|e| Fail::new(e.to_string()))
 }
 
 pub(crate) async fn tag(client: &Client, args: TagArgs) -> Result<u8, Fail> {

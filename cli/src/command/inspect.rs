@@ -1,23 +1,24 @@
-//! `inspect`: shows any object of the cluster, or a container, by its name or id.
+//! `inspect`: shows any object of the cluster or of this node by its name or id.
 
 use client::docker;
 use model::object::Object;
 use proto::types::Kind;
+use serde_json::Value;
 use tonic::Code;
 
 use crate::client::{Client, Fail};
-use crate::command::{container, network, node};
+use crate::command::{container, image, network, node, volume};
 use crate::render::{self, InspectArgs, Inspected};
 use crate::{locate, pretty};
 
-/// Display detailed information on services, tasks, nodes, networks, secrets, configs or containers
+/// Display detailed information on services, tasks, nodes, networks, secrets, configs, containers, images or volumes
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Objects to inspect, by name or ID
     #[arg(required = true, value_name = "OBJECT")]
     names: Vec<String>,
-    /// Search only for objects of this type [default: the first match among services, tasks, nodes, networks, secrets, configs and
-    /// containers]
+    /// Search only for objects of this type [default: the first match among services, tasks, nodes, networks, secrets, configs,
+    /// containers, images and volumes]
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<ObjectType>,
     #[command(flatten)]
@@ -34,6 +35,8 @@ enum ObjectType {
     Secret,
     Config,
     Container,
+    Image,
+    Volume,
 }
 
 /// The types of objects of the cluster, in the order in which they are searched.
@@ -46,8 +49,16 @@ const OF_CLUSTER: [Kind; 6] = [
     Kind::Config,
 ];
 
+/// The types of objects of a host, in the order in which they are searched after those of the cluster.
+const OF_HOST: [ObjectType; 4] = [
+    ObjectType::Container,
+    ObjectType::Image,
+    ObjectType::Network,
+    ObjectType::Volume,
+];
+
 impl ObjectType {
-    /// Returns the type of the object in the cluster; absent for a container, which belongs to its host.
+    /// Returns the type of the object in the cluster; absent for an object that belongs to its host.
     const fn kind(self) -> Option<Kind> {
         match self {
             Self::Service => Some(Kind::Service),
@@ -56,38 +67,64 @@ impl ObjectType {
             Self::Network => Some(Kind::Network),
             Self::Secret => Some(Kind::Secret),
             Self::Config => Some(Kind::Config),
-            Self::Container => None,
+            Self::Container | Self::Image | Self::Volume => None,
         }
     }
 }
 
 pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
-    let kinds = match args.kind.map(ObjectType::kind) {
-        None => OF_CLUSTER.to_vec(),
-        Some(kind) => Vec::from_iter(kind),
-    };
-    let may_be_container = args.kind.is_none_or(|kind| kind.kind().is_none());
-    let mut values = Vec::new();
+    let mut results = Vec::new();
     for name in &args.names {
-        values.push(match find(client, &kinds, name).await {
-            Ok(object) => describe(client, object).await?,
-            Err(fail) if may_be_container && is_missing(&fail) => {
-                match container::inspect_one(client, name).await {
-                    // No search found the object, so the message must not speak of containers only.
-                    Err(fail) if args.kind.is_none() && fail.code == Some(Code::NotFound) => {
-                        return Err(not_found(
-                            "service, task, node, network, secret, config or container",
-                            name,
-                        ));
-                    }
-                    found => found?.into(),
-                }
-            }
-            Err(fail) => return Err(fail),
+        results.push(match args.kind {
+            Some(kind) => of_type(client, kind, name).await,
+            None => of_any_type(client, name).await,
         });
     }
-    render::inspect(values, &args.how)?;
+    render::inspect_found(results, &args.how)?;
     Ok(0)
+}
+
+async fn of_type(client: &Client, kind: ObjectType, name: &str) -> Result<Inspected, Fail> {
+    let missing = match find(client, kind.kind().as_slice(), name).await {
+        Ok(object) => return describe(client, object).await,
+        Err(fail) if is_missing(&fail) => fail,
+        Err(fail) => return Err(fail),
+    };
+    Ok(of_host(client, kind, name).await?.ok_or(missing)?.into())
+}
+
+async fn of_any_type(client: &Client, name: &str) -> Result<Inspected, Fail> {
+    match find(client, &OF_CLUSTER, name).await {
+        Ok(object) => return describe(client, object).await,
+        Err(fail) if is_missing(&fail) => {}
+        Err(fail) => return Err(fail),
+    }
+    for kind in OF_HOST {
+        match of_host(client, kind, name).await {
+            Ok(Some(value)) => return Ok(value.into()),
+            Ok(None) => {}
+            Err(fail) if fail.code == Some(Code::NotFound) => {}
+            // The name of a volume or a network may be invalid for an image.
+            Err(fail) if matches!(kind, ObjectType::Image) && fail.code == Some(Code::InvalidArgument) => {}
+            Err(fail) => return Err(fail),
+        }
+    }
+    Err(not_found("object", name))
+}
+
+/// Returns the JSON about an object of a host; absent for a missing network, and for a type that only the cluster has.
+async fn of_host(client: &Client, kind: ObjectType, name: &str) -> Result<Option<Value>, Fail> {
+    match kind {
+        ObjectType::Container => container::inspect_one(client, name).await.map(Some),
+        ObjectType::Image => image::inspect_one(client, name).await.map(Some),
+        ObjectType::Volume => volume::inspect_one(client, name).await.map(Some),
+        ObjectType::Network => network::inspect_of_host(client, name).await,
+        ObjectType::Service
+        | ObjectType::Task
+        | ObjectType::Node
+        | ObjectType::Secret
+        | ObjectType::Config => Ok(None),
+    }
 }
 
 async fn describe(client: &Client, object: Object) -> Result<Inspected, Fail> {

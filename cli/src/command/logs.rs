@@ -17,8 +17,8 @@ use crate::whole_lines::WholeLines;
 pub(crate) struct LogsArgs {
     #[command(flatten)]
     which: Which,
-    /// Show logs before a time, written as for --since
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// Show logs before a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     until: Option<u64>,
     /// Search for the container only on this node, by hostname or ID
     #[arg(long, value_name = "NODE")]
@@ -75,13 +75,13 @@ struct Which {
     #[arg(long, short)]
     follow: bool,
     /// Number of lines to show from the end of each container's logs, or all
-    #[arg(long, short = 'n', default_value = "all", value_name = "NUMBER", value_parser = lines)]
+    #[arg(long, short = 'n', default_value = "all", value_name = "NUMBER", value_parser = lines, allow_negative_numbers = true)]
     tail: Lines,
     /// Show the time of each line
     #[arg(long, short)]
     timestamps: bool,
-    /// Show logs since a time: 2024-05-01T12:00:00Z, 10m (ten minutes ago), or seconds since 1970
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    /// Show logs since a time: 2024-05-01T12:00:00Z (a time without a zone is UTC), 10m (ten minutes ago), or seconds since 1970
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<u64>,
     /// Show the IDs of the node, service and task before each line
     #[arg(long)]

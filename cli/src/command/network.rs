@@ -13,7 +13,7 @@ use proto::types::Kind;
 use serde_json::json;
 
 use self::addresses::AddressArgs;
-pub(crate) use self::host::list as of_host;
+pub(crate) use self::host::{inspect as inspect_of_host, list as of_host};
 use self::ignored::IgnoredDockerFlags;
 pub(crate) use self::members::with_members;
 use crate::client::{Client, Fail};

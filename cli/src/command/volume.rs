@@ -85,6 +85,17 @@ fn value(v: &Volume) -> Value {
     json!({"ID": v.name, "Name": v.name, "Driver": v.driver, "Mountpoint": v.mountpoint, "Labels": v.labels, "Options": v.options, "Scope": "local", "CreatedAt": model::Timestamp(v.created_at_ms).rfc3339()})
 }
 
+/// Returns the JSON about a volume of this node.
+pub(crate) async fn inspect_one(client: &Client, name: &str) -> Result<Value, Fail> {
+    let request = ListVolumesRequest {
+        names: vec![name.into()],
+        filters: Vec::new(),
+    };
+    let reply = client.host().list_volumes(request).await?.into_inner();
+    let found = reply.volumes.first().map(value);
+    found.ok_or_else(|| Fail::new(format!("the daemon did not describe the volume {name}")))
+}
+
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Create {
@@ -142,15 +153,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             render::list(&rows, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &args)?;
         }
         Command::Inspect { volumes, how } => {
-            let reply = client
-                .host()
-                .list_volumes(ListVolumesRequest {
-                    names: volumes,
-                    filters: Vec::new(),
-                })
-                .await?
-                .into_inner();
-            render::inspect(reply.volumes.iter().map(|v| value(v).into()).collect(), &how)?;
+            let mut results = Vec::new();
+            for name in &volumes {
+                results.push(inspect_one(client, name).await.map(Into::into));
+            }
+            render::inspect_found(results, &how)?;
         }
         Command::Prune(args) => return prune::volumes(client, args).await,
         Command::Rm {

@@ -34,6 +34,7 @@ mod unsupported;
 pub use binds::read as bind;
 pub use endpoints::{WantedEndpoint, endpoint};
 pub use limits::changed_limits;
+pub use mounts::add_anonymous_volume;
 pub use name::check as check_name;
 pub use ports::port_name;
 pub(crate) use ports::{PortBindingJson, bindings as port_bindings};

@@ -1,64 +1,16 @@
 //! `GET /events`: what happens to containers, images, volumes, networks and the objects of the cluster.
 
-use std::collections::BTreeMap;
-
 use axum::Extension;
 use axum::response::Response;
-use proto::host::{Event, EventsRequest};
-use serde::Serialize;
+use proto::host::EventsRequest;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::body::{growing, json_text};
 use crate::http::request::Params;
+use client::event_json::shown;
 use client::spec::to_text;
 use client::time;
-
-/// An event. Old clients read `status`, `id` and `from`, which only containers and images have.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct EventJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<&'a String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<&'a String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    from: Option<&'a String>,
-    #[serde(rename = "Type")]
-    kind: &'a str,
-    #[serde(rename = "Action")]
-    action: &'a str,
-    #[serde(rename = "Actor")]
-    actor: ActorJson<'a>,
-    scope: &'a str,
-    time: u64,
-    time_nano: u64,
-}
-
-/// The object of an event.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ActorJson<'a> {
-    #[serde(rename = "ID")]
-    id: &'a str,
-    attributes: &'a BTreeMap<String, String>,
-}
-
-fn shown(event: &Event) -> EventJson<'_> {
-    let Event { id, attributes, .. } = event;
-    let is_old_kind = matches!(event.kind.as_str(), "container" | "image");
-    EventJson {
-        status: is_old_kind.then_some(&event.action),
-        id: is_old_kind.then_some(id),
-        from: attributes.get("image").filter(|_| event.kind == "container"),
-        kind: &event.kind,
-        action: &event.action,
-        actor: ActorJson { id, attributes },
-        scope: if event.cluster { "swarm" } else { "local" },
-        time: event.time_ns / 1_000_000_000,
-        time_nano: event.time_ns,
-    }
-}
 
 /// Reads the period and the filters. A client that gives only an end wants all stored events until then.
 fn period(params: &Params) -> Result<EventsRequest, ApiError> {
@@ -95,6 +47,7 @@ pub(crate) async fn events(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proto::host::Event;
     use serde_json::json;
 
     fn event(kind: &str, action: &str, id: &str, attributes: &[(&str, &str)]) -> Event {

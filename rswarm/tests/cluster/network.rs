@@ -558,11 +558,7 @@ pub(crate) fn a_network_is_used_up(bed: &Bed) -> Outcome {
         inspected.trim(),
         format!("{} running", task.name).as_str(),
     )?;
-    bed.refused(
-        1,
-        "inspect nothing",
-        "no service, task, node, network, secret, config or container is called nothing",
-    )?;
+    bed.refused(1, "inspect nothing", "no object is called nothing")?;
     // A service has the address it asks for, and no other gets it. Which ones are free nobody knows before.
     let taken = shown.to_string();
     let mut all = (100..200).map(|n| format!("10.66.1.{n}"));

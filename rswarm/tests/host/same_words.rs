@@ -1,4 +1,4 @@
-//! Filters, prunes and the forms of `-v` give the same result with `rswarm` and with `docker`.
+//! Filters, prunes, inspections and the forms of `-v` give the same result with `rswarm` and with `docker`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -118,7 +118,7 @@ const PRUNES: [(&str, Expected); 14] = [
 
 /// Each form of `-v`, and the type, target and write access of its mount.
 #[rustfmt::skip]
-const VOLUMES: [(&str, Expected); 11] = [
+const VOLUMES: [(&str, Expected); 17] = [
     ("/x",               Ok("volume /x true")),
     ("x",                Ok("volume /x true")),
     ("data:/x/:ro,z",    Ok("volume /x false")),
@@ -130,6 +130,25 @@ const VOLUMES: [(&str, Expected); 11] = [
     ("/etc:/x:nocopy",   Err("nocopy is for volumes")),
     ("data:/x:rslave",   Err("propagation is for paths")),
     ("a/b:/x",           Err("write it in full")),
+    ("/etc:/x:ro -v /x",                Ok("bind /x false")),
+    ("/etc:/x -v /etc:/x",              Ok("bind /x true")),
+    ("/etc:/x -v data:/x",              Err("Duplicate mount point: /x")),
+    ("/etc:/x -v data:/x/",             Err("Duplicate mount point: /x")),
+    ("/etc:/x --tmpfs /x",              Err("Duplicate mount point: /x")),
+    ("/etc:/x --mount src=data,dst=/x", Err("Duplicate mount point: /x")),
+];
+
+/// Commands that only read, and their results.
+#[rustfmt::skip]
+const READS: [(&str, Expected); 8] = [
+    ("inspect -f {{.Name}} bridge data",           Ok("bridge data")),
+    ("inspect -f {{.Name}} --type network back",   Ok("back")),
+    ("inspect -f {{.RepoTags}} shop/app:1",        Ok("[shop/app:1]")),
+    ("inspect -f {{.ID|len}} web",                 Ok("64")),
+    ("inspect web nobody nothing",                 Err("nothing")),
+    ("inspect --type volume web",                  Err("web")),
+    ("logs --tail -1 done",                        Ok("")),
+    ("logs --until -2s done",                      Ok("")),
 ];
 
 fn run(host: &Host, client: &str, line: &str) -> Result<String, Failed> {
@@ -189,6 +208,9 @@ pub(super) fn same_results(host: &mut Host) -> Result<(), Failed> {
             problems
                 .extend(CLIENTS.map(|client| difference(client, &line, run(host, client, &line), *expected)));
         }
+    }
+    for (line, expected) in READS {
+        problems.extend(CLIENTS.map(|client| difference(client, line, run(host, client, line), expected)));
     }
     let mut present = objects(host)?;
     for (line, expected) in PRUNES {

@@ -1,6 +1,7 @@
 //! Creates a container that belongs to no service: checks its configuration, completes it, and writes its files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use agent_core::single::{Phase, Record, RestartPolicy};
@@ -97,6 +98,21 @@ fn check_program(spec: &proto::types::ContainerSpec) -> Result<(), ContainerErro
     Ok(())
 }
 
+/// Refuses two mounts at one path, because one would hide the other.
+fn check_mount_points(config: &w::ContainerConfig) -> Result<(), ContainerError> {
+    let spec = config.task.iter().flat_map(|task| &task.container);
+    let mounts = spec.flat_map(|spec| &spec.mounts).map(|mount| &mount.target);
+    let images = config.options.iter().flat_map(|options| &options.image_mounts);
+    let mut targets = mounts.chain(images.map(|mount| &mount.target));
+    let mut seen = BTreeSet::new();
+    match targets.find(|target| !seen.insert(Path::new(*target))) {
+        None => Ok(()),
+        Some(twice) => Err(ContainerError::Invalid(format!(
+            "Duplicate mount point: {twice:.200}"
+        ))),
+    }
+}
+
 fn free_name(all: &All<'_>) -> Result<String, ContainerError> {
     let mut name = String::new();
     for _ in 0..NAME_TRIES {
@@ -141,7 +157,11 @@ fn add_volumes_of_others(
             .get_or_insert_default();
         for mut mount in host.mounts_to_share(&other)? {
             mount.read_only |= how == "ro";
-            if !spec.mounts.iter().any(|own| own.target == mount.target) {
+            if !spec
+                .mounts
+                .iter()
+                .any(|own| Path::new(&own.target) == Path::new(&mount.target))
+            {
                 spec.mounts.push(mount);
             }
         }
@@ -191,6 +211,7 @@ impl HostContainers {
         place::mac(&config)?;
         place::interfaces(&place::memberships(&config))?;
         add_volumes_of_others(self, &mut config)?;
+        check_mount_points(&config)?;
         super::image_mounts::pin(self, &mut config)?;
         self.add_volumes_of_image(&mut config);
         let id = format!("{:032x}{:032x}", random()?, random()?);

@@ -1,7 +1,6 @@
 //! Mounts the files of other images into a container that belongs to no service (`--mount type=image`).
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use proto::host as w;
 use proto::types::ImageMount;
@@ -32,20 +31,11 @@ fn refused(mount: &ImageMount, why: &str) -> ContainerError {
 
 /// Checks the image mounts of a new container, and stores the IDs of their images. A tag that moves later does not change the container.
 pub(super) fn pin(host: &HostContainers, config: &mut w::ContainerConfig) -> Result<(), ContainerError> {
-    let spec = config.task.as_ref().and_then(|task| task.container.as_ref());
-    let others = spec.into_iter().flat_map(|spec| &spec.mounts);
-    let mut targets: BTreeSet<PathBuf> = others.map(|mount| (&mount.target).into()).collect();
     for mount in config
         .options
         .iter_mut()
         .flat_map(|options| &mut options.image_mounts)
     {
-        if !targets.insert((&mount.target).into()) {
-            return Err(ContainerError::Invalid(format!(
-                "Duplicate mount point: {}",
-                mount.target
-            )));
-        }
         let found = host.tasks.images.store.find(&mount.image);
         mount.image_id = found.map_err(|error| refused(mount, &chain(error)))?;
     }

@@ -25,12 +25,14 @@ pub(crate) struct InspectContainerArgs {
 }
 
 pub(super) async fn run(client: &Client, args: InspectContainerArgs) -> Result<u8, Fail> {
-    let mut values = Vec::new();
+    let mut results = Vec::new();
     for name in &args.containers {
-        let located = locate(client, name, args.node.as_deref()).await?;
-        values.push(value(located, args.size).await?.into());
+        results.push(match locate(client, name, args.node.as_deref()).await {
+            Ok(located) => value(located, args.size).await.map(Into::into),
+            Err(fail) => Err(fail),
+        });
     }
-    render::inspect(values, &args.how)?;
+    render::inspect_found(results, &args.how)?;
     Ok(0)
 }
 

@@ -87,7 +87,7 @@ pub(super) fn row(network: &HostNetwork, no_trunc: bool) -> Value {
 }
 
 /// A network of this host as `inspect` shows it. `None` if there is no such network.
-pub(super) async fn inspect(client: &Client, reference: &str) -> Result<Option<Value>, Fail> {
+pub(crate) async fn inspect(client: &Client, reference: &str) -> Result<Option<Value>, Fail> {
     let all = list(&mut client.host(), &[]).await?;
     let is_wanted = |n: &&HostNetwork| {
         let name = n.spec.as_ref().map(|s| s.name.as_str());

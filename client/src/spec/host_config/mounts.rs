@@ -1,8 +1,9 @@
 //! Volumes, folders of the host and file systems in memory of a container. Docker has four ways to write them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use model::spec::{Mount, MountKind};
+use model::spec::{ImageMount, Mount, MountKind};
 use serde_json::Value;
 
 use super::{Parts, binds, host_config, tmpfs};
@@ -38,35 +39,33 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     for (path, options) in &json.tmpfs {
         all.push(tmpfs::read(path, options)?);
     }
-    let mut targets = BTreeSet::new();
-    if let Some(twice) = all.iter().find(|mount| !targets.insert(mount.target.clone())) {
-        return Err(SpecError::Invalid(format!(
-            "Duplicate mount point: {}",
-            twice.target
-        )));
-    }
     for json in images {
         let mut mount = json.into_image()?;
         mount.target = target(&mount.target)?;
-        targets.insert(mount.target.clone());
         parts.options.image_mounts.push(mount);
     }
     for path in &parts.form.volumes {
         let target = binds::clean(&from_root(path)).map_or_else(|| target(path), Ok)?;
-        // A bind at the same path says which volume it is.
-        if targets.insert(target.clone()) {
-            all.push(Mount {
-                kind: binds::volume("", &json.volume_driver, false),
-                target,
-                read_only: false,
-            });
-        }
+        let volume = Mount {
+            kind: binds::volume("", &json.volume_driver, false),
+            target,
+            read_only: false,
+        };
+        add_anonymous_volume(volume, &mut all, &parts.options.image_mounts);
     }
     parts.task.container.mounts = all;
     for text in &mut parts.options.volumes_from {
         *text = source(text)?;
     }
     Ok(())
+}
+
+/// Adds the volume of `-v PATH` to the mounts, unless another mount has this path. That mount then says which volume it is.
+pub fn add_anonymous_volume(volume: Mount, mounts: &mut Vec<Mount>, images: &[ImageMount]) {
+    let is_same = |target: &str| Path::new(target) == Path::new(&volume.target);
+    if !mounts.iter().any(|m| is_same(&m.target)) && !images.iter().any(|m| is_same(&m.target)) {
+        mounts.push(volume);
+    }
 }
 
 /// Docker takes a relative path of the field `Volumes` as a path from the root. All other mounts need an absolute path.

@@ -53,11 +53,25 @@ impl MountFlags {
             }
             mounts.push(mount);
         }
-        for text in &self.volume {
-            mounts.push(volume(text, &self.volume_driver, caller)?);
+        // As in Docker, a repeated --volume counts once, and the last --tmpfs for a path counts.
+        let mut anonymous = Vec::new();
+        for (at, text) in self.volume.iter().enumerate() {
+            let mount = volume(text, &self.volume_driver, caller)?;
+            if matches!(&mount.kind, MountKind::Volume { name, .. } if name.is_empty()) {
+                anonymous.push(mount);
+            } else if !self.volume[..at].contains(text) {
+                mounts.push(mount);
+            }
         }
+        let mut in_memory: Vec<Mount> = Vec::new();
         for text in &self.tmpfs {
-            mounts.push(tmpfs(text)?);
+            let mount = tmpfs(text)?;
+            in_memory.retain(|earlier| earlier.target != mount.target);
+            in_memory.push(mount);
+        }
+        mounts.extend(in_memory);
+        for mount in anonymous {
+            client::spec::add_anonymous_volume(mount, mounts, &draft.task.container.options.image_mounts);
         }
         for text in &self.volumes_from {
             let access = text.split_once(':').map_or("rw", |(_, access)| access);

@@ -220,6 +220,13 @@ fn mounts_are_volumes_folders_or_memory() {
         ("-v data:/x", deploy::grammar::volume("data"), false),
         ("-v data:/x:ro,z", deploy::grammar::volume("data"), true),
         ("-v /x", deploy::grammar::volume(""), false),
+        ("-v /x -v data:/x/", deploy::grammar::volume("data"), false),
+        ("-v data:/x -v data:/x", deploy::grammar::volume("data"), false),
+        (
+            "--tmpfs /x --tmpfs /x:ro",
+            MountKind::Tmpfs(TmpfsMount::default()),
+            true,
+        ),
         ("-v x", deploy::grammar::volume(""), false),
         ("-v /srv:/x:ro", bind("/srv", ""), true),
         ("-v ./srv:/x", bind("/work/srv", ""), false),

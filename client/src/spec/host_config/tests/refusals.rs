@@ -58,11 +58,6 @@ fn wrong_values_are_refused() {
         (json!({"Memory": 10, "MemorySwap": 5}), "MemorySwap 5"),
         (json!({"MemorySwap": 5}), "limit the memory as well"),
         (json!({"NanoCpus": 1, "CpuQuota": 1}), "use one of them"),
-        (json!({"Binds": ["/a:/x", "/b:/x/"]}), "Duplicate mount point: /x"),
-        (
-            json!({"Binds": ["/a:/x"], "Tmpfs": {"/x": ""}}),
-            "Duplicate mount point: /x",
-        ),
         (json!({"VolumesFrom": ["a:rx"]}), "VolumesFrom"),
         (json!({"PortBindings": {"80/icmp": []}}), "80/icmp"),
         (
