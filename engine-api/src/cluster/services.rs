@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
+use model::spec::ContainerSpec;
 use proto::control::{RollbackServiceRequest, spec};
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
@@ -134,8 +135,22 @@ async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Resul
     uninterrupted(async move { client::images::share_login(&daemon, &image, &login).await }).await
 }
 
-/// The first version of the API with the seccomp filter and the AppArmor profile of a service. Older clients drop both.
+/// The first version of the API with the seccomp filter, the AppArmor profile and `NoNewPrivileges` of a service.
 const PROFILES_OF_SERVICES: Version = Version(1, 44);
+/// The first version of the API with `OomScoreAdj` of a service.
+const OOM_SCORE_OF_SERVICES: Version = Version(1, 46);
+
+/// Keeps the settings that a client drops from an update because its version of the API does not have them.
+fn keep_newer_settings(api: Version, old: &ContainerSpec, new: &mut ContainerSpec) {
+    if api < PROFILES_OF_SERVICES {
+        new.options.seccomp.clone_from(&old.options.seccomp);
+        new.options.apparmor.clone_from(&old.options.apparmor);
+        new.no_new_privileges |= old.no_new_privileges;
+    }
+    if api < OOM_SCORE_OF_SERVICES && new.oom_score_adj == 0 {
+        new.oom_score_adj = old.oom_score_adj;
+    }
+}
 
 /// Refuses options that an older manager would drop. Older releases accept a disabled AppArmor profile here, so it passes.
 async fn check_managers_know(daemon: &Daemon, spec: &model::spec::ServiceSpec) -> Result<(), ApiError> {
@@ -184,13 +199,7 @@ pub(crate) async fn update(
         let stored = daemon.service(&id).await?;
         let mut wanted =
             client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
-        if api < PROFILES_OF_SERVICES {
-            let (old, new) = (
-                &stored.spec.task.container.options,
-                &mut wanted.task.container.options,
-            );
-            (new.seccomp, new.apparmor) = (old.seccomp.clone(), old.apparmor.clone());
-        }
+        keep_newer_settings(api, &stored.spec.task.container, &mut wanted.task.container);
         check_managers_know(&daemon, &wanted).await?;
         share_login(&daemon, &headers, &wanted.task.container.image).await?;
         let spec = spec::Spec::Service((&wanted).into());
@@ -208,4 +217,29 @@ pub(crate) async fn remove(
 ) -> Result<StatusCode, ApiError> {
     daemon.remove(Kind::Service, id, false).await?;
     Ok(StatusCode::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_keeps_the_settings_that_its_client_does_not_know() {
+        let spec = |(no_new_privileges, oom_score_adj)| ContainerSpec {
+            no_new_privileges,
+            oom_score_adj,
+            ..ContainerSpec::default()
+        };
+        for (minor, stored, sent, wanted) in [
+            (43, (true, 500), (false, 0), (true, 500)),
+            (44, (true, 500), (false, 0), (false, 500)),
+            (45, (true, 500), (false, 0), (false, 500)),
+            (46, (true, 500), (false, 0), (false, 0)),
+            (41, (false, 500), (true, 7), (true, 7)),
+        ] {
+            let mut new = spec(sent);
+            keep_newer_settings(Version(1, minor), &spec(stored), &mut new);
+            assert_eq!(new, spec(wanted), "1.{minor}");
+        }
+    }
 }
