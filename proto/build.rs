@@ -23,6 +23,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".")
         // Few services have these options, and each message about a task would grow by their size.
         .boxed(".rswarm.types.ContainerSpec.options")
+        // The messages to thousands of nodes share these bytes.
+        .bytes(".rswarm.dispatch.Part")
+        .bytes(".rswarm.dispatch.PartList")
         .build_transport(false)
         .compile_fds(compiler.file_descriptor_set())?;
     for entry in std::fs::read_dir(out)? {

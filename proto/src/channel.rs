@@ -169,11 +169,24 @@ async fn dial(address: &str, name: String, config: Arc<ClientConfig>) -> Result<
         address: address.to_owned(),
         source,
     };
-    let late = || io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 s");
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, resolver::connect(address))
         .await
         .map_err(|_| unreachable(late()))?
         .map_err(unreachable)?;
+    handshake(stream, address, name, config).await
+}
+
+fn late() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 s")
+}
+
+/// Begins TLS on a connection to the server whose TLS name is `name`.
+async fn handshake(
+    stream: tokio::net::TcpStream,
+    address: &str,
+    name: String,
+    config: Arc<ClientConfig>,
+) -> Result<Stream, RemoteError> {
     let _ = stream.set_nodelay(true);
     let tls = |source| RemoteError::Tls {
         address: address.to_owned(),
@@ -184,6 +197,15 @@ async fn dial(address: &str, name: String, config: Arc<ClientConfig>) -> Result<
         .await
         .map_err(|_| tls(late()))?
         .map_err(tls)
+}
+
+/// Opens a TCP connection to `address` and closes it at once. The kernel of the other host answers, even if its daemon is
+/// busy. The caller sets the time limit.
+///
+/// # Errors
+/// The error of the connection; [`io::ErrorKind::ConnectionRefused`] if the host runs and no program listens there.
+pub async fn probe(address: &str) -> io::Result<()> {
+    resolver::connect(address).await.map(drop)
 }
 
 /// Kind of data on a connection. It determines the time limits and the size of the buffers.
@@ -345,6 +367,22 @@ pub async fn connect_node(
     .await
 }
 
+/// Like [`connect_node`], over a TCP connection to `address` that the caller has opened, for example from a certain
+/// address of this host.
+///
+/// # Errors
+/// As [`connect_node`].
+pub async fn connect_node_over(
+    keychain: &Keychain,
+    stream: tokio::net::TcpStream,
+    address: &str,
+    expect: Expect,
+) -> Result<Channel, RemoteError> {
+    let identity = keychain.identity().ok_or(RemoteError::NoIdentity)?;
+    let stream = handshake(stream, address, expect.name(), identity.client.clone()).await?;
+    open_channel(stream, address, TrafficKind::Calls).await
+}
+
 /// Like [`connect_node`], for a call that receives much data.
 ///
 /// # Errors
@@ -403,7 +441,10 @@ async fn connect_now(
     config: Arc<ClientConfig>,
     traffic: TrafficKind,
 ) -> Result<Channel, RemoteError> {
-    let stream = dial(address, name, config).await?;
+    open_channel(dial(address, name, config).await?, address, traffic).await
+}
+
+async fn open_channel(stream: Stream, address: &str, traffic: TrafficKind) -> Result<Channel, RemoteError> {
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: http_uri::Uri| {
         let stream = stream.take();

@@ -9,6 +9,7 @@ pub mod convert;
 pub mod identity;
 pub mod listener;
 pub mod own_address;
+pub mod parts;
 pub mod release;
 mod secrets;
 pub mod status;

@@ -43,10 +43,10 @@ pub fn next_pause(pause: Duration, electing: bool, period: Option<Duration>) -> 
 }
 
 /// Upper bound of the pause before this node connects to the leader that another manager named. It is zero in a small
-/// cluster, and a fifth of the period of heartbeats in a large one.
+/// cluster, and a twentieth of the period of heartbeats in a large one. At most 2,000 nodes per second then reach the leader.
 pub fn hint_pause(period: Option<Duration>) -> Duration {
     const SMALL: Duration = Duration::from_millis(2_000);
-    period.filter(|period| *period > SMALL).unwrap_or_default() / 5
+    period.filter(|period| *period > SMALL).unwrap_or_default() / 20
 }
 
 /// The order in which the agent of node `own` tries the managers. A manager on the same host comes first, because it
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn small_clusters_follow_a_hint_at_once() {
         let seconds = Duration::from_secs;
-        for (period, wanted) in [(None, 0), (Some(2), 0), (Some(10), 2), (Some(100), 20)] {
+        for (period, wanted) in [(None, 0), (Some(2), 0), (Some(20), 1), (Some(100), 5)] {
             assert_eq!(hint_pause(period.map(seconds)), seconds(wanted), "{period:?}");
         }
     }

@@ -1,5 +1,6 @@
 //! The session with a manager. The agent finds the leader, registers this node, receives assignments and sends reports.
 
+mod announcements;
 mod certificate;
 mod heartbeat;
 mod reports;
@@ -18,6 +19,7 @@ use proto::channel::{self, Expect};
 use proto::dispatch as w;
 use proto::dispatch::dispatcher_client::DispatcherClient;
 use proto::identity::Keychain;
+use proto::parts::HeldParts;
 use proto::status::{leader_of, may_be_retried};
 use tokio::sync::watch;
 use tonic::{Code, Status};
@@ -33,6 +35,7 @@ use crate::random::random_share;
 use crate::tasks::{StatusQueue, TaskContext, Tasks};
 use certificate::WantedCertificate;
 
+pub(crate) use announcements::AnnouncedLeader;
 pub(crate) use usage::UsageMeter;
 
 /// Maximum size of one message with assignments from a manager, in bytes.
@@ -59,6 +62,7 @@ pub(crate) struct SessionContext {
     pub(crate) volume_store: Arc<crate::volumes::Volumes>,
     /// The role that the managers give to this node. `None` until a manager has sent it.
     pub(crate) role: watch::Sender<Option<NodeRole>>,
+    pub(crate) announced: AnnouncedLeader,
 }
 
 /// ID and address of a manager.
@@ -119,12 +123,14 @@ struct ManagerSearch {
 /// Holds sessions with managers, one after the other, until `stop` is set.
 pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut stop: watch::Receiver<bool>) {
     let mut tasks = Tasks::resume(tasks).await;
+    let mut parts = HeldParts::default();
     let mut search = ManagerSearch {
         pause: PAUSE_FIRST,
         ..ManagerSearch::default()
     };
     let mut next: Option<Manager> = None;
     let mut lost = None;
+    let mut announced = context.announced.subscribe();
     loop {
         renew_address(&context.keychain).await;
         let manager = next
@@ -137,12 +143,21 @@ pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut s
             return;
         };
         let ended = tokio::select! {
-            result = serve(context, &mut tasks, &mut search, &manager) => result,
+            result = serve(context, &mut tasks, &mut parts, &mut search, &manager) => result,
+            leader = next_leader(&context.keychain, &mut announced, Some(manager.0)) => {
+                next = Some(leader);
+                "another manager has become the leader".into()
+            }
             _ = stop.wait_for(|s| *s) => return,
         };
         context.contact.lost();
         context.network.keys.set_registered(false);
         lost = Some(manager.0);
+        if next.is_some() {
+            // The leader calls few nodes at a time, so this node needs no pause.
+            tracing::info!(manager = %manager.1, reason = %ended.reason, "the session with the manager ended");
+            continue;
+        }
         if ended.registers_again {
             tracing::info!(manager = %manager.1, reason = %ended.reason, "registering this node again with the same manager");
             next = Some(manager);
@@ -161,9 +176,26 @@ pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut s
         };
         tokio::select! {
             () = tokio::time::sleep(pause.mul_f64(random_share())) => {}
+            leader = next_leader(&context.keychain, &mut announced, None) => next = Some(leader),
             _ = stop.wait_for(|s| *s) => return,
         }
     }
+}
+
+/// Waits until a known manager other than `present` announces that it has become the leader.
+async fn next_leader(
+    keychain: &Keychain,
+    announced: &mut watch::Receiver<Option<NodeId>>,
+    present: Option<NodeId>,
+) -> Manager {
+    while announced.changed().await.is_ok() {
+        let leader = announced.borrow_and_update().filter(|id| Some(*id) != present);
+        let mut managers = keychain.addresses().managers.into_iter();
+        if let Some(manager) = managers.find(|(id, _)| Some(*id) == leader) {
+            return manager;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Detects the address of this host again, because it may have changed since the last registration, for example by
@@ -246,6 +278,7 @@ impl SessionContext {
 async fn serve(
     context: &SessionContext,
     tasks: &mut Tasks,
+    parts: &mut HeldParts,
     search: &mut ManagerSearch,
     manager: &Manager,
 ) -> SessionEnd {
@@ -321,7 +354,7 @@ async fn serve(
     tokio::select! {
         status = heartbeat::run(context, manager, session.clone(), period_ns, ports_in_use) => status.into(),
         status = reports::run(&context.statuses, session.clone()) => status.into(),
-        ended = take_assignments(session.clone(), tasks, &applied) => ended,
+        ended = take_assignments(session.clone(), tasks, parts, &applied) => ended,
         () = context.usage.report_tasks(session.clone()) => "the reports about the resource use of tasks ended".into(),
         () = context.usage.measure_node() => "the measurement of this node's resource use ended".into(),
         () = acknowledge(session.clone(), applied.subscribe()) => "the acknowledgements of assignments ended".into(),
@@ -349,11 +382,10 @@ async fn serve(
 async fn take_assignments(
     mut manager: ManagerSession,
     tasks: &mut Tasks,
+    parts: &mut HeldParts,
     applied: &watch::Sender<u64>,
 ) -> SessionEnd {
-    let request = w::AssignmentsRequest {
-        session: manager.session,
-    };
+    let request = parts.request(manager.session);
     let mut stream = match manager.client.assignments(request).await {
         Ok(reply) => reply.into_inner(),
         Err(status) => return status.into(),
@@ -367,7 +399,7 @@ async fn take_assignments(
             Err(status) => return status.into(),
         };
         let (full, more, number) = (message.full, message.more, message.acknowledge);
-        let frame = match message.try_into() {
+        let frame = match parts.read(message) {
             Ok(frame) => frame,
             Err(error) => return format!("cannot read the assignments of the manager: {error}").into(),
         };

@@ -162,8 +162,8 @@ impl Views {
     /// list of removed services is at most `age` old.
     pub fn common(&mut self, state: &State, now: Timestamp, age: Duration) -> Common {
         let known = &mut self.common;
-        if self.peers_of < state.index() {
-            self.peers_of = state.index();
+        if self.peers_of < state.nodes_changed() {
+            self.peers_of = state.nodes_changed();
             let fresh = peers(state);
             if *known.peers != fresh {
                 known.peers = Arc::new(fresh);
@@ -532,6 +532,31 @@ mod tests {
             let state = State::from_objects(1, [at(1, one.0, one.1), at(2, other.0, other.1)]);
             let found: Vec<u128> = peers(&state).keys().map(|id| id.0).collect();
             assert_eq!(found, known, "{one:?} {other:?}");
+        }
+    }
+
+    #[test]
+    fn the_peers_follow_each_change_of_a_node() {
+        let node = |id| Action::Put(Object::Node(crate::orchestrate_tests::node(id, "h").into()));
+        let (mut state, mut views) = (State::default(), Views::default());
+        for (name, action, count) in [
+            ("a node joins", node(1), 1),
+            ("a task", Action::Put(Object::Task(Arc::new(a_task()))), 1),
+            ("another node joins", node(2), 2),
+            ("a node leaves", Action::Delete(Key::Node(NodeId(1))), 1),
+        ] {
+            let txn = Txn {
+                expect: Vec::new(),
+                actions: vec![action],
+            };
+            let (index, now) = (state.index() + 1, Timestamp(1));
+            state.apply(&Entry { index, now, txn }).expect("an entry");
+            assert_eq!(
+                views.common(&state, now, Duration::ZERO).peers.len(),
+                count,
+                "{name}"
+            );
+            assert_eq!(state.nodes_changed() == index, name != "a task", "{name}");
         }
     }
 

@@ -53,6 +53,8 @@ pub struct ImageHolders {
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     nodes: BTreeMap<NodeId, Holdings>,
+    /// Bytes of the image names of all nodes.
+    bytes: usize,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -81,13 +83,11 @@ impl Inventory {
                 holdings.names.insert(name, image.id);
             }
         }
-        let others: usize = (self.nodes.iter())
-            .filter(|(id, _)| **id != node)
-            .map(|(_, h)| h.bytes)
-            .sum();
+        let others = self.bytes - self.nodes.get(&node).map_or(0, |h| h.bytes);
         if others + holdings.bytes > NAMES_BYTES_MAX {
             return Err(InventoryError::Cluster);
         }
+        self.bytes = others + holdings.bytes;
         self.nodes.insert(node, holdings);
         Ok(())
     }
@@ -100,6 +100,7 @@ impl Inventory {
     /// Removes the reports of all nodes for which `keep` returns false.
     pub fn retain(&mut self, keep: impl Fn(NodeId) -> bool) {
         self.nodes.retain(|id, _| keep(*id));
+        self.bytes = self.nodes.values().map(|h| h.bytes).sum();
     }
 
     /// Finds the image that an image reference means, and the nodes that have this image. Only nodes for which `heard`

@@ -33,6 +33,7 @@ pub(crate) use scratch::Scratch;
 pub struct State {
     index: u64,
     time: Timestamp,
+    nodes_changed: u64,
     cluster: Option<Arc<Cluster>>,
     nodes: OrdMap<NodeId, Arc<Node>>,
     services: OrdMap<ServiceId, Arc<Service>>,
@@ -45,6 +46,7 @@ pub struct State {
     // Each write copies one leaf of every map that it touches. So keys in random order must not hold values that are
     // reference-counted.
     names: OrdMap<NameKey, u128>,
+    managers: OrdSet<NodeId>,
     by_service: OrdSet<(ServiceId, SlotKey, TaskId)>,
     by_node: tasks_by_node::TasksByNode,
     unplaced: OrdSet<TaskId>,
@@ -217,7 +219,11 @@ impl State {
     }
     /// All nodes that are managers.
     pub fn managers(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.nodes().filter(|n| n.spec.role == NodeRole::Manager)
+        self.managers.iter().filter_map(|id| self.nodes.get(id))
+    }
+    /// Index of a log entry after which no node and no setting of the cluster has changed. It grows with each such change.
+    pub fn nodes_changed(&self) -> u64 {
+        self.nodes_changed
     }
     /// The number of nodes.
     pub fn node_count(&self) -> usize {
@@ -485,6 +491,7 @@ impl State {
 
     fn put(&mut self, object: Object) {
         self.unindex(object.key());
+        self.note_change(object.key());
         if let Some((heading, (kind, id))) = object.heading().zip(object.key().parts()) {
             self.names.insert(name_key(kind, heading.name), id);
         }
@@ -492,6 +499,11 @@ impl State {
             Object::Cluster(o) => self.cluster = Some(o),
             Object::Node(o) => {
                 self.loads.put_node(&o);
+                if o.spec.role == NodeRole::Manager {
+                    self.managers.insert(o.id);
+                } else {
+                    self.managers.remove(&o.id);
+                }
                 self.index_files(o.id, &o.description.volumes);
                 self.nodes.insert(o.id, o);
             }
@@ -518,6 +530,12 @@ impl State {
                 self.unindex_home(old);
                 self.by_home.extend(entry);
             }
+        }
+    }
+
+    fn note_change(&mut self, key: Key) {
+        if matches!(key, Key::Node(_) | Key::Cluster) {
+            self.nodes_changed = self.index;
         }
     }
 
@@ -597,10 +615,12 @@ impl State {
 
     fn delete(&mut self, key: Key) {
         self.unindex(key);
+        self.note_change(key);
         match key {
             Key::Cluster => self.cluster = None,
             Key::Node(id) => {
                 self.loads.remove_node(id);
+                self.managers.remove(&id);
                 self.index_files(id, &NodeVolumes::new());
                 self.nodes.remove(&id);
             }
@@ -670,6 +690,7 @@ impl State {
         }
         let rebuilt = Self::from_objects(self.index, self.objects());
         if rebuilt.by_service != self.by_service
+            || rebuilt.managers != self.managers
             || rebuilt.by_node != self.by_node
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity

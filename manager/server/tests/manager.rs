@@ -91,7 +91,10 @@ impl Agent {
         };
         let mut session = client.session(request).await.unwrap().into_inner();
         let id = session.message().await.unwrap().unwrap().session;
-        let request = dispatch::AssignmentsRequest { session: id.clone() };
+        let request = dispatch::AssignmentsRequest {
+            session: id.clone(),
+            ..Default::default()
+        };
         let mut stream = client.assignments(request).await.unwrap().into_inner();
         let seen = Arc::new(Mutex::new(Vec::new()));
         let (fail, mut failing) = tokio::sync::mpsc::unbounded_channel::<String>();

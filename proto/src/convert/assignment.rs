@@ -42,9 +42,6 @@ impl From<&m::AssignmentDiff> for w::AssignmentsMessage {
             .chain(d.remove_configs.iter().map(|id| Key::Config(*id)))
             .chain(d.remove_services.iter().map(|id| Key::Service(*id)));
         Self {
-            index: 0,
-            full: false,
-            more: false,
             tasks: wire(d.update.tasks.values().map(|x| &**x)),
             networks: wire(d.update.networks.values().map(|x| &**x)),
             secrets: wire(d.update.secrets.values().map(|x| &**x)),
@@ -63,7 +60,7 @@ impl From<&m::AssignmentDiff> for w::AssignmentsMessage {
             removed_peers: d.remove_peers.iter().map(ToString::to_string).collect(),
             held: d.update.held.iter().map(ToString::to_string).collect(),
             released: d.release.iter().map(ToString::to_string).collect(),
-            acknowledge: 0,
+            ..Self::default()
         }
     }
 }

@@ -9,26 +9,31 @@ use manager_core::connection_drains::ConnectionDrains;
 use model::assignment::AssignmentSet;
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
-use proto::dispatch::AssignmentsMessage;
+use proto::dispatch::{AssignmentsMessage, AssignmentsRequest};
+use proto::parts::SentLists;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::lists::SharedLists;
 use super::sessions::session_ended;
 use super::{ResponseStream, Sessions, frames};
 use crate::clock::sleep_until;
 use crate::raft::{Log, LogEvent, Subscription};
 
-/// Maximum number of frames that wait for a slow agent. If there are more, only the stream of this agent waits.
-const FRAMES_QUEUED: usize = 2;
+/// Maximum number of frames that wait for a slow agent. If there are more, only the stream of this agent waits. The
+/// transport encodes all waiting frames into one buffer, and keeps that buffer.
+const FRAMES_QUEUED: usize = 1;
 /// Maximum number of nodes to which assignments are sent at the same time. This limits the used memory: a message about
 /// services with thousands of tasks takes megabytes until it is sent, and one change may concern a thousand nodes.
 const SENDING_MAX: usize = 16;
 /// Maximum pause after a message to a node, so that the next message carries all changes of that time. Without changes, no message is
 /// sent.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// Time after which a slow node no longer counts among the [`SENDING_MAX`] nodes, so that another node gets its
+/// Shortest pause after a message. The timer of tokio would make a shorter one many times as long as the work before it.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// Time for one message after which a slow node no longer counts among the [`SENDING_MAX`] nodes, so that another node gets its
 /// assignments.
 const TAKE_LIMIT: Duration = Duration::from_millis(250);
 /// Maximum time to wait until all agents have confirmed that they stop their tasks, when the cluster is removed.
@@ -40,10 +45,22 @@ pub(crate) struct Assignments {
     sessions: Arc<Sessions>,
     /// Endpoints of services, computed once for all nodes.
     views: Mutex<Views>,
+    lists: Mutex<SharedLists>,
     /// Stopping tasks to which other nodes may still send connections of clients.
     drains: Mutex<ConnectionDrains>,
     streams: Mutex<JoinSet<()>>,
     sending: Semaphore,
+}
+
+/// What one stream has sent to its node.
+struct SentAssignments {
+    node: NodeId,
+    /// Number of the stream in [`ConnectionDrains`].
+    stream: u64,
+    /// The last assignments, without the content of `lists`. None before the first message.
+    set: Option<AssignmentSet>,
+    /// The services and the peers. None for an agent of an earlier version, which takes no parts.
+    lists: Option<SentLists>,
 }
 
 impl Assignments {
@@ -52,6 +69,7 @@ impl Assignments {
             log,
             sessions,
             views: Mutex::default(),
+            lists: Mutex::default(),
             drains: Mutex::default(),
             streams: Mutex::default(),
             sending: Semaphore::new(SENDING_MAX),
@@ -62,13 +80,15 @@ impl Assignments {
     pub(crate) fn stream(
         self: &Arc<Self>,
         node: NodeId,
-        session: String,
+        request: AssignmentsRequest,
     ) -> Result<ResponseStream<AssignmentsMessage>, Status> {
+        let session = request.session;
+        let lists = request.takes_parts.then(|| SentLists::new(request.held));
         let wake = self.sessions.wake_notification(node, &session)?;
         let (send, stream) = mpsc::channel(FRAMES_QUEUED);
         let mut streams = self.streams.lock();
         while streams.try_join_next().is_some() {}
-        streams.spawn(self.clone().send_changes(node, session, wake, send));
+        streams.spawn(self.clone().send_changes(node, session, lists, wake, send));
         Ok(ReceiverStream::new(stream))
     }
 
@@ -77,61 +97,91 @@ impl Assignments {
         self: Arc<Self>,
         node: NodeId,
         session: String,
+        lists: Option<SentLists>,
         wake: Arc<Notify>,
         send: mpsc::Sender<Result<AssignmentsMessage, Status>>,
     ) {
-        let mut sent: Option<AssignmentSet> = None;
-        let stream = self.drains.lock().open(node);
+        let mut sent = SentAssignments {
+            node,
+            stream: self.drains.lock().open(node),
+            set: None,
+            lists,
+        };
         while let Some(is_leaving) = self.sessions.is_leaving(node, &session) {
             // The semaphore is never closed, so this cannot fail.
             let mut turn = self.sending.acquire().await.ok();
             let began = Instant::now();
-            // The time is taken before the state is read, so that a view of the services never seems newer than it is.
-            let now = self.sessions.uptime();
-            let state = self.log.read();
-            let wanted = if is_leaving {
-                AssignmentSet::default()
-            } else {
-                self.for_node(&state, node, now)
-            };
-            let full = sent.is_none() || is_leaving;
-            let diff = assignments::diff(&sent.take().unwrap_or_default(), &wanted);
-            let (mut message, free) =
-                self.drains
-                    .lock()
-                    .send((node, stream), &wanted, full || !diff.is_empty());
-            self.sessions.wake(&free);
-            if is_leaving {
-                message.acknowledge = self.drains.lock().last((node, stream));
-            }
-            sent = Some(wanted);
-            if message.send {
-                for frame in frames::split(&diff, full, state.index(), message.acknowledge) {
-                    let mut taken = std::pin::pin!(send.send(Ok(frame)));
-                    let in_time = tokio::time::timeout(TAKE_LIMIT, &mut taken).await;
-                    let taken = match in_time {
-                        Ok(taken) => taken,
-                        Err(_) => {
-                            turn = None;
-                            taken.await
-                        }
-                    };
-                    if taken.is_err() {
-                        return;
+            let (frames, acknowledge) = self.next_message(&mut sent, is_leaving);
+            let turn_ends = tokio::time::Instant::now() + TAKE_LIMIT;
+            for frame in frames {
+                let mut taken = std::pin::pin!(send.send(Ok(frame)));
+                let in_time = tokio::time::timeout_at(turn_ends, &mut taken).await;
+                let taken = match in_time {
+                    Ok(taken) => taken,
+                    Err(_) => {
+                        turn = None;
+                        taken.await
                     }
+                };
+                if taken.is_err() {
+                    return;
                 }
             }
             drop(turn);
             // When much changes at once, the pause lets one message carry several changes.
             let pause = began.elapsed().min(PAUSE_MAX);
+            let next_change = async {
+                if pause >= PAUSE_MIN {
+                    tokio::time::sleep(pause).await;
+                }
+                wake.notified().await;
+            };
             tokio::select! {
-                () = async { tokio::time::sleep(pause).await; wake.notified().await }, if !is_leaving => {}
-                () = self.acknowledgement(node, message.acknowledge, &wake), if is_leaving => return,
+                () = next_change, if !is_leaving => {}
+                () = self.acknowledgement(node, acknowledge, &wake), if is_leaving => return,
                 () = send.closed() => return,
             }
         }
         // The send fails when the agent has already gone.
         let _ = send.send(Err(session_ended())).await;
+    }
+
+    /// Returns the frames of the next message to a node, and the number that the node must acknowledge. There are no frames
+    /// if the node needs no message.
+    ///
+    /// This function does not wait, so that no idle stream keeps an old version of the cluster state in memory.
+    fn next_message(&self, sent: &mut SentAssignments, is_leaving: bool) -> (Vec<AssignmentsMessage>, u64) {
+        // The time is taken before the state is read, so that a view of the services never seems newer than it is.
+        let now = self.sessions.uptime();
+        let state = self.log.read();
+        let wanted = if is_leaving {
+            AssignmentSet::default()
+        } else {
+            self.for_node(&state, sent.node, now)
+        };
+        let full = sent.set.is_none() || is_leaving;
+        let mut plain = wanted.clone();
+        if sent.lists.is_some() {
+            (plain.services, plain.peers) = Default::default();
+        }
+        let diff = assignments::diff(&sent.set.take().unwrap_or_default(), &plain);
+        sent.set = Some(plain);
+        let mut whole = AssignmentsMessage::from(&diff);
+        if let Some(lists) = &mut sent.lists {
+            let cut = self.lists.lock().of(&wanted);
+            lists.update(&cut, full, &mut whole);
+        }
+        let (stream, is_news) = (
+            (sent.node, sent.stream),
+            full || whole != AssignmentsMessage::default(),
+        );
+        let (mut message, free) = self.drains.lock().send(stream, &wanted, is_news);
+        self.sessions.wake(&free);
+        if is_leaving {
+            message.acknowledge = self.drains.lock().last(stream);
+        }
+        let frames = (message.send).then(|| frames::split(whole, full, state.index(), message.acknowledge));
+        (frames.unwrap_or_default(), message.acknowledge)
     }
 
     /// Waits until a node has acknowledged the message with this number. Each acknowledgement notifies `wake`.
@@ -185,14 +235,16 @@ impl Assignments {
         // No node has registered yet, so there is nobody to wake.
         self.drains.lock().restart(&self.log.read());
         loop {
+            // A round that is due begins without a timer, because a timer takes at least a millisecond.
+            if rounds.due().is_some_and(|due| due <= self.sessions.uptime()) {
+                self.lists.lock().forget_unused();
+                self.sessions.wake_all();
+                let age = assignments::views_age(self.log.read().node_count());
+                rounds.done(self.sessions.uptime(), age);
+            }
             let event = tokio::select! {
                 event = subscription.next() => event,
-                () = sleep_until(rounds.due(), self.sessions.uptime()) => {
-                    self.sessions.wake_all();
-                    let age = assignments::views_age(self.log.read().node_count());
-                    rounds.done(self.sessions.uptime(), age);
-                    continue;
-                }
+                () = sleep_until(rounds.due(), self.sessions.uptime()) => continue,
             };
             match event {
                 None => return,

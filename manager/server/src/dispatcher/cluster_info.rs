@@ -1,5 +1,5 @@
 //! Data about the cluster that every node gets in addition to its tasks: managers, certificate authorities, the
-//! heartbeat period, the role of the node and the volumes that it adopts.
+//! role of the node and the volumes that it adopts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,6 @@ pub(super) struct ClusterInfo {
     managers: Vec<types::Peer>,
     authorities: String,
     issuer: String,
-    heartbeat: Duration,
     epoch: u64,
     /// Nodes that are members of the Raft log.
     members: BTreeSet<NodeId>,
@@ -66,7 +65,7 @@ pub(crate) fn managers(state: &State) -> Vec<types::Peer> {
 }
 
 impl ClusterInfo {
-    pub(super) fn new(log: &Log, heartbeat: Duration) -> Self {
+    pub(super) fn new(log: &Log) -> Self {
         let state = log.read();
         let security = state.cluster().map(|c| &c.security);
         Self {
@@ -74,7 +73,6 @@ impl ClusterInfo {
             authorities: security.map(ca::authorities).unwrap_or_default(),
             issuer: security.map(ca::current_issuer).unwrap_or_default(),
             epoch: security.map(|s| s.epoch).unwrap_or_default(),
-            heartbeat,
             members: log.members().into_iter().map(|(_, node, ..)| node).collect(),
         }
     }
@@ -98,10 +96,12 @@ pub(super) fn must_register_again(
     known.description.level < written || lacks_key || lacks_resources
 }
 
-pub(super) fn session_message(info: &NodeInfo, now: Timestamp) -> wire::SessionMessage {
+/// A change of `heartbeat` alone causes no message: each joining node changes it, and agents learn it from the answers to
+/// their heartbeats.
+pub(super) fn session_message(info: &NodeInfo, heartbeat: Duration, now: Timestamp) -> wire::SessionMessage {
     wire::SessionMessage {
         session: String::new(),
-        heartbeat_ns: u64::try_from(info.cluster.heartbeat.as_nanos()).unwrap_or(u64::MAX),
+        heartbeat_ns: u64::try_from(heartbeat.as_nanos()).unwrap_or(u64::MAX),
         managers: info.cluster.managers.clone(),
         manager: info.is_manager,
         authorities: info.cluster.authorities.clone(),

@@ -1,23 +1,21 @@
 //! Splits a message with assignments into frames of limited size.
 
-use model::assignment::AssignmentDiff;
 use prost::Message;
 use proto::dispatch::AssignmentsMessage;
 
 /// Maximum size of a frame in bytes. Only a frame with a single large object may be larger. A receiver accepts 4 MiB,
-/// but the transport keeps a buffer of the size of the largest frame for each node: with frames of 1 MiB, the buffers
-/// of 500 nodes took 420 MB.
-const FRAME_BYTES: usize = 128 * 1024;
+/// but the transport keeps a buffer of up to twice the largest frame for each node. This size also fits into one frame of
+/// HTTP/2 and one record of TLS.
+const FRAME_BYTES: usize = 16_000;
 
 /// Splits changed assignments into one or more frames. In all frames except the last, `more` is set. The last frame
 /// contains the message number that the node must acknowledge.
 pub(super) fn split(
-    diff: &AssignmentDiff,
+    whole: AssignmentsMessage,
     full: bool,
     index: u64,
     acknowledge: u64,
 ) -> Vec<AssignmentsMessage> {
-    let whole = AssignmentsMessage::from(diff);
     let mut frames = FrameBuilder {
         done: Vec::new(),
         open: empty(full, index),
@@ -38,6 +36,12 @@ pub(super) fn split(
     }
     for service in whole.services {
         frames.room(&service).services.push(service);
+    }
+    for part in whole.parts {
+        frames.room(&part).parts.push(part);
+    }
+    for list in whole.lists {
+        frames.room(&list).lists.push(list);
     }
     for task in whole.tasks {
         frames.room(&task).tasks.push(task);
@@ -93,13 +97,14 @@ impl FrameBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::assignment::AssignmentDiff;
     use model::object::{Config, Meta};
     use model::{ConfigId, TaskId};
     use std::sync::Arc;
 
     #[test]
     fn an_empty_difference_is_one_frame_and_a_large_one_is_several() {
-        let frames = split(&AssignmentDiff::default(), true, 7, 5);
+        let frames = split(AssignmentsMessage::default(), true, 7, 5);
         assert_eq!(
             frames,
             [AssignmentsMessage {
@@ -113,7 +118,7 @@ mod tests {
         let mut diff = AssignmentDiff::default();
         for id in 1..=9 {
             let spec = model::spec::ConfigSpec {
-                data: vec![1; 50_000],
+                data: vec![1; 6_000],
                 ..Default::default()
             };
             let config = Config {
@@ -125,7 +130,7 @@ mod tests {
             diff.update.configs.insert(ConfigId(id), Arc::new(config));
         }
         diff.remove_tasks.push(TaskId(5));
-        let frames = split(&diff, false, 7, 8);
+        let frames = split((&diff).into(), false, 7, 8);
         let asked: Vec<u64> = frames.iter().map(|f| f.acknowledge).filter(|n| *n != 0).collect();
         assert_eq!(asked, [8], "only the last frame asks for an acknowledgement");
         assert_eq!(frames.iter().map(|f| f.configs.len()).sum::<usize>(), 9);

@@ -1,6 +1,7 @@
 //! Knows which node has which image. Nodes report their images, and ask from which nodes they can copy other images.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use manager_core::downloads::{BlobSource, Downloads};
@@ -25,6 +26,8 @@ pub(crate) struct ClusterImages {
     log: Arc<Log>,
     sessions: Arc<Sessions>,
     inventory: Mutex<Inventory>,
+    /// The value of `State::nodes_changed` when removed nodes were last taken out of the inventory.
+    pruned: AtomicU64,
     downloads: Mutex<Downloads>,
 }
 
@@ -34,6 +37,7 @@ impl ClusterImages {
             log,
             sessions,
             inventory: Mutex::default(),
+            pruned: AtomicU64::new(0),
             downloads: Mutex::default(),
         }
     }
@@ -63,7 +67,9 @@ impl ClusterImages {
         let state = self.log.read();
         let mut inventory = self.inventory.lock();
         // Removed nodes are forgotten here, because the inventory grows only here.
-        inventory.retain(|id| state.node(id).is_some());
+        if self.pruned.swap(state.nodes_changed(), Ordering::Relaxed) != state.nodes_changed() {
+            inventory.retain(|id| state.node(id).is_some());
+        }
         inventory.report(node, images).map_err(|error| match error {
             InventoryError::Node => Status::invalid_argument(error.to_string()),
             InventoryError::Cluster => Status::resource_exhausted(error.to_string()),

@@ -10,6 +10,8 @@ mod descriptions;
 mod frames;
 mod health;
 mod images;
+mod leader_change;
+mod lists;
 mod node_status;
 mod node_use;
 mod registration;
@@ -78,6 +80,7 @@ impl Dispatcher {
             dispatcher.images.clone(),
             agent_is_starting,
         ));
+        tasks.spawn(leader_change::run(dispatcher.sessions.clone()));
         // The subscription begins before any node can register, so no node misses a change.
         let subscription = dispatcher.log.subscribe();
         tasks.spawn(dispatcher.assignments.clone().run(subscription));

@@ -28,8 +28,6 @@ const MESSAGES_QUEUED: usize = 4;
 const READY_LIMIT: Duration = Duration::from_secs(1);
 /// Maximum time that a registering node waits for the end of an election. Most elections take less time.
 const ELECTION_LIMIT: Duration = Duration::from_secs(3);
-/// Interval between two checks whether a quorum of the managers answers the new leader.
-const QUORUM_CHECK_EVERY: Duration = Duration::from_millis(25);
 /// Interval between two checks whether a silent leader answers again.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -54,6 +52,8 @@ pub(super) struct Nodes {
     /// be changed.
     pub(super) watch: HeartbeatMonitor,
     pub(super) sessions: BTreeMap<NodeId, NodeSession>,
+    /// Index of a cluster state, and data about the cluster, with which all sessions are up to date.
+    informed: Option<(u64, Arc<ClusterInfo>)>,
 }
 
 /// The session of one registered node.
@@ -76,7 +76,7 @@ pub(super) struct NodeSession {
 
 impl Sessions {
     pub(super) fn current_cluster_info(&self) -> Arc<ClusterInfo> {
-        let fresh = ClusterInfo::new(&self.log, self.heartbeat_period().unwrap_or_default());
+        let fresh = ClusterInfo::new(&self.log);
         let mut known = self.cluster_info.lock();
         if **known != fresh {
             *known = Arc::new(fresh);
@@ -91,8 +91,17 @@ impl Sessions {
     pub(crate) fn send_cluster_info(&self) {
         let info = self.current_cluster_info();
         let (state, now) = (self.log.read(), self.log.now());
+        let heartbeat = self.heartbeat_period().unwrap_or_default();
         let mut nodes = self.nodes();
-        let Nodes { watch, sessions } = &mut *nodes;
+        let Nodes {
+            watch,
+            sessions,
+            informed,
+        } = &mut *nodes;
+        let newest = (state.index(), info.clone());
+        if informed.replace(newest.clone()) == Some(newest) {
+            return;
+        }
         sessions.retain(|node, session| {
             let is_valid =
                 !must_register_again(&state, *node, session.tunnel_key.as_ref(), session.withheld_until);
@@ -104,8 +113,15 @@ impl Sessions {
         });
         for (node, session) in sessions {
             let info = NodeInfo::new(&state, *node, &info);
-            if session.sent != info && session.messages.try_send(Ok(session_message(&info, now))).is_ok() {
-                session.sent = info;
+            if session.sent == info {
+                continue;
+            }
+            match session
+                .messages
+                .try_send(Ok(session_message(&info, heartbeat, now)))
+            {
+                Ok(()) => session.sent = info,
+                Err(_) => *informed = None,
             }
         }
     }
@@ -116,6 +132,7 @@ impl Sessions {
             nodes: Mutex::new(Nodes {
                 watch: HeartbeatMonitor::new(Timestamp::default()),
                 sessions: BTreeMap::new(),
+                informed: None,
             }),
             cluster_info: Mutex::default(),
             health_changed: Notify::new(),
@@ -168,9 +185,7 @@ impl Sessions {
             let ready = async {
                 self.wait_until_ready(role.term).await;
                 // Directly after the election no manager has answered the new leader yet.
-                while self.log.quorum_is_late() {
-                    tokio::time::sleep(QUORUM_CHECK_EVERY).await;
-                }
+                self.log.wait_for_quorum().await;
             };
             // After the time limit the next line refuses the node, and the node tries again.
             let _ = tokio::time::timeout(READY_LIMIT, ready).await;
@@ -221,11 +236,12 @@ impl Sessions {
         let info = NodeInfo::new(state, node, &self.current_cluster_info());
         let first = wire::SessionMessage {
             session: id.clone(),
-            ..session_message(&info, self.log.now())
+            ..session_message(&info, heartbeat, self.log.now())
         };
         // The channel is new and has room.
         let _ = messages.try_send(Ok(first));
         let mut nodes = self.nodes();
+        nodes.informed = None;
         nodes.watch.register(node, id.clone(), heartbeat, self.uptime());
         let session = NodeSession {
             id,

@@ -22,6 +22,9 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Minimum time between two checks of the nodes that have registered with the leader. After an election, thousands of
 /// nodes register within seconds, and each check plans all waiting tasks again.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// Number of tasks from which a plan may take so long that the other work of its thread, such as the heartbeats of Raft,
+/// must move to another thread.
+const LONG_PLANS_FROM: usize = 10_000;
 
 /// Runs the control loop whenever this manager is the leader. Returns when the Raft log has stopped.
 pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
@@ -96,7 +99,14 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         let turn = writer.turn().await;
         drain(&mut subscription, &mut dirty);
         let timer = Timer::start(&PLANS);
-        let next = plan(&log.read(), &dirty, &unregistered, log.now(), &mut RandomIds);
+        let state = log.read();
+        let decide = || plan(&state, &dirty, &unregistered, log.now(), &mut RandomIds);
+        let next = if state.task_count() < LONG_PLANS_FROM {
+            decide()
+        } else {
+            tokio::task::block_in_place(decide)
+        };
+        drop(state);
         drop(timer);
         timers.extend(next.wake);
         if next.txn.is_empty() {

@@ -108,7 +108,7 @@ impl Dispatcher for DispatcherRpc {
         let node = calling_node(&request)?;
         let request = request.into_inner();
         let assignments = &self.manager.require_cluster()?.dispatcher.assignments;
-        Ok(Response::new(assignments.stream(node, request.session)?))
+        Ok(Response::new(assignments.stream(node, request)?))
     }
 
     async fn acknowledge(

@@ -135,6 +135,7 @@ fn heartbeats_arrive_in_time_beside_large_messages_on_a_slow_line() {
         let mut asked = client.clone();
         let request = AssignmentsRequest {
             session: session.clone(),
+            ..AssignmentsRequest::default()
         };
         let began = Instant::now();
         let all = async {

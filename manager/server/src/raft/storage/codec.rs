@@ -263,11 +263,20 @@ fn decode_snapshot(
 ) -> Result<(SnapshotHeader, State), SnapshotDecodeError> {
     let header = decode_header(input)?;
     let mut objects = Vec::new();
+    let mut specs = std::collections::BTreeMap::new();
     for _ in 0..header.objects {
         let wire = types::Object::decode(input.record()?.as_slice()).map_err(|e| e.to_string())?;
-        let object: model::object::Object = wire
+        let mut object: model::object::Object = wire
             .try_into()
             .map_err(|e: proto::convert::WireError| e.to_string())?;
+        // The replicas of a service share their spec in memory, as they do when they come from the log.
+        if let model::object::Object::Task(task) = &mut object {
+            let known = specs.entry((task.service, task.spec_version));
+            let known = known.or_insert_with(|| task.spec.clone());
+            if *known == task.spec {
+                Arc::make_mut(task).spec = known.clone();
+            }
+        }
         objects.push(object);
     }
     let mut answers = Vec::new();

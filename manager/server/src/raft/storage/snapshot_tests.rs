@@ -179,3 +179,34 @@ fn an_unencrypted_snapshot_of_an_old_version_is_read_and_encrypted() {
     let damaged = StateMachine::open(dir.path(), &ring(dir.path())).map(|_| ());
     assert!(matches!(damaged, Err(LogError::Corrupt { .. })));
 }
+
+#[test]
+fn tasks_from_a_snapshot_share_equal_specs() {
+    use std::sync::Arc;
+
+    use model::TaskId;
+    use model::object::{Object, Task};
+
+    use crate::raft::storage::codec;
+    use crate::raft::storage::record::SnapshotHeader;
+
+    let task = |(id, image): (u128, &str)| {
+        let mut task = Task {
+            id: TaskId(id),
+            ..Task::default()
+        };
+        Arc::make_mut(&mut task.spec).container.image = image.into();
+        Object::Task(Arc::new(task))
+    };
+    let state = manager_core::State::from_objects(1, [(1, "a"), (2, "a"), (3, "b")].map(task));
+    let header = SnapshotHeader {
+        objects: 3,
+        ..SnapshotHeader::default()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let mut file = codec::write_snapshot(dir.path(), &ring(dir.path()), &header, &state).unwrap();
+    let (_, read) = codec::read_snapshot(&mut file).unwrap();
+    let spec = |id| &read.task(TaskId(id)).unwrap().spec;
+    assert!(Arc::ptr_eq(spec(1), spec(2)));
+    assert_eq!(spec(3).container.image, "b");
+}
