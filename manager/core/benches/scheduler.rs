@@ -3,6 +3,8 @@
 //! `cargo bench --bench scheduler` prints one JSON object at the end: placed tasks per second in clusters of two sizes, the
 //! memory of a task in the state, and the time for planning one change in the larger cluster. Machines differ by a factor of
 //! four. So `lookups_per_placement` compares the placement of one task with a fixed piece of work, [`lookups`].
+//!
+//! `--only large` measures one large cluster instead, with `--nodes 50000` and `--tasks 5000000`. It needs about 5 GB of memory.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -28,6 +30,8 @@ use model::{Bytes, NanoCpus, NodeId, ServiceId, TaskId, Timestamp};
 const REPLICAS: u32 = 500;
 /// Most tasks in one plan. Tasks that are placed together share one log entry.
 const AT_ONCE: u32 = 10_000;
+/// Services whose change is planned, one after another.
+const REPLANS: u32 = 21;
 
 struct Counter(u128);
 
@@ -179,9 +183,10 @@ fn commit(state: &mut State, actions: Vec<manager_core::Action>) {
 /// Median time for planning a service with one more replica, in milliseconds.
 fn replan(state: &mut State) -> f64 {
     let mut ids = Counter(1 << 110);
-    let mut times: Vec<f64> = (0..21u32)
+    let step = (state.service_count() as u128 / u128::from(REPLANS)).min(7);
+    let mut times: Vec<f64> = (0..REPLANS)
         .map(|round| {
-            let id = ServiceId(u128::from(round) * 7 + 1);
+            let id = ServiceId(u128::from(round) * step + 1);
             let mut more = (**state.service(id).unwrap()).clone();
             let mut spec = (*more.spec).clone();
             spec.mode = ServiceMode::Replicated {
@@ -224,7 +229,36 @@ fn lookups() -> f64 {
     ALL as f64 / began.elapsed().as_secs_f64()
 }
 
+/// Places all tasks of one cluster, and plans changes in it.
+fn large(nodes: u32, tasks: u32) {
+    assert!(
+        tasks.is_multiple_of(REPLICAS) && tasks >= REPLICAS * REPLANS,
+        "--tasks needs a multiple of {REPLICAS}, from {} on",
+        REPLICAS * REPLANS
+    );
+    let began = Instant::now();
+    let (mut state, rate, bytes) = place(nodes, tasks, false);
+    let (planned, total) = (f64::from(tasks) / rate, began.elapsed().as_secs_f64());
+    println!(
+        "{nodes} nodes, {tasks} tasks: planned in {planned:.1} s ({rate:.0} placements/s), {total:.1} s with creating and \
+         applying them; {bytes:.0} bytes a task"
+    );
+    let took = replan(&mut state);
+    println!("one change in it is planned in {took:.2} ms");
+    println!(
+        "{{\"large_nodes\":{nodes},\"large_tasks\":{tasks},\"large_placements_per_s\":{rate:.0},\"large_plan_s\":{planned:.2},\"large_total_s\":{total:.2},\"large_bytes_per_task\":{bytes:.0},\"large_replan_ms\":{took:.3}}}"
+    );
+    // Freeing millions of tasks takes seconds.
+    std::mem::forget(state);
+}
+
 fn main() {
+    let option = |name: &str| std::env::args().skip_while(|arg| arg != name).nth(1);
+    if let Some(part) = option("--only") {
+        assert_eq!(part, "large", "--only knows no other part");
+        let number = |name, default| option(name).map_or(default, |text| text.parse().expect("a number"));
+        return large(number("--nodes", 50_000), number("--tasks", 5_000_000));
+    }
     let before = lookups();
     let (_, small, _) = place(1_000, 100_000, false);
     println!("1,000 nodes, 100,000 tasks: {small:.0} placements/s");
