@@ -101,6 +101,8 @@ pub(crate) struct DataplaneWorker {
     host_conntrack: Conntrack,
     /// The removals of flows to lost servers that may still run.
     lost_servers: Vec<LostServers>,
+    /// The silent backends of the last change of the dataplane's sets.
+    silent: BTreeSet<IpAddr>,
     prober: PeerProber,
     proxy: Proxy,
     ports: HostPorts,
@@ -207,6 +209,7 @@ impl DataplaneWorker {
             conntrack: Conntrack::start(copy()?)?,
             host_conntrack: Conntrack::start(host_copy)?,
             lost_servers: Vec::new(),
+            silent: BTreeSet::new(),
             prober: PeerProber::start(copy()?, path_mtu)?,
             proxy: Proxy::start(copy()?, proxy_tables)?,
             host,
@@ -450,7 +453,8 @@ impl DataplaneWorker {
         });
         let is_known = |address: &IpAddr| wanted.endpoints.contains_key(address) || overlay.reaches(address);
         let lost = std::mem::take(&mut self.lost_servers).into_iter();
-        self.lost_servers = lost.filter_map(|servers| servers.unfinished(is_known)).collect();
+        let is_back = |address: &IpAddr| is_known(address) && !wanted.silent.contains(address);
+        self.lost_servers = lost.filter_map(|servers| servers.unfinished(is_back)).collect();
         let (before, after) = overlay_plan::steps(&overlay, &self.overlay);
         self.take_steps(&before, &mut done);
         self.apply_elements(&wanted, old.as_deref(), &mut done)?;
@@ -489,7 +493,7 @@ impl DataplaneWorker {
             own: wanted.overlay.own,
             backends: wanted.proxied_backends(),
         });
-        let unused = plan::unused_backends(&changes, wanted);
+        let unused = plan::unused_backends(&changes, &self.silent, wanted);
         for part in plan::transactions(changes) {
             for family in self.families {
                 let mut batch = Batch::new(*family, TABLE);
@@ -508,6 +512,9 @@ impl DataplaneWorker {
         }
         // This happens even if a later step fails and nobody waits for it.
         done.forgotten.extend(self.conntrack.forget_backends(unused));
+        let newly_silent = &wanted.silent - &self.silent;
+        (self.lost_servers).extend(self.conntrack.forget_lost_servers(newly_silent));
+        self.silent.clone_from(&wanted.silent);
         Ok(())
     }
 

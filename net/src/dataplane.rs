@@ -25,6 +25,7 @@ use crate::host::ipv6;
 use crate::host::uplink::Uplink;
 use crate::job_thread::JobThread;
 use crate::namespace::{self, tcp_socket_for};
+use crate::overlay::fast_probes::FastProber;
 use crate::overlay::probes::{PeerProber, Probe};
 use crate::ports::host_ports::{Listener, ProgramNames};
 use crate::wanted::{Key, Wanted};
@@ -266,6 +267,15 @@ impl Dataplane {
         limit: Duration,
     ) -> Result<BTreeSet<Probe>, NetError> {
         self.prober.probe(probes, limit).await
+    }
+
+    /// Opens sockets for frequent probes of other hosts. As with [`Dataplane::probe_peers`], their kernels answer.
+    ///
+    /// # Errors
+    /// [`NetError`] if this host has no IPv6 or no dataplane.
+    pub async fn fast_prober(&self) -> Result<FastProber, NetError> {
+        let opened = namespace::make_socket(&self.config.dataplane_namespace(), FastProber::open).await;
+        opened.map_err(failed_to("open a socket for probes"))
     }
 
     /// Whether this host uses IPv6. If not, IPv6 addresses are ignored everywhere.

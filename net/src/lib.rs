@@ -58,6 +58,7 @@ pub use dns::stand_in::run_name_stand_in;
 pub use error::NetError;
 pub use host::firewall::BlockingFirewall;
 pub use namespace::inside;
+pub use overlay::fast_probes::FastProber;
 pub use overlay::probes::Probe;
 pub use ports::host_ports::Listener;
 pub use steering::Steering;

@@ -58,6 +58,9 @@ pub struct Wanted {
     /// Backends on this host that may get clients of published ports from other hosts. A backend that takes no new
     /// connections stays in this set for a while, because the other hosts learn about this later.
     pub published: BTreeSet<(IpAddr, Protocol, u16)>,
+    /// Backends that have left `vips` and `ports` because their host is silent, perhaps only for a moment. Their UDP flows stay
+    /// until they leave this set. A client that has no answer from them yet reaches another backend at its next attempt.
+    pub silent: BTreeSet<IpAddr>,
     /// This host has or will have a container in an encrypted network, so other hosts may send encrypted packets at any time.
     pub encrypts: bool,
     /// TCP ports of all hosts that containers must not reach.
@@ -88,6 +91,7 @@ impl Wanted {
         self.bound.retain(|_, address| address.is_ipv4());
         self.published.retain(|(address, ..)| address.is_ipv4());
         self.open_to_host.retain(IpAddr::is_ipv4);
+        self.silent.retain(IpAddr::is_ipv4);
         self.overlay.remote.retain(|address, _| address.is_ipv4());
         self.subnets.retain(|(address, _)| address.is_ipv4());
         for backends in self.ports.values_mut() {

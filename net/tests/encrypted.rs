@@ -303,8 +303,20 @@ fn hosts_answer_probes_on_each_path_also_without_a_daemon() {
         probes.iter().filter(|p| !is_lost(p)).copied().collect()
     };
     let nobody = [(9, false), (9, true)];
+    let mut fast = bed.runtime.block_on(bed.planes[0].fast_prober()).unwrap();
     assert_eq!(ask(&bed), but(&nobody));
     bed.lan.lose_udp(2, 4789, true).unwrap();
+    for probe in probes.iter().filter(|probe| !probe.large) {
+        // The unknown host has no neighbour entry, so its probes may fail.
+        let _ = fast.send(probe.host, probe.encrypted, 7);
+    }
+    let mut answers = BTreeSet::new();
+    within(AGAIN, || {
+        answers.extend(fast.answers().unwrap());
+        answers.len() >= 3
+    });
+    let answer = |(host, encrypted)| (TestLan::address(host), encrypted, 7);
+    assert_eq!(answers, [(2, true), (3, false), (3, true)].map(answer).into());
     assert_eq!(ask(&bed), but(&[&nobody[..], &[(2, false)]].concat()));
     bed.lan.lose_udp(3, 4790, true).unwrap();
     assert_eq!(ask(&bed), but(&[&nobody[..], &[(2, false), (3, true)]].concat()));
@@ -320,7 +332,7 @@ fn hosts_answer_probes_on_each_path_also_without_a_daemon() {
     bed.end();
 }
 
-fn within(limit: Duration, works: impl Fn() -> bool) {
+fn within(limit: Duration, mut works: impl FnMut() -> bool) {
     let began = Instant::now();
     while !works() {
         assert!(began.elapsed() < limit, "not within {limit:?}");

@@ -766,6 +766,49 @@ fn udp_flows_follow_a_change_of_their_virtual_address() {
     bed.end();
 }
 
+/// A flow that a silent backend has answered stays until the backend is given up. A flow without an answer moves at once.
+#[test]
+fn only_answered_flows_stay_with_a_silent_backend() {
+    let mut bed = Bed::new(2);
+    let all = [(1, 2, 1), (2, 4, 1), (2, 5, 1)];
+    let a = bed.attach(1, "a", 2);
+    serve_udp(&bed.attach(2, "b", 4), "b");
+    serve_udp(&bed.attach(2, "c", 5), "c");
+    bed.apply(2, &wanted(2, 2, &all));
+    for (ip, _) in FAMILIES {
+        let led = |bed: &Bed, to: u8, silent: &[u8]| {
+            let mut wanted = wanted(1, 2, &all);
+            wanted.vips = [(ip(100), (1, vec![ip(to)]))].into();
+            wanted.silent = silent.iter().copied().map(ip).collect();
+            bed.apply(1, &wanted);
+        };
+        let ask = |socket: &UdpSocket| {
+            socket.send_to(b"who", (ip(100), PORT)).unwrap();
+            let mut bytes = [0; 64];
+            socket.recv_from(&mut bytes).map(|_| char::from(bytes[0])).ok()
+        };
+        let [answered, waiting] = [bed::PATIENCE, Duration::from_millis(100)]
+            .map(|patience| inside(&a, || udp_to(ip(100), patience).unwrap()).unwrap());
+        led(&bed, 4, &[]);
+        assert_eq!(ask(&answered), Some('b'));
+        bed.lan.lose(1, 2, true).unwrap();
+        assert_eq!(ask(&waiting), None);
+        led(&bed, 5, &[4]);
+        // The thread that removes the flows answers this question after it has removed them.
+        let asked = bed.planes[0].is_connected(vec![ip(4)]);
+        bed.runtime.block_on(asked).unwrap();
+        bed.lan.lose(1, 2, false).unwrap();
+        waiting.set_read_timeout(Some(bed::PATIENCE)).unwrap();
+        assert_eq!([&answered, &waiting].map(ask), [Some('b'), Some('c')]);
+        led(&bed, 4, &[]);
+        led(&bed, 5, &[4]);
+        assert_eq!(ask(&answered), Some('b'), "after a return and another silence");
+        led(&bed, 5, &[]);
+        assert_eq!(ask(&answered), Some('c'), "the backend was given up");
+    }
+    bed.end();
+}
+
 /// A client that keeps sending datagrams to a published port from one socket reaches a backend as soon as there is one. It does
 /// not matter whether the port was closed before, had no backend, or was used by a program of the host.
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! `cargo bench --bench network` prints one JSON object at the end; figures are of one run, ratios where they compare, each
 //! the median of rounds in which what is compared takes turns (streams: the mean, as each flow may be carried by another CPU). Needs root. `--only NAME,…` runs some parts: overlay,
-//! encrypted (in userspace), vip, update, mesh, reach, rolling or docker (its overlay, where Docker Engine is installed). The way that hides clients behind their host (SNAT), with which `mesh` compares, is made
+//! encrypted (in userspace), vip, update, mesh, reach, silent, rolling or docker (its overlay, where Docker Engine is installed). The way that hides clients behind their host (SNAT), with which `mesh` compares, is made
 //! by one rule of `nft` (Debian: nftables). `--packet-steering sender` measures dataplanes of daemons that were started with it.
 #![allow(
     clippy::unwrap_used,
@@ -18,6 +18,8 @@ mod docker;
 #[path = "../tests/cluster/rolling.rs"]
 #[allow(dead_code, reason = "its scenario is not run here")]
 mod rolling;
+#[path = "network/silent.rs"]
+mod silent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -49,6 +51,8 @@ const ENDPOINTS: u32 = 10;
 const UPDATES: u32 = 10;
 /// Services that are made for the time until they are reached.
 const REACHES: usize = 10;
+/// Clusters in which a host is cut off.
+const CUTS: usize = 5;
 
 /// An address of the only network.
 fn ip(number: u32) -> IpAddr {
@@ -596,6 +600,14 @@ fn main() {
     }
     if wanted("reach") {
         figures.push(("running_to_reachable_ms", reach().unwrap_or_else(|e| stop(&e))));
+    }
+    if wanted("silent") {
+        let cuts = (0..CUTS).map(|_| silent::cut().unwrap_or_else(|e| stop(&e)));
+        let (mut last, unanswered): (Vec<f64>, Vec<usize>) = cuts.unzip();
+        println!(
+            "from a cut to the last failed new connection: {last:.0?} ms; never answered: {unanswered:?}"
+        );
+        figures.push(("silent_peer_ms", median(&mut last)));
     }
     if wanted("rolling") {
         let (sent, failed) = updates().unwrap_or_else(|e| stop(&e));

@@ -60,6 +60,8 @@ mod registry;
 mod rolling;
 #[path = "cluster/rollouts.rs"]
 mod rollouts;
+#[path = "cluster/silence.rs"]
+mod silence;
 #[path = "cluster/strain.rs"]
 mod strain;
 #[path = "cluster/traefik.rs"]
@@ -356,6 +358,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "packets of networks are lost, and nothing else",
         Start::Cluster(3, 0),
         network::packets_of_networks_are_lost,
+    ),
+    (
+        "new connections avoid a silent host",
+        Start::Cluster(1, 2),
+        silence::new_connections_avoid_a_silent_host,
     ),
     (
         "nobody listens to an encrypted network",

@@ -30,6 +30,7 @@ pub mod fetch;
 pub mod network;
 pub mod outbox;
 pub mod peer_probes;
+pub mod silent_hosts;
 mod task_names;
 pub mod usage;
 pub mod volume_home;

@@ -84,6 +84,8 @@ pub struct WantedNetwork {
     pub answering: BTreeSet<Ipv4Addr>,
     /// Nodes that have tasks in encrypted networks, but cannot encrypt. This host sends no packets to these tasks.
     pub without_key: BTreeSet<NodeId>,
+    /// Addresses of tasks that get no new connections, because their host has just become silent. Their clients stay.
+    pub silent: BTreeSet<IpAddr>,
 }
 
 /// Properties of an address that belongs to a container of this host.

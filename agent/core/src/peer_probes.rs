@@ -2,7 +2,7 @@
 //! intervals. The kernel of the other host answers, even if rswarm does not run there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use model::Timestamp;
@@ -99,30 +99,99 @@ pub fn paths_to_probe(net: &WantedNetwork) -> BTreeSet<OverlayPath> {
     asked.map(OverlayPath::to).collect()
 }
 
-/// Removes tasks on unreachable hosts from load balancing and DNS. If all tasks of a service address, port or name are
-/// unreachable, they all stay.
-pub fn leave_out_unreached(net: &mut WantedNetwork, unreached: &BTreeSet<OverlayPath>) {
-    if unreached.is_empty() {
+/// Paths to the hosts that share a service address, port or name with another host. Only there can new connections go
+/// elsewhere, so only these paths get fast probes.
+pub fn paths_with_alternatives(net: &WantedNetwork) -> BTreeSet<OverlayPath> {
+    let mut found = BTreeSet::new();
+    let mut add = |addresses: &mut dyn Iterator<Item = &IpAddr>| {
+        // `None` stands for this host.
+        let paths: BTreeSet<_> = addresses
+            .map(|a| net.remote.get(a).map(OverlayPath::to))
+            .collect();
+        if paths.len() > 1 {
+            found.extend(paths.into_iter().flatten());
+        }
+    };
+    for (_, behind) in net.vips.values() {
+        add(&mut behind.iter());
+    }
+    for addresses in net.names.values().filter(|addresses| addresses.len() > 1) {
+        add(&mut addresses.iter());
+    }
+    for behind in net.ports.values().chain(net.proxied.values()) {
+        add(&mut behind.iter().map(|(address, _)| address));
+    }
+    found.retain(|path| net.answering.contains(&path.host));
+    found
+}
+
+/// The paths that new connections avoid. No path is in both sets.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AvoidedPaths {
+    /// Paths without an answer for a moment. Their connections and UDP flows stay, because the host may be back soon.
+    pub silent: BTreeSet<OverlayPath>,
+    /// Paths without an answer for [`SILENCE_LIMIT`]. Their UDP flows move to other tasks.
+    pub unreached: BTreeSet<OverlayPath>,
+}
+
+impl AvoidedPaths {
+    /// The paths of both sets.
+    pub fn all(&self) -> BTreeSet<OverlayPath> {
+        &self.silent | &self.unreached
+    }
+}
+
+/// Removes the tasks behind avoided paths from load balancing and DNS. If no other task of the same IP version is behind a
+/// service address, port or name, they all stay.
+pub fn leave_out_avoided(net: &mut WantedNetwork, avoided: &AvoidedPaths) {
+    let paths = avoided.all();
+    if paths.is_empty() {
         return;
     }
-    let lost: BTreeSet<_> = (net.remote.iter())
-        .filter(|(_, there)| unreached.contains(&OverlayPath::to(there)))
-        .map(|(address, _)| *address)
+    let lost: BTreeMap<IpAddr, OverlayPath> = (net.remote.iter())
+        .map(|(address, there)| (*address, OverlayPath::to(there)))
+        .filter(|(_, path)| paths.contains(path))
         .collect();
-    fn keep<T>(list: &mut Vec<T>, is_lost: impl Fn(&T) -> bool) {
-        if list.iter().any(|x| !is_lost(x)) {
-            list.retain(|x| !is_lost(x));
-        }
-    }
+    let mut removed = Vec::new();
     for (_, behind) in net.vips.values_mut() {
-        keep(behind, |address| lost.contains(address));
+        removed.extend(leave_out(behind, |address| *address, &lost));
     }
     for behind in net.ports.values_mut().chain(net.proxied.values_mut()) {
-        keep(behind, |(address, _)| lost.contains(address));
+        removed.extend(leave_out(behind, |(address, _)| *address, &lost));
     }
-    for addresses in net.names.values_mut() {
-        keep(addresses, |address| lost.contains(address));
+    let is_silent = |address: &IpAddr| {
+        lost.get(address)
+            .is_some_and(|path| avoided.silent.contains(path))
+    };
+    net.silent = removed.into_iter().filter(is_silent).collect();
+    for addresses in net.names.values_mut().chain(net.names_for_task.values_mut()) {
+        leave_out(addresses, |address| *address, &lost);
     }
+    for ((network, _), targets) in &mut net.srv_records {
+        let answers = |(name, _): &(String, u16)| {
+            let addresses = net.names.get(&(*network, name.clone()));
+            addresses.is_none_or(|all| all.iter().any(|address| !lost.contains_key(address)))
+        };
+        if targets.iter().any(answers) {
+            targets.retain(answers);
+        }
+    }
+}
+
+/// Removes the lost addresses of each IP version that has another address in the list, and returns them.
+fn leave_out<T>(
+    list: &mut Vec<T>,
+    address_of: impl Fn(&T) -> IpAddr,
+    lost: &BTreeMap<IpAddr, OverlayPath>,
+) -> Vec<IpAddr> {
+    let has_other = [false, true].map(|ipv6| {
+        let mut addresses = list.iter().map(&address_of);
+        addresses.any(|address| address.is_ipv6() == ipv6 && !lost.contains_key(&address))
+    });
+    let is_needless =
+        |address: IpAddr| lost.contains_key(&address) && has_other[usize::from(address.is_ipv6())];
+    let removed = list.extract_if(.., |entry| is_needless(address_of(entry)));
+    removed.map(|entry| address_of(&entry)).collect()
 }
 
 #[cfg(test)]
@@ -183,7 +252,9 @@ mod tests {
 
     #[test]
     fn unreachable_tasks_are_avoided_while_others_can_serve() {
-        let ip = |n: u8| std::net::IpAddr::V4(Ipv4Addr::new(10, 0, 0, n));
+        let ip = |n: u8| IpAddr::V4(Ipv4Addr::new(10, 0, 0, n));
+        let six: IpAddr = "fd00::2".parse().unwrap();
+        let task = |slot: u8| (format!("web.{slot}"), 80);
         let there = |host: u8, encrypted| RemoteAddress {
             network: 7,
             host: Ipv4Addr::new(10, 99, 0, host),
@@ -195,9 +266,30 @@ mod tests {
                 (ip(101), (7, vec![ip(2)])),
             ]
             .into(),
-            ports: [((model::spec::Protocol::Tcp, 80), vec![(ip(2), 80), (ip(3), 80)])].into(),
-            names: [((7, "tasks.web".to_owned()), vec![ip(1), ip(2)])].into(),
-            remote: [(ip(2), there(2, false)), (ip(3), there(2, true))].into(),
+            ports: [(
+                (model::spec::Protocol::Tcp, 80),
+                vec![(ip(2), 80), (six, 80), (ip(3), 80)],
+            )]
+            .into(),
+            names: [
+                ((7, "tasks.web".to_owned()), vec![ip(1), ip(2)]),
+                ((7, "web.1".to_owned()), vec![ip(1)]),
+                ((7, "web.2".to_owned()), vec![ip(2), six]),
+            ]
+            .into(),
+            names_for_task: [((model::TaskId(1), "web".to_owned()), vec![ip(2), ip(3)])].into(),
+            srv_records: [
+                ((7, "_a._tcp.web".to_owned()), vec![task(1), task(2)]),
+                ((7, "_b._tcp.web".to_owned()), vec![task(2)]),
+            ]
+            .into(),
+            remote: [
+                (ip(2), there(2, false)),
+                (six, there(2, false)),
+                (ip(3), there(2, true)),
+                (ip(4), there(4, false)),
+            ]
+            .into(),
             ..WantedNetwork::default()
         };
         assert_eq!(
@@ -205,14 +297,33 @@ mod tests {
             BTreeSet::new(),
             "the host cannot answer probes"
         );
-        net.answering.insert(Ipv4Addr::new(10, 99, 0, 2));
-        assert_eq!(paths_to_probe(&net), [way(2, false), way(2, true)].into());
+        assert_eq!(paths_with_alternatives(&net), BTreeSet::new());
+        net.answering = [2, 4].map(|host| way(host, false).host).into();
+        net.vips.insert(ip(102), (7, vec![ip(4)]));
+        let shared = [way(2, false), way(2, true)].into();
+        assert_eq!(paths_to_probe(&net), &shared | &[way(4, false)].into());
+        assert_eq!(paths_with_alternatives(&net), shared, "host 4 has the only task");
         let before = net.clone();
-        leave_out_unreached(&mut net, &[way(2, false), way(9, true)].into());
+        let mut avoided = AvoidedPaths {
+            silent: [way(2, false), way(4, false)].into(),
+            unreached: [way(9, true)].into(),
+        };
+        leave_out_avoided(&mut net, &avoided);
         assert_eq!(net.vips[&ip(100)].1, [ip(1), ip(3)]);
         assert_eq!(net.vips[&ip(101)].1, [ip(2)], "no other task can serve");
-        assert_eq!(net.ports.values().next().unwrap(), &[(ip(3), 80)]);
+        let port = net.ports.values().next().unwrap();
+        assert_eq!(port, &[(six, 80), (ip(3), 80)], "no other task has IPv6");
         assert_eq!(net.names.values().next().unwrap(), &[ip(1)]);
+        assert_eq!(net.names_for_task.values().next().unwrap(), &[ip(3)]);
+        let srv: Vec<_> = net.srv_records.values().cloned().collect();
+        assert_eq!(srv, [[task(1)], [task(2)]]);
         assert_eq!(net.remote, before.remote, "the path is still probed");
+        assert_eq!(net.silent, [ip(2)].into());
+        // After a long silence, the same tasks are left out, but their clients do not stay.
+        avoided.unreached.append(&mut avoided.silent);
+        let mut later = before;
+        leave_out_avoided(&mut later, &avoided);
+        net.silent.clear();
+        assert_eq!(later, net);
     }
 }

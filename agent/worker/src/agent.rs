@@ -33,7 +33,7 @@ use crate::manager_contact::ManagerContact;
 use crate::manager_session::CurrentSession;
 use crate::network::HostNetwork;
 use crate::peers::Peers;
-use crate::session::{self, SessionContext, UsageMeter};
+use crate::session::{self, AnnouncedLeader, SessionContext, UsageMeter};
 use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
     StatusQueue, TaskContext, stop_containers,
@@ -223,6 +223,7 @@ impl Agent {
             volumes: volumes.clone().watch(),
             volume_store: volumes.clone(),
             role: watch::Sender::new(None),
+            announced: AnnouncedLeader::default(),
         };
         let tasks = Arc::new(tasks);
         let containers = HostContainers::open(
@@ -266,10 +267,15 @@ impl Agent {
     pub fn add_port_services(&self, to: Routes) -> Routes {
         self.add_socket_services(to)
             .add_service(self.parts.images.service())
+            .add_service(self.parts.session.announced.service())
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.parts.runtime
+    }
+
+    pub(crate) fn network(&self) -> &HostNetwork {
+        &self.parts.network
     }
 
     /// Whether this host gets tasks: on a member of a cluster, the agent needs a session with a manager.

@@ -1,4 +1,4 @@
-//! The metrics of the containers and images of this host.
+//! The metrics of the containers and the network of this host.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -104,6 +104,7 @@ impl Agent {
         let read = blocking(move || (count(&runtime), usage(&runtime)));
         let (counts, tasks) = read.await.unwrap_or_default();
         add_usage(registry, &tasks);
+        self.network().reachability.add_metrics(registry);
         let metric = Family::<ByState, Gauge>::default();
         for (state, number) in counts {
             metric.get_or_create(&ByState { state }).set(number);

@@ -51,6 +51,7 @@ impl HostNetwork {
             () = self.tasks.keep_applied() => {}
             () = self.host_ports.watch() => {}
             () = self.reachability.probe_peers() => {}
+            () = self.reachability.watch_for_silence() => {}
             () = self.keys.rotate() => {}
         }
     }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use super::fast_probes;
 use crate::error::{NetError, failed_to};
 use crate::mtu;
 use crate::overlay_path::{OverlayPath, gateway_of, host_of};
@@ -69,7 +70,7 @@ impl PeerProber {
                 drop(dataplane);
                 let (mut number, mut small) = (0u16, SmallMtuHosts::new());
                 while let Ok(round) = queue.recv() {
-                    number = number.wrapping_add(1);
+                    number = number.wrapping_add(1).max(fast_probes::IDENTIFIER + 1);
                     let answered = match &entered {
                         Ok(()) => run_round(&round.probes, round.limit, number, (&path_mtu, &mut small)),
                         Err(e) => Err(io::Error::from(e.kind())),

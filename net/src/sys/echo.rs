@@ -48,10 +48,22 @@ impl EchoSocket {
         set_option(raw, libc::IPPROTO_IPV6, libc::IPV6_DONTFRAG, 1_i32)?;
         set_option(raw, libc::IPPROTO_IPV6, libc::IPV6_UNICAST_HOPS, HOPS)?;
         set_option(raw, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, BUFFER)?;
+        // Requests to a lost host count against this buffer while they wait for ARP. They must not block those to others.
+        set_option(raw, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, BUFFER)?;
         Ok(Self {
             fd,
             bytes: Vec::new(),
         })
+    }
+
+    /// Limits the socket to the device with this index, which need not exist yet.
+    pub(crate) fn bind_to_device(&self, index: u32) -> io::Result<()> {
+        set_option(
+            self.fd.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_BINDTOIFINDEX,
+            index,
+        )
     }
 
     /// Sends a request with `size` bytes of data to an address of a device.
@@ -78,6 +90,11 @@ impl EchoSocket {
         if !readable(&self.fd, limit)? {
             return Ok(None);
         }
+        self.try_receive()
+    }
+
+    /// Returns the next answer if it has arrived already.
+    pub(crate) fn try_receive(&mut self) -> io::Result<Option<Answer>> {
         let mut buffer = [0u8; ANSWER];
         let (_, _, from) = match rustix::net::recvfrom(&self.fd, &mut buffer[..], RecvFlags::empty()) {
             Err(rustix::io::Errno::AGAIN) => return Ok(None),

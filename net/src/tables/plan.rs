@@ -249,6 +249,7 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
         bound: BTreeMap::new(),
         inner_ports: BTreeMap::new(),
         only_ipv4: BTreeSet::new(),
+        silent: BTreeSet::new(),
         encrypts: false,
         guarded: BTreeSet::new(),
         open_to_host: BTreeSet::new(),
@@ -382,10 +383,14 @@ pub(crate) fn changed_udp_ports(changes: &Changes) -> BTreeSet<(Family, u16)> {
     ports
 }
 
-/// Returns the backends that lose a slot by these changes, and that no virtual address and no published port uses any
-/// more.
-pub(crate) fn unused_backends(changes: &Changes, wanted: &Wanted) -> BTreeSet<IpAddr> {
-    let mut unused = BTreeSet::new();
+/// Returns the backends that lose a slot by these changes or were silent before them, and that are now neither silent nor
+/// used by a virtual address or a published port.
+pub(crate) fn unused_backends(
+    changes: &Changes,
+    were_silent: &BTreeSet<IpAddr>,
+    wanted: &Wanted,
+) -> BTreeSet<IpAddr> {
+    let mut unused = were_silent.clone();
     for ((family, set), (removed, _)) in changes {
         if ![ENDPOINTS, PORTS].contains(set) {
             continue;
@@ -396,7 +401,7 @@ pub(crate) fn unused_backends(changes: &Changes, wanted: &Wanted) -> BTreeSet<Ip
     if !unused.is_empty() {
         let of_vips = wanted.vips.values().flat_map(|(_, backends)| backends);
         let of_ports = wanted.ports.values().flatten().map(|(address, _)| address);
-        for address in of_vips.chain(of_ports) {
+        for address in of_vips.chain(of_ports).chain(&wanted.silent) {
             unused.remove(address);
         }
     }
@@ -488,7 +493,7 @@ mod tests {
             &wanted_elements(&wanted(), &Elements::new()),
             &wanted_elements(&dual, &Elements::new()),
         );
-        assert_eq!(unused_backends(&gone, &wanted()), [six(2)].into());
+        assert_eq!(unused_backends(&gone, &[].into(), &wanted()), [six(2)].into());
         let only_four = dual.without_ipv6();
         assert_eq!(only_four, wanted());
     }
@@ -693,8 +698,14 @@ mod tests {
             record(&mut now, part);
         }
         assert_eq!(now, second);
-        assert_eq!(unused_backends(&parts[0], &with(50_001)), [ip(50_000)].into());
-        assert_eq!(unused_backends(&parts[0], &with(50_000)), BTreeSet::new());
+        assert_eq!(
+            unused_backends(&parts[0], &[].into(), &with(50_001)),
+            [ip(50_000)].into()
+        );
+        assert_eq!(
+            unused_backends(&parts[0], &[].into(), &with(50_000)),
+            BTreeSet::new()
+        );
     }
 
     #[test]

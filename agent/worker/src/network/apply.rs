@@ -10,7 +10,9 @@ use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers, a
 use agent_core::network::{
     WantedNetwork, has_name_server, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
 };
-use agent_core::peer_probes::{OverlayPath, leave_out_unreached, paths_to_probe};
+use agent_core::peer_probes::{
+    AvoidedPaths, OverlayPath, leave_out_avoided, paths_to_probe, paths_with_alternatives,
+};
 use ipnet::IpNet;
 use model::assignment::AssignmentSet;
 use model::object::Task;
@@ -20,7 +22,7 @@ use net::{Applied, Dataplane, EndpointConfig, NetError};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::problem_log::ProblemLog;
 use super::translate::{endpoint, host_endpoint, translate};
@@ -37,6 +39,9 @@ const RELOAD_PAUSE: Duration = Duration::from_millis(200);
 const RELOAD_REPAIR_EVERY: Duration = Duration::from_secs(1);
 /// Longest pause between two changes of the network configuration in the kernel.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// Number of waiting changes, or of tasks that start or stop, up to which the kernel is changed without a pause. A rollout
+/// has an old and a new task.
+const FEW_CHANGES: u8 = 2;
 
 /// Connects the tasks of this host with each other, with tasks on other hosts, and with clients.
 pub(crate) struct TaskNetwork {
@@ -49,6 +54,8 @@ pub(crate) struct TaskNetwork {
     retry: Notify,
     /// Network paths to other hosts that the tasks of this host need → the node at the end of each path.
     paths: Mutex<BTreeMap<OverlayPath, NodeId>>,
+    /// Network paths to hosts whose tasks have an alternative on another host.
+    balanced_paths: watch::Sender<BTreeSet<OverlayPath>>,
     log: ProblemLog,
 }
 
@@ -79,12 +86,20 @@ struct Inputs {
     /// Tasks whose networks got new subnets, and that still need routes to these subnets.
     needs_routes: BTreeSet<TaskId>,
     /// Network paths to hosts that do not answer.
-    unreached: BTreeSet<OverlayPath>,
+    avoided: AvoidedPaths,
     /// Increases with every change of the inputs.
     generation: u64,
 }
 
 impl Inputs {
+    /// Whether so much changes that a pause saves work. `applied` is the generation that the kernel has.
+    fn is_busy(&self, applied: u64) -> bool {
+        let rests =
+            |t: &Task| t.status.state.is_terminal() || (t.desired.is_live() && self.serving.contains(&t.id));
+        let changing = self.set.tasks.values().filter(|t| !rests(t));
+        self.generation - applied > FEW_CHANGES.into() || changing.count() > FEW_CHANGES.into()
+    }
+
     /// Computes the network. `node` is absent if this host is in no cluster, or is a locked manager.
     fn wanted(&self, node: Option<NodeId>) -> WantedNetwork {
         // The tasks of a locked manager continue.
@@ -112,6 +127,7 @@ impl TaskNetwork {
             }),
             retry: Notify::new(),
             paths: Mutex::default(),
+            balanced_paths: watch::Sender::default(),
             log: ProblemLog::default(),
         }
     }
@@ -159,15 +175,15 @@ impl TaskNetwork {
         self.paths.lock().clone()
     }
 
-    /// Network paths that load balancing avoids, because the hosts at their end do not answer.
-    pub(super) fn unreached_paths(&self) -> BTreeSet<OverlayPath> {
-        self.inputs.lock().unreached.clone()
+    /// Network paths to hosts whose tasks have an alternative on another host.
+    pub(super) fn balanced_paths(&self) -> watch::Receiver<BTreeSet<OverlayPath>> {
+        self.balanced_paths.subscribe()
     }
 
     /// Sets the network paths on which the other host does not answer. Load balancing avoids the tasks behind them, as
     /// long as other tasks can receive the connections.
-    pub(super) async fn set_unreached_paths(&self, unreached: BTreeSet<OverlayPath>) -> Result<(), NetError> {
-        self.change(|inputs| inputs.unreached = unreached);
+    pub(super) async fn avoid_paths(&self, avoided: AvoidedPaths) -> Result<(), NetError> {
+        self.change(|inputs| inputs.avoided = avoided);
         self.apply().await
     }
 
@@ -461,8 +477,11 @@ impl TaskNetwork {
             return Ok(());
         }
         // When many containers start at once, each call applies the changes of several.
-        let pause = (last.took * 2).min(PAUSE_MAX);
-        tokio::time::sleep(pause.saturating_sub(last.at.elapsed())).await;
+        let is_busy = self.inputs.lock().is_busy(last.generation);
+        if is_busy {
+            let pause = (last.took * 2).min(PAUSE_MAX);
+            tokio::time::sleep(pause.saturating_sub(last.at.elapsed())).await;
+        }
         let began = Instant::now();
         let node = self.node();
         let (wanted, generation) = {
@@ -474,7 +493,13 @@ impl TaskNetwork {
                 .into_iter()
                 .filter_map(with_node)
                 .collect();
-            leave_out_unreached(&mut wanted, &inputs.unreached);
+            let balanced = paths_with_alternatives(&wanted);
+            self.balanced_paths.send_if_modified(|known| {
+                let differs = *known != balanced;
+                *known = balanced;
+                differs
+            });
+            leave_out_avoided(&mut wanted, &inputs.avoided);
             (wanted, inputs.generation)
         };
         let isolated = isolated_hosts(&wanted);

@@ -1,13 +1,18 @@
 //! Checks by probes which other hosts can be reached over the container network. If a host does not answer, its tasks
 //! get no connections, as long as other tasks can receive them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use agent_core::peer_probes::{self, OverlayPath, PeerProbes};
+use agent_core::peer_probes::{self, AvoidedPaths, OverlayPath, PeerProbes};
+use agent_core::silent_hosts::{ROUND_EVERY, SilenceDetector};
 use model::NodeId;
-use net::{Dataplane, Probe};
+use net::{Dataplane, NetError, Probe};
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::sync::watch;
 
 use super::apply::TaskNetwork;
 use crate::clock::boottime;
@@ -19,6 +24,13 @@ pub(crate) struct Reachability {
     network: Arc<TaskNetwork>,
     /// Nodes that do not answer. `None` before the first probe, and while the agent cannot send probes.
     unreached: Mutex<Option<BTreeSet<NodeId>>>,
+    detector: Mutex<SilenceDetector>,
+    /// The paths that the network was last told to avoid.
+    avoided: Mutex<AvoidedPaths>,
+    /// The number of paths that the kernel avoids.
+    avoided_count: Gauge,
+    /// How often new connections began to avoid a path.
+    silences: Counter,
 }
 
 impl Reachability {
@@ -27,7 +39,25 @@ impl Reachability {
             plane,
             network,
             unreached: Mutex::default(),
+            detector: Mutex::default(),
+            avoided: Mutex::default(),
+            avoided_count: Gauge::default(),
+            silences: Counter::default(),
         }
+    }
+
+    /// Adds the metrics about paths to other hosts.
+    pub(crate) fn add_metrics(&self, registry: &mut Registry) {
+        registry.register(
+            "rswarm_network_avoided_paths",
+            "Paths to other hosts that new connections avoid, because the host does not answer",
+            self.avoided_count.clone(),
+        );
+        registry.register(
+            "rswarm_network_silences",
+            "Times that new connections began to avoid a path to another host",
+            self.silences.clone(),
+        );
     }
 
     /// Nodes that do not answer over the container network. `None` if no probe has had a result yet.
@@ -90,34 +120,96 @@ impl Reachability {
                 );
             }
             small_only = now_small_only;
-            self.note_unreached(probes.unreached(now), &paths).await;
+            let unreached = probes.unreached(now);
+            let nodes = unreached.iter().filter_map(|path| paths.get(path).copied());
+            *self.unreached.lock() = Some(nodes.collect());
+            self.detector.lock().set_unreached(unreached);
+            self.apply_avoided().await;
         }
     }
 
-    async fn note_unreached(&self, unreached: BTreeSet<OverlayPath>, paths: &BTreeMap<OverlayPath, NodeId>) {
-        let nodes = unreached.iter().filter_map(|path| paths.get(path).copied());
-        *self.unreached.lock() = Some(nodes.collect());
-        let before = self.network.unreached_paths();
-        if before == unreached {
+    /// Probes the hosts whose tasks have an alternative many times per second, and lets new connections avoid the silent
+    /// ones. Sleeps while there is no such host.
+    pub(super) async fn watch_for_silence(&self) {
+        let mut paths = self.network.balanced_paths();
+        loop {
+            self.detector.lock().watch(&BTreeSet::new());
+            self.apply_avoided().await;
+            if paths.wait_for(|paths| !paths.is_empty()).await.is_err() {
+                return;
+            }
+            if let Err(error) = self.probe_fast(&mut paths).await {
+                // The slow probes fail for the same reasons, and warn once.
+                tracing::debug!("{}", chain(&error));
+                tokio::time::sleep(peer_probes::PROBE_EVERY).await;
+            }
+        }
+    }
+
+    /// Runs rounds of fast probes until no path is left.
+    async fn probe_fast(&self, paths: &mut watch::Receiver<BTreeSet<OverlayPath>>) -> Result<(), NetError> {
+        let mut prober = self.plane.fast_prober().await?;
+        paths.mark_changed();
+        loop {
+            // This wait counts from the last probes, so their answers get a whole round even if the agent is late.
+            tokio::time::sleep(ROUND_EVERY).await;
+            {
+                let mut detector = self.detector.lock();
+                let paths = paths.borrow_and_update();
+                if paths.is_empty() {
+                    return Ok(());
+                }
+                if paths.has_changed() {
+                    detector.watch(&paths);
+                }
+                let answer = |(host, encrypted, number)| (OverlayPath { host, encrypted }, number);
+                let round = detector.next_round(prober.answers()?.into_iter().map(answer));
+                for (path, copies) in round.probes {
+                    if (0..copies).any(|_| prober.send(path.host, path.encrypted, round.number).is_err()) {
+                        detector.not_sent(path);
+                    }
+                }
+            }
+            self.apply_avoided().await;
+        }
+    }
+
+    /// Logs and applies a change of the paths that new connections avoid.
+    async fn apply_avoided(&self) {
+        let avoided = self.detector.lock().avoided();
+        let before = std::mem::replace(&mut *self.avoided.lock(), avoided.clone());
+        if before == avoided {
             return;
         }
-        for path in unreached.difference(&before) {
+        let (all_before, all) = (before.all(), avoided.all());
+        for path in avoided.silent.difference(&all_before) {
             tracing::warn!(
+                encrypted = path.encrypted,
+                "the host {} is silent on the container network, so new connections go to tasks on other hosts",
+                path.host
+            );
+        }
+        for path in avoided.unreached.difference(&before.unreached) {
+            tracing::warn!(
+                encrypted = path.encrypted,
                 "the host {} does not answer over the container network",
                 path.host
             );
         }
-        for path in before.difference(&unreached) {
+        for path in all_before.difference(&all) {
             tracing::info!(
+                encrypted = path.encrypted,
                 "the host {} answers over the container network again, or no task needs it any more",
                 path.host
             );
         }
-        if let Err(error) = self.network.set_unreached_paths(unreached).await {
+        self.silences.inc_by(all.difference(&all_before).count() as u64);
+        if let Err(error) = self.network.avoid_paths(avoided).await {
             tracing::warn!(
                 "cannot remove hosts that do not answer from load balancing: {}",
                 chain(&error)
             );
         }
+        (self.avoided_count).set(i64::try_from(all.len()).unwrap_or(i64::MAX));
     }
 }

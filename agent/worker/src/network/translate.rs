@@ -105,6 +105,7 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
         published: (net.published.into_iter())
             .filter_map(|(address, p, port)| Some((address, protocol(p)?, port)))
             .collect(),
+        silent: net.silent,
         open_to_host: net.open_to_host,
         isolated: net.isolated,
         unmasqueraded: net.unmasqueraded,
