@@ -292,7 +292,9 @@ pub(crate) async fn wait(
     // The reason of the rollback, once one has begun.
     let mut rollback: Option<String> = None;
     loop {
-        let monitor = service.as_ref().map_or(Duration::ZERO, |s| s.spec.update.monitor);
+        let monitor = service
+            .as_ref()
+            .map_or(Duration::ZERO, |s| s.spec.update.monitor_or_default());
         let pause = stable_from.map(|from| monitor.saturating_sub(from.elapsed()));
         let event = tokio::select! {
             event = events.message() => event?,
@@ -410,7 +412,7 @@ pub(crate) async fn wait(
             stable_from = None;
         } else if stable_from.is_none() {
             let from = since_change(&tasks);
-            let rest = s.spec.update.monitor.saturating_sub(from.elapsed());
+            let rest = s.spec.update.monitor_or_default().saturating_sub(from.elapsed());
             if !rest.is_zero() {
                 let whole = Duration::from_millis(u64::try_from(rest.as_millis()).unwrap_or(u64::MAX));
                 let time = model::units::format_duration(whole);

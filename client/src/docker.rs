@@ -23,7 +23,7 @@ use crate::spec::{self, file};
 mod empty_fields;
 
 pub use crate::spec::network::host_subnets;
-pub use crate::spec::rollout::{failure_action, order};
+pub use crate::spec::rollout::{failure_action, leave_out_defaults, order};
 
 /// Adds fields with long values to an object. `json!` would copy these values.
 pub fn with<'a>(mut object: Value, fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {

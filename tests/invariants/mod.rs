@@ -21,6 +21,7 @@ mod log_time_is_steady;
 mod moves_keep_serving;
 mod networks_are_apart;
 mod never_empty_twice;
+mod new_tasks_are_watched;
 mod one_task_a_slot;
 mod placement_is_allowed;
 mod ports_are_unique;
@@ -106,6 +107,7 @@ const ALWAYS: &[Always] = &[
     ("moves_keep_serving", "D18", moves_keep_serving::check),
     ("networks_are_apart", "I31", networks_are_apart::check),
     ("never_empty_twice", "I51", never_empty_twice::check),
+    ("new_tasks_are_watched", "D2", new_tasks_are_watched::check),
     ("one_task_a_slot", "I20", one_task_a_slot::check),
     (
         "placement_is_allowed",

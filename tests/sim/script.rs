@@ -333,7 +333,7 @@ fn deploy(cluster: &mut Cluster, name: &str, knobs: &[&str]) -> Result<String, S
                 ..ServiceSpec::default()
             };
             spec.task.container.image = "a".into();
-            spec.update.monitor = Duration::ZERO;
+            spec.update.monitor = Some(Duration::ZERO);
             spec
         }
     };
@@ -362,7 +362,8 @@ fn deploy(cluster: &mut Cluster, name: &str, knobs: &[&str]) -> Result<String, S
             "order" if value == "start-first" => spec.update.order = UpdateOrder::StartFirst,
             "order" if value == "stop-first" => spec.update.order = UpdateOrder::StopFirst,
             "parallelism" => spec.update.parallelism = number(value)?,
-            "monitor" => spec.update.monitor = time()?,
+            "monitor" if value == "default" => spec.update.monitor = None,
+            "monitor" => spec.update.monitor = Some(time()?),
             "delay" => spec.update.delay = time()?,
             "canary" => spec.update.canary = number(value)?,
             "deadline" => spec.update.progress_deadline = time()?,

@@ -408,7 +408,10 @@ impl Cluster {
         for config in [&mut spec.update, &mut spec.rollback] {
             config.parallelism = u32::try_from(self.rng.below(3)).unwrap_or(1);
             config.delay = Duration::from_secs(self.rng.below(3));
-            config.monitor = Duration::from_secs(self.rng.below(6));
+            // A third of the services leave the time to the default.
+            config.monitor = Some(self.rng.below(6))
+                .filter(|s| *s < 4)
+                .map(Duration::from_secs);
             config.order = self.rng.pick(&orders).unwrap_or_default();
             let deadlines = [
                 Duration::ZERO,

@@ -27,6 +27,8 @@ BYTES is a number with an optional unit (b, k, m, g, t), such as 512m.";
 
 /// The ports of one `--publish` option, which can have a range.
 pub(super) type Ports = Vec<PortSpec>;
+/// Absent if a rollout watches its tasks in the default way.
+type MonitorTime = Option<Duration>;
 /// Absent if the number of replicas is fixed.
 type AutoscaleRule = Option<Autoscale>;
 
@@ -177,9 +179,10 @@ pub(crate) struct SpecArgs {
     /// Delay between updates of tasks [default: 0]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     update_delay: Option<Duration>,
-    /// Time to monitor each updated task for failure [default: 5s]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    update_monitor: Option<Duration>,
+    /// Time to monitor each updated task for failure before the next tasks are updated. Without this option, or with the word `default`, each task is monitored for 5s,
+    /// but only the first group of tasks makes the others wait
+    #[arg(long, value_name = "DURATION", value_parser = parse_monitor)]
+    update_monitor: Option<MonitorTime>,
     /// Action when an update fails: pause, continue or rollback [default: pause]
     #[arg(long, value_name = "ACTION", value_parser = choice(UPDATE_FAILURE), hide_possible_values = true)]
     update_failure_action: Option<FailureAction>,
@@ -201,9 +204,10 @@ pub(crate) struct SpecArgs {
     /// Delay between rollbacks of tasks [default: 0]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     rollback_delay: Option<Duration>,
-    /// Time to monitor each rolled back task for failure [default: 5s]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    rollback_monitor: Option<Duration>,
+    /// Time to monitor each rolled back task for failure before the next tasks are rolled back. Without this option, or with the word
+    /// `default`, each task is monitored for 5s, but only the first group of tasks makes the others wait
+    #[arg(long, value_name = "DURATION", value_parser = parse_monitor)]
+    rollback_monitor: Option<MonitorTime>,
     /// Action when a rollback fails: pause or continue [default: pause]
     #[arg(long, value_name = "ACTION", value_parser = choice(ROLLBACK_FAILURE), hide_possible_values = true)]
     rollback_failure_action: Option<FailureAction>,
@@ -448,6 +452,10 @@ impl SpecArgs {
         set(&self.rollback_order, &mut rollback.order);
         set(&self.rollback_deadline, &mut rollback.progress_deadline);
     }
+}
+
+fn parse_monitor(text: &str) -> Result<MonitorTime, UnitError> {
+    (text != "default").then(|| parse_duration(text)).transpose()
 }
 
 /// Parses all values of a repeatable option.

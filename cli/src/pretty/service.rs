@@ -143,8 +143,14 @@ fn rollout(sheet: &mut Sheet, kind: &str, config: &UpdateConfig) {
         sheet.line(" Delay", format_duration(config.delay));
     }
     sheet.line(" On failure", docker::failure_action(config.failure_action));
-    if !config.monitor.is_zero() {
-        sheet.line(" Monitoring Period", format_duration(config.monitor));
+    let monitor = format_duration(config.monitor_or_default());
+    match config.monitor {
+        None => sheet.line(
+            " Monitoring Period",
+            format!("{monitor} (only the first group makes the others wait)"),
+        ),
+        Some(time) if time.is_zero() => {}
+        Some(_) => sheet.line(" Monitoring Period", monitor),
     }
     sheet.line(" Max failure ratio", config.max_failure_ratio);
     sheet.line(&format!(" {kind} order"), docker::order(config.order));

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use model::spec::{FailureAction, UpdateConfig, UpdateOrder};
+use model::spec::{FailureAction, MONITOR, UpdateConfig, UpdateOrder};
+use serde_json::Value;
 
 use super::SpecError;
 use super::choice::{choice, word};
 use super::decode::Kept;
-use super::form::{Form, forms};
+use super::form::{Form, forms, nanoseconds};
 
 const ACTIONS: [(&str, FailureAction); 3] = [
     ("pause", FailureAction::Pause),
@@ -24,7 +25,8 @@ forms! {
         parallelism: u32 => parallelism,
         delay: u64 => delay,
         failure_action: String,
-        monitor: Kept<u64> => monitor,
+        monitor: Option<u64>,
+        monitor_is_default: Option<bool>,
         max_failure_ratio: f64 => max_failure_ratio,
         order: String,
         canary: Kept<u32> => canary,
@@ -46,9 +48,23 @@ pub fn order(order: UpdateOrder) -> &'static str {
 pub(super) fn shown(config: &UpdateConfig) -> UpdateConfigJson {
     UpdateConfigJson {
         failure_action: failure_action(config.failure_action).into(),
+        monitor: Some(nanoseconds(config.monitor_or_default())),
+        monitor_is_default: config.monitor.is_none().then_some(true),
         order: order(config.order).into(),
         stop_first_is_explicit: Some(config.is_stop_first_explicit),
         ..Form::of(config)
+    }
+}
+
+/// Removes the monitor times that the user has not set from the JSON of a service spec, as Docker does without
+/// `insertDefaults`. A client that sends the spec back then sends only the times that a user chose.
+pub fn leave_out_defaults(spec: &mut Value) {
+    for name in ["UpdateConfig", "RollbackConfig"] {
+        if let Some(Value::Object(config)) = spec.get_mut(name)
+            && config.remove("MonitorIsDefault").is_some()
+        {
+            config.remove("Monitor");
+        }
     }
 }
 
@@ -68,10 +84,12 @@ pub(super) fn update(
     let Some(json) = json else {
         return Ok(config);
     };
-    // The docker command leaves out a 0, and Docker takes that for its default.
-    if old.monitor.is_zero() {
-        config.monitor = Duration::ZERO;
-    }
+    config.monitor = match json.monitor.map(Duration::from_nanos) {
+        Some(MONITOR) if json.monitor_is_default == Some(true) => None,
+        Some(time) => Some(time),
+        // The docker command leaves out a 0, and Docker takes that for its default.
+        None => old.monitor.filter(Duration::is_zero),
+    };
     let action = format!("{setting}.FailureAction");
     config.failure_action = choice(&action, &json.failure_action, &ACTIONS)?;
     config.order = choice(&format!("{setting}.Order"), &json.order, &ORDERS)?;

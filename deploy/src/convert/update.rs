@@ -12,7 +12,7 @@ pub(super) fn update(config: Option<&ComposeUpdate>) -> UpdateConfig {
     UpdateConfig {
         parallelism: config.parallelism.unwrap_or(default.parallelism),
         delay: config.delay.unwrap_or(default.delay),
-        monitor: config.monitor.unwrap_or(default.monitor),
+        monitor: config.monitor,
         failure_action: config.failure_action.unwrap_or(default.failure_action),
         max_failure_ratio: config.max_failure_ratio.unwrap_or(default.max_failure_ratio),
         order: config.order.unwrap_or(default.order),

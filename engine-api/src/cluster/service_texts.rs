@@ -35,7 +35,7 @@ fn key(service: &types::Service) -> Key {
 }
 
 impl ServiceTexts {
-    /// Returns a service in the JSON of Docker. `networks` keeps the networks of the cluster, which are fetched at most once.
+    /// Returns a service in the JSON of Docker, without `insertDefaults`. `networks` keeps the networks of the cluster, which are fetched at most once.
     pub(crate) async fn get(
         &self,
         service: types::Service,
@@ -51,8 +51,13 @@ impl ServiceTexts {
             *networks = Some(daemon.networks(&[]).await?);
         }
         let service = Service::try_from(service)?;
-        let text = docker::service(&service, networks.as_deref().unwrap_or_default());
-        let text: Arc<str> = text.to_string().into();
+        let mut shown = docker::service(&service, networks.as_deref().unwrap_or_default());
+        for name in ["Spec", "PreviousSpec"] {
+            if let Some(spec) = shown.get_mut(name) {
+                docker::leave_out_defaults(spec);
+            }
+        }
+        let text: Arc<str> = shown.to_string().into();
         self.keep(key, text.clone());
         Ok(text)
     }

@@ -60,8 +60,14 @@ pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
     Extension(texts): Extension<ServiceTexts>,
     Path(id): Path,
+    params: Params,
 ) -> Result<Response, ApiError> {
     match daemon.get_wire(Kind::Service, &id).await?.object {
+        Some(types::object::Object::Service(service)) if params.is_set("insertDefaults") => {
+            let networks = daemon.networks(&[]).await?;
+            let shown = client::docker::service(&service.try_into()?, &networks);
+            Ok(json_text(shown.to_string()))
+        }
         Some(types::object::Object::Service(service)) => {
             let shown = texts.get(service, &daemon, &mut None).await?;
             Ok(json_text(shown.to_string()))

@@ -7,6 +7,7 @@ pub(crate) mod job;
 mod leave;
 mod moves;
 mod node;
+mod pace;
 mod reap;
 pub(crate) mod rebalance_on_join;
 mod restart;

@@ -60,7 +60,7 @@ impl IdSource for Counter {
 const PLANS_MAX: usize = 50;
 
 /// A cluster with simulated nodes. The name of an image decides about its containers: `missing` does not exist, `crash`
-/// fails one second after its start, `exit` ends successfully, `slow` is never prepared, and `unready` is never ready.
+/// fails one second after its start and `brief` after four, `exit` ends successfully, `slow` is never prepared, and `unready` is never ready.
 pub(crate) struct Sim {
     pub(crate) state: State,
     pub(crate) now: Timestamp,
@@ -257,6 +257,9 @@ impl Sim {
             TaskState::Running if image == "late" && since >= Duration::from_secs(6) => {
                 Some(TaskState::Failed)
             }
+            TaskState::Running if image == "brief" && since >= Duration::from_secs(4) => {
+                Some(TaskState::Failed)
+            }
             TaskState::Running if image == "exit" && old_enough => Some(TaskState::Complete),
             TaskState::Running
             | TaskState::Ready
@@ -368,6 +371,7 @@ fn fate(fates: &str, slot: SlotKey) -> &'static str {
     match fates.chars().nth(number as usize - 1) {
         Some('m') => "missing",
         Some('c') => "crash",
+        Some('b') => "brief",
         Some('l') => "late",
         Some('u') => "unready",
         Some('s') => "slow",
@@ -1341,7 +1345,7 @@ fn a_service_with_a_host_port_updates_stop_first_even_if_start_first_was_request
     let mut spec = spec("a", 1);
     spec.endpoint.ports = vec![port(9000, PublishMode::Host)];
     spec.update.order = UpdateOrder::StartFirst;
-    spec.update.monitor = Duration::ZERO;
+    spec.update.monitor = Some(Duration::ZERO);
     sim.create(spec);
     sim.run(5);
     sim.update(|s| s.task.container.image = "b".into());

@@ -142,7 +142,7 @@ fn a_service_with_one_task_per_node_can_update_start_first() {
     let mut web = named("web", 3);
     web.task.placement.max_replicas_per_node = 1;
     web.update.order = UpdateOrder::StartFirst;
-    web.update.monitor = std::time::Duration::ZERO;
+    web.update.monitor = Some(std::time::Duration::ZERO);
     sim.create(web);
     sim.update(|s| s.task.container.image = "b".into());
     sim.run(60);

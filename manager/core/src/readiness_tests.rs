@@ -57,7 +57,7 @@ fn a_rollout_stops_if_new_tasks_never_become_ready() {
 fn a_rollout_waits_while_a_new_task_is_not_ready() {
     let mut sim = Sim::new(2);
     let mut spec = spec("a", 3);
-    spec.update.monitor = Duration::from_secs(1);
+    spec.update.monitor = Some(Duration::from_secs(1));
     sim.create(spec);
     sim.update(image("b"));
     let new = |sim: &Sim| {
@@ -88,7 +88,7 @@ fn a_rollout_waits_while_a_new_task_is_not_ready() {
 fn a_task_that_becomes_unready_gets_its_deadline_once_more() {
     let mut sim = Sim::new(2);
     let mut spec = spec("a", 3);
-    spec.update.monitor = Duration::from_secs(1);
+    spec.update.monitor = Some(Duration::from_secs(1));
     spec.update.delay = Duration::from_secs(300);
     spec.update.progress_deadline = Duration::from_secs(60);
     sim.create(spec);

@@ -2,7 +2,7 @@
 
 use super::*;
 use model::object::{REVISIONS_BYTES, REVISIONS_MAX, SlotKey};
-use model::spec::Autoscale;
+use model::spec::{Autoscale, MONITOR};
 
 use crate::admit::Steer;
 
@@ -27,6 +27,158 @@ impl Sim {
             .map(|u| u.message.clone())
             .unwrap_or_default()
     }
+
+    /// For each slot that the rollout changed, in their order: whole seconds from the start of the new task before it to
+    /// the creation of its own new task.
+    fn gaps(&self) -> Vec<u64> {
+        let mut new = self.tasks("web");
+        new.retain(|t| t.spec_version == self.web().spec_version);
+        new.sort_by_key(|t| t.id);
+        let mut slots = BTreeSet::new();
+        new.retain(|t| slots.insert(t.slot));
+        let wait = |pair: &[&Task]| Some(pair[1].meta.created_at.since(pair[0].running_at?).as_secs());
+        new.windows(2).filter_map(wait).collect()
+    }
+
+    /// Checks that the rollout completed when its last task had run for the default time.
+    fn assert_watched_to_the_end(&self, name: &str) {
+        let last = self.running().iter().filter_map(|t| t.running_at).max();
+        let completed = self.web().update.as_ref().and_then(|u| u.completed_at);
+        assert_eq!(completed, Some(last.expect(name) + MONITOR), "{name}");
+    }
+}
+
+#[test]
+fn by_default_only_the_first_group_makes_the_others_wait() {
+    type Row = (&'static str, fn(&mut ServiceSpec), [u64; 5]);
+    let rows: [Row; 8] = [
+        ("the defaults", |_| {}, [5, 0, 0, 0, 0]),
+        ("5s are set", |s| s.update.monitor = Some(MONITOR), [5; 5]),
+        ("groups of two", |s| s.update.parallelism = 2, [0, 5, 0, 0, 0]),
+        ("all at once", |s| s.update.parallelism = 0, [0; 5]),
+        (
+            "start-first",
+            |s| s.update.order = UpdateOrder::StartFirst,
+            [5, 0, 0, 0, 0],
+        ),
+        (
+            "a global service",
+            |s| s.mode = ServiceMode::Global,
+            [5, 0, 0, 0, 0],
+        ),
+        (
+            "a short delay",
+            |s| s.update.delay = Duration::from_secs(2),
+            [7, 2, 2, 2, 2],
+        ),
+        (
+            "a delay beyond the watch",
+            |s| s.update.delay = Duration::from_secs(8),
+            [13, 8, 8, 8, 8],
+        ),
+    ];
+    for (name, set, waits) in rows {
+        let mut sim = Sim::new(6);
+        let mut web = spec("a", 6);
+        set(&mut web);
+        sim.create(web);
+        sim.update(image("b"));
+        sim.run(70);
+        assert_eq!(sim.gaps(), waits, "{name}");
+        sim.assert_watched_to_the_end(name);
+    }
+}
+
+#[test]
+fn a_rollback_has_its_own_monitor_time() {
+    for (monitor, waits) in [(None, [5, 0, 0]), (Some(MONITOR), [5, 5, 5])] {
+        let mut sim = Sim::new(2);
+        let mut web = spec("a", 4);
+        (web.update.monitor, web.rollback.monitor) = (Some(Duration::ZERO), monitor);
+        sim.create(web);
+        sim.update(image("b"));
+        sim.run(20);
+        sim.back_to(None).expect("there is an earlier spec");
+        sim.run(40);
+        assert_eq!(sim.gaps(), waits, "{monitor:?}");
+        sim.assert_watched_to_the_end("rollback");
+    }
+}
+
+#[test]
+fn groups_that_did_not_wait_stay_under_watch() {
+    use FailureAction::{Continue, Pause, Rollback};
+    use UpdateState::{Completed, Paused, RollbackCompleted};
+    // The letter b marks a slot whose new task fails after 4 s, and c after 1 s.
+    for (name, fates, (action, ratio), state, old) in [
+        ("the version always fails", "bbbbbb", (Pause, 0.0), Paused, 5),
+        ("the second slot fails", "gbgggg", (Pause, 0.0), Paused, 1),
+        ("the last slot fails", "gggggb", (Pause, 0.0), Paused, 0),
+        (
+            "the last slot causes a rollback",
+            "gggggb",
+            (Rollback, 0.0),
+            RollbackCompleted,
+            6,
+        ),
+        ("the last slot may fail", "gggggb", (Continue, 0.0), Completed, 0),
+        (
+            "the last slot exceeds the ratio",
+            "ggggbb",
+            (Pause, 0.2),
+            Paused,
+            0,
+        ),
+    ] {
+        let mut sim = Sim::new(2);
+        let mut web = spec("a", 6);
+        (web.update.failure_action, web.update.max_failure_ratio) = (action, ratio);
+        web.update.progress_deadline = Duration::from_secs(20);
+        sim.create(web);
+        sim.update(image(&format!("fates:{fates}")));
+        sim.run(70);
+        let kept = sim.images().iter().filter(|image| **image == "a").count();
+        assert_eq!((sim.rollout(), kept), (Some(state), old), "{name}");
+    }
+}
+
+#[test]
+fn after_an_allowed_failure_each_group_waits_again() {
+    let mut sim = Sim::new(2);
+    let mut web = spec("a", 6);
+    web.update.max_failure_ratio = 0.5;
+    web.task.restart.condition = RestartCondition::None;
+    sim.create(web);
+    sim.update(image("fates:gcgggg"));
+    sim.run(60);
+    assert_eq!(sim.gaps(), [5, 0, 5, 5, 5]);
+}
+
+#[test]
+fn promoted_canaries_are_the_first_group() {
+    let mut sim = Sim::new(2);
+    let mut web = spec("a", 4);
+    web.update.canary = 1;
+    sim.create(web);
+    sim.update(image("b"));
+    sim.run(10);
+    sim.steer(Steer::Promote).expect("the canary waits");
+    sim.run(30);
+    assert_eq!(sim.gaps()[1..], [0, 0]);
+    sim.assert_watched_to_the_end("promoted");
+}
+
+#[test]
+fn a_pause_does_not_end_the_watch_of_the_last_slots() {
+    let mut sim = Sim::new(2);
+    sim.create(spec("a", 3));
+    sim.update(image("b"));
+    sim.run(11);
+    assert_eq!(sim.images().concat(), "bbb");
+    sim.steer(Steer::Pause).expect("the last slots are watched");
+    sim.steer(Steer::Resume).expect("it is paused");
+    sim.run(10);
+    sim.assert_watched_to_the_end("resumed");
 }
 
 #[test]
@@ -70,7 +222,7 @@ fn a_canary_that_fails_while_it_waits_counts_as_failed() {
     let mut sim = Sim::new(2);
     let mut web = spec("a", 4);
     web.update.canary = 1;
-    web.update.monitor = Duration::ZERO;
+    web.update.monitor = Some(Duration::ZERO);
     web.update.failure_action = FailureAction::Rollback;
     sim.create(web);
     sim.update(image("crash"));

@@ -9,8 +9,10 @@ pub struct UpdateConfig {
     pub parallelism: u32,
     /// Time between the end of one group of slots and the start of the next.
     pub delay: Duration,
-    /// Time for which the rollout watches a new task. A task that ends in this time counts as failed.
-    pub monitor: Duration,
+    /// Time for which the rollout watches a new task. A task that ends in this time counts as failed. Each group of
+    /// slots waits until the group before it was watched. `None`: the time is [`MONITOR`], and only the first group
+    /// makes the others wait.
+    pub monitor: Option<Duration>,
     /// What happens after too many slots failed.
     pub failure_action: FailureAction,
     /// Share of the slots that may fail, from 0 to 1.
@@ -30,6 +32,16 @@ pub struct UpdateConfig {
 /// Default of [`UpdateConfig::progress_deadline`], as in Kubernetes. Docker has no limit.
 pub const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
+/// Time for which a rollout watches a new task if [`UpdateConfig::monitor`] is not set, as in Docker.
+pub const MONITOR: Duration = Duration::from_secs(5);
+
+impl UpdateConfig {
+    /// Time for which the rollout watches each new task.
+    pub fn monitor_or_default(&self) -> Duration {
+        self.monitor.unwrap_or(MONITOR)
+    }
+}
+
 // Admission checks that `max_failure_ratio` is a number, so every value equals itself.
 impl Eq for UpdateConfig {}
 
@@ -38,7 +50,7 @@ impl Default for UpdateConfig {
         Self {
             parallelism: 1,
             delay: Duration::ZERO,
-            monitor: Duration::from_secs(5),
+            monitor: None,
             failure_action: FailureAction::Pause,
             max_failure_ratio: 0.0,
             order: UpdateOrder::StopFirst,

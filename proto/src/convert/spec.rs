@@ -11,6 +11,10 @@ use crate::types as w;
 use crate::types::mount::Kind;
 use crate::types::service_mode::Mode;
 
+/// The value of `monitor_ns` if the user has set no time: the default and one nanosecond. Older managers and clients would
+/// drop a separate field. They keep this value, watch tasks for the default time, and replace it if a user sets `5s`.
+const MONITOR_NOT_SET: u64 = 5_000_000_001;
+
 checked_messages! {
     s: m::ServiceSpec, w::ServiceSpec {
         name, labels, task, mode, update, rollback, endpoint, autoscale, schedule;
@@ -33,10 +37,16 @@ checked_messages! {
 
     u: m::UpdateConfig, w::UpdateConfig {
         parallelism, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary;
-        delay: delay_ns, monitor: monitor_ns
+        delay: delay_ns
     }
-    write { progress_deadline_ns: Some(nanos(u.progress_deadline)) }
-    read { progress_deadline: u.progress_deadline_ns.map_or(m::PROGRESS_DEADLINE, Duration::from_nanos) };
+    write {
+        monitor_ns: u.monitor.map_or(MONITOR_NOT_SET, nanos),
+        progress_deadline_ns: Some(nanos(u.progress_deadline))
+    }
+    read {
+        monitor: (u.monitor_ns != MONITOR_NOT_SET).then(|| Duration::from_nanos(u.monitor_ns)),
+        progress_deadline: u.progress_deadline_ns.map_or(m::PROGRESS_DEADLINE, Duration::from_nanos)
+    };
 
     r: m::RestartPolicy, w::RestartPolicy {
         condition, max_attempts;
@@ -269,5 +279,33 @@ fn generic(wire: Vec<w::GenericResource>) -> m::GenericResources {
     m::GenericResources {
         counted: amounts(counted),
         named: names(named),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_monitor_time_that_is_not_set_differs_from_the_default_in_a_field_that_older_builds_keep() {
+        let with = |monitor| m::UpdateConfig {
+            monitor,
+            ..m::UpdateConfig::default()
+        };
+        for (monitor, monitor_ns) in [
+            (None, 5_000_000_001),
+            (Some(m::MONITOR), 5_000_000_000),
+            (Some(Duration::ZERO), 0),
+        ] {
+            let wire = w::UpdateConfig {
+                monitor_ns,
+                ..with(None).to_wire()
+            };
+            assert_eq!(wire, with(monitor).to_wire());
+            assert_eq!(
+                m::UpdateConfig::from_wire(wire, "update").ok(),
+                Some(with(monitor))
+            );
+        }
     }
 }

@@ -122,6 +122,7 @@ fn each_flag_of_the_docker_command_is_converted() {
     assert_eq!(spec.task.networks[0].name, "shop");
     assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 3 });
     let update = UpdateConfig {
+        monitor: Some(model::spec::MONITOR),
         parallelism: 2,
         delay: Duration::from_secs(10),
         failure_action: FailureAction::Rollback,

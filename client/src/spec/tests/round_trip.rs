@@ -10,8 +10,9 @@ use super::variants::{DOCKERS, OURS, S, SAME_JSON, base, changed, pairs, with_al
 use crate::docker;
 use crate::spec::{network, node, service};
 
-/// Removes the fields that only rswarm has, and null, as a client in Go does.
+/// Reads a spec as a client in Go does: without defaults, the fields that only rswarm has, and null.
 fn through_docker(json: &mut Value) {
+    docker::leave_out_defaults(json);
     const OURS: [&str; 24] = [
         "Address",
         "Address6",
@@ -93,6 +94,25 @@ fn stop_first_is_explicit_if_a_docker_client_creates_the_service_with_it() {
     let created = service(&json, None, &cluster.names()).unwrap();
     assert!(created.update.is_stop_first_explicit);
     assert_eq!(service(&json, Some(&created), &cluster.names()), Ok(created));
+}
+
+#[test]
+fn a_client_that_sends_a_spec_back_can_set_the_monitor_time() {
+    let cluster = Cluster::new();
+    let stored = base();
+    for (is_docker, seconds, want) in [(true, 5, Some(S * 5)), (false, 5, None), (false, 7, Some(S * 7))] {
+        let mut json = docker::spec(&stored);
+        if is_docker {
+            through_docker(&mut json);
+        }
+        json["UpdateConfig"]["Monitor"] = json!(seconds * 1_000_000_000_u64);
+        let got = service(&json, Some(&stored), &cluster.names()).expect("it is valid");
+        assert_eq!(
+            (got.update.monitor, got.rollback.monitor),
+            (want, None),
+            "{is_docker} {seconds}"
+        );
+    }
 }
 
 #[test]

@@ -222,7 +222,7 @@ pub(super) const DOCKERS: &[(&str, Change)] = &[
     ("a forced update", |s| s.task.force_update = u64::MAX),
     ("rollouts", |s| {
         s.update.parallelism = 0;
-        (s.update.delay, s.update.monitor) = (S, S * 60);
+        (s.update.delay, s.update.monitor) = (S, Some(S * 60));
         s.update.failure_action = FailureAction::Rollback;
         (s.update.max_failure_ratio, s.update.order) = (0.1, UpdateOrder::StartFirst);
         (s.rollback.parallelism, s.rollback.failure_action) = (7, FailureAction::Continue);
@@ -290,7 +290,10 @@ pub(super) const OURS: &[(&str, Change)] = &[
         s.rollback.progress_deadline = Duration::ZERO;
     }),
     ("an update without monitoring", |s| {
-        s.update.monitor = Duration::ZERO
+        s.update.monitor = Some(Duration::ZERO)
+    }),
+    ("the default monitor time is set", |s| {
+        s.update.monitor = Some(model::spec::MONITOR)
     }),
     ("the addresses of ports", |s| {
         s.endpoint.ports = vec![

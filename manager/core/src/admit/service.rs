@@ -331,7 +331,7 @@ const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     volume::warn(state, spec, warnings);
-    if spec.update.monitor < spec.update.delay && spec.update.monitor.is_zero() {
+    if spec.update.monitor == Some(Duration::ZERO) && !spec.update.delay.is_zero() {
         warnings.push(format!(
             "service {}: with update monitor 0s, a rollout does not notice a task that ends just after its start",
             spec.name

@@ -466,7 +466,7 @@ fn autoscale(spec: &ServiceSpec, rule: &Autoscale) -> Result<(), String> {
 
 fn update(what: &str, config: &UpdateConfig) -> Result<(), String> {
     duration(&format!("{what} delay"), config.delay)?;
-    duration(&format!("{what} monitor"), config.monitor)?;
+    duration(&format!("{what} monitor"), config.monitor_or_default())?;
     duration(&format!("{what} progress deadline"), config.progress_deadline)?;
     let deadline = config.progress_deadline;
     if !deadline.is_zero() && deadline < Duration::from_secs(1) {

@@ -14,32 +14,11 @@ use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
 use super::begun::{begun, of_rollout};
+use super::pace::{SlotProgress, pace};
 use super::restart::{ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
 use crate::state::{Scratch, State};
-
-/// The progress of one slot in a rollout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SlotProgress {
-    /// The slot has only a task of the old spec.
-    Old,
-    /// The slot has a new task that does not run yet, or is not ready.
-    Changing,
-    /// The new task of the slot runs. The rollout watches it until this time.
-    Watched(Timestamp),
-    /// The new task of the slot has run long enough to count as good, since this time.
-    Done(Timestamp),
-    /// The slot has no live task.
-    Empty,
-    /// The slot has no live task, but is about to get one of the old spec again, because the manager itself stopped the
-    /// last one.
-    Vacant,
-    /// The rollout has given up on this slot: its deadline has passed, and its new tasks failed. Other slots continue.
-    GivenUp,
-    /// No node is suitable for the new task of this slot, and none was suitable for the old one.
-    NoPlace,
-}
 
 /// Drives a rollout by one step: counts failed slots, pauses or rolls back if too many failed, replaces the tasks of
 /// the next slots, and detects the end of the rollout.
@@ -262,7 +241,8 @@ fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
 /// Whether a task of the new spec ended before it ran, or within the time `monitor` after its start. A canary may fail
 /// at any time until it is promoted.
 fn failed_in_rollout(service: &Service, status: &UpdateStatus, config: &UpdateConfig, task: &Task) -> bool {
-    let watched = |ran| task.over_at().since(ran) <= config.monitor || canaries(status, config).is_some();
+    let watched =
+        |ran| task.over_at().since(ran) <= config.monitor_or_default() || canaries(status, config).is_some();
     ended_in_rollout(service, status, task) && task.running_at.is_none_or(watched)
 }
 
@@ -358,7 +338,7 @@ fn is_given_up(
         let ran = t
             .running_at
             .filter(|_| of_rollout(service, t) && ended_by_itself(t));
-        ran.is_some_and(|ran| t.over_at().since(ran) > config.monitor)
+        ran.is_some_and(|ran| t.over_at().since(ran) > config.monitor_or_default())
     };
     let over = deadline_of(service, status, config, tasks).is_some_and(|at| at <= now);
     over && !hands_over && (status.failed_slots.contains(&slot) || tasks.iter().any(was_good))
@@ -517,16 +497,19 @@ fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now:
     if old || fresh.status.state != TaskState::Running {
         return SlotProgress::Changing;
     }
-    // A task from before the rollout needs no check. Rollbacks leave such tasks running.
+    let good_at = fresh.running_at.unwrap_or(fresh.status.at) + config.monitor_or_default();
+    // A task from before the rollout needs no check. Rollbacks leave such tasks running. A pause does not end a watch.
     let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
     if fresh.meta.created_at < began {
+        if of_rollout(service, fresh) && good_at > now {
+            return SlotProgress::Watched(good_at);
+        }
         return SlotProgress::Done(Timestamp(0));
     }
     // A task that is not ready serves no clients. The next slots wait until it is ready again.
     if !fresh.is_ready() {
         return SlotProgress::Changing;
     }
-    let good_at = fresh.running_at.unwrap_or(fresh.status.at) + config.monitor;
     if good_at > now {
         SlotProgress::Watched(good_at)
     } else {
@@ -591,46 +574,23 @@ fn begin(
             };
         make_task(scratch, service, (slot, 0), spec(), desired, now, now, ids);
     }
-    let busy = progress
-        .values()
-        .filter(|p| matches!(p, SlotProgress::Changing | SlotProgress::Watched(_)))
-        .count();
-    let parallel = if config.parallelism == 0 {
-        usize::MAX
-    } else {
-        config.parallelism as usize
-    };
-    let last_good = progress.values().filter_map(|p| match p {
-        SlotProgress::Done(at) if at.0 > 0 => Some(*at),
-        SlotProgress::Done(_)
-        | SlotProgress::Old
-        | SlotProgress::Changing
-        | SlotProgress::Watched(_)
-        | SlotProgress::Empty
-        | SlotProgress::Vacant
-        | SlotProgress::GivenUp
-        | SlotProgress::NoPlace => None,
-    });
-    if let Some(next) = last_good
-        .max()
-        .map(|at| at + config.delay)
-        .filter(|next| *next > now)
-    {
-        wake.at(next);
-        return;
-    }
     let failed = service
         .update
         .as_ref()
         .map(|u| u.failed_slots.clone())
         .unwrap_or_default();
+    let pace = pace(progress, config, !failed.is_empty());
+    if pace.not_before > now {
+        wake.at(pace.not_before);
+        return;
+    }
     let most = canaries.map_or(usize::MAX, |most| most.saturating_sub(begun));
     // A slot whose new task failed is tried again after its restart delay. Other slots do not wait for it.
     let may_begin = |slot: &SlotKey| {
         let last = (slots[slot].iter().rev()).find(|t| ended_by_itself(t) && service.is_current(t));
         let retry_at = last
             .filter(|_| failed.contains(slot))
-            .map(|t| t.over_at() + wait_after(&slots[slot], t).max(config.monitor));
+            .map(|t| t.over_at() + wait_after(&slots[slot], t).max(config.monitor_or_default()));
         match retry_at {
             Some(at) if at > now => {
                 wake.at(at);
@@ -640,7 +600,7 @@ fn begin(
         }
     };
     let next: Vec<SlotKey> = waiting.into_iter().filter(may_begin).collect();
-    for slot in next.into_iter().take(parallel.saturating_sub(busy).min(most)) {
+    for slot in next.into_iter().take(pace.slots.min(most)) {
         let desired = match config.order {
             UpdateOrder::StopFirst => DesiredState::Ready,
             UpdateOrder::StartFirst => DesiredState::Running,

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use model::object::Meta;
+use model::spec::MONITOR;
 
 use super::*;
 use crate::orchestrate::restart::tests::Rng;
@@ -93,7 +94,7 @@ impl Model {
                 self.ran.insert(task.slot);
             }
             let by_itself = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-            let soon = |ran| task.status.at.since(ran) <= self.config.monitor;
+            let soon = |ran| task.status.at.since(ran) <= self.config.monitor_or_default();
             if by_itself {
                 *ends.entry(task.slot).or_default() += 1;
                 let of = if task.running_at.is_none_or(soon) {
@@ -130,9 +131,13 @@ impl Model {
     /// failed or keeps crashing does not count after its deadline, unless the old task is about to stop for the new
     /// one.
     fn busy(&self, view: &View, now: Timestamp) -> usize {
+        let watch = match self.trusted_since(view, now) {
+            Some(_) => Duration::ZERO,
+            None => self.config.monitor_or_default(),
+        };
         let is_busy = |seen: &Slot| match seen.new {
             Some(New::Comes | New::Ready) => true,
-            Some(New::Runs(since)) => seen.old || since + self.config.monitor > now,
+            Some(New::Runs(since)) => seen.old || since + watch > now,
             Some(New::Over) | None => false,
         };
         (view.iter())
@@ -146,16 +151,38 @@ impl Model {
         vain && self.is_late(slot, now) && !hands_over
     }
 
-    /// The time when the rollout may change the next slot: the delay begins when the last slot became good.
-    fn next_at(&self, view: &View, now: Timestamp) -> Timestamp {
+    /// The start times of the new tasks that have replaced their old ones, the earliest first.
+    fn starts(&self, view: &View, now: Timestamp) -> Vec<Timestamp> {
         let counts = view
             .iter()
             .filter(|(slot, seen)| !self.is_given_up(**slot, **seen, now));
-        let good = counts.filter_map(|(_, seen)| match seen.new {
-            Some(New::Runs(since)) if !seen.old => Some(since + self.config.monitor),
-            _ => None,
-        });
-        (good.filter(|at| *at <= now).max()).map_or(Timestamp(0), |at| at + self.config.delay)
+        let mut starts: Vec<Timestamp> = counts
+            .filter_map(|(_, seen)| match seen.new {
+                Some(New::Runs(since)) if !seen.old => Some(since),
+                _ => None,
+            })
+            .collect();
+        starts.sort_unstable();
+        starts
+    }
+
+    /// The time from which no slot waits for a watch: `monitor` is not set, no slot failed, and a whole group is good.
+    fn trusted_since(&self, view: &View, now: Timestamp) -> Option<Timestamp> {
+        let last = (self.config.parallelism as usize).checked_sub(1)?;
+        let good_at = *self.starts(view, now).get(last)? + MONITOR;
+        (self.config.monitor.is_none() && self.failed.is_empty() && good_at <= now).then_some(good_at)
+    }
+
+    /// The time when the rollout may change the next slot: the delay begins when the last slot stopped being busy.
+    fn next_at(&self, view: &View, now: Timestamp) -> Timestamp {
+        let starts = self.starts(view, now).into_iter();
+        let last = match self.trusted_since(view, now) {
+            Some(since) => starts.chain([since]).max(),
+            None => (starts.map(|at| at + self.config.monitor_or_default()))
+                .filter(|at| *at <= now)
+                .max(),
+        };
+        last.map_or(Timestamp(0), |at| at + self.config.delay)
     }
 
     /// Compares the decisions of the rollout with those that the model allows. Returns the first difference.
@@ -240,7 +267,7 @@ fn rollout(seed: u64) -> (UpdateState, String) {
     web.update = UpdateConfig {
         parallelism: rng.number(4),
         delay: Duration::from_secs(rng.below(4)),
-        monitor: Duration::from_secs(rng.below(6)),
+        monitor: Some(Duration::from_secs(rng.below(6))).filter(|_| !seed.is_multiple_of(3)),
         failure_action: rng.pick(&[
             FailureAction::Pause,
             FailureAction::Continue,
@@ -357,5 +384,28 @@ fn a_slot_is_left_without_a_place_only_if_its_new_task_has_none() {
     ] {
         let tasks: SlotTasks = tasks.into_iter().map(task).collect();
         assert_eq!(had_no_place(&service, &tasks), want, "{name}");
+    }
+}
+
+#[test]
+fn the_watch_of_a_task_from_before_a_pause_ends_at_its_time_even_if_the_task_is_not_ready() {
+    let service = Service {
+        update: Some(UpdateStatus::begun(UpdateState::Updating, Timestamp(2_000), "")),
+        ..Service::new(ServiceId(1), Meta::default(), spec("new", 1))
+    };
+    let mut task = Task {
+        spec_version: service.spec_version,
+        desired: DesiredState::Running,
+        running_at: Some(Timestamp(1_000)),
+        ..Task::default()
+    };
+    (task.status.state, task.status.unready) = (TaskState::Running, true);
+    let tasks = vec![Arc::new(task)];
+    for (now, want) in [
+        (3_000, SlotProgress::Watched(Timestamp(6_000))),
+        (6_000, SlotProgress::Done(Timestamp(0))),
+    ] {
+        let got = progress_of(&service, &tasks, &service.spec.update, Timestamp(now));
+        assert_eq!(got, want, "at {now}");
     }
 }
