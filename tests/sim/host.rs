@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use agent_core::drain::{self, ConnectionDrain};
+use agent_core::drain::{self, Clients, ConnectionDrain};
 use agent_core::health::Health;
 use agent_core::outbox::status_time;
 use agent_core::readiness::Readiness;
@@ -185,6 +185,7 @@ impl Host {
                     drain: ConnectionDrain {
                         since: drain::served(task).then_some(now),
                         grace: drain::LIMIT,
+                        clients: Clients::Nowhere,
                         ..ConnectionDrain::default()
                     },
                 },
@@ -201,7 +202,9 @@ impl Host {
             let task = view.tasks.get(id);
             local.task.away_since = away;
             local.task.drain.hold(view.held.contains(id), now);
-            local.task.drain.has_peers = view.peers.len() > 1;
+            if let Some(task) = task {
+                local.task.drain.note_clients(task, view);
+            }
             local.task.drain.grace = task.map_or(Duration::ZERO, |t| drain::grace(t));
             if self.known.is_some() {
                 local.task.desired = task.map(|t| t.desired);

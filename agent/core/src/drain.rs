@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
+use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::task_state::TaskState;
 
@@ -24,13 +25,39 @@ pub const UNHEALTHY_WAIT: Duration = Duration::from_millis(500);
 /// Interval at which the agent checks whether the task still has connections. Most connections last only milliseconds.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// Where the connections to a task can come from, in the order of a longer drain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Clients {
+    /// No name, virtual address or port leads to the task.
+    Nowhere,
+    /// The cluster has only this host.
+    #[default]
+    ThisHost,
+    /// Other hosts can send connections to the task.
+    AllHosts,
+}
+
+impl Clients {
+    /// Where the connections to a task can come from with these assignments of its node.
+    pub fn of(task: &Task, set: &AssignmentSet) -> Self {
+        let has_network = task.spec.host_network || !task.spec.networks.is_empty();
+        // Every node knows the services that publish a port on all nodes.
+        let has_port = !task.host_ports.is_empty() || set.services.contains_key(&task.service);
+        match (has_network || has_port, set.peers.len() > 1) {
+            (false, _) => Self::Nowhere,
+            (true, false) => Self::ThisHost,
+            (true, true) => Self::AllHosts,
+        }
+    }
+}
+
 /// The progress of the connection drain of one task.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnectionDrain {
     /// Whether other hosts may still send new connections to the task.
     pub held: bool,
-    /// Whether the cluster has other hosts.
-    pub has_peers: bool,
+    /// The widest origin of connections that the task has ever had.
+    pub clients: Clients,
     /// When this host stopped sending connections to the task. If another host stopped later, the time of the last one.
     /// `None` if the task never received connections.
     pub since: Option<Timestamp>,
@@ -78,6 +105,12 @@ impl ConnectionDrain {
         }
     }
 
+    /// Stores where the connections to the task can come from. Clients of a port that was removed may still be connected,
+    /// so an earlier, wider origin stays.
+    pub fn note_clients(&mut self, task: &Task, set: &AssignmentSet) {
+        self.clients = self.clients.max(Clients::of(task, set));
+    }
+
     /// Decides the next step of the drain.
     pub fn next(&self, now: Timestamp) -> DrainStep {
         let Some(since) = self.since else {
@@ -92,10 +125,14 @@ impl ConnectionDrain {
         if self.held {
             return DrainStep::Wait(end);
         }
+        if self.clients == Clients::Nowhere {
+            return DrainStep::Over;
+        }
+        let has_peers = self.clients == Clients::AllHosts;
         match self.looked {
             Some((_, false)) => DrainStep::Over,
             Some((at, true)) if now < at + LOOK_EVERY => DrainStep::Wait(end.min(at + LOOK_EVERY)),
-            None if self.has_peers && now < since + SETTLE => DrainStep::Wait(end.min(since + SETTLE)),
+            None if has_peers && now < since + SETTLE => DrainStep::Wait(end.min(since + SETTLE)),
             Some((_, true)) | None => DrainStep::Look,
         }
     }
@@ -109,14 +146,106 @@ impl ConnectionDrain {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use model::assignment::ServiceEndpoints;
+    use model::spec::{NetworkAttachment, PortSpec, PublishMode};
+    use model::{NetworkId, NodeId, ServiceId};
+
     use super::*;
+
+    fn port() -> PortSpec {
+        PortSpec {
+            name: String::new(),
+            protocol: Default::default(),
+            target: 80,
+            published: 80,
+            mode: PublishMode::Host,
+            host_ip: String::new(),
+            proxy: false,
+        }
+    }
+
+    fn network() -> NetworkAttachment {
+        NetworkAttachment {
+            network: NetworkId(1),
+            name: "back".into(),
+            encrypted: false,
+            aliases: Vec::new(),
+            address: None,
+            address6: None,
+        }
+    }
+
+    fn service(id: ServiceId) -> Arc<ServiceEndpoints> {
+        Arc::new(ServiceEndpoints {
+            id,
+            name: "web".into(),
+            stack: String::new(),
+            is_single: false,
+            mode: Default::default(),
+            networks: Vec::new(),
+            ports: Vec::new(),
+            backends: Vec::new(),
+            others: Vec::new(),
+            encrypted: Vec::new(),
+            gone: false,
+        })
+    }
+
+    #[test]
+    fn only_a_task_that_never_had_a_network_or_a_port_has_no_clients() {
+        type Row = (&'static str, fn(&mut Task, &mut AssignmentSet), Clients);
+        let rows: [Row; 6] = [
+            ("no network and no port", |_, _| {}, Clients::Nowhere),
+            (
+                "a network",
+                |t, _| Arc::make_mut(&mut t.spec).networks.push(network()),
+                Clients::AllHosts,
+            ),
+            (
+                "the network of the host",
+                |t, _| Arc::make_mut(&mut t.spec).host_network = true,
+                Clients::AllHosts,
+            ),
+            (
+                "a port of the host",
+                |t, _| t.host_ports.push(port()),
+                Clients::AllHosts,
+            ),
+            (
+                "a port on all nodes",
+                |t, set| drop(set.services.insert(t.service, service(t.service))),
+                Clients::AllHosts,
+            ),
+            (
+                "a port in a cluster of one host",
+                |t, set| (t.host_ports, set.peers) = (vec![port()], Arc::default()),
+                Clients::ThisHost,
+            ),
+        ];
+        for (name, change, want) in rows {
+            let mut task = Task::default();
+            let mut set = AssignmentSet {
+                peers: Arc::new([1, 2].map(|id| (NodeId(id), Default::default())).into()),
+                ..AssignmentSet::default()
+            };
+            change(&mut task, &mut set);
+            let mut drain = ConnectionDrain {
+                clients: Clients::of(&task, &set),
+                ..ConnectionDrain::default()
+            };
+            drain.note_clients(&Task::default(), &AssignmentSet::default());
+            assert_eq!(drain.clients, want, "{name}");
+        }
+    }
 
     #[test]
     fn a_task_is_stopped_when_its_clients_are_gone_or_its_time_is_over() {
         let at = |ms: u64| Timestamp(1_000 + ms);
         let drain = |held, looked: Option<(u64, bool)>| ConnectionDrain {
             held,
-            has_peers: true,
+            clients: Clients::AllHosts,
             since: Some(at(0)),
             looked: looked.map(|(ms, any)| (at(ms), any)),
             grace: Duration::from_secs(10),
@@ -149,11 +278,20 @@ mod tests {
             (
                 "there is no other host",
                 ConnectionDrain {
-                    has_peers: false,
+                    clients: Clients::ThisHost,
                     ..drain(false, None)
                 },
                 10,
                 DrainStep::Look,
+            ),
+            (
+                "nothing leads to the task",
+                ConnectionDrain {
+                    clients: Clients::Nowhere,
+                    ..drain(false, None)
+                },
+                0,
+                DrainStep::Over,
             ),
             (
                 "the task has clients",

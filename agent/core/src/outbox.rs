@@ -1,8 +1,9 @@
 //! Outbox for task statuses: it contains the newest status of each task until a manager has stored it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use model::object::TaskStatus;
+use model::object::{Task, TaskStatus};
 use model::task_state::TaskState;
 use model::{TaskId, Timestamp};
 
@@ -16,28 +17,53 @@ pub fn status_time(wall: Timestamp, known: &TaskStatus) -> Timestamp {
     wall.max(known.at)
 }
 
+/// Whether a status must be sent at once, because the managers make decisions by it. Accepted, Preparing and Starting only
+/// inform people, and so does Running after the managers asked for the stop. They can be sent together with a later status.
+fn is_urgent(task: &Task, status: &TaskStatus) -> bool {
+    let on_the_way = matches!(
+        status.state,
+        TaskState::Accepted | TaskState::Preparing | TaskState::Starting
+    );
+    let stops = status.state == TaskState::Running && crate::drain::served(task);
+    !on_the_way && !stops
+}
+
+/// The pause after a report while `starts` containers of this host are being started or wait for it. Each report takes CPU time
+/// from them. The pause is shorter than these starts, so the last report is not late.
+pub fn pause_during_starts(starts: usize) -> Duration {
+    /// So many containers start at the same time.
+    const NOT_WAITING: usize = 8;
+    const FOR_EACH: Duration = Duration::from_millis(1);
+    /// The managers learn of a failed task at most this much later.
+    const PAUSE_MAX: Duration = Duration::from_millis(150);
+    let waiting = u32::try_from(starts.saturating_sub(NOT_WAITING)).unwrap_or(u32::MAX);
+    (FOR_EACH * waiting).min(PAUSE_MAX)
+}
+
 /// The newest status of each task that no manager has stored yet.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    waiting: BTreeMap<TaskId, TaskStatus>,
+    /// Each status, and whether it is urgent.
+    waiting: BTreeMap<TaskId, (TaskStatus, bool)>,
 }
 
 impl Outbox {
     /// Adds the status of a task. It replaces an older status of the same task.
-    pub fn put(&mut self, task: TaskId, status: TaskStatus) {
-        self.waiting.insert(task, status);
+    pub fn put(&mut self, task: &Task, status: TaskStatus) {
+        let is_urgent = is_urgent(task, &status);
+        self.waiting.insert(task.id, (status, is_urgent));
     }
 
-    /// Whether a status must be sent at once, because the managers make decisions by it. Accepted, Preparing and
-    /// Starting only inform people, so they can be sent together with a later status.
+    /// Whether a status must be sent at once, because the managers make decisions by it.
     pub fn is_urgent(&self) -> bool {
-        let on_the_way = |state| {
-            matches!(
-                state,
-                TaskState::Accepted | TaskState::Preparing | TaskState::Starting
-            )
-        };
-        self.waiting.values().any(|status| !on_the_way(status.state))
+        self.waiting.values().any(|(_, is_urgent)| *is_urgent)
+    }
+
+    /// Whether several tasks change at once, so that a pause after the message `told` lets more of them share the next one.
+    pub fn is_busy(&self, told: &[(TaskId, TaskStatus)]) -> bool {
+        let mut tasks = told.iter().map(|(id, _)| id).chain(self.waiting.keys());
+        let first = tasks.next();
+        tasks.any(|id| Some(id) != first)
     }
 
     /// Whether the managers have stored all statuses.
@@ -50,14 +76,14 @@ impl Outbox {
         self.waiting
             .iter()
             .take(BATCH_MAX)
-            .map(|(id, s)| (*id, s.clone()))
+            .map(|(id, (status, _))| (*id, status.clone()))
             .collect()
     }
 
     /// Removes the statuses that a manager has stored. If a task has a newer status by now, the newer one stays.
     pub fn acknowledge(&mut self, told: &[(TaskId, TaskStatus)]) {
         for (id, status) in told {
-            if self.waiting.get(id) == Some(status) {
+            if self.waiting.get(id).is_some_and(|(newest, _)| newest == status) {
                 self.waiting.remove(id);
             }
         }
@@ -66,23 +92,63 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
+    use model::task_state::DesiredState;
+
     use super::*;
 
     #[test]
-    fn statuses_before_running_can_wait() {
+    fn statuses_on_the_way_to_a_start_or_a_stop_can_wait() {
         let mut outbox = Outbox::default();
         let mut status = TaskStatus::new(Timestamp(1));
-        for (state, is_urgent) in [
-            (TaskState::Accepted, false),
-            (TaskState::Preparing, false),
-            (TaskState::Ready, true),
-            (TaskState::Starting, false),
-            (TaskState::Running, true),
-            (TaskState::Failed, true),
+        let mut task = Task::default();
+        task.status.state = TaskState::Running;
+        for (desired, state, is_urgent) in [
+            (DesiredState::Running, TaskState::Accepted, false),
+            (DesiredState::Running, TaskState::Preparing, false),
+            (DesiredState::Running, TaskState::Ready, true),
+            (DesiredState::Running, TaskState::Starting, false),
+            (DesiredState::Running, TaskState::Running, true),
+            (DesiredState::Running, TaskState::Failed, true),
+            (DesiredState::Shutdown, TaskState::Running, false),
+            (DesiredState::Shutdown, TaskState::Shutdown, true),
         ] {
-            status.state = state;
-            outbox.put(TaskId(1), status.clone());
-            assert_eq!(outbox.is_urgent(), is_urgent, "{state:?}");
+            (task.desired, status.state) = (desired, state);
+            outbox.put(&task, status.clone());
+            assert_eq!(outbox.is_urgent(), is_urgent, "{desired:?} {state:?}");
+        }
+    }
+
+    #[test]
+    fn the_reports_of_one_task_need_no_pause() {
+        let status = TaskStatus::new(Timestamp(1));
+        let rows: [(&[u128], &[u128], bool); 4] = [
+            (&[1], &[], false),
+            (&[1], &[1], false),
+            (&[1], &[2], true),
+            (&[1, 2], &[], true),
+        ];
+        for (told, waiting, is_busy) in rows {
+            let mut outbox = Outbox::default();
+            for id in waiting {
+                let task = Task {
+                    id: TaskId(*id),
+                    ..Task::default()
+                };
+                outbox.put(&task, status.clone());
+            }
+            let batch: Vec<_> = told.iter().map(|id| (TaskId(*id), status.clone())).collect();
+            assert_eq!(outbox.is_busy(&batch), is_busy, "{told:?} {waiting:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_queue_of_starts_delays_reports() {
+        for (starts, millis) in [(0, 0), (8, 0), (20, 12), (200, 150), (usize::MAX, 150)] {
+            assert_eq!(
+                pause_during_starts(starts),
+                Duration::from_millis(millis),
+                "{starts}"
+            );
         }
     }
 

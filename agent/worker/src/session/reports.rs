@@ -12,9 +12,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Sends new task statuses to the manager. Returns when the manager rejects a report or does not answer.
 ///
-/// For each report, the managers write one entry to the Raft log and check the cluster once. So the pause after a
-/// report is as long as the report took. If many containers start at once, the next report contains the statuses of
-/// many of them.
+/// For each report, the managers write one entry to the Raft log and check the cluster once. So while several tasks
+/// change, a pause follows each report that is as long as the report took. If many containers start at once, the next
+/// report contains the statuses of many of them.
 pub(super) async fn run(statuses: &StatusQueue, mut manager: ManagerSession) -> tonic::Status {
     loop {
         statuses.wait_until_due().await;
@@ -34,6 +34,9 @@ pub(super) async fn run(statuses: &StatusQueue, mut manager: ManagerSession) -> 
         }
         crash::point("agent.after_report");
         statuses.acknowledge(&batch);
-        tokio::time::sleep(began.elapsed().min(PAUSE_MAX)).await;
+        if statuses.is_busy(&batch) {
+            let pause = began.elapsed().min(PAUSE_MAX);
+            tokio::time::sleep(pause.max(statuses.pause_for_starts())).await;
+        }
     }
 }

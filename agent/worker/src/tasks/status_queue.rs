@@ -1,15 +1,16 @@
 //! Queue of task statuses that no manager has stored yet. The workers of the tasks add statuses, and the session sends
 //! them to a manager.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::outbox::Outbox;
+use agent_core::outbox::{Outbox, pause_during_starts};
 use model::TaskId;
-use model::object::TaskStatus;
+use model::object::{Task, TaskStatus};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// How long a status before Running waits for the next status of the task, so that one report can contain the newer
+/// How long a status that is not urgent waits for the next status of the task, so that one report can contain the newer
 /// one.
 const STEPS_WAIT: Duration = Duration::from_millis(20);
 
@@ -18,11 +19,13 @@ const STEPS_WAIT: Duration = Duration::from_millis(20);
 pub(crate) struct StatusQueue {
     outbox: Mutex<Outbox>,
     added: Notify,
+    /// Each container that is being started holds a clone.
+    starts: Arc<()>,
 }
 
 impl StatusQueue {
     /// Adds the status of a task to the next report.
-    pub(super) fn add(&self, task: TaskId, status: TaskStatus) {
+    pub(super) fn add(&self, task: &Task, status: TaskStatus) {
         self.outbox.lock().put(task, status);
         self.added.notify_one();
     }
@@ -44,6 +47,21 @@ impl StatusQueue {
     /// The statuses for the next report. They stay in the queue until [`Self::acknowledge`] removes them.
     pub(crate) fn batch(&self) -> Vec<(TaskId, TaskStatus)> {
         self.outbox.lock().batch()
+    }
+
+    /// Whether this report and the waiting statuses are about several tasks.
+    pub(crate) fn is_busy(&self, reported: &[(TaskId, TaskStatus)]) -> bool {
+        self.outbox.lock().is_busy(reported)
+    }
+
+    /// Counts a container as being started, until the result is dropped.
+    pub(super) fn count_start(&self) -> Arc<()> {
+        self.starts.clone()
+    }
+
+    /// The pause after a report that leaves the CPUs to the containers which are being started.
+    pub(crate) fn pause_for_starts(&self) -> Duration {
+        pause_during_starts(Arc::strong_count(&self.starts) - 1)
     }
 
     /// Removes the statuses that a manager has stored.
@@ -77,7 +95,7 @@ mod tests {
                     activity: Default::default(),
                     preempted_by: None,
                 };
-                queue.add(TaskId(1), status);
+                queue.add(&Task::default(), status);
             }
             let began = tokio::time::Instant::now();
             let due = tokio::time::timeout(Duration::from_secs(3600), queue.wait_until_due()).await;

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::drain::{self, ConnectionDrain};
+use agent_core::drain::{self, Clients, ConnectionDrain};
 use agent_core::health::Health;
 use agent_core::hooks::needs_post_start;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
@@ -52,7 +52,11 @@ pub(super) struct TaskOrder {
 impl TaskOrder {
     /// Whether the worker of task `id` must react to this order at once. `known` is the last order of the worker.
     pub(super) fn is_news_to(&self, known: &Self, id: TaskId) -> bool {
-        self.task != known.task || self.set.held.contains(&id) != known.set.held.contains(&id)
+        let drain = |order: &Self| {
+            let clients = order.task.as_ref().map(|task| Clients::of(task, &order.set));
+            (order.set.held.contains(&id), clients)
+        };
+        self.task != known.task || drain(self) != drain(known)
     }
 }
 
@@ -84,6 +88,8 @@ pub(super) struct Worker {
     task: Arc<Task>,
     local: LocalTask,
     container: Option<ContainerStatus>,
+    /// Whether the container that this worker has created has mounts. Without them, its start needs no volume.
+    has_mounts: bool,
     checks: Checks,
     post_start: Option<tokio::task::AbortHandle>,
     /// The error of a pre_stop hook that failed.
@@ -144,6 +150,7 @@ impl Worker {
             task,
             local,
             container: None,
+            has_mounts: false,
             checks: Checks::default(),
             post_start: None,
             pre_stop_error: None,
@@ -262,9 +269,9 @@ impl Worker {
         self.local
             .drain
             .hold(order.set.held.contains(&self.id), boottime());
-        self.local.drain.has_peers = order.set.peers.len() > 1;
         self.local.drain.grace = (order.task.as_deref()).map_or(Duration::ZERO, drain::grace);
         if let Some(task) = order.task {
+            self.local.drain.note_clients(&task, &order.set);
             self.local.offline.policy = offline_restart_policy(&task, &order.set);
             // The earlier agent reported the task as unready, but this agent has no own verdict yet.
             if was_unready(&task) && !self.has_readiness_verdict {
@@ -371,19 +378,19 @@ impl Worker {
             other => return other,
         }
         match self.create(image, namespace).await {
-            Ok(()) => Preparation::Done,
+            Ok(has_mounts) => {
+                self.has_mounts = has_mounts;
+                Preparation::Done
+            }
             Err(error) => Preparation::Failed(error),
         }
     }
 
     /// Reads the image from the store and creates the network namespace of the task.
     async fn attach(&self) -> Result<(Arc<image::Image>, PathBuf), String> {
+        let _counted = self.context.statuses.count_start();
         let _permit = self.context.start_limits.attach.acquire().await;
-        let reference = self.task.spec.container.image.clone();
-        let images = self.context.images.store.clone();
-        let image = blocking(move || images.resolve(&reference))
-            .await?
-            .map_err(|e| e.to_string())?;
+        let image = self.look_for_image().await?.map_err(|e| e.to_string())?;
         let exposed = exposed_ports(Some(&image), &[]);
         let namespace = self
             .context
@@ -395,7 +402,9 @@ impl Worker {
         Ok((Arc::new(image), namespace))
     }
 
-    async fn create(&self, image: Arc<image::Image>, namespace: PathBuf) -> Result<(), String> {
+    /// Creates the container. Returns whether it has mounts.
+    async fn create(&self, image: Arc<image::Image>, namespace: PathBuf) -> Result<bool, String> {
+        let _counted = self.context.statuses.count_start();
         let _permit = self.context.start_limits.create.acquire().await;
         let (context, task) = (self.context.clone(), self.task.clone());
         let set = self.order.borrow().set.clone();
@@ -409,31 +418,31 @@ impl Worker {
                 runtime::NetworkNamespace::Path(namespace),
             )
             .map_err(chain)?;
+            let has_mounts = !config.mounts.is_empty();
             context.runtime.create(config).map_err(chain)?;
             context.events.container(&task, "create", &[]);
-            Ok(())
+            Ok(has_mounts)
         })
         .await?
     }
 
     async fn start(&mut self) {
         let name = self.id.to_string();
-        if let Err(error) = self
-            .context
-            .prepare_volumes(&Described::of_task(&self.task), &name)
-            .await
-        {
-            self.local.seen = Seen::Failed {
-                error,
-                rejected: false,
-            };
-            return;
+        if self.has_mounts {
+            let described = Described::of_task(&self.task);
+            if let Err(error) = self.context.prepare_volumes(&described, &name).await {
+                self.local.seen = Seen::Failed {
+                    error,
+                    rejected: false,
+                };
+                return;
+            }
+            self.context.report_volumes(&described, &name, "mount");
         }
-        self.context
-            .report_volumes(&Described::of_task(&self.task), &name, "mount");
+        let counted = self.context.statuses.count_start();
         let permit = self.context.start_limits.start.acquire().await;
         let result = self.context.runtime.start(&name).await;
-        drop(permit);
+        drop((permit, counted));
         match result {
             Ok(started) => {
                 crash::point("agent.after_start");
@@ -679,7 +688,7 @@ impl Worker {
         // The managers have the last reported status or will get it, because it waits until it is acknowledged.
         if status.is_news_to(self.reported.as_ref().unwrap_or(&self.task.status)) {
             self.reported = Some(status.clone());
-            self.context.statuses.add(self.id, status);
+            self.context.statuses.add(&self.task, status);
         }
     }
 }
@@ -699,7 +708,7 @@ fn drain_of(task: &Task, set: &AssignmentSet) -> ConnectionDrain {
         held: set.held.contains(&task.id),
         since: drain::served(task).then(boottime),
         grace: drain::grace(task),
-        has_peers: set.peers.len() > 1,
+        clients: Clients::of(task, set),
         ..ConnectionDrain::default()
     }
 }

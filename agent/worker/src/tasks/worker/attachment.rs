@@ -54,5 +54,5 @@ fn report(context: &TaskContext, task: &Task, is_live: bool) {
         activity: Activity::Other,
         ..task.status.clone()
     };
-    context.statuses.add(task.id, status);
+    context.statuses.add(task, status);
 }
