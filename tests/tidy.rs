@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     ("deploy", &["model"], true),
     ("crash", &[], false),
     ("causes", &[], true),
+    ("base2histogram", &[], true),
     ("files", &[], false),
     ("wildcards", &[], true),
     ("proto", &["causes", "files", "crash", "model", "resolver"], false),
