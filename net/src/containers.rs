@@ -144,14 +144,23 @@ impl Containers {
         let path = self.folder.join(&endpoint.id);
         let is_new = !namespace::exists(&path);
         if is_new {
-            let _ = sys::drop_namespace(&path);
-            sys::make_namespace(&path).map_err(failed_to("make the container's namespace"))?;
+            self.make_namespace(&path)?;
         }
         let result = self.connect(endpoint, &path, is_new);
         if result.is_err() && is_new {
             let _ = sys::drop_namespace(&path);
         }
         Ok((path, result?))
+    }
+
+    /// Creates the namespace in this thread, because a new thread for each container would take longer.
+    fn make_namespace(&self, path: &Path) -> Result<(), NetError> {
+        let _ = sys::drop_namespace(path);
+        let made = fs::create_dir_all(&self.folder)
+            .and_then(|()| sys::enter_new())
+            .and_then(|()| sys::keep_namespace(path));
+        sys::enter(&self.settings.dataplane).map_err(failed_to("return to the dataplane's namespace"))?;
+        made.map_err(failed_to("make the container's namespace"))
     }
 
     fn connect(

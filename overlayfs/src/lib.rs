@@ -51,6 +51,11 @@ pub fn explain(folder: impl AsFd, error: io::Error) -> io::Error {
     }
 }
 
+/// Whether this kernel mounts an overlay only at a path, so that [`Overlay::mount_alone`] needs its own mount namespace.
+pub fn needs_mount_point() -> bool {
+    kernel() < ONE_BY_ONE
+}
+
 /// Folders that overlayfs merges into one.
 #[derive(Debug, Clone, Copy)]
 pub struct Overlay<'a> {

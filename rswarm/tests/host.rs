@@ -1370,16 +1370,15 @@ fn cycles(host: &mut Host) -> Result<(), Failed> {
             "descriptors".into(),
             fs::read_dir(format!("/proc/{daemon}/fd"))?.count(),
         );
-        let children = |pid: u32| -> usize {
-            fs::read_dir(format!("/proc/{pid}/task")).map_or(0, |tasks| {
-                tasks
-                    .flatten()
-                    .filter_map(|t| fs::read_to_string(t.path().join("children")).ok())
-                    .map(|t| t.split_whitespace().count())
-                    .sum()
-            })
+        let children = |pid: u32| -> Vec<u32> {
+            let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+            let lists = threads.filter_map(|t| fs::read_to_string(t.ok()?.path().join("children")).ok());
+            let list = lists.collect::<Vec<_>>().join(" ");
+            list.split_whitespace().flat_map(str::parse).collect()
         };
-        all.insert("children".into(), children(daemon));
+        // The shims are children of the spawner.
+        let family = children(daemon).into_iter().map(|pid| 1 + children(pid).len());
+        all.insert("children".into(), family.sum());
         let mut cgroups = 0;
         for controller in ["memory", "cpu", "cpuacct", "pids"] {
             let folder = Path::new("/sys/fs/cgroup")

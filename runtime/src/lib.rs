@@ -1,7 +1,7 @@
 //! The container runtime: starts and stops containers with namespaces, cgroups and overlayfs, and stores their logs.
 //!
 //! The caller passes the folders of the image layers: this crate knows no image, task, service or cluster. `create`
-//! writes the folder of a container. `start` runs a shim (this binary again), which creates the first process of the
+//! writes the folder of a container. `start` runs a shim (a process of this binary), which creates the first process of the
 //! container and survives its caller. `wait` reads the exit status that the shim left on disk.
 #![deny(unsafe_code)]
 
@@ -81,7 +81,7 @@ pub fn run_hidden() {
         return;
     };
     let code = match part {
-        "__shim" => launch::shim::main(args.next()),
+        launch::spawner::ARGUMENT => launch::spawner::main(),
         "__exec" => operations::exec::main(args.next()),
         _ => return,
     };

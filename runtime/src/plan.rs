@@ -20,7 +20,7 @@ use crate::resources::limits::{self, CgroupPlace, CgroupPlan, CgroupView, CpuSet
 /// Folder with the files that a container has changed. Programs for Docker expect this name.
 pub(crate) const CHANGES: &str = "diff";
 
-/// Everything that the shim needs to start a container. The runtime sends the plan through a pipe and never writes it
+/// Everything that the shim needs to start a container. The runtime sends the plan through a socket and never writes it
 /// to disk, because it contains secrets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LaunchPlan {
@@ -83,6 +83,14 @@ pub(crate) struct RootfsPlan {
     pub(crate) shm_bytes: u64,
     /// Programs of the host that prepare the container.
     pub(crate) hooks: Vec<Hook>,
+}
+
+impl RootfsPlan {
+    /// Whether the first process needs paths of the host after it has mounted its root and opened its cgroups.
+    pub(crate) fn needs_host_mounts(&self) -> bool {
+        let is_in_memory = |mount: &MountConfig| matches!(mount.source, MountSource::Tmpfs(_));
+        !self.hooks.is_empty() || !self.mounts.iter().all(is_in_memory)
+    }
 }
 
 /// User, program and privileges of a process in a container.

@@ -28,6 +28,8 @@ mod privileges;
 mod probes;
 #[path = "kernel/restarts.rs"]
 mod restarts;
+#[path = "kernel/starts.rs"]
+mod starts;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -124,6 +126,7 @@ fn trials() -> Vec<Trial> {
         ("a thousand starts leave nothing behind", leaves_nothing),
     ];
     let more = [
+        starts::TESTS,
         restarts::TESTS,
         damage::TESTS,
         placement::TESTS,

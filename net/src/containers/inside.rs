@@ -1,5 +1,6 @@
 //! The settings, addresses and routes inside a container's namespace.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 
@@ -12,6 +13,9 @@ use crate::sys::bpf::Program;
 use crate::sys::netlink::Socket;
 use crate::sys::{link, route};
 use crate::sysctl;
+
+/// The index of the loopback interface in every namespace.
+const LOOPBACK: u32 = 1;
 
 /// Lets every user of a new namespace listen on ports below 1024 and send pings, as Docker does. The `sysctls` of a container
 /// are written later, and can change this.
@@ -36,13 +40,14 @@ pub(super) fn set_up(
     }
     // If large packets are lost on a path and no router says why, TCP tries smaller ones by itself.
     sysctl::set(Family::V4, "tcp_mtu_probing", "1")?;
-    let lo = index_of(&mut links, "lo")?;
-    link::set_up(&mut links, lo).map_err(failed_to("put the link lo up"))?;
+    link::set_up(&mut links, LOOPBACK).map_err(failed_to("put the link lo up"))?;
     let has_named = addresses.iter().any(|a| a.interface.name.is_some());
     let mut names = interfaces(addresses);
     names.extend(created);
+    let mut indexes = BTreeMap::new();
     for name in names {
         let index = index_of(&mut links, name)?;
+        indexes.insert(name, index);
         if let Some(program) = program.filter(|_| created.contains(&name)) {
             let _ = program.attach_to_egress(&mut links, index);
         }
@@ -58,7 +63,7 @@ pub(super) fn set_up(
         let Some(first) = outward.or_else(|| of_family().next()) else {
             continue;
         };
-        let index = index_of(&mut links, first.interface.name())?;
+        let index = indexes[first.interface.name()];
         let (everywhere, source) = ((family.unspecified(), 0), outward.map(|a| a.address));
         route::add_route_from(&mut links, everywhere, index, Some(gateway(*family)), source)
             .map_err(failed_to("add the default route"))?;

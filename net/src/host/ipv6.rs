@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
@@ -14,9 +15,12 @@ static REFUSED_TABLES: OnceLock<String> = OnceLock::new();
 /// Returns the reason why this host does not use IPv6: the kernel was started with `ipv6.disable=1`, or lacks a part
 /// that the nftables tables need. Returns `None` if this host uses IPv6.
 pub(crate) fn unavailable() -> Option<String> {
-    if !Path::new("/proc/sys/net/ipv6").exists() {
+    // The kernel never removes its IPv6. The lookup takes longer with every container, and each change of the network asks.
+    static IS_FOUND: AtomicBool = AtomicBool::new(false);
+    if !IS_FOUND.load(Ordering::Relaxed) && !Path::new("/proc/sys/net/ipv6").exists() {
         return Some("this host's kernel has no IPv6 (it was started with ipv6.disable=1?)".into());
     }
+    IS_FOUND.store(true, Ordering::Relaxed);
     REFUSED_TABLES.get().cloned()
 }
 

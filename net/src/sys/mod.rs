@@ -26,17 +26,19 @@ pub(crate) fn enter(namespace: &File) -> io::Result<()> {
     check(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) })
 }
 
+/// Moves the calling thread into a new network namespace. Only a dedicated thread may do this, never one of a thread pool.
+pub(crate) fn enter_new() -> io::Result<()> {
+    // SAFETY: unshare(2) takes an integer and changes only the calling thread, which belongs to the caller.
+    check(unsafe { libc::unshare(libc::CLONE_NEWNET) })
+}
+
 /// Makes a network namespace and keeps it alive by a bind mount at `path`.
 pub(crate) fn make_namespace(path: &Path) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;
     }
     let path = path.to_owned();
-    let made = std::thread::spawn(move || -> io::Result<()> {
-        // SAFETY: unshare(2) takes an integer and changes only this new thread, which ends below.
-        check(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
-        keep_namespace(&path)
-    });
+    let made = std::thread::spawn(move || enter_new().and_then(|()| keep_namespace(&path)));
     made.join()
         .unwrap_or_else(|_| Err(io::Error::other("the thread that makes the namespace panicked")))
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
+use rustix::buffer::spare_capacity;
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 use tokio::io::unix::AsyncFd;
 
@@ -174,9 +175,8 @@ impl Socket {
     }
 
     fn receive(&self) -> io::Result<Vec<u8>> {
-        let mut buffer = vec![0u8; ANSWER_MAX];
-        let (length, _) = rustix::net::recv(&self.fd, &mut buffer[..], RecvFlags::empty())?;
-        buffer.truncate(length);
+        let mut buffer = Vec::with_capacity(ANSWER_MAX);
+        rustix::net::recv(&self.fd, spare_capacity(&mut buffer), RecvFlags::empty())?;
         Ok(buffer)
     }
 

@@ -1,5 +1,6 @@
 //! Builds the files that a container sees: its root, its mounts, /proc, /dev and /sys.
 
+pub(crate) mod empty_mounts;
 pub(crate) mod layered_mount;
 pub(crate) mod mounts;
 pub(crate) mod rootfs;

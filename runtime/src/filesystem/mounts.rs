@@ -95,7 +95,19 @@ pub(crate) fn open(path: &str, flags: OFlags) -> Result<OwnedFd, String> {
 /// systems, /etc/resolv.conf is such a link.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &str, file: bool) -> Result<OwnedFd, String> {
     let mut links_left = BROKEN_LINKS_MAX;
-    create_missing(root, path, file, &mut links_left)
+    open_inside(root, path, OFlags::empty()).or_else(|_| create_missing(root, path, file, &mut links_left))
+}
+
+/// Opens an existing path inside the root file system of a container.
+fn open_inside(root: BorrowedFd<'_>, path: &str, flags: OFlags) -> rustix::io::Result<OwnedFd> {
+    let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    rustix::fs::openat2(
+        root,
+        path,
+        flags | OFlags::PATH | OFlags::CLOEXEC,
+        Mode::empty(),
+        inside,
+    )
 }
 
 /// Maximum number of broken links on the way to one path. The kernel follows as many.
@@ -107,8 +119,7 @@ fn create_missing(
     file: bool,
     links_left: &mut u32,
 ) -> Result<OwnedFd, String> {
-    let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let look = |p: &str| rustix::fs::openat2(root, p, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), inside);
+    let look = |p: &str| open_inside(root, p, OFlags::empty());
     let parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty()).collect();
     let mut parent = String::new();
     for (depth, part) in parts.iter().enumerate() {
@@ -133,10 +144,9 @@ fn create_missing(
             } else if is_file {
                 let flags =
                     OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-                reopen(folder.as_fd())
-                    .and_then(|f| rustix::fs::openat(&f, *part, flags, Mode::from(0o644)).map(drop))
+                rustix::fs::openat(&folder, *part, flags, Mode::from(0o644)).map(drop)
             } else {
-                reopen(folder.as_fd()).and_then(|f| rustix::fs::mkdirat(&f, *part, Mode::from(0o755)))
+                rustix::fs::mkdirat(&folder, *part, Mode::from(0o755))
             };
             made.map_err(at(format!(
                 "create {here} in the root file system of the container"
@@ -160,6 +170,9 @@ pub(crate) fn reopen(folder: BorrowedFd<'_>) -> rustix::io::Result<OwnedFd> {
 }
 
 pub(crate) fn folder_fd(root: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, String> {
+    if let Ok(folder) = open_inside(root, path, OFlags::DIRECTORY) {
+        return Ok(folder);
+    }
     let fd = resolve(root, path, false)?;
     let stat = rustix::fs::fstat(&fd).map_err(at(format!("read the attributes of {path}")))?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {

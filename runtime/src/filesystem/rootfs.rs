@@ -12,40 +12,71 @@ use std::path::{Path, PathBuf};
 
 use overlayfs::{Overlay, Upper};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
-use rustix::mount::{MountAttrFlags, MountPropagationFlags, UnmountFlags};
+use rustix::mount::{MountAttrFlags, MountPropagationFlags};
 
 use serde_json::json;
 
 use crate::config::{FileMount, MountConfig, MountSource};
+use crate::filesystem::empty_mounts;
 use crate::filesystem::layered_mount::LayeredMount;
 use crate::filesystem::mounts::{
     Step, at, attach, clone_beneath, clone_tree, detach, file_system, folder_fd, open, reopen, resolve,
 };
-use crate::filesystem::system_mounts::{GivenMounts, mount_system};
+use crate::filesystem::system_mounts::{CgroupMounts, GivenMounts, mount_system};
 use crate::hooks;
 use crate::plan::RootfsPlan;
 use crate::state::state_dir;
 use crate::sys;
 
 /// Builds the root file system of a container and makes it the root of this process.
-pub(crate) fn enter(plan: &RootfsPlan, given: GivenMounts) -> Step {
+pub(crate) fn enter(plan: &RootfsPlan, mut given: GivenMounts) -> Step {
+    match given.empty_mounts.take() {
+        Some(namespace) => enter_from_empty(plan, given, namespace),
+        None => enter_from_host(plan, given),
+    }
+}
+
+/// Builds the root in a copy of the empty mount namespace. This process is still in the namespace of the host.
+fn enter_from_empty(plan: &RootfsPlan, given: GivenMounts, namespace: OwnedFd) -> Step {
+    let (root, store) = (overlay(plan)?, file_store()?);
+    let cgroups = CgroupMounts::open(&plan.cgroups)?;
+    cgroups.separate()?;
+    empty_mounts::enter(namespace, &[store.as_fd(), root.as_fd()])?;
+    mount_system(root.as_fd(), plan, given, &cgroups)?;
+    for mount in &plan.mounts {
+        place(root.as_fd(), mount, None)?;
+    }
+    bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
+    mounted_list(root.as_fd())
+}
+
+/// Builds the root in the copy of the host's mount namespace that this process has.
+fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
     // Propagated mounts must be cloned before the next step, which separates the mounts of this process from the
     // host.
     let mut following = plan.mounts.iter().map(follows).collect::<Result<Vec<_>, _>>()?;
     let nothing = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", nothing).map_err(at("separate the mounts from the host"))?;
     let root = overlay(plan)?;
-    mount_system(root.as_fd(), plan, given)?;
+    if !plan.hooks.is_empty() {
+        unless_exists(std::fs::DirBuilder::new().mode(0o755).create(&plan.target))
+            .map_err(at(format!("create {}", plan.target.display())))?;
+    }
+    attach(root.as_fd(), rustix::fs::CWD, &plan.target.to_string_lossy())?;
+    mount_system(root.as_fd(), plan, given, &CgroupMounts::open(&plan.cgroups)?)?;
     for (mount, tree) in plan.mounts.iter().zip(&mut following) {
         place(root.as_fd(), mount, tree.take())?;
     }
-    files(root.as_fd(), &plan.files)?;
+    if !plan.files.is_empty() {
+        // /dev/shm serves as a temporary mount point.
+        let store = file_store()?;
+        attach(store.as_fd(), folder_fd(root.as_fd(), "/dev/shm")?.as_fd(), "")?;
+        bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
+        detach(resolve(root.as_fd(), "/dev/shm", false)?.as_fd())?;
+    }
     mounted_list(root.as_fd())?;
     run_hooks(plan)?;
-    rustix::process::fchdir(&root).map_err(at("enter the root file system"))?;
-    rustix::process::pivot_root(".", ".").map_err(at("replace the root of the host"))?;
-    rustix::mount::unmount(".", UnmountFlags::DETACH).map_err(at("unmount the root of the host"))?;
-    rustix::process::chdir("/").map_err(at("enter /"))
+    empty_mounts::replace_root(root.as_fd())
 }
 
 /// Runs the hooks of a container. They find its files with the help of `config.json`, as for every OCI runtime.
@@ -136,6 +167,7 @@ fn mask<'a>(path: &'a str, blank: &mut Option<&'a str>) -> Step {
     Ok(())
 }
 
+/// Mounts the image layers with the changes of the container, not at a path yet.
 fn overlay(plan: &RootfsPlan) -> Result<OwnedFd, String> {
     let what = "mount the image layers";
     // Missing folders are created in the upper folder directly. Through the overlay, each one would first copy the
@@ -161,13 +193,7 @@ fn overlay(plan: &RootfsPlan) -> Result<OwnedFd, String> {
             work: &plan.work,
         }),
     };
-    let mount = overlay.mount_alone(MountAttrFlags::empty()).map_err(at(what))?;
-    if !plan.hooks.is_empty() {
-        unless_exists(std::fs::DirBuilder::new().mode(0o755).create(&plan.target))
-            .map_err(at(format!("create {}", plan.target.display())))?;
-    }
-    attach(mount.as_fd(), rustix::fs::CWD, &plan.target.to_string_lossy())?;
-    Ok(mount)
+    overlay.mount_alone(MountAttrFlags::empty()).map_err(at(what))
 }
 
 /// Accepts that a file or folder exists already, because the container starts again.
@@ -293,25 +319,23 @@ pub(crate) fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option
     }
 }
 
-/// Creates files with given content in a container, such as configs and secrets. All of them are in one file system in
-/// memory, and each file is mounted at its own path.
-fn files(root: BorrowedFd<'_>, files: &[FileMount]) -> Step {
-    if files.is_empty() {
-        return Ok(());
-    }
+/// Creates the file system in memory for all files with given content.
+fn file_store() -> Result<OwnedFd, String> {
     let quiet = MountAttrFlags::MOUNT_ATTR_NOSUID
         | MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     // Secrets must not be swapped out. Kernels before 6.4 do not have this option, so a second attempt omits it.
-    let store = file_system("tmpfs", &[("mode", "700"), ("noswap", "")], quiet)
-        .or_else(|_| file_system("tmpfs", &[("mode", "700")], quiet))?;
-    // The file system must be attached before its files can be bound. /dev/shm serves as a temporary mount point.
-    let shelf = folder_fd(root, "/dev/shm")?;
-    attach(store.as_fd(), shelf.as_fd(), "")?;
+    file_system("tmpfs", &[("mode", "700"), ("noswap", "")], quiet)
+        .or_else(|_| file_system("tmpfs", &[("mode", "700")], quiet))
+}
+
+/// Creates files with given content, such as configs and secrets, and mounts each file at its own path in a container. The file
+/// system `store` must be attached, because only then its files can be bound.
+fn bind_files(root: BorrowedFd<'_>, store: BorrowedFd<'_>, files: &[FileMount]) -> Step {
     for (number, file) in files.iter().enumerate() {
         let name = number.to_string();
-        write_file(store.as_fd(), &name, file).map_err(at(format!("write {}", file.target)))?;
-        let tree = clone_tree(store.as_fd(), &name, false).map_err(at(format!("mount {}", file.target)))?;
+        write_file(store, &name, file).map_err(at(format!("write {}", file.target)))?;
+        let tree = clone_tree(store, &name, false).map_err(at(format!("mount {}", file.target)))?;
         if file.mode & 0o111 != 0 {
             sys::mount_attributes(tree.as_fd(), false, 0, libc::MOUNT_ATTR_NOEXEC)
                 .map_err(at(format!("make {} executable", file.target)))?;
@@ -323,8 +347,7 @@ fn files(root: BorrowedFd<'_>, files: &[FileMount]) -> Step {
         let target = resolve(root, &file.target, true)?;
         attach(tree.as_fd(), target.as_fd(), "").map_err(at(format!("mount {}", file.target)))?;
     }
-    let shelf = resolve(root, "/dev/shm", false)?;
-    detach(shelf.as_fd())
+    Ok(())
 }
 
 fn write_file(store: BorrowedFd<'_>, name: &str, file: &FileMount) -> io::Result<()> {

@@ -40,10 +40,17 @@ pub(crate) struct GivenMounts {
     pub(crate) terminals: Option<OwnedFd>,
     /// The folder /dev/shm of the host or of another container. `None`: the container gets its own.
     pub(crate) shared_memory: Option<OwnedFd>,
+    /// The mount namespace in which the container begins. `None`: it has a copy of the host's.
+    pub(crate) empty_mounts: Option<OwnedFd>,
 }
 
 /// Mounts /proc, /dev and /sys into the root file system of a container.
-pub(crate) fn mount_system(root: BorrowedFd<'_>, plan: &RootfsPlan, given: GivenMounts) -> Step {
+pub(crate) fn mount_system(
+    root: BorrowedFd<'_>,
+    plan: &RootfsPlan,
+    given: GivenMounts,
+    cgroups: &CgroupMounts<'_>,
+) -> Step {
     let quiet = MountAttrFlags::MOUNT_ATTR_NOSUID
         | MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
@@ -99,7 +106,7 @@ pub(crate) fn mount_system(root: BorrowedFd<'_>, plan: &RootfsPlan, given: Given
     } else {
         libc::MOUNT_ATTR_RDONLY
     };
-    show_cgroups(target.as_fd(), &plan.cgroups, quiet, (read_only, 0))
+    cgroups.show(target.as_fd(), quiet, (read_only, 0))
 }
 
 /// Shows a terminal as /dev/console.
@@ -111,44 +118,72 @@ pub(crate) fn show_console(root: BorrowedFd<'_>, terminal: BorrowedFd<'_>) -> St
     attach(tree.as_fd(), console.as_fd(), "").map_err(at("create /dev/console"))
 }
 
-/// Mounts the container's own cgroup folders (cgroup v1) in a new file system with the attributes `of_shelf`. Each folder gets the
-/// attributes `set` and loses `clear`. Controllers that the host mounts together, such as `cpu,cpuacct`, have one folder with this
-/// name, and a link for each controller.
-pub(crate) fn show_cgroups(
-    target: BorrowedFd<'_>,
-    views: &[CgroupView],
-    of_shelf: MountAttrFlags,
-    (set, clear): (u64, u64),
-) -> Step {
-    let what = "mount the cgroups of the container";
-    let shelf = file_system("tmpfs", &[("mode", "755")], of_shelf)?;
-    let mut shown = Vec::new();
-    for CgroupView { controller, folder } in views {
-        let hierarchy = folder
-            .ancestors()
-            .find(|above| above.parent() == Some(Path::new(cgroup::ROOT)));
-        let hierarchy = std::fs::canonicalize(hierarchy.unwrap_or(folder)).map_err(at(what))?;
-        let name = hierarchy
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
-        if name != *controller {
-            rustix::fs::symlinkat(&name, &shelf, controller).map_err(at(what))?;
+/// Copies of the mounts of a container's own cgroup folders (cgroup v1). Controllers that the host mounts together, such as
+/// `cpu,cpuacct`, have one folder with this name, and a link for each controller.
+pub(crate) struct CgroupMounts<'a> {
+    /// The name of each hierarchy, and the container's folder there.
+    folders: Vec<(String, OwnedFd)>,
+    /// Controllers whose hierarchy has another name, and this name.
+    links: Vec<(&'a str, String)>,
+}
+
+impl<'a> CgroupMounts<'a> {
+    const WHAT: &'static str = "mount the cgroups of the container";
+
+    /// Opens the folders on the host.
+    pub(crate) fn open(views: &'a [CgroupView]) -> Result<Self, String> {
+        let (mut folders, mut links) = (Vec::new(), Vec::new());
+        for CgroupView { controller, folder } in views {
+            let hierarchy = folder
+                .ancestors()
+                .find(|above| above.parent() == Some(Path::new(cgroup::ROOT)));
+            let mut hierarchy = hierarchy.unwrap_or(folder).to_owned();
+            if hierarchy.is_symlink() {
+                hierarchy = hierarchy.canonicalize().map_err(at(Self::WHAT))?;
+            }
+            let name = hierarchy.file_name().unwrap_or_default().display().to_string();
+            if name != *controller {
+                links.push((controller.as_str(), name.clone()));
+            }
+            if !folders.iter().any(|(other, _)| *other == name) {
+                let tree = clone_tree(rustix::fs::CWD, &folder.to_string_lossy(), false);
+                folders.push((name, tree.map_err(at(Self::WHAT))?));
+            }
         }
-        if !shown.iter().any(|(other, _)| *other == name) {
-            rustix::fs::mkdirat(&shelf, &name, Mode::from(0o755)).map_err(at(what))?;
-            shown.push((name, folder));
+        Ok(Self { folders, links })
+    }
+
+    /// Stops the exchange of later mounts between the copies and the mounts of the host.
+    pub(crate) fn separate(&self) -> Step {
+        self.folders.iter().try_for_each(|(_, tree)| {
+            sys::mount_propagation(tree.as_fd(), false, libc::MS_PRIVATE).map_err(at(Self::WHAT))
+        })
+    }
+
+    /// Mounts the folders in a new file system with the attributes `of_shelf`. Each folder gets the attributes `set` and loses
+    /// `clear`.
+    pub(crate) fn show(
+        &self,
+        target: BorrowedFd<'_>,
+        of_shelf: MountAttrFlags,
+        (set, clear): (u64, u64),
+    ) -> Step {
+        let what = Self::WHAT;
+        let shelf = file_system("tmpfs", &[("mode", "755")], of_shelf)?;
+        for (controller, name) in &self.links {
+            rustix::fs::symlinkat(name, &shelf, *controller).map_err(at(what))?;
         }
+        for (name, _) in &self.folders {
+            rustix::fs::mkdirat(&shelf, name, Mode::from(0o755)).map_err(at(what))?;
+        }
+        sys::mount_attributes(shelf.as_fd(), false, set & libc::MOUNT_ATTR_RDONLY, 0).map_err(at(what))?;
+        attach(shelf.as_fd(), target, "")?;
+        for (name, tree) in &self.folders {
+            sys::mount_attributes(tree.as_fd(), false, set, clear).map_err(at(what))?;
+            attach(tree.as_fd(), shelf.as_fd(), name)?;
+        }
+        Ok(())
     }
-    sys::mount_attributes(shelf.as_fd(), false, set & libc::MOUNT_ATTR_RDONLY, 0).map_err(at(what))?;
-    attach(shelf.as_fd(), target, "")?;
-    for (name, folder) in shown {
-        let tree = clone_tree(rustix::fs::CWD, &folder.to_string_lossy(), false).map_err(at(what))?;
-        sys::mount_attributes(tree.as_fd(), false, set, clear).map_err(at(what))?;
-        attach(tree.as_fd(), shelf.as_fd(), &name)?;
-    }
-    Ok(())
 }
 
 fn devices(dev: BorrowedFd<'_>) -> Step {

@@ -1,4 +1,4 @@
-//! The processes that carry out the plan of a start: the shim, and the first process of the container.
+//! The processes that carry out the plan of a start: the spawner, the shim, and the first process of the container.
 
 pub(crate) mod clients;
 pub(crate) mod init;
@@ -7,3 +7,4 @@ pub(crate) mod namespaces;
 pub(crate) mod pump;
 pub(crate) mod shim;
 pub(crate) mod small_init;
+pub(crate) mod spawner;

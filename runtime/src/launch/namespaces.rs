@@ -20,9 +20,10 @@ pub(crate) struct Namespaces {
     pub(crate) shared_memory: Option<OwnedFd>,
 }
 
-/// Joins the existing namespaces of the plan. New child processes of this process are in them.
-pub(crate) fn join(plan: &LaunchPlan) -> Result<Namespaces, String> {
-    let mut new = libc::CLONE_NEWNS;
+/// Joins the existing namespaces of the plan. New child processes of this process are in them. Without `copies_mounts`, the
+/// first process creates its mount namespace itself.
+pub(crate) fn join(plan: &LaunchPlan, copies_mounts: bool) -> Result<Namespaces, String> {
+    let mut new = if copies_mounts { libc::CLONE_NEWNS } else { 0 };
     let mut shared_memory = None;
     if plan.hostname.is_some() {
         new |= libc::CLONE_NEWUTS;

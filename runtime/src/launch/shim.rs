@@ -4,10 +4,10 @@
 //! Each container has its own shim with one thread. So no container, exit code or log line is lost when the daemon that
 //! started it dies.
 
-use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 
 use crate::filesystem::system_mounts::GivenMounts;
 use crate::filesystem::terminal::{self, Terminal};
@@ -25,53 +25,52 @@ use crate::sys::{self, Cloned};
 /// Maximum size in bytes of the launch plan that the shim reads. Arguments, environment and secrets have lower limits
 /// of their own.
 const PLAN_MAX: u64 = 64 << 20;
+/// Size in bytes that most launch plans do not exceed.
+const PLAN_USUAL: usize = 16 << 10;
 
-/// Runs the shim process of a container. Returns the exit code of the shim.
-pub(crate) fn main(_: Option<OsString>) -> i32 {
-    sys::hide();
-    // The umask of the daemon must not apply to files of the container.
-    sys::umask(0o022);
-    let mut text = Vec::new();
-    if io::stdin().lock().take(PLAN_MAX).read_to_end(&mut text).is_err() {
+/// The first argument of a shim, by which other processes recognize it. The second one is the ID of the container.
+pub(crate) const ARGUMENT: &str = "__shim";
+
+/// Runs the shim process of a container. It reads the launch plan from `caller`, and answers there. Returns the exit code of
+/// the shim.
+pub(crate) fn main(caller: UnixStream, empty_mounts: Option<OwnedFd>) -> i32 {
+    let mut text = Vec::with_capacity(PLAN_USUAL);
+    if (&caller).take(PLAN_MAX).read_to_end(&mut text).is_err() {
         return 1;
     }
     let plan: LaunchPlan = match serde_json::from_slice(&text) {
         Ok(plan) => plan,
-        Err(e) => return fail(&format!("cannot read the launch plan: {e}").into()),
+        Err(e) => return fail(&caller, &format!("cannot read the launch plan: {e}").into()),
     };
     drop(text);
-    match launch(&plan) {
-        Ok(child) => watch(plan, child),
+    match launch(&plan, empty_mounts) {
+        Ok(child) => watch(plan, child, caller),
         Err(problem) => {
             cgroup::remove(&plan.cgroups);
-            fail(&problem)
+            fail(&caller, &problem)
         }
     }
 }
 
-/// Tells the process that started the shim why the container was not started. It reads the standard output of the shim.
-fn fail(problem: &LaunchFailure) -> i32 {
-    answer(Err(problem));
+/// Tells the runtime why the container was not started.
+fn fail(caller: &UnixStream, problem: &LaunchFailure) -> i32 {
+    answer(caller, Err(problem));
     1
 }
 
-/// Sends the result of the start to the process that started the shim: the PIDs of the container, or the error.
-fn answer(started: Result<&RunningProcesses, &LaunchFailure>) {
+/// Sends the result of the start to the runtime, as one line: the PIDs of the container, or the error.
+pub(crate) fn answer(mut caller: &UnixStream, started: Result<&RunningProcesses, &LaunchFailure>) {
     if let Ok(text) = serde_json::to_string(&started) {
-        let _ = writeln!(io::stdout(), "{text}");
+        let _ = caller.write_all((text + "\n").as_bytes());
     }
 }
 
-fn launch(plan: &LaunchPlan) -> Result<Child, LaunchFailure> {
+fn launch(plan: &LaunchPlan, empty_mounts: Option<OwnedFd>) -> Result<Child, LaunchFailure> {
     let step = |what: &'static str| move |e: rustix::io::Errno| format!("cannot {what}: {e}");
-    // In a separate session, signals to the terminal or process group of the caller do not reach the container.
+    // In a separate session, signals to the terminal or process group of the daemon do not reach the shim.
     let _ = rustix::process::setsid();
-    let _ = rustix::process::chdir("/");
-    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGPIPE] {
-        sys::ignore(signal);
-    }
     cgroup::make(&plan.cgroups)?;
-    let Namespaces { new, shared_memory } = namespaces::join(plan)?;
+    let Namespaces { new, shared_memory } = namespaces::join(plan, empty_mounts.is_none())?;
     let (report_in, report_out) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(step("create a pipe"))?;
     let stdio = Stdio::make(plan)?;
@@ -84,6 +83,7 @@ fn launch(plan: &LaunchPlan) -> Result<Child, LaunchFailure> {
                     let given = GivenMounts {
                         terminals,
                         shared_memory,
+                        empty_mounts,
                     };
                     init::run(plan, given, report_out, &mut filter)
                 }
@@ -174,7 +174,7 @@ impl Stdio {
     }
 }
 
-fn watch(plan: LaunchPlan, mut child: Child) -> i32 {
+fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
     // If the records in this folder are damaged, the runtime finds the shim by this descriptor.
     let _folder = File::open(&plan.dir);
     let me = std::process::id();
@@ -185,6 +185,7 @@ fn watch(plan: LaunchPlan, mut child: Child) -> i32 {
             return abandon(
                 &plan,
                 &child,
+                &caller,
                 format!("cannot prepare the container for clients: {e}"),
             );
         }
@@ -205,11 +206,12 @@ fn watch(plan: LaunchPlan, mut child: Child) -> i32 {
         return abandon(
             &plan,
             &child,
+            &caller,
             format!("cannot write the process IDs of the container to {dir}: {e}"),
         );
     }
-    answer(Ok(&running));
-    detach_stdio();
+    answer(&caller, Ok(&running));
+    drop(caller);
     let LaunchPlan {
         dir, cgroups, log, ..
     } = plan;
@@ -238,18 +240,9 @@ fn clients(plan: &LaunchPlan, child: &mut Child) -> rustix::io::Result<Clients> 
 }
 
 /// Ends a container that has just started, because it cannot be watched.
-fn abandon(plan: &LaunchPlan, child: &Child, problem: String) -> i32 {
+fn abandon(plan: &LaunchPlan, child: &Child, caller: &UnixStream, problem: String) -> i32 {
     let _ = sys::pidfd_signal(child.pidfd.as_fd(), libc::SIGKILL);
     let _ = sys::wait(child.pid, true);
     cgroup::remove(&plan.cgroups);
-    fail(&problem.into())
-}
-
-/// Disconnects the shim from the process that started it: standard input and output become /dev/null.
-fn detach_stdio() {
-    if let Ok(null) = fs::OpenOptions::new().read(true).write(true).open("/dev/null") {
-        let _ = rustix::stdio::dup2_stdin(&null);
-        let _ = rustix::stdio::dup2_stdout(&null);
-        let _ = rustix::stdio::dup2_stderr(&null);
-    }
+    fail(caller, &problem.into())
 }

@@ -11,7 +11,7 @@ use super::copy_up::copy_up;
 use super::mount_options::{self, MountOptions, Propagation, READ_ONLY};
 use super::spec::Mount;
 use crate::filesystem::mounts::{Step, at, attach, clone_tree, file_system, folder_fd, resolve};
-use crate::filesystem::system_mounts::show_cgroups;
+use crate::filesystem::system_mounts::CgroupMounts;
 use crate::resources::limits::{CgroupPlan, CgroupView};
 use crate::sys;
 
@@ -167,5 +167,5 @@ fn groups(root: BorrowedFd<'_>, target: &str, options: &MountOptions, cgroups: &
     }
     let mount_options::Attributes { set, clear } = options.attributes;
     let of_shelf = MountAttrFlags::from_bits_retain(u32::try_from(set & !READ_ONLY).unwrap_or(0));
-    show_cgroups(folder_fd(root, target)?.as_fd(), &views, of_shelf, (set, clear))
+    CgroupMounts::open(&views)?.show(folder_fd(root, target)?.as_fd(), of_shelf, (set, clear))
 }

@@ -3,8 +3,10 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,10 +15,11 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 
 use crate::config::ContainerConfig;
-use crate::filesystem::mounts;
+use crate::filesystem::{empty_mounts, mounts};
+use crate::launch::spawner::Spawner;
 use crate::logs::{self, LogLine, LogQuery};
 use crate::operations::error::OpenError;
-use crate::plan::HostFacts;
+use crate::plan::{HostFacts, LaunchPlan};
 use crate::resources::cgroup;
 use crate::resources::freezer;
 use crate::resources::limits::CgroupPlan;
@@ -51,6 +54,9 @@ struct RuntimeInner {
     config: RuntimeConfig,
     /// The binary for helper processes, opened through a read-only mount so that no container can change it.
     binary: OwnedFd,
+    spawner: Spawner,
+    /// The mount namespace in which containers begin if they need no mount of the host. `None` if this host cannot use one.
+    empty_mounts: Option<OwnedFd>,
     facts: HostFacts,
     /// Configs of containers that are created but not started. They contain secrets, so they are never written to
     /// disk.
@@ -161,10 +167,19 @@ impl Runtime {
             path: config.exe.clone(),
             source,
         })?;
+        let empty_mounts = (!overlayfs::needs_mount_point())
+            .then(|| empty_mounts::create(&config.root))
+            .transpose()
+            .unwrap_or_else(|problem| {
+                tracing::debug!("each container copies the mounts of the host: {problem}");
+                None
+            });
         Ok(Self {
             inner: Arc::new(RuntimeInner {
                 config,
                 binary,
+                spawner: Spawner::default(),
+                empty_mounts,
                 facts,
                 waiting: Mutex::new(BTreeMap::new()),
                 last_runs: Mutex::new(BTreeMap::new()),
@@ -181,6 +196,13 @@ impl Runtime {
         let mut command = Command::new(format!("/proc/self/fd/{}", self.inner.binary.as_raw_fd()));
         command.arg0(&self.inner.config.exe);
         command
+    }
+
+    /// Orders the shim for a launch plan, and returns the connection to the shim.
+    pub(crate) fn spawn_shim(&self, plan: &LaunchPlan) -> io::Result<UnixStream> {
+        let empty = self.inner.empty_mounts.as_ref().map(AsFd::as_fd);
+        let empty = empty.filter(|_| !plan.rootfs.needs_host_mounts());
+        self.inner.spawner.spawn(|| self.helper(), &plan.id, empty)
     }
 
     /// Returns what the host supports for containers.
@@ -347,8 +369,9 @@ impl Runtime {
         self.dir(id).join(logs::FILE)
     }
 
-    /// Removes the cgroup folders of this runtime. The caller must remove all containers first.
+    /// Ends the spawner and removes the cgroup folders of this runtime. The caller must remove all containers first.
     pub fn close(&self) {
+        self.inner.spawner.close();
         let parent = Path::new(&self.inner.config.cgroup_parent);
         let roots: Vec<PathBuf> = if self.inner.facts.cgroup_v2 {
             vec![PathBuf::from(cgroup::ROOT)]

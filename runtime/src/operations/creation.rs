@@ -4,10 +4,9 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::config::cgroup_parent;
 use crate::config::{ContainerConfig, NamespaceOf, SeccompConfig};
@@ -260,30 +259,19 @@ impl Runtime {
         }
     }
 
-    /// Runs the shim of a container with a launch plan, and returns its answer.
-    async fn run_shim(&self, id: &str, plan: &[u8]) -> io::Result<String> {
-        let mut child = self
-            .helper()
-            .arg("__shim")
-            .arg(id)
-            .env_clear()
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()?;
-        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
-        if let Some(mut stdin) = stdin {
-            // If the shim ended early, the missing answer shows it.
-            let _ = stdin.write_all(plan).await;
-        }
-        let mut answer = String::new();
-        if let Some(stdout) = stdout {
-            stdout.take(ANSWER_MAX).read_to_string(&mut answer).await?;
-        }
-        // The shim either outlives this process or is reaped by tokio. Its end is visible through its pidfd.
-        tokio::spawn(async move {
-            let _ = child.wait().await;
-        });
+    /// Runs the shim of a container with a launch plan, and returns its answer. The answer is empty if the shim ended without one.
+    async fn run_shim(&self, plan: LaunchPlan) -> io::Result<Vec<u8>> {
+        let text = serde_json::to_vec(&plan)?;
+        let shim = self.spawn_shim(&plan)?;
+        shim.set_nonblocking(true)?;
+        let mut shim = tokio::net::UnixStream::from_std(shim)?;
+        // If the shim ended early, the missing answer shows it.
+        let _ = shim.write_all(&text).await;
+        let _ = shim.shutdown().await;
+        drop((plan, text));
+        let mut answer = Vec::new();
+        let mut line = BufReader::new(shim.take(ANSWER_MAX));
+        let _ = line.read_until(b'\n', &mut answer).await;
         Ok(answer)
     }
 
@@ -318,15 +306,11 @@ impl Runtime {
         // The default profile may have been unloaded while the container waited.
         config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
         let plan = self.plan(&config, true).map_err(|text| step(text.into()))?;
-        let text = serde_json::to_vec(&plan).map_err(|e| step(e.to_string().into()))?;
-        drop((plan, config));
-        let answer = self
-            .run_shim(id, &text)
-            .await
-            .map_err(|source| StartError::Shim {
-                id: id.into(),
-                source,
-            })?;
+        drop(config);
+        let answer = self.run_shim(plan).await.map_err(|source| StartError::Shim {
+            id: id.into(),
+            source,
+        })?;
         let silent = |_| {
             step(
                 "the shim of the container, which starts the first process, ended without a result"
@@ -335,7 +319,7 @@ impl Runtime {
             )
         };
         let answer: Result<RunningProcesses, LaunchFailure> =
-            serde_json::from_str(&answer).map_err(silent)?;
+            serde_json::from_slice(&answer).map_err(silent)?;
         let running = answer.map_err(step)?;
         Ok(Started {
             pid: running.pid,

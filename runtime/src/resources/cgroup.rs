@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -233,9 +233,16 @@ pub(crate) fn make(plan: &CgroupPlan) -> Result<(), String> {
 
 /// Writes values to cgroup files, in their order.
 pub(crate) fn write(values: &[(PathBuf, String)]) -> Result<(), String> {
-    values.iter().try_for_each(|(file, text)| {
-        fs::write(file, text).map_err(|e| format!("cannot write {text} to {}: {e}", file.display()))
-    })
+    // Each write is one command, so the rules for devices share an open file.
+    for of_file in values.chunk_by(|a, b| a.0 == b.0) {
+        let (path, first) = &of_file[0];
+        let failed = |text: &str, e| format!("cannot write {text} to {}: {e}", path.display());
+        let mut file = fs::File::create(path).map_err(|e| failed(first, e))?;
+        for (_, text) in of_file {
+            file.write_all(text.as_bytes()).map_err(|e| failed(text, e))?;
+        }
+    }
+    Ok(())
 }
 
 /// Attaches the eBPF program that controls the container's access to device files (cgroup v2). The kernel removes the

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -255,8 +255,10 @@ pub(crate) struct ProcessStatus {
 impl ProcessStatus {
     /// `None` if the process has ended and waits for its parent.
     pub(crate) fn read(pid: u32) -> io::Result<Option<Self>> {
-        let stat = fs::read(format!("/proc/{pid}/stat"))?;
-        let stat = String::from_utf8_lossy(&stat);
+        // The kernel returns the line at once, and the first 22 fields have fewer bytes than this.
+        let mut stat = [0; 1024];
+        let length = fs::File::open(format!("/proc/{pid}/stat"))?.read(&mut stat)?;
+        let stat = String::from_utf8_lossy(&stat[..length]);
         let parse = || {
             // The second field is in parentheses and may contain any characters, so fields are counted from the last
             // parenthesis.

@@ -1,5 +1,6 @@
 //! System calls that the rustix library does not offer. Each function makes one call and takes no decisions.
 
+pub(crate) mod arguments;
 pub(crate) mod bpf;
 pub(crate) mod clock;
 pub(crate) mod loopback;
@@ -71,7 +72,7 @@ pub(crate) fn clone_into(namespaces: u64) -> io::Result<Cloned> {
 /// Creates a child process (fork(2)). Returns its PID, and `None` in the child. Unlike [`clone_into`], this also works under the
 /// system call filter of containers.
 pub(crate) fn fork() -> io::Result<Option<i32>> {
-    // SAFETY: only the init process of a container calls this. It has one thread, so no other thread holds a lock.
+    // SAFETY: only the spawner and the init process of a container call this. They have one thread, so no other thread holds a lock.
     let pid = check(libc::c_long::from(unsafe { libc::fork() }))?;
     Ok((pid > 0).then(|| i32::try_from(pid).unwrap_or(-1)))
 }
@@ -361,6 +362,12 @@ pub(crate) fn reset_signals() {
 pub(crate) fn ignore(signal: i32) {
     // SAFETY: sets an action that runs no code.
     unsafe { libc::signal(signal, libc::SIG_IGN) };
+}
+
+/// Gives a signal its default action again.
+pub(crate) fn stop_ignoring(signal: i32) {
+    // SAFETY: sets an action that runs no code.
+    unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
 /// Sends a signal to a process (kill(2)).

@@ -31,6 +31,9 @@ const RESOLVER_UPDATES: u32 = 15;
 /// Maximum number of containers in the same stage of their start at the same time. With more containers, they would
 /// only wait for each other in the kernel.
 const STARTS_MAX: usize = 8;
+/// Maximum number of containers that wait for their network. One thread creates the namespaces, and one change of the dataplane
+/// serves all containers that wait for it.
+const ATTACHES_MAX: usize = 32;
 
 /// The parts of the agent that the workers of all tasks share.
 pub(crate) struct TaskContext {
@@ -62,9 +65,10 @@ pub(crate) struct HostSettings {
     pub(crate) no_new_privileges: bool,
 }
 
-/// Limits how many containers are in the same stage of their start at the same time. The stages are: create the
+/// Limits how many containers are in the same stage of their start at the same time. The stages are: look for the image, create the
 /// network, create the container, start the program.
 pub(crate) struct StartLimits {
+    pub(super) look: Semaphore,
     pub(super) attach: Semaphore,
     pub(super) create: Semaphore,
     pub(crate) start: Semaphore,
@@ -72,9 +76,10 @@ pub(crate) struct StartLimits {
 
 impl Default for StartLimits {
     fn default() -> Self {
-        let [attach, create, start] = [(); 3].map(|()| Semaphore::new(STARTS_MAX));
+        let [look, create, start] = [(); 3].map(|()| Semaphore::new(STARTS_MAX));
         Self {
-            attach,
+            look,
+            attach: Semaphore::new(ATTACHES_MAX),
             create,
             start,
         }

@@ -1,6 +1,6 @@
 //! Fetches the image of a task if this host does not have it, and reports the progress in the status of the task.
 
-use image::{RegistryLogin, StoreError};
+use image::{Image, RegistryLogin, StoreError};
 use model::assignment::AssignmentSet;
 use model::object::Activity;
 use model::spec::ImageRef;
@@ -8,16 +8,24 @@ use prost::Message;
 use proto::host::RegistryAuth;
 
 use super::{Preparation, Worker};
-use crate::blocking::blocking;
+use crate::blocking::{ThreadError, blocking};
 use crate::images::{FetchStatus, credentials};
 use causes::chain;
 
 impl Worker {
+    /// Reads the image of the task from the store of this host.
+    pub(super) async fn look_for_image(&self) -> Result<Result<Image, StoreError>, ThreadError> {
+        // Otherwise each of hundreds of new tasks would start a thread.
+        let _permit = self.context.start_limits.look.acquire().await;
+        let images = self.context.images.store.clone();
+        let reference = self.task.spec.container.image.clone();
+        blocking(move || images.resolve(&reference)).await
+    }
+
     /// Waits until this host has the image of the task, and reports the progress.
     pub(super) async fn fetch_image(&mut self) -> Preparation {
         let reference = self.task.spec.container.image.clone();
-        let (images, name) = (self.context.images.store.clone(), reference.clone());
-        match blocking(move || images.resolve(&name)).await {
+        match self.look_for_image().await {
             Ok(Ok(_)) => return Preparation::Done,
             Ok(Err(StoreError::NotFound(_))) => {}
             Ok(Err(error)) => return Preparation::Failed(chain(error)),
