@@ -382,7 +382,11 @@ impl Agent {
                 continue;
             }
             if let Err(error) = runtime.remove(&container.id).await {
-                tracing::warn!(%error, container = container.id, "cannot remove a container while the node leaves its cluster");
+                tracing::warn!(
+                    error = causes::chain(error),
+                    container = container.id,
+                    "cannot remove a container while the node leaves its cluster"
+                );
             }
             tasks.logs.forget_if_removed(&container.id);
         }

@@ -228,7 +228,11 @@ impl Tasks {
                 None if is_host_container(&container.id) => {}
                 None => {
                     if let Err(error) = self.context.runtime.remove(&container.id).await {
-                        tracing::warn!(%error, container = container.id, "cannot remove a container that no longer belongs to a task");
+                        tracing::warn!(
+                            error = causes::chain(error),
+                            container = container.id,
+                            "cannot remove a container that no longer belongs to a task"
+                        );
                     }
                     self.context.logs.forget_if_removed(&container.id);
                     self.context.remove_own_volumes(&container.id).await;
