@@ -41,7 +41,6 @@ const SLOWER: Duration = Duration::from_millis(2);
 const FLAPS: Duration = Duration::from_secs(90);
 const AWAY: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(60)];
 
-
 /// What writes take: a median over that of an fdatasync, and calls a second.
 struct WriteFigures {
     over_fdatasync: f64,

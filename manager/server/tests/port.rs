@@ -552,7 +552,7 @@ async fn managers_refuse_votes_in_far_terms_and_messages_for_other_managers() {
     let manager = node.joined(true).await;
     let mut client = RaftClient::new(manager.channel(&node).await.unwrap());
     let own = client
-        .status(raft::StatusRequest { barrier: false })
+        .status(raft::StatusRequest::default())
         .await
         .unwrap()
         .into_inner();
@@ -584,7 +584,7 @@ async fn managers_refuse_votes_in_far_terms_and_messages_for_other_managers() {
         assert!(error.message().contains(wanted), "{error:?}");
     }
     let after = client
-        .status(raft::StatusRequest { barrier: false })
+        .status(raft::StatusRequest::default())
         .await
         .unwrap()
         .into_inner();

@@ -60,7 +60,7 @@ impl LeaderWatch {
         self.with(term, LeaderContact::heard);
     }
 
-    /// Records that a connection of the leader of `term` broke.
+    /// Records that a connection of the leader of `term` broke, here or at another follower.
     pub(super) fn broke(&self, term: u64) {
         self.with(term, LeaderContact::broke);
         self.broken.notify_one();
@@ -158,7 +158,12 @@ impl Log {
         let mut opinions = BTreeMap::from([(self.id, opinion(true, last))]);
         let ask = |voter: (u64, NodeId, String), pause: Duration| async move {
             tokio::time::sleep(pause).await;
-            let reply = self.connections.status(voter.1, &voter.2, false).await;
+            // Only the first question is news for the voter.
+            let request = w::StatusRequest {
+                barrier: false,
+                lost_term: pause.is_zero().then_some(term),
+            };
+            let reply = self.connections.ask_status(voter.1, &voter.2, request).await;
             (voter, reply)
         };
         let mut asked: FuturesUnordered<_> = (self.members().into_iter())

@@ -184,9 +184,12 @@ impl RaftService for RaftRpc {
     }
 
     async fn status(&self, request: Request<w::StatusRequest>) -> Result<Response<w::StatusReply>, Status> {
-        Ok(Response::new(
-            self.log()?.status(request.get_ref().barrier).await?,
-        ))
+        let (log, request) = (self.log()?, request.into_inner());
+        // A follower that has just caught up has no open stream of entries, and so sees nothing break.
+        if let Some(term) = request.lost_term {
+            log.leader_watch.broke(term);
+        }
+        Ok(Response::new(log.status(request.barrier).await?))
     }
 }
 

@@ -228,8 +228,19 @@ impl NodeConnections {
     ///
     /// If `barrier` is set, the other manager first confirms that it is the leader.
     pub(crate) async fn status(&self, node: NodeId, address: &str, barrier: bool) -> Option<w::StatusReply> {
+        let lost_term = None;
+        (self.ask_status(node, address, w::StatusRequest { barrier, lost_term })).await
+    }
+
+    /// Like [`Self::status`], with any request.
+    pub(crate) async fn ask_status(
+        &self,
+        node: NodeId,
+        address: &str,
+        request: w::StatusRequest,
+    ) -> Option<w::StatusReply> {
         let ask = |mut client: RaftClient<Channel>| async move {
-            let reply = client.status(w::StatusRequest { barrier }).await;
+            let reply = client.status(request).await;
             reply.ok().map(tonic::Response::into_inner)
         };
         let [one, two] = self.status_clients(node, address);
