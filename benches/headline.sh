@@ -26,7 +26,7 @@ declare -A BENCHES=(
     [silent]="network --only silent"
     [scheduler]="scheduler"
     [nodes]="scheduler --only large"
-    [agents]="cluster --only large"
+    [agents]="cluster --only large --agents 1000,2500,5000 --replicas 100"
     [failover]="cluster --only failover"
 )
 PARTS=("${SYSTEMS[@]}" starts runtime engine writes network silent scheduler nodes agents failover)
