@@ -209,7 +209,13 @@ fn answer(socket: &mut Socket, requests: Vec<Request>) {
 /// Removes the flows for which `is_stale` is true.
 fn forget(socket: &mut Socket, flows: &[Flow], is_stale: impl Fn(&Flow) -> bool) -> Result<(), NetError> {
     let mut stale = flows.iter().filter(|flow| is_stale(flow));
-    let forgotten = stale.try_for_each(|flow| conntrack::forget(socket, flow));
+    let forgotten = stale.try_for_each(|flow| {
+        // The list is many milliseconds old. A connection that was established since then would hang without its flow.
+        if flow.is_open() && !conntrack::is_unanswered(socket, flow)? {
+            return Ok(());
+        }
+        conntrack::forget(socket, flow)
+    });
     forgotten.map_err(failed_to("remove tracked flows"))
 }
 

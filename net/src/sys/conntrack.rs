@@ -172,6 +172,20 @@ pub(crate) fn original_ends(
     found.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
+/// Whether a flow still exists and still has no answer.
+pub(crate) fn is_unanswered(socket: &mut Socket, flow: &Flow) -> io::Result<bool> {
+    let family = Family::of(flow.server);
+    let mut request = Message::new(IPCTNL_MSG_CT_GET, REQUEST | ACK, &[family.number(), 0, 0, 0]);
+    request.put(CTA_TUPLE_ORIG | short(libc::NLA_F_NESTED), &flow.original);
+    match list(socket, family, request) {
+        Ok(found) => Ok(found
+            .iter()
+            .any(|now| now.original == flow.original && !now.answered)),
+        Err(e) if e.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+        Err(e) => Err(e),
+    }
+}
+
 /// Removes a flow from the kernel's table. If the flow has ended already, this succeeds.
 pub(crate) fn forget(socket: &mut Socket, flow: &Flow) -> io::Result<()> {
     let fixed = [Family::of(flow.server).number(), 0, 0, 0];
