@@ -2,11 +2,11 @@
 //!
 //! The row of a message names each field once, and the two types of a field select its conversion (see [`Field`]):
 //!
-//! ```text
+//! ~~~text
 //! s: m::Security, w::Security { epoch, tokens; certificate_expiry: certificate_expiry_ns }
 //!     write { autolock: !s.unlock_key.is_empty() }
 //!     read { next: next_authority(&s) };
-//! ```
+//! ~~~
 //!
 //! The fields before `;` have one name on both sides. The fields after it are `name in the model: name in the message`.
 //! `write` computes the other fields of the message, and `read` those of the model; in both, `s` is the source. A row
