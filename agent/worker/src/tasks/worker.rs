@@ -615,7 +615,7 @@ impl Worker {
     /// Restarts the task on this host, because no manager can be reached to replace it.
     async fn restart(&mut self) {
         if let Err(error) = self.context.runtime.remove(&self.id.to_string()).await {
-            tracing::error!(error = causes::chain(error), task = %self.id, "cannot remove the old container of a task that must be restarted, trying again");
+            tracing::error!(error = chain(error), task = %self.id, "cannot remove the old container of a task that must be restarted, trying again");
             self.local.retry_at = Some(boottime() + RETRY);
             return;
         }
@@ -638,7 +638,7 @@ impl Worker {
         crash::point("agent.mid_forget");
         if let Err(error) = self.context.runtime.remove(&name).await {
             tracing::error!(
-                error = causes::chain(error),
+                error = chain(error),
                 task = name,
                 "cannot remove the container of a task"
             );
