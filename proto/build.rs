@@ -7,7 +7,16 @@ use protox::prost_reflect::{DescriptorPool, MethodDescriptor, Value};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
-        "types", "roles", "control", "dispatch", "host", "images", "ca", "raft",
+        "types",
+        "roles",
+        "stacks",
+        "stack_plan",
+        "control",
+        "dispatch",
+        "host",
+        "images",
+        "ca",
+        "raft",
     ]
     .map(|name| format!("rswarm/{name}.proto"));
     for file in &files {

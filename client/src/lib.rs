@@ -23,4 +23,5 @@ pub mod build_requests;
 pub mod images;
 pub mod logs;
 pub mod process_table;
+pub mod stack;
 pub mod wait;

@@ -52,12 +52,14 @@ pub(crate) fn convert(
         labels: new.labels,
         data: new.data,
         is_template: new.is_template,
+        driver: None,
     };
     let config = |new: NewData| ConfigSpec {
         name: new.name,
         labels: new.labels,
         data: new.data,
         is_template: new.is_template,
+        driver: None,
     };
     StackSpec {
         namespace: namespace.to_owned(),
@@ -68,5 +70,6 @@ pub(crate) fn convert(
         external_networks,
         external_secrets,
         external_configs,
+        reading: model::spec::Reading::Swarm,
     }
 }

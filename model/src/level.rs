@@ -79,6 +79,9 @@ impl Level {
     pub const CONTAINER_OPTIONS: Self = Self(5);
     /// Lowest level at which services can send their logs over TLS. An older agent would send no line.
     pub const LOG_TLS: Self = Self(5);
+    /// Lowest level with Compose's reading of files, the history of stacks, and versions and drivers of secrets. An older
+    /// manager would lose them.
+    pub const PROJECTS: Self = Self(5);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(5);
 

@@ -128,6 +128,7 @@ mod tests {
                 service: format!("s{n}"),
                 condition,
                 optional: n == 1,
+                restart: false,
             });
         }
         spec.placement.strategy = PlacementStrategy::Binpack;

@@ -139,13 +139,14 @@ classify! {
     types::ReplicatedJob { completions, max_concurrent }
     types::Schedule { cron, timezone, concurrency, history, starting_deadline_ns }
     types::TaskSpec {
-        container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network
+        container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network,
+        no_network, available_at_start
     }
-    types::Dependency { service, condition, optional }
+    types::Dependency { service, condition, optional, restart }
     types::ContainerSpec {
         image, command, args, env: variables, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts,
         secrets, configs, healthcheck, hosts, dns, stop_signal, stop_grace_ns, cap_add, cap_drop, ulimits, sysctls, oom_score_adj,
-        readiness, pre_start, post_start, pre_stop, no_new_privileges, options
+        readiness, pre_start, post_start, pre_stop, no_new_privileges, options, no_entrypoint
     }
     types::Hook { command, user, dir, env: variables }
     types::Pair { name, value }
@@ -173,7 +174,8 @@ classify! {
     types::EndpointSpec { dnsrr, ports }
     types::PortSpec { name, protocol, target, published, host_mode, host_ip, proxy, published_end }
     types::NetworkSpec { name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved }
-    types::SecretSpec { name, labels, data: nothing, template }
+    types::SecretSpec { name, labels, data: nothing, template, driver }
+    types::SecretDriver { name, options: options }
     types::ConfigSpec { name, labels, data: nothing, template }
     types::NodeSpec { labels, availability, manager, drain }
     types::NodeDrain { order, deadline_ns, deadline_at_ms }

@@ -340,6 +340,7 @@ impl Cluster {
                     service,
                     condition,
                     optional: self.rng.percent(30),
+                    restart: false,
                 });
             }
         }
@@ -722,6 +723,7 @@ fn stack(image: &str, six: Six) -> StackSpec {
                 service: "shop_db".into(),
                 condition: DependencyCondition::Healthy,
                 optional: false,
+                restart: false,
             }];
         }
         s.task.networks = vec![NetworkAttachment {

@@ -120,6 +120,7 @@ async fn create(
             labels,
             data,
             is_template,
+            driver: None,
         };
         spec::Spec::Secret((&spec).into())
     } else {
@@ -128,6 +129,7 @@ async fn create(
             labels,
             data,
             is_template,
+            driver: None,
         };
         spec::Spec::Config((&spec).into())
     };

@@ -215,6 +215,7 @@ async fn deploy_stack(client: &Client, args: &DeployArgs) -> Result<u8, Fail> {
         stack: Some((&stack).into()),
         prune: args.prune,
         resolve_image: ResolveImage::from(args.resolve_image).into(),
+        ..Default::default()
     };
     let reply = client.control().deploy_stack(request).await?.into_inner();
     reply

@@ -102,6 +102,7 @@ pub fn secret(json: &Value) -> Result<SecretSpec, SpecError> {
         labels,
         data,
         is_template,
+        driver: None,
     })
 }
 
@@ -116,6 +117,7 @@ pub fn config(json: &Value) -> Result<ConfigSpec, SpecError> {
         labels,
         data,
         is_template,
+        driver: None,
     })
 }
 

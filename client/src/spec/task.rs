@@ -238,7 +238,8 @@ fn dependency(json: DependencyJson) -> Result<Dependency, SpecError> {
         })?,
         service: json.service,
         optional: json.required == Some(false),
-    })
+restart: false,
+})
 }
 
 /// The networks of a task, and whether it uses the network of its node.

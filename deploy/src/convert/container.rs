@@ -54,6 +54,7 @@ pub(super) fn container(service: &ComposeService, stack: &mut StackContext<'_>) 
         oom_score_adj: service.oom_score_adj.unwrap_or(0),
         // As in Docker, stacks ignore keys such as `privileged`.
         options: model::spec::ContainerOptions::default(),
+        no_entrypoint: false,
     }
 }
 

@@ -31,6 +31,7 @@ pub fn parse_dependency(text: &str) -> Result<Dependency, String> {
         service: service.to_owned(),
         condition,
         optional,
+        restart: false,
     })
 }
 
@@ -58,6 +59,7 @@ pub(super) fn dependencies(service: &ComposeService, stack: &mut StackContext<'_
             service: stack.scoped(&entry.service),
             condition: entry.condition,
             optional: !entry.required,
+            restart: false,
         });
     }
     all
@@ -131,6 +133,7 @@ mod tests {
                 service: service.into(),
                 condition,
                 optional,
+                restart: false,
             })
         };
         use DependencyCondition::{Completed, Healthy, Started};

@@ -38,6 +38,8 @@ pub(super) fn service(service: &ComposeService, stack: &mut StackContext<'_>) ->
             priority: deploy.priority.unwrap_or(0),
             depends_on,
             on_disconnect: deploy.on_disconnect,
+            no_network: false,
+            available_at_start: false,
         },
         schedule: deploy.schedule.as_ref().map(job::schedule),
         mode,

@@ -438,6 +438,7 @@ fn a_new_service_waits_while_a_removed_one_runs_on_for_its_dependents() {
         service: "db".into(),
         condition: model::spec::DependencyCondition::Started,
         optional: false,
+        restart: false,
     });
     sim.create(app);
     let gone = admit::remove_services(&sim.state, &["app".into(), "db".into()]);

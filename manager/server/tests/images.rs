@@ -114,6 +114,7 @@ impl Cluster {
             }),
             prune: false,
             resolve_image: when.into(),
+            ..Default::default()
         };
         let reply = self.control.deploy_stack(request).await.unwrap().into_inner();
         (reply.changes[0].change(), reply.warnings)

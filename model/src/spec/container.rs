@@ -33,6 +33,8 @@ pub struct ContainerSpec {
     pub image: String,
     /// Command that replaces the entrypoint of the image; empty: the entrypoint of the image is used.
     pub command: Vec<String>,
+    /// Whether an empty `command` means no entrypoint at all, instead of that of the image.
+    pub no_entrypoint: bool,
     /// Arguments of the command. Without `command` they are passed to the entrypoint of the image.
     pub args: Vec<String>,
     /// Environment variables as `NAME=value`. If a name occurs twice, the last value wins. `NAME` alone removes a

@@ -14,6 +14,8 @@ pub struct Dependency {
     pub condition: DependencyCondition,
     /// Whether the dependency is ignored as long as the other service does not exist.
     pub optional: bool,
+    /// Whether the tasks of the service are replaced after those of the other service were replaced.
+    pub restart: bool,
 }
 
 /// The state that a service must reach before the services that depend on it can start.

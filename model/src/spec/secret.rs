@@ -23,6 +23,17 @@ pub struct FileSpec<const IS_SECRET: bool> {
     pub data: Vec<u8>,
     /// Whether the content is a template, which each task gets with its own values.
     pub is_template: bool,
+    /// The program that gives each task its value. Only a secret can have one, and it has no `data` then.
+    pub driver: Option<SecretDriver>,
+}
+
+/// A program on the nodes that gives each task the value of a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SecretDriver {
+    /// Name of the program in the daemon's folder of drivers.
+    pub name: String,
+    /// Options for the program and for the agent.
+    pub options: Labels,
 }
 
 impl<const IS_SECRET: bool> std::fmt::Debug for FileSpec<IS_SECRET> {

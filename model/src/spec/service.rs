@@ -174,6 +174,11 @@ pub struct TaskSpec {
     pub networks: Vec<NetworkAttachment>,
     /// Whether the task uses the network of its node. Such a task is in no other network.
     pub host_network: bool,
+    /// Whether the task has only the loopback interface.
+    pub no_network: bool,
+    /// Whether other services can use the task before it is healthy, as in Compose: `service_started` holds once its process
+    /// runs, and the only task of a service is reachable from its networks. Published ports wait for health.
+    pub available_at_start: bool,
     /// The log driver of the container.
     pub log: LogDriver,
     /// This number grows with each `rswarm service update --force`. The change of the spec replaces every task.

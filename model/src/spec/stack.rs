@@ -5,12 +5,24 @@ use super::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
 /// Label that contains the name of an object's stack. It is Docker's label, so that Docker's tools find it.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
+/// The rules by which the files of a stack are read. Swarm and Compose give the same text different meanings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Reading {
+    /// The rules of `docker stack deploy`.
+    #[default]
+    Swarm,
+    /// The rules of `docker compose up`.
+    Compose,
+}
+
 /// A stack as the user wants it. All names already have the prefix `<stack>_`, and all objects have the
 /// [`STACK_LABEL`]. Services refer to networks, secrets and configs by name, so the ids are `NIL`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StackSpec {
     /// Name of the stack.
     pub namespace: String,
+    /// The rules by which the files of the stack were read.
+    pub reading: Reading,
     /// Services of the stack.
     pub services: Vec<ServiceSpec>,
     /// Networks of the stack. Missing ones are created.

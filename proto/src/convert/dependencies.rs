@@ -5,7 +5,7 @@ use model::spec as m;
 use crate::types as w;
 
 messages! {
-    d: m::Dependency, w::Dependency { service, condition, optional };
+    d: m::Dependency, w::Dependency { service, condition, optional, restart };
 }
 
 enums! {

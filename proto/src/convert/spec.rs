@@ -22,14 +22,15 @@ checked_messages! {
     };
 
     t: m::TaskSpec, w::TaskSpec {
-        container, resources, restart, placement, networks, log, force_update, priority, host_network, depends_on;
+        container, resources, restart, placement, networks, log, force_update, priority, host_network, no_network,
+        available_at_start, depends_on;
         on_disconnect: stop_after_ns
     };
 
     c: m::ContainerSpec, w::ContainerSpec {
         image, command, args, env, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts, secrets,
         configs, healthcheck, readiness, pre_start, post_start, pre_stop, hosts, dns, stop_signal, cap_add, cap_drop,
-        no_new_privileges, ulimits, sysctls, options, oom_score_adj;
+        no_new_privileges, ulimits, sysctls, options, oom_score_adj, no_entrypoint;
         stop_grace: stop_grace_ns
     };
 
@@ -69,7 +70,7 @@ checked_messages! {
     };
 
     s: m::StackSpec, w::StackSpec {
-        namespace, services, networks, secrets, configs, external_networks, external_secrets, external_configs
+        namespace, reading, services, networks, secrets, configs, external_networks, external_secrets, external_configs
     };
 }
 
@@ -87,8 +88,10 @@ messages! {
     t: m::TmpfsMount, w::TmpfsMount { mode, uid, gid, exec; size: size_bytes };
     p: m::Placement, w::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity };
     p: m::Platform, w::Platform { os, arch };
-    s: m::SecretSpec, w::SecretSpec { name, labels, data; is_template: template };
-    c: m::ConfigSpec, w::ConfigSpec { name, labels, data; is_template: template };
+    s: m::SecretSpec, w::SecretSpec { name, labels, data, driver; is_template: template };
+    d: m::SecretDriver, w::SecretDriver { name, options };
+    c: m::ConfigSpec, w::ConfigSpec { name, labels, data; is_template: template }
+    read { driver: None };
 
     r: m::Reservations, w::Limits { ; cpu: nano_cpus, memory: memory_bytes }
     write { generic: wire_reserved(r), pids: 0, disk_bytes: 0, swap_bytes: None }
@@ -97,6 +100,7 @@ messages! {
 
 enums! {
     m::FailureAction, w::FailureAction { Pause: Pause, Continue: Continue, Rollback: Rollback }
+    m::Reading, w::Reading { Swarm: Swarm, Compose: Compose }
     m::UpdateOrder, w::UpdateOrder { StopFirst: StopFirst, StartFirst: StartFirst }
     m::RestartCondition, w::RestartCondition { Any: Any, OnFailure: OnFailure, None: None }
     m::PlacementStrategy, w::Strategy { Spread: Spread, Binpack: Binpack }

@@ -362,6 +362,7 @@ pub(super) const OURS: &[(&str, Change)] = &[
             service: "db".into(),
             condition: DependencyCondition::Healthy,
             optional: true,
+            restart: false,
         }];
     }),
 ];

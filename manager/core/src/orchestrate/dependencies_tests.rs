@@ -45,6 +45,7 @@ fn on(service: &str, condition: DependencyCondition) -> Dependency {
         service: service.into(),
         condition,
         optional: false,
+        restart: false,
     }
 }
 
