@@ -137,6 +137,19 @@ impl HeartbeatMonitor {
         }
     }
 
+    /// Takes over the sessions that a short time without a quorum did not affect: the node sent no heartbeat that could be
+    /// refused, and has as long to live as one that must register again. So a leader that is late because thousands of nodes
+    /// register does not make them all begin again.
+    pub fn keep_unaffected(&mut self, earlier: &Self) {
+        let is_unaffected = |heard: &Registration| {
+            heard.session.is_some()
+                && self.since.since(heard.at) < heard.period * 3 / 4
+                && heard.at + down_after(heard.period) >= self.since + GRACE_MIN
+        };
+        let kept = earlier.heard.iter().filter(|(_, heard)| is_unaffected(heard));
+        self.heard = kept.map(|(node, heard)| (*node, heard.clone())).collect();
+    }
+
     /// The nodes that have not registered with this leader yet. The leader places tasks as soon as more than half of
     /// the nodes have registered, because some nodes may be gone forever.
     pub fn unregistered(&mut self, state: &State, now: Timestamp) -> UnregisteredNodes {
@@ -364,6 +377,28 @@ mod tests {
             },
         };
         state.apply(&entry).expect("nothing is expected");
+    }
+
+    #[test]
+    fn a_late_quorum_ends_only_the_sessions_that_it_may_have_affected() {
+        for (name, period, late_until, is_kept) in [
+            ("the next heartbeat is far away", 50.0, 10.0, true),
+            ("a heartbeat may have been refused", 50.0, 45.0, false),
+            (
+                "the node would be down sooner than one that registers",
+                1.5,
+                0.5,
+                false,
+            ),
+        ] {
+            let mut earlier = HeartbeatMonitor::new(at(0.0));
+            earlier.register(NodeId(1), "a".into(), Duration::from_secs_f64(period), at(0.0));
+            let mut monitor = HeartbeatMonitor::again(at(late_until));
+            monitor.keep_unaffected(&earlier);
+            assert_eq!(monitor.is_current(NodeId(1), "a"), is_kept, "{name}");
+            let waiting = monitor.unregistered(&state(1), at(late_until));
+            assert_eq!(waiting.nodes.is_empty(), is_kept, "{name}");
+        }
     }
 
     #[test]

@@ -43,7 +43,7 @@ async fn lead(sessions: &Sessions, mut agent_is_starting: watch::Receiver<bool>)
         if log.quorum_is_late() {
             log.wait_for_quorum().await;
             // This manager refused the heartbeats meanwhile, so the silence says nothing about the nodes.
-            sessions.restart(watch);
+            sessions.resume(watch);
         }
         if *agent_is_starting.borrow() {
             let _ = agent_is_starting.wait_for(|is_starting| !is_starting).await;

@@ -357,6 +357,23 @@ impl Sessions {
         self.registrations.send_replace(());
     }
 
+    /// Starts a new heartbeat monitor after a time without a quorum, and ends the sessions that this time may have affected.
+    pub(super) fn resume(&self, watch: impl FnOnce(Timestamp) -> HeartbeatMonitor) {
+        let mut watch = watch(self.uptime());
+        let mut nodes = self.nodes();
+        watch.keep_unaffected(&nodes.watch);
+        nodes.sessions.retain(|node, session| {
+            let is_kept = watch.is_current(*node, &session.id);
+            if !is_kept {
+                session.wake.notify_one();
+            }
+            is_kept
+        });
+        nodes.watch = watch;
+        drop(nodes);
+        self.registrations.send_replace(());
+    }
+
     /// Marks this manager as ready to lead in the Raft term `term`, because it has removed the data of earlier terms.
     pub(super) fn set_ready(&self, term: u64) {
         self.ready.send_replace(term);
