@@ -24,25 +24,46 @@ impl Drop for Remote {
     }
 }
 
+/// A host that `ssh` can log in to.
+pub(crate) struct Destination {
+    /// `[USER@]HOST`.
+    host: String,
+    port: Option<u16>,
+}
+
+impl Destination {
+    /// Reads `[USER@]HOST[:PORT]`. An IPv6 address stands in brackets.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let text = text.trim_end_matches('/');
+        let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+            Some((host, port)) => (host, Some(port.parse().ok()?)),
+            None => (text, None),
+        };
+        // A name that begins with a dash would be an option of ssh.
+        let is_valid = !(host.is_empty() || host.starts_with('-') || host.contains(char::is_whitespace));
+        let is_clear = !host.contains(':') || host.ends_with(']');
+        (is_valid && is_clear).then(|| Self {
+            host: host.replace(['[', ']'], ""),
+            port,
+        })
+    }
+
+    /// The arguments of `ssh` between its options and the command.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let port = self
+            .port
+            .into_iter()
+            .flat_map(|port| ["-p".into(), port.to_string()]);
+        port.chain(["--".into(), self.host.clone()]).collect()
+    }
+}
+
 /// The arguments of `ssh` for an address such as `ssh://me@host:2222`.
 fn arguments(address: &str) -> Result<Vec<String>, Fail> {
+    let destination = address.strip_prefix("ssh://").and_then(Destination::parse);
     let wrong = || Fail::new(format!("{address} is not valid: write ssh://[USER@]HOST[:PORT]"));
-    let rest = address.strip_prefix("ssh://").ok_or_else(wrong)?;
-    let rest = rest.trim_end_matches('/');
-    let (host, port) = match rest.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => (host, Some(port)),
-        Some(_) => return Err(wrong()),
-        None => (rest, None),
-    };
-    // A name that begins with a dash would be an option of ssh.
-    if host.is_empty() || host.starts_with('-') || host.contains(char::is_whitespace) {
-        return Err(wrong());
-    }
-    let mut arguments: Vec<String> = Vec::new();
-    if let Some(port) = port {
-        arguments.extend(["-p".into(), port.into()]);
-    }
-    arguments.extend(["--", host, "rswarm", "system", "dial-stdio", "--daemon"].map(str::to_owned));
+    let mut arguments = destination.ok_or_else(wrong)?.arguments();
+    arguments.extend(["rswarm", "system", "dial-stdio", "--daemon"].map(str::to_owned));
     Ok(arguments)
 }
 
@@ -52,12 +73,16 @@ impl Remote {
     /// # Errors
     /// [`Fail`] if the address is not valid.
     pub fn open(address: &str) -> Result<Self, Fail> {
-        let arguments = arguments(address)?;
+        Self::through(arguments(address)?, Stdio::inherit)
+    }
+
+    /// Prepares the way through `ssh` with these arguments. `errors` receives its messages.
+    pub(crate) fn through(arguments: Vec<String>, errors: fn() -> Stdio) -> Result<Self, Fail> {
         let folder = tempfile::tempdir()?;
         let listener = UnixListener::bind(folder.path().join("socket"))?;
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(carry(stream, arguments.clone()));
+                tokio::spawn(carry(stream, arguments.clone(), errors()));
             }
         });
         Ok(Self { folder, task })
@@ -74,11 +99,12 @@ impl Remote {
     }
 }
 
-async fn carry(stream: UnixStream, arguments: Vec<String>) {
+async fn carry(stream: UnixStream, arguments: Vec<String>, errors: Stdio) {
     let child = Command::new("ssh")
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .stderr(errors)
         .kill_on_drop(true)
         .spawn();
     let mut child = match child {
@@ -133,6 +159,9 @@ mod tests {
         for (address, expected) in [
             ("ssh://h1", Some(format!("-- h1 {command}"))),
             ("ssh://me@h1:2222/", Some(format!("-p 2222 -- me@h1 {command}"))),
+            ("ssh://me@[fd00::1]", Some(format!("-- me@fd00::1 {command}"))),
+            ("ssh://[fd00::1]:22", Some(format!("-p 22 -- fd00::1 {command}"))),
+            ("ssh://fd00::1", None),
             ("ssh://", None),
             ("ssh://-oProxyCommand=x", None),
             ("ssh://h1:port", None),

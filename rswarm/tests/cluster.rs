@@ -2,6 +2,8 @@
 //!
 //! Needs root and busybox. Every scenario has hosts of its own, reads like an operator's report, and leaves nothing.
 
+#[path = "cluster/adding.rs"]
+mod adding;
 #[path = "cluster/autoscale.rs"]
 mod autoscale;
 #[path = "cluster/bed.rs"]
@@ -112,6 +114,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a daemon dies anywhere while a cluster forms",
         Start::Hosts(2),
         crashes::a_cluster_forms_although_a_daemon_dies,
+    ),
+    (
+        "a host is added over ssh",
+        Start::Hosts(2),
+        adding::a_host_is_added_over_ssh,
     ),
     (
         "Prometheus alerts when a service is down",

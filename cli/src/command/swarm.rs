@@ -1,11 +1,13 @@
 //! `swarm`, `info` and `version`: manage the cluster and show information about this node.
 
-use std::collections::BTreeMap;
+mod add;
+mod node_options;
+
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Availability, Node, NodeRole, NodeState};
+use model::object::{Node, NodeRole, NodeState};
 use model::units::parse_duration;
 use proto::control::{
     BackupRequest, GetInfoRequest, InitClusterRequest, JoinClusterRequest, JoinTokenRequest,
@@ -13,26 +15,18 @@ use proto::control::{
     UpdateClusterRequest,
 };
 use proto::identity::digest as issuer_of;
-use proto::types;
 use serde_json::json;
 
 use crate::choice::choice;
 use crate::client::{Client, Fail};
 use crate::render;
+use node_options::NodeArgs;
+pub(crate) use node_options::{AVAILABILITY, ROLE};
 
 /// Maximum size of the backup data in one message, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
 /// Capacity of the queue of these messages.
 const PIECES_QUEUED: usize = 4;
-
-/// Values of options for the availability of a node.
-pub(crate) const AVAILABILITY: &[(&str, Availability)] = &[
-    ("active", Availability::Active),
-    ("pause", Availability::Pause),
-    ("drain", Availability::Drain),
-];
-/// Values of options for the role of a node.
-pub(crate) const ROLE: &[(&str, NodeRole)] = &[("worker", NodeRole::Worker), ("manager", NodeRole::Manager)];
 
 /// Manage the cluster
 #[derive(clap::Subcommand)]
@@ -41,6 +35,7 @@ pub(crate) enum Command {
     Init(InitArgs),
     /// Join a cluster as a worker or manager
     Join(JoinArgs),
+    Add(add::AddArgs),
     /// Show the command and token with which hosts join, or make new tokens
     #[command(
         after_help = "Each role has a standing token that does not expire. --expires, --uses and --allow-labels make an additional token and leave the standing token valid. Nodes that have joined stay in the cluster when tokens are rotated."
@@ -159,28 +154,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Options about this node, for `swarm init` and `swarm join`.
-#[derive(clap::Args)]
-pub(crate) struct NodeArgs {
-    /// Address on which this node listens for other nodes
-    #[arg(long, value_name = "IP|INTERFACE[:PORT]", default_value = "0.0.0.0:2377")]
-    listen_addr: String,
-    /// Address at which other nodes reach this node [default: detected]
-    #[arg(
-        long,
-        value_name = "IP|HOSTNAME|INTERFACE[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    advertise_addr: String,
-    /// Availability of this node: active, pause (no new tasks) or drain (no tasks)
-    #[arg(long, value_name = "AVAILABILITY", default_value = "active", value_parser = choice(AVAILABILITY), hide_possible_values = true)]
-    availability: Availability,
-    /// Add a label to this node (repeatable)
-    #[arg(long, value_name = "KEY=VALUE")]
-    label: Vec<String>,
-}
-
 /// Options of `swarm init`.
 #[derive(clap::Args)]
 pub(crate) struct InitArgs {
@@ -243,18 +216,11 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn labels(given: &[String]) -> BTreeMap<String, String> {
-    let pair = |label: &String| {
-        let (k, v) = label.split_once('=').unwrap_or((label, ""));
-        (k.to_owned(), v.to_owned())
-    };
-    given.iter().map(pair).collect()
-}
-
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Init(args) => init(client, args).await?,
         Command::Join(args) => join(client, args).await?,
+        Command::Add(args) => add::run(client, args).await?,
         Command::JoinToken {
             role,
             quiet,
@@ -385,17 +351,18 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 }
 
 async fn init(client: &Client, args: InitArgs) -> Result<(), Fail> {
+    let node = args.node.join_request();
     let request = InitClusterRequest {
-        advertise_addr: args.node.advertise_addr,
-        listen_addr: args.node.listen_addr,
+        advertise_addr: node.advertise_addr,
+        listen_addr: node.listen_addr,
         task_history_limit: args.task_history_limit,
         heartbeat_ns: args.dispatcher_heartbeat.map_or(0, nanos),
         certificate_expiry_ns: args.cert_expiry.map_or(0, nanos),
         address_pools: args.default_addr_pool,
         subnet_prefix: args.default_addr_pool_mask_length,
         data_path_port: args.data_path_port,
-        availability: types::Availability::from(args.node.availability).into(),
-        labels: labels(&args.node.label),
+        availability: node.availability,
+        labels: node.labels,
         autolock: args.autolock,
         force_new: args.force_new_cluster,
     };
@@ -416,10 +383,7 @@ async fn join(client: &Client, args: JoinArgs) -> Result<(), Fail> {
     let request = JoinClusterRequest {
         managers: args.managers,
         token: args.token,
-        listen_addr: args.node.listen_addr,
-        advertise_addr: args.node.advertise_addr,
-        availability: types::Availability::from(args.node.availability).into(),
-        labels: labels(&args.node.label),
+        ..args.node.join_request()
     };
     let reply = client.control().join_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));
