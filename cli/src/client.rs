@@ -56,6 +56,12 @@ impl From<client::spec::SpecError> for Fail {
     }
 }
 
+impl From<client::stack::StackError> for Fail {
+    fn from(error: client::stack::StackError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
 impl From<std::io::Error> for Fail {
     fn from(error: std::io::Error) -> Self {
         Self::new(error.to_string())

@@ -9,6 +9,7 @@ mod command;
 mod completion;
 mod contexts;
 mod credentials;
+mod field_changes;
 mod filters;
 mod locate;
 pub mod oci;
@@ -66,12 +67,13 @@ impl Subcommand for Command {
     }
 }
 
-/// Runs a command and returns its exit code.
+/// Runs a command and returns its exit code. With `is_remote`, the socket stands for the daemon of another machine.
 ///
 /// # Errors
 /// [`Fail`] with one line for the user.
-pub async fn run(command: Command, socket: &Path) -> Result<u8, Fail> {
-    command::run(&Client::new(socket.to_owned()), *command.0).await
+pub async fn run(command: Command, socket: &Path, is_remote: bool) -> Result<u8, Fail> {
+    let connect = if is_remote { Client::remote } else { Client::new };
+    command::run(&connect(socket.to_owned()), *command.0).await
 }
 
 /// Prints rows as a table, or in another `format`. Each column is a pair of its heading and its field in the rows.

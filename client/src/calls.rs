@@ -115,6 +115,8 @@ pub struct Client<E> {
     route: Arc<Route>,
     /// Present if reads accept the last known state without a quorum.
     old_state: Option<Arc<(Once, Warn)>>,
+    /// Whether the socket stands for the daemon of another machine.
+    is_remote: bool,
     error: PhantomData<fn() -> E>,
 }
 
@@ -123,6 +125,7 @@ impl<E> Clone for Client<E> {
         Self {
             route: self.route.clone(),
             old_state: self.old_state.clone(),
+            is_remote: self.is_remote,
             error: PhantomData,
         }
     }
@@ -134,6 +137,19 @@ impl<E: CallError> Client<E> {
         Self::by(Route::Socket(socket))
     }
 
+    /// Returns a client of the daemon of another machine, for which a Unix socket stands.
+    pub fn remote(socket: PathBuf) -> Self {
+        Self {
+            is_remote: true,
+            ..Self::new(socket)
+        }
+    }
+
+    /// Whether the daemon is on another machine, so that it does not have the files of this one.
+    pub fn is_remote(&self) -> bool {
+        self.is_remote
+    }
+
     /// Returns a client inside the daemon. `user` makes the calls; absent: it is unknown.
     pub fn inside(services: Services, user: Option<User>) -> Self {
         Self::by(Route::Inside(services, user))
@@ -143,6 +159,7 @@ impl<E: CallError> Client<E> {
         Self {
             route: Arc::new(route),
             old_state: None,
+            is_remote: false,
             error: PhantomData,
         }
     }

@@ -1,9 +1,9 @@
 //! Registries, logins and platforms of images.
 
-use model::spec::{ImageRef, SecretSpec};
+use model::spec::{ImageId, ImageRef, SecretSpec};
 use prost::Message;
 use proto::control::{CreateRequest, Spec, spec};
-use proto::host::RegistryAuth;
+use proto::host::{RegistryAuth, ResolveImageReply, ResolveImageRequest};
 use proto::types::Kind;
 use serde_json::Value;
 use tonic::Code;
@@ -27,6 +27,92 @@ pub fn registry(text: &str) -> String {
 pub fn has_platform(image: &Value, platform: &str) -> bool {
     let mut parts = platform.split('/').zip(["Os", "Architecture", "Variant"]);
     parts.all(|(wanted, field)| wanted.is_empty() || image[field] == wanted)
+}
+
+/// Whether an image reference is only a name, which can mean different images.
+pub fn is_open(image: &str) -> bool {
+    ImageRef::parse(image).digest.is_none() && image.parse::<ImageId>().is_err()
+}
+
+/// What the name of an image means for a service.
+#[derive(Debug, Clone)]
+pub struct ResolvedImage {
+    /// The name with its digest; the name alone if no registry has the image.
+    pub image: String,
+    /// Whether the registry or the cluster has the image.
+    pub is_found: bool,
+    /// Why the registry did not resolve the name.
+    pub warning: Option<String>,
+}
+
+async fn ask<E: CallError>(client: &Client<E>, request: ResolveImageRequest) -> Result<ResolvedImage, E> {
+    let mut image = request.reference.clone();
+    let reply = match client.host().resolve_image(request).await {
+        Ok(reply) => reply.into_inner(),
+        // An older daemon cannot resolve names.
+        Err(status) if status.code() == Code::Unimplemented => ResolveImageReply::default(),
+        Err(status) => return Err(status.into()),
+    };
+    if !reply.digest.is_empty() {
+        let parts = ImageRef::parse(&image);
+        image = format!(
+            "{}:{}@{}",
+            parts.name,
+            parts.tag.unwrap_or("latest"),
+            reply.digest
+        );
+    }
+    Ok(ResolvedImage {
+        image,
+        is_found: reply.is_known || !reply.digest.is_empty(),
+        warning: Some(reply.warning).filter(|warning| !warning.is_empty()),
+    })
+}
+
+/// Looks for an image on the nodes of the cluster, and asks no registry.
+pub async fn find_in_cluster<E: CallError>(client: &Client<E>, image: &str) -> Result<ResolvedImage, E> {
+    let request = ResolveImageRequest {
+        reference: image.to_owned(),
+        auth: None,
+        cluster_only: true,
+    };
+    ask(client, request).await
+}
+
+/// Asks the registry which image a name means now. An image that was built or loaded in the cluster comes first.
+pub async fn resolve<E: CallError>(
+    client: &Client<E>,
+    image: &str,
+    auth: Option<RegistryAuth>,
+) -> Result<ResolvedImage, E> {
+    let request = ResolveImageRequest {
+        reference: image.to_owned(),
+        auth,
+        cluster_only: false,
+    };
+    let found = ask(client, request).await?;
+    let Some(why) = found.warning.as_ref().filter(|_| !found.is_found) else {
+        return Ok(found);
+    };
+    // The registry cannot be reached. Nodes do not store the tag of an image that they pulled by its digest, but another service may have
+    // the digest for this name.
+    let key = ImageRef::parse(image).key();
+    let services = client.services(&[]).await?;
+    let same = services.iter().map(|(service, ..)| &service.spec).find(|spec| {
+        let parts = ImageRef::parse(&spec.task.container.image);
+        parts.digest.is_some() && parts.key() == key
+    });
+    Ok(match same {
+        Some(other) => ResolvedImage {
+            image: other.task.container.image.clone(),
+            is_found: true,
+            warning: Some(format!(
+                "{why}. The image that service {} has under this name is used",
+                other.name
+            )),
+        },
+        None => found,
+    })
 }
 
 /// Keeps the login for the registry of an image in the cluster, because all nodes need it to fetch the image. It replaces an earlier one.

@@ -23,7 +23,7 @@ const SOCKET: &str = "/run/rswarm/rswarm.sock";
 #[command(
     name = "rswarm",
     version,
-    after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command."
+    after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 5 a preview found changes, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command."
 )]
 struct Cli {
     /// Socket of the daemon, or ssh://[USER@]HOST[:PORT] for the daemon of another host [default: that of the current context, or else
@@ -129,7 +129,7 @@ async fn run(cli: Cli) -> Result<u8, Fail> {
             .await
             .map_err(|e| Fail::new(e.to_string())),
         Command::Doctor(args) => examine(args, &socket).await,
-        Command::Ask(command) => cli::run(command, &socket).await,
+        Command::Ask(command) => cli::run(command, &socket, remote.is_some()).await,
         Command::Demo(args) => demo::run(args).await.map_err(|e| Fail::new(e.to_string())),
         Command::ManualPages { folder } => {
             clap_mangen::generate_to(Cli::command(), &folder)?;

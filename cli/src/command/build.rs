@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use client::build_requests;
 use client::images::registry;
-use image::{IgnoreRules, Repository};
+use image::IgnoreRules;
 use model::spec::ImageRef;
 use proto::host::{
     BuildHostName, BuildOptions, Chunk, ContextFile, ImageEvent, PruneBuildsRequest, RegistryAuth,
@@ -266,22 +266,42 @@ async fn build(client: &Client, args: &BuildArgs, progress: Progress) -> Result<
         limits: args.limits.config()?,
         ..BuildOptions::default()
     };
-    let repository = args.context.to_str().and_then(Repository::read_context);
-    // Dropping this folder removes it.
-    let mut _downloaded = None;
-    let source = match repository {
-        _ if args.context.as_os_str() == "-" => source::standard_input(args.file.as_deref(), &mut options)?,
-        Some(repository) if !args.context.exists() => {
-            let (folder, source) = source::repository(repository, args.file.as_deref(), &mut options).await?;
-            _downloaded = Some(folder);
-            source
-        }
-        Some(_) | None => source::folder(&args.context, args.file.as_deref(), &mut options)?,
-    };
+    let (_downloaded, source) = source::find(&args.context, args.file.as_deref(), &mut options).await?;
     let mut display = Display::new(progress);
     for context in &args.build_context {
         let (name, image) = named_context(client, context, &mut display).await?;
         options.images.insert(name, image);
+    }
+    options.logins = logins(&options).await;
+    send(client, source, options, &agents, &mut display).await
+}
+
+/// Builds the image of a service of a stack. `options` has all of `build` but its folders and SSH agents. Returns the ID of the image.
+pub(crate) async fn for_service(
+    client: &Client,
+    build: &deploy::Build,
+    mut options: BuildOptions,
+    quiet: bool,
+) -> Result<String, Fail> {
+    let agents = SshAgents::read(&build.ssh)?;
+    options.ssh_agents = agents.ids();
+    let (context, file) = (
+        Path::new(&build.context),
+        build.dockerfile.as_deref().map(Path::new),
+    );
+    let (_downloaded, source) = match build.dockerfile_text {
+        Some(_) => (
+            None,
+            Source::Folder(context.to_owned(), source::ignore_rules(context, file)?),
+        ),
+        None => source::find(context, file, &mut options).await?,
+    };
+    let mut display = Display::new(if quiet { Progress::Quiet } else { Progress::Auto });
+    for (name, context) in &build.additional_contexts {
+        if let deploy::BuildContext::Folder(folder) = context {
+            let image = image_of_folder(client, name, Path::new(folder), &mut display).await?;
+            options.images.insert(name.clone(), image);
+        }
     }
     options.logins = logins(&options).await;
     send(client, source, options, &agents, &mut display).await
@@ -301,10 +321,22 @@ async fn named_context(client: &Client, text: &str, display: &mut Display) -> Re
     if !folder.is_dir() {
         return Err(to_error("this is neither a folder nor docker-image://IMAGE"));
     }
+    Ok((
+        name.to_owned(),
+        image_of_folder(client, name, folder, display).await?,
+    ))
+}
+
+/// Builds an image with the files of a folder, and returns its ID.
+async fn image_of_folder(
+    client: &Client,
+    name: &str,
+    folder: &Path,
+    display: &mut Display,
+) -> Result<String, Fail> {
     let options = build_requests::image_of_files(name);
     let source = Source::Folder(folder.to_owned(), source::ignore_rules(folder, None)?);
-    let image = send(client, source, options, &SshAgents::default(), display).await?;
-    Ok((name.to_owned(), image))
+    send(client, source, options, &SshAgents::default(), display).await
 }
 
 /// Returns the user's logins for the registries of the images that a build needs.

@@ -9,11 +9,13 @@ pub(crate) mod cp;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
+mod file_versions;
 mod given;
 pub(crate) mod image;
 pub(crate) mod inspect;
 pub(crate) mod job;
 pub(crate) mod logs;
+mod migrate;
 pub(crate) mod network;
 pub(crate) mod node;
 mod prune;
@@ -32,6 +34,7 @@ pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod top;
 pub(crate) mod unlock;
+mod up;
 pub(crate) mod volume;
 
 use crate::client::{Client, Fail};
@@ -39,6 +42,8 @@ use crate::client::{Client, Fail};
 /// Every command of this crate.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
+    Up(Box<up::UpArgs>),
+    Down(up::DownArgs),
     /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Command),
@@ -52,6 +57,8 @@ pub(crate) enum Command {
     /// Manage stacks: groups of services that compose files describe
     #[command(subcommand)]
     Stack(stack::Command),
+    #[command(subcommand)]
+    Migrate(migrate::Command),
     /// Manage nodes
     #[command(subcommand)]
     Node(node::Command),
@@ -129,11 +136,14 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         .then(|| client.accepting_old(crate::render::warn));
     let client = lenient.as_ref().unwrap_or(client);
     match command {
+        Command::Up(a) => up::up(client, *a).await,
+        Command::Down(a) => up::down(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,
         Command::Info(a) => swarm::info(client, a).await,
         Command::Version(a) => swarm::version(client, a).await,
         Command::Service(c) => service::run(client, c).await,
         Command::Stack(c) => stack::run(client, c).await,
+        Command::Migrate(c) => migrate::run(c).await,
         Command::Node(c) => node::run(client, c).await,
         Command::Network(c) => network::run(client, c).await,
         Command::Volume(c) => volume::run(client, c).await,

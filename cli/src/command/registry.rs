@@ -5,11 +5,10 @@ use std::io::{BufRead, IsTerminal, Read, Write};
 
 use client::images::{self, registry};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use model::spec::{ImageId, ImageRef, ServiceSpec};
+use model::spec::{ImageRef, ServiceSpec};
 use proto::host::layer_progress::State;
 use proto::host::{
     CheckLoginRequest, ImageEvent, LayerProgress, PullImageRequest, PushImageRequest, RegistryAuth,
-    ResolveImageRequest,
 };
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
@@ -105,7 +104,7 @@ pub(crate) async fn prepare<'a>(
     for service in services {
         let resolve = resolves(service);
         let image = &mut service.task.container.image;
-        let is_open = ImageRef::parse(image).digest.is_none() && image.parse::<ImageId>().is_err();
+        let is_open = images::is_open(image);
         if !(share_login || resolve && is_open) {
             continue;
         }
@@ -119,47 +118,11 @@ pub(crate) async fn prepare<'a>(
         if !resolve || !is_open {
             continue;
         }
-        let request = ResolveImageRequest {
-            reference: image.clone(),
-            auth,
-        };
-        let reply = match client.host().resolve_image(request).await {
-            Ok(reply) => reply.into_inner(),
-            // An older daemon cannot resolve names.
-            Err(status) if status.code() == tonic::Code::Unimplemented => continue,
-            Err(status) => return Err(status.into()),
-        };
-        if !reply.warning.is_empty() && !reply.is_known {
-            // The registry cannot be reached. Nodes do not store the tag of an image that they pulled by its digest, but
-            // another service may have the digest for this name.
-            let key = ImageRef::parse(image).key();
-            let services = client.services(&[]).await?;
-            let same = services.iter().find_map(|(s, ..)| {
-                let image = &s.spec.task.container.image;
-                let parts = ImageRef::parse(image);
-                (parts.digest.is_some() && parts.key() == key).then_some((&s.spec.name, image))
-            });
-            if let Some((other, pinned)) = same {
-                render::warn(&format!(
-                    "service {}: {}. The image that service {other} has under this name is used",
-                    service.name, reply.warning
-                ));
-                image.clone_from(pinned);
-                continue;
-            }
+        let found = images::resolve(client, image, auth).await?;
+        if let Some(warning) = found.warning {
+            render::warn(&format!("service {}: {warning}", service.name));
         }
-        if !reply.warning.is_empty() {
-            render::warn(&format!("service {}: {}", service.name, reply.warning));
-        }
-        if !reply.digest.is_empty() {
-            let parts = ImageRef::parse(image);
-            *image = format!(
-                "{}:{}@{}",
-                parts.name,
-                parts.tag.unwrap_or("latest"),
-                reply.digest
-            );
-        }
+        *image = found.image;
     }
     Ok(())
 }

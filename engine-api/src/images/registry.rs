@@ -70,6 +70,7 @@ pub(super) async fn distribution(
         .strip_suffix("/json")
         .ok_or_else(|| ApiError::unsupported("GET", &format!("/distribution/{path}")))?;
     let request = ResolveImageRequest {
+        cluster_only: false,
         reference: name.into(),
         auth: credentials::login(&headers),
     };

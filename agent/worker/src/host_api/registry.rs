@@ -305,14 +305,20 @@ pub(super) async fn resolve(
     request: w::ResolveImageRequest,
 ) -> Result<w::ResolveImageReply, Status> {
     let name = reference(&request.reference)?;
+    // The manager of a cluster that was just made may not know the images of this node yet.
+    images.wait_until_reported().await;
     let known = images.manager.find(&request.reference).await.ok();
     let prefix = format!("{}@", name.name());
-    let is_own = known
-        .as_ref()
-        .is_some_and(|k| k.digests.iter().all(|d| !d.starts_with(&prefix)));
-    if name.digest().is_some() || is_own {
+    let mut digests = known.iter().flat_map(|k| &k.digests);
+    let pulled = digests.find_map(|d| d.strip_prefix(&prefix));
+    let is_own = known.is_some() && pulled.is_none();
+    if name.digest().is_some() || is_own || request.cluster_only {
         return Ok(w::ResolveImageReply {
             is_known: known.is_some(),
+            digest: pulled
+                .filter(|_| name.digest().is_none())
+                .unwrap_or_default()
+                .to_owned(),
             ..w::ResolveImageReply::default()
         });
     }

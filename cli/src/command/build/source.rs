@@ -11,7 +11,7 @@ use super::context::Source;
 use crate::client::Fail;
 
 /// Maximum size of a Dockerfile or `.dockerignore` in bytes.
-const DOCKERFILE_MAX: u64 = 1 << 20;
+const DOCKERFILE_MAX: u64 = deploy::DOCKERFILE_MAX as u64;
 
 fn read_text(source: impl Read, name: &str) -> Result<String, Fail> {
     let mut text = Vec::new();
@@ -23,8 +23,25 @@ fn read_text(source: impl Read, name: &str) -> Result<String, Fail> {
     deploy::text::decode(text).map_err(|e| Fail::new(format!("read {name}: {e}")))
 }
 
+/// Returns the build context at a path, at the address of a repository, or on standard input (`-`), and sets the Dockerfile in the
+/// options. Dropping the folder of a download removes it.
+pub(super) async fn find(
+    context: &Path,
+    file: Option<&Path>,
+    options: &mut BuildOptions,
+) -> Result<(Option<tempfile::TempDir>, Source), Fail> {
+    match context.to_str().and_then(Repository::read_context) {
+        _ if context.as_os_str() == "-" => Ok((None, standard_input(file, options)?)),
+        Some(found) if !context.exists() => {
+            let (downloaded, source) = repository(found, file, options).await?;
+            Ok((Some(downloaded), source))
+        }
+        Some(_) | None => Ok((None, folder(context, file, options)?)),
+    }
+}
+
 /// Downloads a repository into a temporary folder, and returns both as [`folder`] does. `file` is a path in it, or `-`.
-pub(super) async fn repository(
+async fn repository(
     repository: Repository,
     file: Option<&Path>,
     options: &mut BuildOptions,
@@ -54,7 +71,7 @@ pub(super) async fn repository(
 }
 
 /// Returns a folder as the build context, with the rules of its `.dockerignore`, and sets the Dockerfile in the options.
-pub(super) fn folder(folder: &Path, file: Option<&Path>, options: &mut BuildOptions) -> Result<Source, Fail> {
+fn folder(folder: &Path, file: Option<&Path>, options: &mut BuildOptions) -> Result<Source, Fail> {
     let shown = folder.display().to_string();
     if shown.contains("://") || shown.starts_with("git@") {
         return Err(Fail::new(build_requests::unknown_context(&shown)));
@@ -137,7 +154,7 @@ pub(super) fn ignore_rules(folder: &Path, dockerfile: Option<&Path>) -> Result<I
 
 /// Reads the beginning of standard input to find out whether it is a tar archive of the build context, which can be
 /// compressed, or only a Dockerfile.
-pub(super) fn standard_input(file: Option<&Path>, options: &mut BuildOptions) -> Result<Source, Fail> {
+fn standard_input(file: Option<&Path>, options: &mut BuildOptions) -> Result<Source, Fail> {
     let input = std::io::stdin();
     if input.is_terminal() {
         return Err(Fail::new(

@@ -1,0 +1,82 @@
+//! Deploys a project, or shows what its deploy would do.
+
+use client::stack::ProjectOptions;
+use proto::control::DeployStackRequest;
+
+use super::args::{ChangeArgs, DeployMode};
+use super::outcome::{self, Before};
+use super::preview::{self, Output, PreviewArgs};
+use crate::client::{Client, Fail};
+use crate::command::service_flags::Wait;
+use crate::render;
+
+/// The options that `stack deploy` and `up` share.
+#[derive(clap::Args)]
+pub(crate) struct DeployArgs {
+    #[command(flatten)]
+    change: ChangeArgs,
+    #[command(flatten)]
+    preview: PreviewArgs,
+    #[command(flatten)]
+    waiting: Wait,
+    /// Wait until all services have converged, also with --detach
+    #[arg(long)]
+    wait: bool,
+}
+
+/// Returns the request of a deploy for a preview. Absent: there is no cluster, which the user has been told.
+pub(super) async fn dry_run(
+    client: &Client,
+    project: ProjectOptions,
+    change: &ChangeArgs,
+) -> Result<Option<DeployStackRequest>, Fail> {
+    let mode = DeployMode {
+        is_dry_run: true,
+        ..DeployMode::default()
+    };
+    let request = change.request(client, project, &mode).await?;
+    if request.is_none() {
+        render::progress(
+            "The files have no mistake. This host is in no cluster: a deploy would make one, and create the whole stack",
+        );
+    }
+    Ok(request)
+}
+
+/// Shows what a deploy would change, and returns the exit code.
+pub(super) async fn preview(
+    client: &Client,
+    project: ProjectOptions,
+    change: &ChangeArgs,
+    output: Output,
+) -> Result<u8, Fail> {
+    match dry_run(client, project, change).await? {
+        Some(request) => preview::deploy(client, request, &output).await,
+        None => Ok(preview::CHANGES),
+    }
+}
+
+/// Runs `stack deploy` or `up`, and returns the exit code.
+pub(crate) async fn deploy(
+    client: &Client,
+    project: ProjectOptions,
+    mut args: DeployArgs,
+) -> Result<u8, Fail> {
+    if args.preview.dry_run {
+        return preview(client, project, &args.change, args.preview.output()).await;
+    }
+    args.waiting.detach &= !args.wait;
+    let reading = project.reading;
+    let mode = DeployMode {
+        is_dry_run: false,
+        quiet: args.waiting.quiet,
+        check_index: args.preview.check_index,
+    };
+    let request = args.change.request(client, project, &mode).await?;
+    let request = request.expect("only a dry run goes on without a cluster");
+    let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
+    let mut before = Before::read(client, name).await?;
+    before.reading = reading;
+    let reply = client.control().deploy_stack(request).await?.into_inner();
+    outcome::follow(client, &before, &reply, &args.waiting).await
+}

@@ -1,0 +1,203 @@
+//! The options that say which project a command means, and how it is deployed.
+
+use std::io::Read;
+
+use client::stack::{self, DeployOptions, FoundProject, ImageOptions, Machine, ProjectOptions};
+use deploy::PullPolicy;
+use model::spec::Reading;
+use proto::control::{DeployStackRequest, ResolveImage};
+
+use super::terminal::Terminal;
+use crate::choice::choice;
+use crate::client::{Client, Fail};
+
+const PULL: &[(&str, PullPolicy)] = &[
+    ("always", PullPolicy::Always),
+    ("missing", PullPolicy::Missing),
+    ("never", PullPolicy::Never),
+];
+const RESOLVE: &[(&str, ResolveImage)] = &[
+    ("always", ResolveImage::Always),
+    ("changed", ResolveImage::Changed),
+    ("never", ResolveImage::Never),
+];
+
+/// Options for the variables and profiles of a project.
+#[derive(clap::Args)]
+pub(crate) struct VariableArgs {
+    /// Read variables for the files from this file, in place of .env (repeatable): later files override earlier ones, and the shell
+    /// overrides all
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
+    /// Include the services of this profile (repeatable) [default: those in COMPOSE_PROFILES]
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+}
+
+impl VariableArgs {
+    /// Returns the options of a project. Reads standard input if it is one of the files.
+    pub(crate) fn project(
+        &self,
+        reading: Reading,
+        files: &[String],
+        name: Option<&str>,
+    ) -> Result<ProjectOptions, Fail> {
+        let mut standard_input = Vec::new();
+        if files
+            .iter()
+            .chain(&self.env_file)
+            .any(|file| file == stack::STANDARD_INPUT)
+        {
+            let mut input = std::io::stdin().lock().take(deploy::FILE_MAX as u64 + 1);
+            input.read_to_end(&mut standard_input)?;
+        }
+        Ok(ProjectOptions {
+            reading,
+            files: files.to_vec(),
+            standard_input,
+            name: name.map(str::to_owned),
+            env_files: self.env_file.clone(),
+            profiles: self.profile.clone(),
+            ..ProjectOptions::default()
+        })
+    }
+}
+
+/// The files and the name of a stack.
+#[derive(clap::Args)]
+pub(crate) struct FileArgs {
+    /// Compose file, or `-` for standard input (repeatable): later files override earlier ones [default with --compose: compose.yaml and
+    /// its override file]
+    #[arg(
+        long = "compose-file",
+        short = 'c',
+        value_name = "FILE",
+        value_delimiter = ','
+    )]
+    files: Vec<String>,
+    /// Read the files as Compose and `rswarm up` do, and not as Docker's stacks do
+    #[arg(long)]
+    compose: bool,
+    #[command(flatten)]
+    variables: VariableArgs,
+    /// Name of the stack [default with --compose: that of the project]
+    stack: Option<String>,
+}
+
+impl FileArgs {
+    /// Whether the command names files, or asks to find them.
+    pub(crate) fn has_files(&self) -> bool {
+        self.compose || !self.files.is_empty()
+    }
+
+    /// Returns the options of the project.
+    pub(crate) fn project(&self) -> Result<ProjectOptions, Fail> {
+        if !self.has_files() {
+            return Err(Fail::new(
+                "no compose file is given: name one with -c FILE, or find those of a Compose project with --compose",
+            ));
+        }
+        let reading = if self.compose {
+            Reading::Compose
+        } else {
+            Reading::Swarm
+        };
+        self.variables
+            .project(reading, &self.files, self.stack.as_deref())
+    }
+
+    /// Returns the name of the stack. Only a Compose project has one of its own.
+    pub(crate) fn name(&self) -> Result<String, Fail> {
+        match &self.stack {
+            Some(name) => Ok(name.clone()),
+            None if self.compose => {
+                let (machine, options) = (Machine::of_process()?, self.project()?);
+                Ok(FoundProject::find(&machine, &options, &Terminal::default())?
+                    .load()?
+                    .name)
+            }
+            None => Err(no_name()),
+        }
+    }
+}
+
+fn no_name() -> Fail {
+    Fail::new("the name of the stack is missing: add it, or take that of a Compose project with --compose")
+}
+
+/// Options that decide what a deploy changes.
+#[derive(clap::Args)]
+pub(crate) struct ChangeArgs {
+    /// Build the image of each service that has `build`, also if it has `image` and that image exists
+    #[arg(long)]
+    build: bool,
+    /// Build no image, and use those that exist
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// Ask the registries for the images: always, missing (only for those that the cluster lacks) or never [default: the pull_policy of
+    /// each service; without one, missing for a Compose project and always for other stacks]
+    #[arg(long, value_name = "WHEN", value_parser = choice(PULL), hide_possible_values = true)]
+    pull: Option<PullPolicy>,
+    /// Query the registry for the current digest of each image: always, changed (only for images whose name changed), or never (each node
+    /// looks for the image by itself) [default: as --pull says]
+    #[arg(long, value_name = "WHEN", value_parser = choice(RESOLVE), hide_possible_values = true, conflicts_with = "pull")]
+    resolve_image: Option<ResolveImage>,
+    /// Store your logins for the images' registries in the cluster, so that its nodes can pull the images
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Remove services of the stack that are no longer in its files
+    #[arg(long, visible_alias = "remove-orphans")]
+    prune: bool,
+    /// Treat warnings about the files and their images as errors
+    #[arg(long)]
+    strict: bool,
+    /// Let a stack that `stack deploy` made be read as a Compose project, or the other way round; some values may change
+    #[arg(long)]
+    change_reading: bool,
+}
+
+/// The options of a deploy that a preview does not share.
+#[derive(Default)]
+pub(crate) struct DeployMode {
+    pub(crate) is_dry_run: bool,
+    pub(crate) quiet: bool,
+    pub(crate) check_index: Option<u64>,
+}
+
+impl ChangeArgs {
+    /// Returns the options for a command that only compares, and so may compare across readings.
+    pub(super) fn for_any_reading(self) -> Self {
+        Self {
+            change_reading: true,
+            ..self
+        }
+    }
+
+    /// Does all that comes before the deploy, and returns its request. Absent: a dry run found no cluster.
+    pub(crate) async fn request(
+        &self,
+        client: &Client,
+        mut project: ProjectOptions,
+        mode: &DeployMode,
+    ) -> Result<Option<DeployStackRequest>, Fail> {
+        if project.reading == Reading::Swarm && project.name.is_none() {
+            return Err(no_name());
+        }
+        project.strict = self.strict;
+        let options = DeployOptions {
+            images: ImageOptions {
+                build: (self.build || self.no_build).then_some(self.build),
+                pull: self.pull,
+                resolve: self.resolve_image,
+                share_logins: self.with_registry_auth,
+            },
+            prune: self.prune,
+            change_reading: self.change_reading,
+            check_index: mode.check_index,
+            is_dry_run: mode.is_dry_run,
+        };
+        let (machine, terminal) = (Machine::of_process()?, Terminal { quiet: mode.quiet });
+        let mut project = FoundProject::find(&machine, &project, &terminal)?.load()?;
+        stack::prepare(client, &terminal, &mut project, &options).await
+    }
+}

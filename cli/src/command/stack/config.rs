@@ -1,0 +1,59 @@
+//! `stack config`: checks the files of a stack without a cluster, and prints them as one.
+
+use client::stack::{self, FoundProject, ImageOptions, Machine};
+use deploy::ProjectNode;
+use model::spec::Reading;
+
+use super::args::FileArgs;
+use super::terminal::Terminal;
+use crate::client::Fail;
+use crate::render;
+
+/// The name under which the files of a stack without one are checked.
+const ANY_NAME: &str = "stack";
+
+/// Options of `stack config`.
+#[derive(clap::Args)]
+pub(crate) struct ConfigArgs {
+    #[command(flatten)]
+    files: FileArgs,
+    /// Do not replace variables by their values. Only the form of the files is checked then, and not what they refer to
+    #[arg(long)]
+    skip_interpolation: bool,
+    /// Treat warnings as errors
+    #[arg(long)]
+    strict: bool,
+    /// Print only the names of the services
+    #[arg(long)]
+    services: bool,
+    /// Only check the files, and print nothing but their problems
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+pub(super) fn run(args: &ConfigArgs) -> Result<(), Fail> {
+    let mut options = args.files.project()?;
+    (options.skip_interpolation, options.strict) = (args.skip_interpolation, args.strict);
+    if options.reading == Reading::Swarm {
+        options.name.get_or_insert_with(|| ANY_NAME.into());
+    }
+    let (machine, out) = (Machine::of_process()?, Terminal::default());
+    let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
+    if args.skip_interpolation {
+        project.judge(Vec::new(), &[], &out)?;
+    } else {
+        project.check_name()?;
+        stack::check(
+            &mut project,
+            (ProjectNode::Unknown, &[]),
+            &ImageOptions::default(),
+            &out,
+        )?;
+    }
+    match (args.quiet, args.services) {
+        (true, _) => {}
+        (false, true) => project.compose.service_names().iter().for_each(render::line),
+        (false, false) => render::text(&project.into_yaml()),
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! Shows what a change of a stack did, waits for its services, and ends with their addresses or with the logs of those that failed.
+
+use std::collections::BTreeMap;
+
+use client::stack;
+use model::object::Object;
+use model::spec::Reading;
+use model::{TaskId, Timestamp};
+use proto::control::{Change, DeployStackReply, StackChange};
+use proto::types::Kind;
+
+use crate::client::{Client, Fail};
+use crate::command::service;
+use crate::command::service_flags::Wait;
+use crate::progress::{OnCrashes, Target, last_rollout};
+use crate::render;
+
+/// Maximum number of failed services whose logs are shown. More would push the first cause off the screen.
+const LOGS_MAX: usize = 5;
+
+/// A stack before its change.
+pub(crate) struct Before {
+    name: String,
+    /// The services by their IDs, each with its name and the start of its last rollout, whose result this command does not report.
+    services: BTreeMap<String, (String, Option<Timestamp>)>,
+    /// The reading of the change. Scripts for Swarm's stacks get Docker's output, and wait without a limit.
+    pub(crate) reading: Reading,
+}
+
+impl Before {
+    pub(crate) async fn read(client: &Client, name: &str) -> Result<Self, Fail> {
+        let services = client.services(&[stack::label(name)]).await?.into_iter();
+        let services = services.map(|(s, ..)| (s.id.to_string(), (s.spec.name.clone(), last_rollout(&s))));
+        Ok(Self {
+            name: name.to_owned(),
+            services: services.collect(),
+            reading: Reading::Swarm,
+        })
+    }
+}
+
+/// Prints a change of the stack in one line, in Docker's words.
+pub(super) fn print_change(change: &StackChange) {
+    let kind = change.kind().word();
+    let (name, id) = (&change.name, &change.id);
+    match change.change() {
+        Change::Created => render::line(format!("Creating {kind} {name}")),
+        Change::Updated => render::line(format!("Updating {kind} {name} (id: {id})")),
+        Change::Removed => render::line(format!("Removing {kind} {name}")),
+        Change::Unchanged => {}
+    }
+}
+
+/// Prints the changes, and waits for the services. Returns the exit code of the most serious result.
+pub(crate) async fn follow(
+    client: &Client,
+    before: &Before,
+    reply: &DeployStackReply,
+    wait: &Wait,
+) -> Result<u8, Fail> {
+    let is_project = before.reading == Reading::Compose;
+    for warning in &reply.warnings {
+        render::progress(&format!("Warning: {warning}"));
+    }
+    reply.changes.iter().for_each(print_change);
+    if is_project {
+        tell_the_unchanged(before, &reply.changes);
+    }
+    let services =
+        (reply.changes.iter()).filter(|c| c.kind() == Kind::Service && c.change() != Change::Removed);
+    let targets: Vec<Target<'_>> = services
+        .map(|c| Target {
+            service: &c.id,
+            label: &c.name,
+            known: before.services.get(&c.id).and_then(|(_, started)| *started),
+            by_hand: false,
+        })
+        .collect();
+    let on_crashes = if is_project {
+        OnCrashes::GiveUp
+    } else {
+        OnCrashes::KeepWaiting
+    };
+    let waited = service::wait_for_all(client, &targets, wait, on_crashes).await?;
+    for failed in waited.failed.iter().take(LOGS_MAX) {
+        print_last_lines(client, &failed.name, failed.task).await;
+    }
+    if waited.code != 0 {
+        return Ok(waited.code);
+    }
+    if is_project && !wait.quiet {
+        let addresses = stack::addresses(client, &before.name).await?;
+        let width = addresses.iter().map(|a| a.service.len()).max().unwrap_or(0);
+        let state = if wait.detach {
+            "starts in the background"
+        } else {
+            "is up"
+        };
+        render::line(format!(
+            "Stack {} {state}{}",
+            before.name,
+            if width > 0 { ":" } else { "" }
+        ));
+        for found in addresses {
+            render::line(format!("  {:width$}  {}", found.service, found.address));
+        }
+    }
+    Ok(0)
+}
+
+/// Names the services that the files left out, and says so if nothing has changed.
+fn tell_the_unchanged(before: &Before, changes: &[StackChange]) {
+    let orphans = (before.services.iter()).filter(|(id, _)| changes.iter().all(|change| change.id != **id));
+    let orphans: Vec<&str> = orphans.map(|(_, (name, _))| name.as_str()).collect();
+    if !orphans.is_empty() {
+        render::progress(&format!(
+            "Warning: the stack keeps services that these files and profiles do not have: {}; --remove-orphans removes them",
+            orphans.join(", ")
+        ));
+    }
+    if changes.iter().all(|change| change.change() == Change::Unchanged) {
+        render::progress("Nothing has changed");
+    }
+}
+
+async fn print_last_lines(client: &Client, service: &str, task: Option<TaskId>) {
+    let Some(id) = task else { return };
+    // The managers may have removed the task meanwhile. The failure itself has been shown.
+    let Ok(Object::Task(task)) = client.get(Kind::Task, &id.to_string()).await else {
+        return;
+    };
+    let lines = stack::last_lines(client, &task).await;
+    if !lines.is_empty() {
+        render::progress(&format!(
+            "The last lines of {} (`rswarm service logs {service}` has all):",
+            task.name()
+        ));
+        lines
+            .iter()
+            .for_each(|line| render::progress(&format!("  | {line}")));
+    }
+}

@@ -1,0 +1,61 @@
+//! Removes stacks, for `stack rm` and `down`.
+
+use client::stack::{self, StackVolumes};
+use proto::control::RemoveStacksRequest;
+
+use super::outcome::print_change;
+use super::terminal::Terminal;
+use crate::client::{Client, Fail};
+use crate::render;
+
+/// The option that `stack rm` and `down` share.
+#[derive(clap::Args)]
+pub(crate) struct PurgeArgs {
+    /// Forget the stack and its secrets at once, so that `rswarm stack rollback` cannot bring it back
+    #[arg(long)]
+    purge: bool,
+}
+
+/// Removes the objects of stacks. Their tasks stop in the background.
+pub(super) async fn remove(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<(), Fail> {
+    let request = RemoveStacksRequest {
+        namespaces: stacks.to_vec(),
+        purge: args.purge,
+    };
+    let reply = client.control().remove_stacks(request).await?.into_inner();
+    reply.changes.iter().for_each(print_change);
+    reply.warnings.iter().for_each(|text| render::progress(text));
+    Ok(())
+}
+
+/// Removes a stack if it exists, and waits until its tasks are gone. With `volumes`, removes its volumes afterwards.
+pub(crate) async fn down(
+    client: &Client,
+    name: &str,
+    volumes: Option<StackVolumes>,
+    args: &PurgeArgs,
+) -> Result<(), Fail> {
+    let services = stack::services_on_manager(client, name).await?;
+    let declared = stack::declared_volumes(name, services.iter().map(|service| &*service.spec));
+    match remove(client, &[name.to_owned()], args).await {
+        Err(error) if error.code == Some(tonic::Code::NotFound) => {
+            render::progress(&format!("Stack {name} is not deployed"));
+        }
+        removed => removed?,
+    }
+    stack::wait_until_gone(client, name, &Terminal::default()).await?;
+    let Some(volumes) = volumes else {
+        if !declared.is_empty() {
+            render::progress("The volumes keep their data: `rswarm down -v` removes them");
+        }
+        return Ok(());
+    };
+    let volumes = StackVolumes { declared, ..volumes };
+    let print = |volume: &str| render::line(format!("Removing volume {volume}"));
+    let stay = stack::remove_volumes(client, name, &volumes, print).await?;
+    if stay.is_empty() {
+        Ok(())
+    } else {
+        Err(Fail::new(stay.join("\n")))
+    }
+}

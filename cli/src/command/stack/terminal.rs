@@ -1,0 +1,68 @@
+//! The command line as the frontend of a deploy: its messages, builds and logins.
+
+use client::stack::{Frontend, Messages};
+use model::spec::ImageId;
+use proto::host::{BuildOptions, ImageEvent, RegistryAuth};
+
+use crate::client::{Client, Fail};
+use crate::command::build;
+use crate::command::registry::{self, TransferOutput};
+use crate::render;
+
+/// Writes to standard error, because standard output may be YAML or JSON.
+#[derive(Default)]
+pub(crate) struct Terminal {
+    /// Whether builds and pulls show no progress.
+    pub(crate) quiet: bool,
+}
+
+impl Messages for Terminal {
+    fn note(&self, text: &str) {
+        render::progress(text);
+    }
+
+    fn warn(&self, text: &str) {
+        render::progress(&format!("Warning: {text}"));
+    }
+}
+
+impl Frontend for Terminal {
+    type Error = Fail;
+
+    async fn login(&self, image: &str) -> Result<Option<RegistryAuth>, Fail> {
+        registry::login_for(image).await
+    }
+
+    async fn build(
+        &self,
+        client: &Client,
+        service: &str,
+        build: &deploy::Build,
+        options: BuildOptions,
+    ) -> Result<ImageId, Fail> {
+        if !self.quiet {
+            self.note(&format!(
+                "Building {} for service {service}",
+                options.tags.join(", ")
+            ));
+        }
+        let built = build::for_service(client, build, options, self.quiet).await;
+        let id = built.map_err(|error| {
+            Fail::new(format!(
+                "the build of service {service} failed, so nothing was deployed: {}",
+                error.message
+            ))
+        })?;
+        id.parse()
+            .map_err(|_| Fail::new(format!("the daemon built an image with the invalid ID {id}")))
+    }
+
+    async fn follow_pull(&self, events: tonic::Streaming<ImageEvent>) -> Result<(), Fail> {
+        let output = if self.quiet {
+            TransferOutput::None
+        } else {
+            TransferOutput::Stderr
+        };
+        registry::follow(events, output, "Pull complete").await.map(drop)
+    }
+}

@@ -1,0 +1,93 @@
+//! `up` and `down`: run and remove the Compose project of the working folder.
+
+use client::stack::{FoundProject, Machine, ProjectOptions, StackError, StackVolumes};
+use model::spec::Reading;
+
+use crate::client::{Client, Fail};
+use crate::command::stack::apply::{self, DeployArgs};
+use crate::command::stack::args::VariableArgs;
+use crate::command::stack::removal::{self, PurgeArgs};
+use crate::command::stack::terminal::Terminal;
+
+/// Options that say which project is meant.
+#[derive(clap::Args)]
+struct ProjectArgs {
+    /// Compose file, or `-` for standard input (repeatable): later files override earlier ones [default: those in COMPOSE_FILE, else
+    /// compose.yaml or docker-compose.yml in this folder or one above it, with its override file]
+    #[arg(long, short, value_name = "FILE")]
+    file: Vec<String>,
+    /// Name of the stack [default: COMPOSE_PROJECT_NAME, else `name` in the file, else the name of its folder]
+    #[arg(long, short, value_name = "NAME")]
+    project_name: Option<String>,
+    #[command(flatten)]
+    variables: VariableArgs,
+}
+
+impl ProjectArgs {
+    fn options(&self) -> Result<ProjectOptions, Fail> {
+        (self.variables).project(Reading::Compose, &self.file, self.project_name.as_deref())
+    }
+}
+
+/// Run the Compose project of this folder on the cluster, or update it
+#[derive(clap::Args)]
+#[command(after_help = "\
+This is `rswarm stack deploy --compose`. All files are checked, and all images are built, before a service changes. A host that is in no \
+cluster becomes the manager of a new one.
+
+Unlike `docker compose up`:
+  - The command ends when the services run, and they go on. `rswarm service logs -f SERVICE` follows their output.
+  - With --detach, it ends before they have started. --timeout limits the wait.
+  - A service with `build` and without `image` is built each time, from the cache.
+  - It takes the whole project, and no names of services.")]
+pub(crate) struct UpArgs {
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
+    deploy: DeployArgs,
+}
+
+/// Remove the Compose project of this folder from the cluster
+#[derive(clap::Args)]
+#[command(
+    after_help = "The command removes all services, networks, secrets and configs of the stack, whatever their profiles, and ends when its tasks are gone. Images stay. With --project-name and without --file, it needs no files."
+)]
+pub(crate) struct DownArgs {
+    #[command(flatten)]
+    project: ProjectArgs,
+    /// Also remove the volumes that the stack has made, with their data, on all nodes. External volumes and folders of the project stay
+    #[arg(long, short)]
+    volumes: bool,
+    #[command(flatten)]
+    purge: PurgeArgs,
+    /// Has no effect: all services of the stack are removed
+    #[arg(long, hide = true)]
+    remove_orphans: bool,
+}
+
+pub(crate) async fn up(client: &Client, args: UpArgs) -> Result<u8, Fail> {
+    apply::deploy(client, args.project.options()?, args.deploy).await
+}
+
+pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {
+    let (machine, options) = (Machine::of_process()?, args.project.options()?);
+    let found = FoundProject::find(&machine, &options, &Terminal::default());
+    let given = (found.as_ref().ok().and_then(FoundProject::given_name)).or(options.name.clone());
+    let has_files = !matches!(found, Err(StackError::Refused(_)));
+    let mut volumes = StackVolumes::default();
+    let name = match (found.and_then(FoundProject::load), given) {
+        (Ok(project), _) => {
+            volumes.external.extend(project.compose.external_volumes());
+            project.name
+        }
+        // Files with a mistake must not keep a stack alive. But only they know which volumes are external.
+        (Err(_), Some(name)) if !(args.volumes && has_files) => name,
+        (Err(error), _) => {
+            return Err(Fail::new(format!(
+                "{error}\nnothing was removed: correct this, or run `rswarm down -p NAME` outside the folder of the project"
+            )));
+        }
+    };
+    removal::down(client, &name, args.volumes.then_some(volumes), &args.purge).await?;
+    Ok(0)
+}

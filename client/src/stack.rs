@@ -1,0 +1,68 @@
+//! The steps from the files of a project to a running stack, and back.
+
+// The user's side.
+mod frontend;
+mod machine;
+pub use frontend::{Frontend, Messages, StackError};
+pub use machine::Machine;
+
+// From files to a request.
+mod builds;
+mod images;
+mod prepare;
+mod project;
+pub use images::ImageOptions;
+pub use prepare::{DeployOptions, check, prepare};
+pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT};
+
+// Before and after a deploy.
+pub mod diff;
+mod outcome;
+mod remove;
+pub use outcome::{ServiceAddress, addresses, last_lines};
+pub use remove::{StackVolumes, declared_volumes, remove_volumes, wait_until_gone};
+
+use std::sync::Arc;
+
+use model::object::Service;
+use model::spec::{STACK_LABEL, ServiceSpec};
+
+use crate::calls::{CallError, Client};
+
+/// Returns the filter for the objects of a stack.
+pub fn label(stack: &str) -> String {
+    format!("label={STACK_LABEL}={stack}")
+}
+
+/// Returns the services of a stack.
+///
+/// # Errors
+/// The node is no manager. On a worker, the error names the managers.
+pub async fn services_on_manager<E>(client: &Client<E>, stack: &str) -> Result<Vec<Arc<Service>>, E>
+where
+    E: CallError + From<StackError>,
+{
+    let error = match client.services(&[label(stack)]).await {
+        Ok(services) => return Ok(services.into_iter().map(|(service, ..)| service).collect()),
+        Err(error) => error,
+    };
+    let info = client.info().await?;
+    let hosts = info
+        .known_managers
+        .iter()
+        .filter_map(|peer| Some(peer.address.rsplit_once(':')?.0));
+    match Vec::from_iter(hosts).as_slice() {
+        all @ [first, ..] if info.active && !info.manager && !info.locked => Err(StackError::Refused(format!(
+            "this node is not a manager: run this command on a manager ({}), or from here with --socket ssh://{first}",
+            all.join(", ")
+        ))
+        .into()),
+        _ => Err(error),
+    }
+}
+
+/// The platform of a service's image; absent if the service names none.
+fn platform(service: &ServiceSpec) -> Option<String> {
+    let platform = service.task.placement.platforms.first()?;
+    Some(format!("{}/{}", platform.os, platform.arch))
+}

@@ -1,0 +1,174 @@
+//! Checks the builds of a deploy, and puts them in order.
+
+use std::collections::BTreeSet;
+
+use deploy::{Build, BuildContext, Problem, ServiceBuild};
+use model::spec::{ImageRef, ServiceSpec};
+use proto::host::{BuildHostName, BuildOptions};
+
+use crate::build_requests;
+
+/// One build of a deploy.
+pub(super) struct BuildJob<'a> {
+    /// The services that get the image, by their numbers in the stack. The first one gives the build its name.
+    pub services: Vec<usize>,
+    pub build: &'a ServiceBuild,
+    pub options: BuildOptions,
+    /// Keys of the images that the Dockerfile begins with or copies from.
+    bases: BTreeSet<String>,
+}
+
+impl BuildJob<'_> {
+    /// Whether this build needs the image of another one.
+    fn needs(&self, other: &Self) -> bool {
+        let is_base = |name: &String| self.bases.contains(&ImageRef::parse(name).key());
+        self.services != other.services && other.options.tags.iter().any(is_base)
+    }
+}
+
+fn options(service: &ServiceSpec, build: &Build) -> BuildOptions {
+    let host = |text: &String| {
+        let (name, address) = text.split_once(':')?;
+        let (name, address) = (name.to_owned(), address.to_owned());
+        Some(BuildHostName { name, address })
+    };
+    let image = |(name, context): (&String, &BuildContext)| match context {
+        BuildContext::Image(image) => Some((name.clone(), image.clone())),
+        BuildContext::Folder(_) => None,
+    };
+    let names = std::iter::once(&service.task.container.image).chain(&build.tags);
+    BuildOptions {
+        dockerfile: (build.dockerfile.clone()).unwrap_or_else(|| "dockerfile_inline".into()),
+        dockerfile_text: build.dockerfile_text.clone(),
+        tags: names.cloned().collect(),
+        build_args: build.args.clone(),
+        labels: build.labels.clone(),
+        target: build.target.clone(),
+        platform: super::platform(service)
+            .filter(|_| build.platform.is_empty())
+            .unwrap_or(build.platform.clone()),
+        no_cache: build.no_cache,
+        pull: build.pull,
+        network: build.network.clone(),
+        hosts: build.extra_hosts.iter().filter_map(host).collect(),
+        secrets: build.secrets.clone(),
+        images: build.additional_contexts.iter().filter_map(image).collect(),
+        ..BuildOptions::default()
+    }
+}
+
+/// Returns the builds of these services, each after those whose images it needs. Services with equal builds share one.
+///
+/// # Errors
+/// The problems of all builds, with the mistakes of their Dockerfiles.
+pub(super) fn plan<'a>(
+    services: &[ServiceSpec],
+    wanted: impl Iterator<Item = (usize, &'a ServiceBuild)>,
+) -> Result<Vec<BuildJob<'a>>, Vec<Problem>> {
+    let problem = |build: &ServiceBuild, message: String| Problem {
+        message,
+        ..build.place.clone()
+    };
+    let (mut open, mut problems) = (Vec::<BuildJob<'a>>::new(), Vec::new());
+    for (number, build) in wanted {
+        problems.extend_from_slice(&build.problems);
+        let options = options(&services[number], &build.inputs);
+        let is_same = |job: &&mut BuildJob<'_>| job.build.inputs == build.inputs && job.options == options;
+        if let Some(job) = open.iter_mut().find(is_same) {
+            job.services.push(number);
+            continue;
+        }
+        if let Some(name) = options
+            .tags
+            .iter()
+            .find(|name| ImageRef::parse(name).digest.is_some())
+        {
+            problems.push(problem(
+                build,
+                format!("a build cannot give the name {name}: remove its digest"),
+            ));
+        }
+        let mut bases: BTreeSet<String> = options.images.values().cloned().collect();
+        match (options.dockerfile_text.as_ref()).map(|text| build_requests::needs(&options, text)) {
+            Some(Ok(needs)) => bases.extend(needs.images),
+            Some(Err(error)) => problems.push(problem(build, error.to_string())),
+            None => {}
+        }
+        open.push(BuildJob {
+            services: vec![number],
+            build,
+            options,
+            bases: bases.iter().map(|name| ImageRef::parse(name).key()).collect(),
+        });
+    }
+    let mut ordered = Vec::new();
+    while let Some(next) = open
+        .iter()
+        .position(|job| !open.iter().any(|other| job.needs(other)))
+    {
+        ordered.push(open.remove(next));
+    }
+    for job in &open {
+        let message = "the builds need each other's images in a circle: let one begin with another image";
+        problems.push(problem(job.build, message.into()));
+    }
+    if problems.is_empty() {
+        Ok(ordered)
+    } else {
+        Err(problems)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use deploy::BuildWhen;
+
+    use super::*;
+
+    /// Plans services, each given as its image and its Dockerfile.
+    fn planned(given: &[(&str, &str)]) -> Result<Vec<Vec<usize>>, usize> {
+        let service = |(image, _): &(&str, &str)| {
+            let mut spec = ServiceSpec::default();
+            spec.task.container.image = (*image).into();
+            spec
+        };
+        let build = |(_, text): &(&str, &str)| ServiceBuild {
+            inputs: Build {
+                dockerfile_text: Some((*text).into()),
+                ..Build::default()
+            },
+            when: BuildWhen::Always,
+            place: Problem {
+                file: "compose.yaml".into(),
+                line: 1,
+                column: 1,
+                path: String::new(),
+                message: String::new(),
+            },
+            problems: Vec::new(),
+        };
+        let services: Vec<_> = given.iter().map(service).collect();
+        let builds: Vec<_> = given.iter().map(build).collect();
+        let jobs = plan(&services, builds.iter().enumerate()).map_err(|problems| problems.len())?;
+        Ok(jobs.into_iter().map(|job| job.services).collect())
+    }
+
+    #[test]
+    fn a_build_comes_after_those_whose_images_it_needs() {
+        let base = ("base", "FROM scratch");
+        let from = ("app", "FROM docker.io/library/base:latest");
+        let copies = ("web", "FROM scratch\nCOPY --from=app /a /a");
+        assert_eq!(
+            planned(&[copies, from, base]),
+            Ok(vec![vec![2], vec![1], vec![0]])
+        );
+        assert_eq!(planned(&[from, base, from]), Ok(vec![vec![1], vec![0, 2]]));
+        assert_eq!(planned(&[("base", "FROM base")]), Ok(vec![vec![0]]));
+    }
+
+    #[test]
+    fn circles_and_the_mistakes_of_all_dockerfiles_are_named_at_once() {
+        assert_eq!(planned(&[("a", "FROM b"), ("b", "FROM a")]), Err(2));
+        assert_eq!(planned(&[("a", "FORM x"), ("b", "FROM x\nCOPI")]), Err(2));
+    }
+}

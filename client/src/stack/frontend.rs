@@ -1,0 +1,55 @@
+//! What the steps of a deploy need from the program that the user talks to.
+
+use deploy::{Build, Problem};
+use model::spec::ImageId;
+use proto::host::{BuildOptions, ImageEvent, RegistryAuth};
+
+use crate::calls::{CallError, Client};
+
+/// Why a step does not go on.
+#[derive(Debug, thiserror::Error)]
+pub enum StackError {
+    /// Mistakes in the files, each with its place.
+    #[error("{}", lines(.0))]
+    Problems(Vec<Problem>),
+    /// Another cause, with the way out.
+    #[error("{0}")]
+    Refused(String),
+}
+
+fn lines(problems: &[Problem]) -> String {
+    let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
+    lines.join("\n")
+}
+
+/// Shows messages to the user.
+pub trait Messages {
+    /// Tells what a step does or did.
+    fn note(&self, text: &str);
+    /// Tells what the user may not expect.
+    fn warn(&self, text: &str);
+}
+
+/// Does the parts of a deploy that need the user's machine or screen.
+pub trait Frontend: Messages {
+    /// The error of the program.
+    type Error: CallError + From<StackError>;
+
+    /// Returns the user's login for the registry of an image; absent if there is none.
+    fn login(&self, image: &str) -> impl Future<Output = Result<Option<RegistryAuth>, Self::Error>>;
+
+    /// Builds the image of a service on the node of `client`. `options` has all of `build` but its folders and SSH agents.
+    fn build(
+        &self,
+        client: &Client<Self::Error>,
+        service: &str,
+        build: &Build,
+        options: BuildOptions,
+    ) -> impl Future<Output = Result<ImageId, Self::Error>>;
+
+    /// Shows the progress of a pull until its end.
+    fn follow_pull(
+        &self,
+        events: tonic::Streaming<ImageEvent>,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
+}

@@ -1,0 +1,207 @@
+//! Finds out which image each service of a deploy runs. Nothing here changes the cluster or a node.
+
+use std::collections::BTreeMap;
+
+use deploy::{BuildWhen, PullPolicy, ServiceImage};
+use futures::{StreamExt, TryStreamExt, stream};
+use model::spec::{ImageRef, Reading, ServiceSpec};
+use proto::control::ResolveImage;
+
+use super::frontend::Frontend;
+use crate::calls::Client;
+use crate::images::{self, ResolvedImage};
+
+/// Maximum number of images that are looked up at the same time. A silent registry takes 10 s for each.
+const LOOKUPS_AT_ONCE: usize = 8;
+
+/// What the command says about images.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ImageOptions {
+    /// `true`: builds each service that has `build`. `false`: builds none. Absent: the files decide.
+    pub build: Option<bool>,
+    /// Replaces the `pull_policy` of all services.
+    pub pull: Option<PullPolicy>,
+    /// When names are resolved, for services without a `pull_policy`; absent: the reading decides.
+    pub resolve: Option<ResolveImage>,
+    /// Whether the cluster stores the user's logins for the registries.
+    pub share_logins: bool,
+}
+
+impl ImageOptions {
+    /// When this deploy builds the image of a service.
+    pub(super) fn build_when(&self, image: &ServiceImage) -> BuildWhen {
+        match (&image.build, self.build) {
+            (None, _) | (_, Some(false)) => BuildWhen::Never,
+            (Some(_), Some(true)) => BuildWhen::Always,
+            (Some(build), None) => build.when,
+        }
+    }
+
+    /// How the image of a service is looked up; absent: its name goes to the manager as it is.
+    /// `is_same` tells whether the service has an image of this name already.
+    fn policy(&self, image: &ServiceImage, reading: Reading, is_same: bool) -> Option<PullPolicy> {
+        // No registry has the image of a service that builds at each deploy, and one of another owner must not take its place.
+        if (image.build.as_ref()).is_some_and(|build| build.when == BuildWhen::Always) {
+            return Some(PullPolicy::Never);
+        }
+        let policy = self.pull.or(image.pull).or(match (self.resolve, reading) {
+            (Some(ResolveImage::Never), _) => None,
+            (Some(ResolveImage::Changed), _) if is_same => None,
+            (Some(ResolveImage::Always | ResolveImage::Changed), _) | (None, Reading::Swarm) => {
+                Some(PullPolicy::Always)
+            }
+            (None, Reading::Compose) => Some(PullPolicy::Missing),
+        });
+        policy.or((self.build_when(image) == BuildWhen::Missing).then_some(PullPolicy::Never))
+    }
+}
+
+/// The question about the image of one service. Services with the same question get the same answer.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Question<'a> {
+    name: &'a str,
+    policy: PullPolicy,
+    /// The exact image that the stack runs under this name.
+    running: Option<&'a str>,
+}
+
+/// Looks up the images of the services. There is no answer for a service that is not `asked` for, or whose name stays as it is.
+/// `stored` has the specs that the stack has already.
+pub(super) async fn look_up<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
+    asked: impl Iterator<Item = (usize, &ServiceSpec, &ServiceImage)>,
+    stored: &[&ServiceSpec],
+    (options, reading): (&ImageOptions, Reading),
+) -> Result<BTreeMap<usize, (PullPolicy, ResolvedImage)>, F::Error> {
+    let mut by_key: BTreeMap<String, Vec<&ServiceSpec>> = BTreeMap::new();
+    for spec in stored {
+        by_key
+            .entry(ImageRef::parse(&spec.task.container.image).key())
+            .or_default()
+            .push(spec);
+    }
+    let mut questions: BTreeMap<Question<'_>, Vec<usize>> = BTreeMap::new();
+    for (number, service, image) in asked {
+        let name = service.task.container.image.as_str();
+        let same = by_key
+            .get(&ImageRef::parse(name).key())
+            .map_or(&[][..], Vec::as_slice);
+        let own = same.iter().find(|old| old.name == service.name);
+        let running = own.or(same.first()).map(|old| old.task.container.image.as_str());
+        if let Some(policy) = options
+            .policy(image, reading, own.is_some())
+            .filter(|_| images::is_open(name))
+        {
+            let running = running.filter(|image| !images::is_open(image));
+            questions
+                .entry(Question {
+                    name,
+                    policy,
+                    running,
+                })
+                .or_default()
+                .push(number);
+        }
+    }
+    let answers = stream::iter(questions.keys()).map(|question| answer(client, frontend, question));
+    let answers: Vec<ResolvedImage> = answers.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
+    let mut all = BTreeMap::new();
+    for ((question, numbers), answer) in questions.iter().zip(answers) {
+        all.extend(
+            numbers
+                .iter()
+                .map(|number| (*number, (question.policy, answer.clone()))),
+        );
+    }
+    Ok(all)
+}
+
+async fn answer<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
+    question: &Question<'_>,
+) -> Result<ResolvedImage, F::Error> {
+    let name = question.name;
+    if question.policy != PullPolicy::Always {
+        let mut found = images::find_in_cluster(client, name).await?;
+        // An image that was built or loaded under this name is the user's wish. A pulled one may be older than that of the stack.
+        let is_own = found.is_found && images::is_open(&found.image);
+        if let Some(running) = question.running.filter(|_| !is_own) {
+            (found.image, found.is_found) = (running.to_owned(), true);
+        }
+        if found.is_found || question.policy == PullPolicy::Never {
+            return Ok(found);
+        }
+    }
+    let mut found = images::resolve(client, name, frontend.login(name).await?).await?;
+    // The manager lets a service keep its image if nobody knows the name.
+    found.is_found |= question.running.is_some();
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use deploy::{Build, Problem, ServiceBuild};
+
+    use super::*;
+
+    #[test]
+    fn the_command_wins_over_the_file_and_the_file_over_the_reading() {
+        use PullPolicy::{Always, Missing, Never};
+        use Reading::{Compose, Swarm};
+        let build = |when| ServiceBuild {
+            inputs: Build::default(),
+            when,
+            place: Problem {
+                file: String::new(),
+                line: 0,
+                column: 0,
+                path: String::new(),
+                message: String::new(),
+            },
+            problems: Vec::new(),
+        };
+        let (never, changed) = (Some(ResolveImage::Never), Some(ResolveImage::Changed));
+        // The reading; --pull; --resolve-image; pull_policy; build; whether the name is the same; the result.
+        for row @ (reading, pull, resolve, of_file, when, is_same, wanted) in [
+            (Swarm, None, None, None, None, true, Some(Always)),
+            (Compose, None, None, None, None, true, Some(Missing)),
+            (Swarm, None, None, Some(Never), None, true, Some(Never)),
+            (Compose, Some(Always), None, Some(Never), None, true, Some(Always)),
+            (Compose, None, never, None, None, false, None),
+            (Swarm, None, changed, None, None, true, None),
+            (Swarm, None, changed, None, None, false, Some(Always)),
+            (
+                Compose,
+                None,
+                never,
+                None,
+                Some(BuildWhen::Missing),
+                false,
+                Some(Never),
+            ),
+            (
+                Compose,
+                Some(Always),
+                None,
+                None,
+                Some(BuildWhen::Always),
+                false,
+                Some(Never),
+            ),
+        ] {
+            let options = ImageOptions {
+                pull,
+                resolve,
+                ..ImageOptions::default()
+            };
+            let image = ServiceImage {
+                service: "web".into(),
+                pull: of_file,
+                build: when.map(build),
+            };
+            assert_eq!(options.policy(&image, reading, is_same), wanted, "{row:?}");
+        }
+    }
+}

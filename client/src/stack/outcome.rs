@@ -1,0 +1,136 @@
+//! What a user wants to know after a deploy: the addresses of the services, and the last words of a failed task.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use model::object::Task;
+use model::spec::{PortSpec, Protocol, PublishMode};
+use proto::host::LogsRequest;
+
+use crate::calls::{CallError, Client};
+
+/// Number of log lines that are shown of a failed task.
+const LAST_LINES: u64 = 15;
+/// Longest wait for these lines. The node of the task may be the cause of the failure.
+const LOGS_LIMIT: Duration = Duration::from_secs(5);
+/// Usual ports of programs that speak no HTTP: remote shells, mail, names, directories, databases and queues.
+const NO_WEB: &[u16] = &[
+    21, 22, 25, 53, 110, 143, 389, 445, 465, 587, 636, 993, 995, 1025, 1433, 1521, 1883, 2181, 2222, 3306,
+    4222, 5432, 5672, 6379, 9042, 9092, 11211, 25565, 27017,
+];
+
+/// A place where a service answers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceAddress {
+    /// Name of the service.
+    pub service: String,
+    /// A URL if the port may be that of a web server, else `HOST:PORT`.
+    pub address: String,
+}
+
+fn address(host: IpAddr, port: &PortSpec) -> String {
+    let bound = port
+        .host_ip
+        .parse::<IpAddr>()
+        .ok()
+        .filter(|ip| !ip.is_unspecified());
+    let socket = SocketAddr::new(bound.unwrap_or(host), port.published);
+    match (port.protocol, port.target) {
+        (Protocol::Udp, _) => format!("{socket}/udp"),
+        (Protocol::Sctp, _) => format!("{socket}/sctp"),
+        (Protocol::Tcp, 443 | 8443 | 9443) => format!("https://{socket}"),
+        (Protocol::Tcp, target) if NO_WEB.contains(&target) => socket.to_string(),
+        (Protocol::Tcp, _) => format!("http://{socket}"),
+    }
+}
+
+/// Returns the published ports of a stack: at the node of `client`, or at the node of a task if only that one has the port.
+///
+/// # Errors
+/// The manager does not answer.
+pub async fn addresses<E: CallError>(client: &Client<E>, stack: &str) -> Result<Vec<ServiceAddress>, E> {
+    let filter = [super::label(stack)];
+    let (info, services, tasks, nodes) = tokio::try_join!(
+        client.info(),
+        client.services(&filter),
+        client.tasks(&filter),
+        client.nodes(&[])
+    )?;
+    let ip_of = |id: &str| {
+        let (node, _) = nodes.iter().find(|(node, _)| node.id.to_string() == id)?;
+        Some(node.description.address.parse::<SocketAddr>().ok()?.ip())
+    };
+    let here = ip_of(&info.node_id);
+    let mut all = Vec::new();
+    for (service, ..) in &services {
+        let shared = service
+            .endpoint
+            .ports
+            .iter()
+            .filter(|port| port.mode == PublishMode::Ingress);
+        let mut ports: Vec<_> = shared.map(|port| (here, port)).collect();
+        if let Some(task) = tasks
+            .iter()
+            .find(|task| task.service == service.id && task.is_live())
+        {
+            let host = task.node.and_then(|node| ip_of(&node.to_string()));
+            ports.extend(task.host_ports.iter().map(|port| (host, port)));
+        }
+        all.extend(
+            ports
+                .into_iter()
+                .filter(|(_, port)| port.published != 0)
+                .filter_map(|(host, port)| {
+                    Some(ServiceAddress {
+                        service: service.spec.name.clone(),
+                        address: address(host?, port),
+                    })
+                }),
+        );
+    }
+    Ok(all)
+}
+
+/// Returns the last lines that a task wrote; none if its node cannot tell.
+pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Vec<String> {
+    let subject = crate::logs::Subject {
+        service: task.service,
+        task: Some(task.id),
+    };
+    let request = LogsRequest {
+        tail: Some(LAST_LINES),
+        ..LogsRequest::default()
+    };
+    let mut lines = Vec::new();
+    let reading = async {
+        let mut follower = crate::logs::Follower::open(client, subject, request, crate::logs::SORTED)
+            .await
+            .ok()?;
+        while let Some(item) = follower.next().await.ok()? {
+            if let crate::logs::LogItem::Line(_, entry) = item {
+                lines.push(String::from_utf8_lossy(&entry.line).trim_end().to_owned());
+            }
+        }
+        Some(())
+    };
+    let _ = tokio::time::timeout(LOGS_LIMIT, reading).await;
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_a_url_unless_its_port_is_known_to_speak_no_http() {
+        for (host, text, wanted) in [
+            ("192.0.2.1", "8080:80", "http://192.0.2.1:8080"),
+            ("2001:db8::1", "444:443", "https://[2001:db8::1]:444"),
+            ("192.0.2.1", "127.0.0.1:15432:5432", "127.0.0.1:15432"),
+            ("192.0.2.1", "0.0.0.0:53:53/udp", "192.0.2.1:53/udp"),
+        ] {
+            let port = &deploy::grammar::parse_ports(text).unwrap()[0];
+            assert_eq!(address(host.parse().unwrap(), port), wanted);
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! The way from a loaded project to the request that deploys it: checks first, then builds and pulls.
+
+use std::collections::BTreeSet;
+
+use deploy::{BuildWhen, Converted, Problem, ProjectNode, PullPolicy};
+use model::Level;
+use model::spec::{ImageRef, Mount, Reading, ServiceSpec, StackSpec};
+use proto::control::plan_stack_request::Subject;
+use proto::control::{DeployStackRequest, Info, InitClusterRequest, PlanStackRequest, ResolveImage};
+use proto::host::PullImageRequest;
+
+use super::builds::{self, BuildJob};
+use super::frontend::{Frontend, Messages, StackError};
+use super::images::{ImageOptions, look_up};
+use super::project::LoadedProject;
+use crate::calls::Client;
+use crate::images;
+
+/// What the command says about a deploy.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DeployOptions {
+    /// Builds, pulls and logins.
+    pub images: ImageOptions,
+    /// Whether services that the files no longer have are removed.
+    pub prune: bool,
+    /// Whether the stack may get another reading than that of its last deploy.
+    pub change_reading: bool,
+    /// The index of the plan that the user has seen.
+    pub check_index: Option<u64>,
+    /// Whether the request is only for a plan. Then nothing is built, pulled or stored, and no cluster is made.
+    pub is_dry_run: bool,
+}
+
+/// Converts a project, shows its warnings, and refuses all that needs no cluster to be refused.
+///
+/// # Errors
+/// The problems of the files, and of the builds that each deploy runs.
+pub fn check(
+    project: &mut LoadedProject<'_>,
+    (node, stored): (ProjectNode, &[Mount]),
+    options: &ImageOptions,
+    out: &impl Messages,
+) -> Result<Converted, StackError> {
+    let converted = match project.convert(node, stored) {
+        Ok(converted) => converted,
+        Err(problems) => {
+            project.judge(problems.clone(), &[], out)?;
+            return Err(StackError::Problems(problems));
+        }
+    };
+    let builds = converted.images.iter().enumerate();
+    let builds =
+        builds.filter_map(|(number, image)| Some((number, image.build.as_ref()?, options.build_when(image))));
+    let unused = builds
+        .clone()
+        .filter(|(_, build, _)| build.when == BuildWhen::Never && options.build.is_none());
+    let unused = unused.map(|(_, build, _)| Problem {
+        message: "ignored: the service runs its image; --build builds it".into(),
+        ..build.place.clone()
+    });
+    let certain = builds.filter(|(.., when)| *when == BuildWhen::Always);
+    let planned = builds::plan(
+        &converted.stack.services,
+        certain.map(|(number, build, _)| (number, build)),
+    );
+    project.judge(planned.err().unwrap_or_default(), &Vec::from_iter(unused), out)?;
+    Ok(converted)
+}
+
+/// Does all that comes before the deploy of a project, and returns its request. Absent: a dry run found no cluster, and the deploy would
+/// make one.
+///
+/// # Errors
+/// The problems of the files come before those of the daemon. No service has changed after an error.
+pub async fn prepare<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
+    project: &mut LoadedProject<'_>,
+    options: &DeployOptions,
+) -> Result<Option<DeployStackRequest>, F::Error> {
+    project.check_name()?;
+    let reading = project.options().reading;
+    let info = client.info().await;
+    let existing = super::services_on_manager(client, &project.name).await;
+    let stored: Vec<_> = existing
+        .iter()
+        .flatten()
+        .map(|service| service.spec.clone())
+        .collect();
+    let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.container.mounts.clone()));
+    let node = |id: &str| match id.parse() {
+        _ if client.is_remote() => ProjectNode::Remote,
+        Ok(id) => ProjectNode::Local(id),
+        Err(_) => ProjectNode::Unknown,
+    };
+    let here = node(info.as_ref().map_or("", |info| &info.node_id));
+    let mut converted = check(project, (here, &mounts), &options.images, frontend)?;
+    let mut info = info?;
+    if reading == Reading::Compose && !info.active && !info.locked && info.error.is_empty() {
+        if options.is_dry_run {
+            return Ok(None);
+        }
+        make_cluster(client, frontend).await?;
+        info = client.info().await?;
+        converted = (project.convert(node(&info.node_id), &[])).map_err(StackError::Problems)?;
+    } else {
+        existing?;
+    }
+    check_level(&info, &converted.stack, options)?;
+    let deploy = Deploy {
+        client,
+        frontend,
+        options,
+        strict: project.options().strict,
+        stack: converted.stack,
+    };
+    let stored: Vec<&ServiceSpec> = stored.iter().map(|spec| &**spec).collect();
+    deploy.with_images(&converted.images, &stored).await.map(Some)
+}
+
+async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result<(), F::Error> {
+    let made = client.control().init_cluster(InitClusterRequest::default()).await;
+    let made = made.map_err(|status| {
+        StackError::Refused(format!(
+            "this host is in no cluster, and none can be made: {}\nMake one with `rswarm swarm init` and its options, and run this command again",
+            status.message()
+        ))
+    })?;
+    out.note(&format!(
+        "This host was in no cluster, so it is now the manager of a new one, at {}. `rswarm swarm add USER@HOST` adds hosts",
+        made.get_ref().address
+    ));
+    Ok(())
+}
+
+/// Refuses what a leader of an older release would drop without a word.
+fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
+    let what = if stack.reading == Reading::Compose {
+        "a Compose project"
+    } else if stack.secrets.iter().any(|secret| secret.driver.is_some()) {
+        "a secret with a driver"
+    } else if options.check_index.is_some() {
+        "--check-index"
+    } else {
+        return Ok(());
+    };
+    let needed = Level::PROJECTS.number();
+    if info.level >= needed {
+        return Ok(());
+    }
+    Err(StackError::Refused(format!(
+        "E_LEVEL: {what} needs a cluster of level {needed}, and this one has level {}: upgrade all hosts, and raise the level with `rswarm swarm update --level newest`",
+        info.level
+    )))
+}
+
+/// A stack while its services get their images.
+struct Deploy<'a, F: Frontend> {
+    client: &'a Client<F::Error>,
+    frontend: &'a F,
+    options: &'a DeployOptions,
+    strict: bool,
+    stack: StackSpec,
+}
+
+impl<F: Frontend> Deploy<'_, F> {
+    async fn with_images(
+        mut self,
+        images: &[deploy::ServiceImage],
+        stored: &[&ServiceSpec],
+    ) -> Result<DeployStackRequest, F::Error> {
+        let jobs = self.resolve(images, stored).await?;
+        let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
+        if self.options.is_dry_run {
+            return Ok(self.request(&built));
+        }
+        if !jobs.is_empty() {
+            self.ask_manager(&built).await?;
+        }
+        self.use_logins(&built).await?;
+        for job in jobs {
+            let name = &self.stack.services[job.services[0]].name;
+            let id = (self
+                .frontend
+                .build(self.client, name, &job.build.inputs, job.options))
+            .await?;
+            for number in job.services {
+                let image = &mut self.stack.services[number].task.container.image;
+                *image = ImageRef::parse(image).pinned(id);
+            }
+        }
+        Ok(self.request(&built))
+    }
+
+    /// Gives the services the images that exist, and returns the builds for the others.
+    async fn resolve<'i>(
+        &mut self,
+        images: &'i [deploy::ServiceImage],
+        stored: &[&ServiceSpec],
+    ) -> Result<Vec<BuildJob<'i>>, F::Error> {
+        let (options, reading) = (&self.options.images, self.stack.reading);
+        let services = &self.stack.services;
+        let keys: Vec<String> = (services
+            .iter()
+            .map(|s| ImageRef::parse(&s.task.container.image).key()))
+        .collect();
+        let when = |number: usize| options.build_when(&images[number]);
+        let certain: BTreeSet<&String> = (0..keys.len())
+            .filter(|n| when(*n) == BuildWhen::Always)
+            .map(|n| &keys[n])
+            .collect();
+        let asked = (0..keys.len()).filter(|n| !certain.contains(&keys[*n]));
+        let asked = asked.map(|n| (n, &services[n], &images[n]));
+        let mut found = look_up(self.client, self.frontend, asked, stored, (options, reading)).await?;
+        let wanted = (0..keys.len()).filter(|n| match when(*n) {
+            BuildWhen::Always => true,
+            BuildWhen::Missing => found.get(n).is_some_and(|(_, image)| !image.is_found),
+            BuildWhen::Never => false,
+        });
+        let wanted = wanted.filter_map(|n| Some((n, images[n].build.as_ref()?)));
+        let mut jobs = builds::plan(services, wanted).map_err(StackError::Problems)?;
+        // A service without a build of its own may name the image of another one.
+        for (number, key) in keys.iter().enumerate() {
+            let is_free = images::is_open(&services[number].task.container.image)
+                && !jobs.iter().any(|job| job.services.contains(&number));
+            if let Some(job) = jobs
+                .iter_mut()
+                .find(|job| is_free && keys[job.services[0]] == *key)
+            {
+                job.services.push(number);
+            }
+        }
+        jobs.iter()
+            .flat_map(|job| &job.services)
+            .for_each(|n| drop(found.remove(n)));
+        let mut missing = Vec::new();
+        for (number, (policy, found)) in found {
+            let service = &mut self.stack.services[number];
+            let (name, image) = (&service.name, &service.task.container.image);
+            if !found.is_found && policy == PullPolicy::Never {
+                missing.push(format!("service {name}: no node has the image {image}, and this deploy may not pull it: build, load or pull it first"));
+            } else if let Some(why) = found.warning {
+                if !found.is_found && (self.strict || reading == Reading::Compose) {
+                    missing.push(format!("service {name}: the image {image} cannot be had: {why}"));
+                } else {
+                    self.frontend.warn(&format!("service {name}: {why}"));
+                }
+            }
+            service.task.container.image = found.image;
+        }
+        if missing.is_empty() {
+            return Ok(jobs);
+        }
+        missing.push("nothing was deployed: correct the images, or let the nodes look for them with --resolve-image never".into());
+        Err(StackError::Refused(missing.join("\n")).into())
+    }
+
+    /// Lets the manager refuse the stack before the user waits for its builds.
+    async fn ask_manager(&self, built: &BTreeSet<usize>) -> Result<(), F::Error> {
+        let subject = Some(Subject::Deploy(self.request(built)));
+        let request = PlanStackRequest {
+            subject,
+            ..PlanStackRequest::default()
+        };
+        match self.client.control().plan_stack(request).await {
+            // An older manager makes no plans.
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(()),
+            planned => self.client.reply(planned).await.map(drop),
+        }
+    }
+
+    /// Makes private images available: the cluster gets the logins, or else this node pulls the images and passes them on.
+    async fn use_logins(&self, built: &BTreeSet<usize>) -> Result<(), F::Error> {
+        let shares = self.options.images.share_logins;
+        if !shares && self.stack.reading == Reading::Swarm {
+            return Ok(());
+        }
+        let mut seen = BTreeSet::new();
+        for (_, service) in (self.stack.services.iter().enumerate()).filter(|(n, _)| !built.contains(n)) {
+            let image = &service.task.container.image;
+            let parts = ImageRef::parse(image);
+            let is_new = seen.insert(if shares {
+                parts.login_secret()
+            } else {
+                image.clone()
+            });
+            if !is_new
+                || !shares
+                    && (parts.digest.is_none() || images::find_in_cluster(self.client, image).await?.is_found)
+            {
+                continue;
+            }
+            let Some(login) = self.frontend.login(image).await? else {
+                continue;
+            };
+            if shares {
+                images::share_login(self.client, image, &login).await?;
+                continue;
+            }
+            self.frontend.note(&format!(
+                "Pulling {} with your login for {}. Other nodes get the image from this one; --with-registry-auth gives them the login",
+                ImageRef::shown(image),
+                parts.registry()
+            ));
+            let request = PullImageRequest {
+                reference: image.clone(),
+                auth: Some(login),
+                platform: super::platform(service).unwrap_or_default(),
+                all_tags: false,
+            };
+            let events = self.client.host().pull_image(request).await?;
+            self.frontend.follow_pull(events.into_inner()).await?;
+        }
+        Ok(())
+    }
+
+    fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
+        DeployStackRequest {
+            stack: Some((&self.stack).into()),
+            prune: self.options.prune,
+            resolve_image: self.options.images.resolve.unwrap_or(ResolveImage::Always).into(),
+            change_reading: self.options.change_reading,
+            check_index: self.options.check_index,
+            built: built
+                .iter()
+                .map(|n| self.stack.services[*n].name.clone())
+                .collect(),
+            ..DeployStackRequest::default()
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! Finds the files, the variables and the name of a project as Compose does, and loads it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use deploy::{Compose, Converted, Problem, ProjectNode, Source, StackEnvironment};
+use model::spec::{Mount, Reading, check_name};
+
+use super::frontend::{Messages, StackError};
+use super::machine::Machine;
+
+/// Names of the compose file of a project. The first one that a folder has counts.
+const FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
+/// The same for the file that overrides it.
+const OVERRIDES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+/// The file name that stands for standard input.
+pub const STANDARD_INPUT: &str = "-";
+const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+
+/// What the user said about a project.
+#[derive(Debug, Clone, Default)]
+pub struct ProjectOptions {
+    /// How the files are read.
+    pub reading: Reading,
+    /// Compose files; later ones win. Empty: they are searched for.
+    pub files: Vec<String>,
+    /// The content of the file [`STANDARD_INPUT`].
+    pub standard_input: Vec<u8>,
+    /// Name of the stack; absent: that of the project.
+    pub name: Option<String>,
+    /// Files with variables, in place of `.env`; later ones win.
+    pub env_files: Vec<String>,
+    /// Profiles whose services take part; empty: those of `COMPOSE_PROFILES`.
+    pub profiles: Vec<String>,
+    /// Whether variables stay in the files as they are written.
+    pub skip_interpolation: bool,
+    /// Whether warnings about the files are errors.
+    pub strict: bool,
+}
+
+/// A project whose files are found, but not yet loaded.
+pub struct FoundProject<'a> {
+    machine: &'a Machine,
+    options: &'a ProjectOptions,
+    files: Vec<String>,
+    /// The absolute folder of the first file.
+    folder: String,
+    /// The variables of the env files, and the name of the project.
+    variables: BTreeMap<String, String>,
+    warnings: Vec<Problem>,
+}
+
+impl<'a> FoundProject<'a> {
+    /// Finds the compose files, and reads the env files.
+    ///
+    /// # Errors
+    /// There is no compose file, or an env file has mistakes.
+    pub fn find(
+        machine: &'a Machine,
+        options: &'a ProjectOptions,
+        out: &impl Messages,
+    ) -> Result<Self, StackError> {
+        let mut found = Self {
+            machine,
+            options,
+            files: options.files.clone(),
+            folder: String::new(),
+            variables: BTreeMap::new(),
+            warnings: Vec::new(),
+        };
+        for name in &options.env_files {
+            let variables = found.read_env_file(name, out)?;
+            found.variables.extend(variables);
+        }
+        let wants_default = options.env_files.is_empty();
+        let is_searched = found.files.is_empty();
+        if is_searched {
+            // The `.env` of the working folder may name the files.
+            if wants_default && machine.has_file(".env") {
+                found.variables = found.read_env_file(".env", out)?;
+            }
+            found.files = found.search(out)?;
+        }
+        let beside = Path::new(&found.files[0]).with_file_name("");
+        found.folder = machine.path(&beside.display().to_string());
+        let dot_env = beside.join(".env").display().to_string();
+        let is_read = is_searched && found.folder == machine.folder;
+        if wants_default && !is_read && machine.has_file(&dot_env) {
+            match options.reading {
+                Reading::Swarm => out.note(&format!(
+                    "{dot_env} is not read, as with Docker's stacks: `rswarm up` reads it, and so does --env-file {dot_env}"
+                )),
+                Reading::Compose => {
+                    let mut variables = found.read_env_file(&dot_env, out)?;
+                    variables.append(&mut found.variables);
+                    found.variables = variables;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        if name != NAME_VARIABLE {
+            return self.machine.vars.get(name).or(self.variables.get(name)).cloned();
+        }
+        let given = (self.options.name.as_ref()).filter(|_| self.options.reading == Reading::Compose);
+        let mut names = [given, self.machine.vars.get(name), self.variables.get(name)].into_iter();
+        names
+            .find_map(|name| name.filter(|name| !name.is_empty()))
+            .cloned()
+    }
+
+    fn source(&self, name: &str) -> Result<Source, Problem> {
+        let (name, bytes) = match name {
+            STANDARD_INPUT => ("<stdin>", Ok(self.options.standard_input.clone())),
+            _ => (
+                name,
+                self.machine
+                    .files
+                    .read(&self.machine.path(name), deploy::FILE_MAX),
+            ),
+        };
+        let name = name.to_owned();
+        match bytes.map_err(|e| e.to_string()).and_then(deploy::text::decode) {
+            Ok(text) => Ok(Source { name, text }),
+            Err(why) => Err(Problem {
+                file: format!("read {name}"),
+                line: 0,
+                column: 0,
+                path: String::new(),
+                message: why,
+            }),
+        }
+    }
+
+    fn read_env_file(
+        &mut self,
+        name: &str,
+        out: &impl Messages,
+    ) -> Result<BTreeMap<String, String>, StackError> {
+        let source = self
+            .source(name)
+            .map_err(|problem| StackError::Problems(vec![problem]))?;
+        let read =
+            deploy::read_env_file(&source, &|name| self.variable(name)).map_err(StackError::Problems)?;
+        out.note(&format!("Using the variables of {name}"));
+        self.warnings.extend(read.warnings);
+        Ok(read.variables.into_iter().collect())
+    }
+
+    /// Returns the files of `COMPOSE_FILE`, else those of the nearest folder that has one.
+    fn search(&self, out: &impl Messages) -> Result<Vec<String>, StackError> {
+        let setting = |name| self.variable(name).filter(|value| !value.is_empty());
+        if let Some(list) = setting("COMPOSE_FILE") {
+            let separator = setting("COMPOSE_PATH_SEPARATOR").unwrap_or_else(|| ":".into());
+            return Ok(list.split(&separator).map(str::to_owned).collect());
+        }
+        for (height, folder) in Path::new(&self.machine.folder).ancestors().enumerate() {
+            let folder = if height == 0 { Path::new("") } else { folder };
+            let first = |names: [&str; 4]| {
+                let paths = names.iter().map(|name| folder.join(name).display().to_string());
+                let mut found = paths.filter(|path| self.machine.has_file(path));
+                let first = found.next()?;
+                found
+                    .for_each(|other| out.warn(&format!("{other} is not read, because {first} comes first")));
+                Some(first)
+            };
+            if let Some(file) = first(FILES) {
+                let files: Vec<String> = std::iter::once(file).chain(first(OVERRIDES)).collect();
+                if height > 0 || files.len() > 1 {
+                    out.note(&format!("Using {}", files.join(" and ")));
+                }
+                return Ok(files);
+            }
+        }
+        Err(StackError::Refused(format!(
+            "there is no compose.yaml or docker-compose.yml in {} or a folder above it: change to the folder of a project, or name its file",
+            self.machine.folder
+        )))
+    }
+
+    /// The name that the command or a variable gives to the stack; absent: the files decide.
+    pub fn given_name(&self) -> Option<String> {
+        self.options.name.clone().or_else(|| self.variable(NAME_VARIABLE))
+    }
+
+    /// Reads and merges the compose files.
+    ///
+    /// # Errors
+    /// All mistakes of the files, or a name that no stack can have.
+    pub fn load(mut self) -> Result<LoadedProject<'a>, StackError> {
+        let (mut sources, mut problems) = (Vec::new(), Vec::new());
+        for name in &self.files {
+            match self.source(name) {
+                Ok(source) => sources.push(source),
+                Err(problem) => problems.push(problem),
+            }
+        }
+        if !problems.is_empty() {
+            return Err(StackError::Problems(problems));
+        }
+        let mut profiles = self.options.profiles.clone();
+        if profiles.is_empty() {
+            let list = self.variable("COMPOSE_PROFILES").unwrap_or_default();
+            profiles.extend(
+                list.split(',')
+                    .map(str::trim)
+                    .filter(|p| !p.is_empty())
+                    .map(str::to_owned),
+            );
+        }
+        let compose = deploy::load(&deploy::Project {
+            reading: self.options.reading,
+            sources: &sources,
+            folder: &self.folder,
+            home: &self.machine.home,
+            vars: &|name| self.variable(name),
+            interpolate: !self.options.skip_interpolation,
+            profiles: &profiles,
+            files: &*self.machine.files,
+        });
+        let compose = compose.map_err(StackError::Problems)?;
+        let name = (self.given_name().or_else(|| compose.name().map(str::to_owned)))
+            .unwrap_or_else(|| deploy::project_name(&self.folder));
+        if self.options.reading == Reading::Compose {
+            self.variables.insert(NAME_VARIABLE.into(), name.clone());
+        }
+        Ok(LoadedProject {
+            found: self,
+            name,
+            compose,
+        })
+    }
+}
+
+/// A project whose files are merged.
+pub struct LoadedProject<'a> {
+    found: FoundProject<'a>,
+    /// Name of the stack.
+    pub name: String,
+    /// The merged files.
+    pub compose: Compose,
+}
+
+impl LoadedProject<'_> {
+    /// What the user said about the project.
+    pub fn options(&self) -> &ProjectOptions {
+        self.found.options
+    }
+
+    /// Checks that a stack can have the name of the project.
+    ///
+    /// # Errors
+    /// The rule that the name breaks.
+    pub fn check_name(&self) -> Result<(), StackError> {
+        let way_out = match self.found.options.name {
+            Some(_) => "",
+            None => ": give the project another name, with `name:` in its file or with COMPOSE_PROJECT_NAME",
+        };
+        check_name("stack", &self.name).map_err(|e| StackError::Refused(format!("{e}{way_out}")))
+    }
+
+    /// Converts the files to specs. `stored` has the mounts of the services that the stack has already.
+    pub(super) fn convert(&mut self, node: ProjectNode, stored: &[Mount]) -> Result<Converted, Vec<Problem>> {
+        let found = &self.found;
+        let environment = StackEnvironment {
+            folder: &found.folder,
+            home: &found.machine.home,
+            vars: &|name| found.variable(name),
+            files: &*found.machine.files,
+            stored,
+            node,
+        };
+        self.compose.convert(&self.name, &environment)
+    }
+
+    /// Shows the warnings about the files, with `more`; with `strict`, they join the `problems`.
+    ///
+    /// # Errors
+    /// There are problems.
+    pub fn judge(
+        &self,
+        mut problems: Vec<Problem>,
+        more: &[Problem],
+        out: &impl Messages,
+    ) -> Result<(), StackError> {
+        let warnings = self
+            .found
+            .warnings
+            .iter()
+            .chain(self.compose.warnings())
+            .chain(more);
+        if self.found.options.strict {
+            problems.extend(warnings.cloned());
+        } else {
+            warnings.for_each(|warning| out.warn(&warning.to_string()));
+        }
+        if problems.is_empty() {
+            return Ok(());
+        }
+        Err(StackError::Problems(problems))
+    }
+
+    /// The merged files as one, which is valid in any folder.
+    pub fn into_yaml(mut self) -> String {
+        self.compose
+            .absolute(&self.found.folder, &self.found.machine.home);
+        self.compose.to_yaml()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! Which files, variables and name a project has.
+
+use std::cell::RefCell;
+
+use super::*;
+
+#[derive(Default)]
+struct Heard(RefCell<Vec<String>>);
+
+impl Messages for Heard {
+    fn note(&self, text: &str) {
+        self.0.borrow_mut().push(text.to_owned());
+    }
+
+    fn warn(&self, text: &str) {
+        self.note(text);
+    }
+}
+
+const WEB: &str = "services: {web: {image: 'web:${V:-none}'}}";
+
+/// Loads a project in the folder `My.Shop/sub` or `My.Shop`. Returns its name and images, or its error, and then all messages.
+fn outcome(files: &[(&str, &str)], words: &str) -> String {
+    let root = tempfile::tempdir().unwrap();
+    let mut folder = root.path().join("My.Shop");
+    std::fs::create_dir_all(folder.join("sub")).unwrap();
+    for (name, text) in files {
+        std::fs::write(folder.join(name), text).unwrap();
+    }
+    let mut machine = Machine::of_process().unwrap();
+    machine.vars.clear();
+    let mut options = ProjectOptions {
+        reading: Reading::Compose,
+        ..ProjectOptions::default()
+    };
+    for word in words.split_whitespace() {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("cd", below) => folder.push(below),
+            ("-f", name) => options.files.push(name.into()),
+            ("-p", name) => options.name = Some(name.into()),
+            ("--env-file", name) => options.env_files.push(name.into()),
+            ("--profile", name) => options.profiles.push(name.into()),
+            ("--strict", _) => options.strict = true,
+            ("swarm", _) => options.reading = Reading::Swarm,
+            (name, value) => drop(machine.vars.insert(name.into(), value.into())),
+        }
+    }
+    machine.folder = folder.display().to_string();
+    let heard = Heard::default();
+    let result = FoundProject::find(&machine, &options, &heard).and_then(|found| {
+        let mut project = found.load()?;
+        project.check_name()?;
+        let stack = project.convert(ProjectNode::Unknown, &[]).unwrap().stack;
+        project.judge(Vec::new(), &[], &heard)?;
+        let images = stack.services.iter().map(|s| s.task.container.image.as_str());
+        Ok(format!("{} {}", project.name, Vec::from_iter(images).join(",")))
+    });
+    let mut lines = vec![result.unwrap_or_else(|error| format!("error {error}"))];
+    lines.extend(heard.0.take());
+    lines.join(" | ").replace(&root.path().display().to_string(), "")
+}
+
+#[test]
+fn a_project_is_found_as_compose_finds_it() {
+    let other = "services: {web: {image: other}}";
+    let named = "name: books\nservices: {web: {image: '${COMPOSE_PROJECT_NAME}'}}";
+    let profiles = "services: {a: {image: a, profiles: [x]}, b: {image: b, profiles: [y]}}";
+    let unset = "services: {web: {image: 'web${V}'}}";
+    let dot_env = "Using the variables of .env";
+    type Row<'a> = (&'a [(&'a str, &'a str)], &'a str, &'a str);
+    #[rustfmt::skip]
+    let rows: &[Row<'_>] = &[
+        (&[("docker-compose.yaml", WEB)], "", "myshop web:none"),
+        (&[("compose.yml", WEB), ("docker-compose.yml", other)], "", "myshop web:none | docker-compose.yml is not read, because compose.yml comes first"),
+        (&[("compose.yaml", WEB), ("compose.override.yaml", other)], "", "myshop other | Using compose.yaml and compose.override.yaml"),
+        (&[("compose.yaml", WEB), ("compose.override.yaml", other)], "-f=compose.yaml", "myshop web:none"),
+        (&[("compose.yaml", WEB), (".env", "V=1")], "cd=sub", "myshop web:1 | Using /My.Shop/compose.yaml | Using the variables of /My.Shop/.env"),
+        (&[("compose.yaml", WEB), (".env", "V=1")], "", &format!("myshop web:1 | {dot_env}")),
+        (&[("compose.yaml", WEB), (".env", "V=1")], "V=shell", &format!("myshop web:shell | {dot_env}")),
+        (&[("sub/a.yml", WEB), ("sub/.env", "V=2"), (".env", "V=1")], "-f=sub/a.yml", "sub web:2 | Using the variables of sub/.env"),
+        (&[("compose.yaml", WEB), (".env", "V=1"), ("a", "V=2"), ("b", "V=${V}3")], "--env-file=a --env-file=b", "myshop web:23 | Using the variables of a | Using the variables of b"),
+        (&[("a.yml", other), ("b.yml", WEB), (".env", "COMPOSE_FILE=a.yml:b.yml\nV=1")], "", &format!("myshop web:1 | {dot_env}")),
+        (&[("a.yml", WEB), ("b.yml", other)], "COMPOSE_FILE=a.yml,b.yml COMPOSE_PATH_SEPARATOR=,", "myshop other"),
+        (&[("compose.yaml", named)], "", "books books"),
+        (&[("compose.yaml", named), (".env", "COMPOSE_PROJECT_NAME=env")], "", &format!("env env | {dot_env}")),
+        (&[("compose.yaml", named)], "COMPOSE_PROJECT_NAME=shell -p=flag", "flag flag"),
+        (&[("compose.yaml", profiles), (".env", "COMPOSE_PROFILES=x, y")], "", &format!("myshop a,b | {dot_env}")),
+        (&[("compose.yaml", profiles)], "COMPOSE_PROFILES=x --profile=y", "myshop b"),
+        (&[("s.yml", WEB), (".env", "V=1")], "swarm -f=s.yml -p=s", "s web:none | .env is not read, as with Docker's stacks: `rswarm up` reads it, and so does --env-file .env"),
+        (&[("s.yml", WEB), (".env", "V=1")], "swarm -f=s.yml -p=s --env-file=.env", &format!("s web:1 | {dot_env}")),
+    ];
+    for (files, words, wanted) in rows {
+        assert_eq!(outcome(files, words), *wanted, "{words} with {files:?}");
+    }
+    #[rustfmt::skip]
+    let beginnings: &[Row<'_>] = &[
+        (&[], "", "error there is no compose.yaml or docker-compose.yml in /My.Shop or"),
+        (&[("compose.yaml", WEB)], "--env-file=gone", "error read gone: "),
+        (&[("compose.yaml", WEB), (".env", "V='open")], "", "error .env:1:"),
+        (&[("compose.yaml", unset)], "", "myshop web | compose.yaml:1:"),
+        (&[("compose.yaml", unset)], "--strict", "error compose.yaml:1:"),
+        (&[("compose.yaml", WEB)], "-p=a/b", "error "),
+    ];
+    for (files, words, wanted) in beginnings {
+        let got = outcome(files, words);
+        assert!(got.starts_with(wanted), "{words} with {files:?}: {got}");
+    }
+}

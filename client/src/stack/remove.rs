@@ -1,0 +1,303 @@
+//! What follows the removal of a stack: the wait for its tasks, and the removal of its volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::NodeId;
+use model::object::NodeState;
+use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
+use proto::control::{ClusterVolume, ListClusterVolumesRequest, RemoveRequest};
+use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
+use proto::types::Kind;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
+
+use super::frontend::Messages;
+use crate::calls::{CallError, Client};
+
+/// Time between two looks at tasks or volumes that are about to go.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest wait for a node to list its volumes. A volume plugin may take 5 s.
+const LIST_LIMIT: Duration = Duration::from_secs(15);
+/// Longest wait for the nodes to remove the last containers of a volume, or to report that a volume is gone.
+const SETTLE_LIMIT: Duration = Duration::from_secs(10);
+
+/// Waits until the tasks of a removed stack are gone. Tasks of a node that is down get a warning instead.
+///
+/// # Errors
+/// The manager does not answer.
+pub async fn wait_until_gone<E: CallError>(
+    client: &Client<E>,
+    stack: &str,
+    out: &impl Messages,
+) -> Result<(), E> {
+    let filter = [super::label(stack)];
+    loop {
+        let (services, nodes) = (client.services(&filter).await?, client.nodes(&[]).await?);
+        let mut tasks = client.tasks(&filter).await?;
+        // Somebody may deploy the stack again meanwhile.
+        tasks.retain(|task| services.iter().all(|(service, ..)| service.id != task.service));
+        let mut stranded = BTreeSet::new();
+        tasks.retain(
+            |task| match nodes.iter().find(|(node, _)| Some(node.id) == task.node) {
+                Some((node, _)) if node.status.state == NodeState::Down => {
+                    stranded.insert(&node.description.hostname);
+                    false
+                }
+                found => found.is_some(),
+            },
+        );
+        if tasks.is_empty() {
+            for host in stranded {
+                out.warn(&format!(
+                    "{host} is down: its tasks of stack {stack} stop when it is back"
+                ));
+            }
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The volumes that the specs of a stack declare as its own.
+pub fn declared_volumes<'a>(
+    stack: &str,
+    services: impl Iterator<Item = &'a ServiceSpec>,
+) -> BTreeSet<String> {
+    let mounts = services.flat_map(|service| &service.task.container.mounts);
+    let own = mounts.filter_map(|mount| match &mount.kind {
+        MountKind::Volume { name, labels, .. } if labels.get(STACK_LABEL).is_some_and(|s| s == stack) => {
+            Some(name.clone())
+        }
+        _ => None,
+    });
+    own.collect()
+}
+
+/// The volumes of one node.
+struct NodeVolumeList {
+    id: NodeId,
+    host: String,
+    /// Absent: the node does not answer.
+    volumes: Option<Vec<Volume>>,
+}
+
+/// What happens to the volumes of a stack.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct VolumePlan {
+    /// The volumes to remove, each with the numbers of the nodes that have it.
+    remove: BTreeMap<String, Vec<usize>>,
+    /// A sentence for each volume that stays.
+    stay: Vec<String>,
+}
+
+fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[ClusterVolume]) -> VolumePlan {
+    let mut plan = VolumePlan::default();
+    let mut foreign = BTreeSet::new();
+    for (number, node) in nodes.iter().enumerate() {
+        for volume in node.volumes.iter().flatten() {
+            if volume.labels.get(STACK_LABEL).is_some_and(|owner| owner == stack) {
+                plan.remove.entry(volume.name.clone()).or_default().push(number);
+            } else if names.declared.contains(&volume.name) {
+                foreign.insert(&volume.name);
+            }
+        }
+    }
+    // The managers may know a volume that has no folder yet.
+    for volume in known
+        .iter()
+        .filter(|volume| names.declared.contains(&volume.name))
+    {
+        plan.remove.entry(volume.name.clone()).or_default();
+    }
+    plan.remove
+        .retain(|name, _| !names.external.contains(name) && !foreign.contains(name));
+    for name in foreign.into_iter().filter(|name| !names.external.contains(*name)) {
+        plan.stay.push(format!("volume {name} stays, because the stack did not make it: `rswarm volume rm --cluster {name}` removes it"));
+    }
+    for ClusterVolume {
+        name, home, copies, ..
+    } in known
+        .iter()
+        .filter(|volume| !names.external.contains(&volume.name))
+    {
+        let may_be_own = plan.remove.contains_key(name) || name.starts_with(&format!("{stack}_"));
+        let silent = nodes.iter().filter(|node| node.volumes.is_none() && may_be_own);
+        for NodeVolumeList { host, .. } in
+            silent.filter(|node| node.host == *home || copies.contains(&node.host))
+        {
+            plan.stay.push(format!(
+                "volume {name} stays on {host}, which does not answer: run this command again when it is back"
+            ));
+            // Without its home, the next deploy would begin with an empty volume beside the old one.
+            if host == home {
+                plan.remove.remove(name);
+            }
+        }
+    }
+    plan
+}
+
+/// What is known about the volumes of a stack, apart from the labels that they have on their nodes.
+#[derive(Debug, Default)]
+pub struct StackVolumes {
+    /// The result of [`declared_volumes`].
+    pub declared: BTreeSet<String>,
+    /// Volumes that the files mark as external. They stay, even if the stack once made them.
+    pub external: BTreeSet<String>,
+}
+
+/// Removes the volumes that a stack has made, on all nodes. Calls `removed` with the name of each. Returns a sentence for each volume that
+/// stays.
+///
+/// # Errors
+/// The manager does not answer.
+pub async fn remove_volumes<E: CallError>(
+    client: &Client<E>,
+    stack: &str,
+    names: &StackVolumes,
+    mut removed: impl FnMut(&str),
+) -> Result<Vec<String>, E> {
+    let all = client.nodes(&[]).await?;
+    let lists = all.iter().map(|(node, _)| async {
+        let mut volumes = None;
+        if node.status.state != NodeState::Down {
+            let mut host = client.host_of(Some(node.id));
+            let reply = timeout(LIST_LIMIT, host.list_volumes(ListVolumesRequest::default())).await;
+            volumes = reply
+                .ok()
+                .and_then(Result::ok)
+                .map(|reply| reply.into_inner().volumes);
+        }
+        let (id, host) = (node.id, node.description.hostname.clone());
+        NodeVolumeList { id, host, volumes }
+    });
+    let nodes = futures::future::join_all(lists).await;
+    let VolumePlan { remove, mut stay } = plan(stack, names, &nodes, &cluster_volumes(client).await?);
+    let mut gone = BTreeSet::new();
+    let deadline = Instant::now() + SETTLE_LIMIT;
+    for (name, numbers) in remove {
+        match remove_volume(client, &name, numbers.iter().map(|n| &nodes[*n]), deadline).await {
+            Ok(()) => {
+                removed(&name);
+                gone.insert(name);
+            }
+            Err(why) => stay.push(format!("volume {name} stays: {why}")),
+        }
+    }
+    // The managers would send the next deploy to the files that a node has last reported.
+    let deadline = Instant::now() + SETTLE_LIMIT;
+    while Instant::now() < deadline
+        && cluster_volumes(client)
+            .await?
+            .iter()
+            .any(|v| gone.contains(&v.name))
+    {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(stay)
+}
+
+async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
+    let reply = client
+        .control()
+        .list_cluster_volumes(ListClusterVolumesRequest::default())
+        .await;
+    Ok(client.reply(reply).await?.volumes)
+}
+
+/// Removes one volume. A node may need until `deadline` to remove the containers of ended tasks.
+async fn remove_volume<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+    nodes: impl Iterator<Item = &NodeVolumeList>,
+    deadline: Instant,
+) -> Result<(), String> {
+    // The managers first, because they refuse a volume that another service uses.
+    let request = RemoveRequest {
+        kind: Kind::Volume.into(),
+        references: vec![name.to_owned()],
+        force: false,
+    };
+    match client.control().remove(request).await {
+        Err(status) if status.code() != Code::NotFound => return Err(status.message().to_owned()),
+        Ok(_) | Err(_) => {}
+    }
+    for node in nodes {
+        loop {
+            let request = RemoveVolumesRequest {
+                names: vec![name.to_owned()],
+                ..RemoveVolumesRequest::default()
+            };
+            match client.host_of(Some(node.id)).remove_volumes(request).await {
+                Err(status) if status.code() == Code::FailedPrecondition && Instant::now() < deadline => {
+                    sleep(POLL_INTERVAL).await
+                }
+                // Nodes share the volume of a plugin, so an earlier one may have removed it.
+                Err(status) if status.code() != Code::NotFound => {
+                    return Err(format!("on {}: {}", node.host, status.message()));
+                }
+                Ok(_) | Err(_) => break,
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_volumes_that_the_stack_made_go_and_those_out_of_reach_are_named() {
+        let volume = |(name, owner): &(&str, &str)| Volume {
+            name: (*name).into(),
+            labels: [(STACK_LABEL.to_owned(), (*owner).to_owned())].into(),
+            ..Volume::default()
+        };
+        let node = |number: u8, volumes: Option<&[(&str, &str)]>| NodeVolumeList {
+            id: NodeId(number.into()),
+            host: format!("h{number}"),
+            volumes: volumes.map(|list| list.iter().map(volume).collect()),
+        };
+        let at = |name: &str, home: &str| ClusterVolume {
+            name: name.into(),
+            home: home.into(),
+            ..ClusterVolume::default()
+        };
+        let first = [
+            ("shop_cache", "shop"),
+            ("shop_db_data", "shop_db"),
+            ("kept", "shop"),
+            ("shop_old", ""),
+            ("shop_far", "shop"),
+        ];
+        let nodes = [
+            node(1, Some(&first)),
+            node(2, Some(&[("shop_cache", "shop")])),
+            node(3, None),
+        ];
+        let names = StackVolumes {
+            declared: ["shop_old".into(), "shop_new".into()].into(),
+            external: ["kept".into()].into(),
+        };
+        let known = [
+            at("shop_far", "h3"),
+            at("other", "h3"),
+            at("shop_new", "h1"),
+            at("shop_old", "h1"),
+        ];
+        let plan = plan("shop", &names, &nodes, &known);
+        let wanted = [
+            ("shop_cache".to_owned(), vec![0, 1]),
+            ("shop_new".to_owned(), vec![]),
+        ];
+        assert_eq!(plan.remove, wanted.into());
+        let stay: Vec<_> = plan
+            .stay
+            .iter()
+            .filter_map(|line| line.split(' ').nth(1))
+            .collect();
+        assert_eq!(stay, ["shop_old", "shop_far"]);
+    }
+}

@@ -1,0 +1,87 @@
+//! The keys of a service that say where its image comes from: `build` and `pull_policy`.
+
+use std::collections::BTreeMap;
+
+use super::lookup::{entries, flag, items, pairs, positioned, positioned_texts, text, texts};
+use crate::node::{Position, Positioned, YamlEntry, YamlNode};
+
+/// The source of the image of a service.
+#[derive(Debug)]
+pub(crate) struct ComposeImage {
+    pub pull_policy: Option<Positioned<String>>,
+    pub build: Option<ComposeBuild>,
+}
+
+impl ComposeImage {
+    /// Reads the mapping of a service.
+    pub(super) fn read(service: &YamlNode) -> Self {
+        Self {
+            pull_policy: positioned(service, "pull_policy"),
+            build: service.get("build").map(ComposeBuild::read),
+        }
+    }
+}
+
+/// The value of `build`.
+#[derive(Debug)]
+pub(crate) struct ComposeBuild {
+    pub at: Position,
+    pub context: Option<Positioned<String>>,
+    pub dockerfile: Option<Positioned<String>>,
+    pub dockerfile_inline: Option<String>,
+    /// An argument without a value gets it from the variables.
+    pub args: Vec<(String, Option<String>)>,
+    pub target: String,
+    /// Keys of top-level secrets, each with its `target`.
+    pub secrets: Vec<Positioned<(String, String)>>,
+    /// IDs of SSH agents, each with its socket or key.
+    pub ssh: Vec<(String, Option<String>)>,
+    pub additional_contexts: Vec<Positioned<(String, String)>>,
+    pub labels: BTreeMap<String, String>,
+    pub tags: Vec<String>,
+    pub network: String,
+    /// Each is `NAME:ADDRESS`.
+    pub extra_hosts: Vec<String>,
+    pub platforms: Vec<Positioned<String>>,
+    pub no_cache: bool,
+    pub pull: bool,
+    /// All keys of the mapping, but those with the value `false`.
+    pub keys: Vec<Positioned<String>>,
+}
+
+impl ComposeBuild {
+    fn read(node: &YamlNode) -> Self {
+        let optional = |entry: &YamlEntry| (entry.key.clone(), entry.node.scalar().map(str::to_owned));
+        let keys = node.entries().iter();
+        Self {
+            at: node.at,
+            context: positioned(node, "context"),
+            dockerfile: positioned(node, "dockerfile"),
+            dockerfile_inline: positioned(node, "dockerfile_inline").map(|text| text.value),
+            args: entries(node, "args", optional),
+            target: text(node, "target"),
+            secrets: items(node, "secrets", |item| Positioned {
+                at: item.at,
+                value: (text(item, "source"), text(item, "target")),
+            }),
+            ssh: entries(node, "ssh", optional),
+            additional_contexts: entries(node, "additional_contexts", |entry| Positioned {
+                at: entry.at,
+                value: (entry.key.clone(), optional(entry).1.unwrap_or_default()),
+            }),
+            labels: pairs(node, "labels"),
+            tags: texts(node, "tags"),
+            network: text(node, "network"),
+            extra_hosts: texts(node, "extra_hosts"),
+            platforms: positioned_texts(node, "platforms"),
+            no_cache: flag(node, "no_cache"),
+            pull: flag(node, "pull"),
+            keys: (keys.filter(|entry| entry.node.scalar() != Some("false")))
+                .map(|entry| Positioned {
+                    at: entry.at,
+                    value: entry.key.clone(),
+                })
+                .collect(),
+        }
+    }
+}
