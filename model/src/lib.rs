@@ -15,6 +15,7 @@ pub mod time;
 pub mod spec;
 
 // The objects that the cluster remembers: spec, status and version.
+mod done;
 pub mod job;
 pub mod object;
 pub mod task_state;
@@ -22,6 +23,12 @@ pub mod task_state;
 // The information that one node gets.
 pub mod assignment;
 pub mod template;
+
+// The languages inside specs, and the rules for specs that need no state of the cluster.
+pub mod affinity;
+pub mod check;
+pub mod constraint;
+pub mod cron;
 
 // The order of log lines from several sources.
 pub mod merge;

@@ -219,17 +219,20 @@ fn texts_of_new_versions(container: &ContainerSpec) -> impl Iterator<Item = &str
     targets.chain(of_volumes).map(String::as_str)
 }
 
-/// Checks that the templates in a container spec can be filled in, with example values for the facts about the task and its node.
-///
-/// # Errors
-/// As for [`expand`].
-pub fn check(container: &ContainerSpec, service: &str, labels: &Labels) -> Result<(), String> {
-    let task = Task {
+/// The templates in a container spec that cannot be filled in with example values for the facts about the task and its node, each
+/// with the error of [`expand`].
+pub fn problems<'a>(
+    container: &'a ContainerSpec,
+    service: &'a str,
+    labels: &'a Labels,
+) -> impl Iterator<Item = (&'a str, String)> {
+    let task = move || Task {
         service_name: service.to_owned(),
         service_labels: labels.clone(),
         ..Task::default()
     };
-    texts(container).try_for_each(|text| expand(text, &task, EXAMPLE).map(drop))
+    let templates = texts(container).filter(|text| text.contains("{{"));
+    templates.filter_map(move |text| Some((text, expand(text, &task(), EXAMPLE).err()?)))
 }
 
 /// The first template in a container spec that builds below [`Level::TEMPLATES`](crate::Level::TEMPLATES) cannot fill in.

@@ -54,7 +54,7 @@ pub(crate) fn allocate(
 /// The networks of a task: those of its spec, or the ingress network if the spec has none. Through the ingress network,
 /// the task can reach addresses outside the cluster.
 fn networks_of(state: &State, task: &Task) -> Result<Vec<Arc<Network>>, String> {
-    let wanted: Vec<NetworkId> = if task.spec.networks.is_empty() {
+    let wanted: Vec<NetworkId> = if task.spec.networks.is_empty() && !task.spec.no_network {
         state.ingress().map(|n| n.id).into_iter().collect()
     } else {
         task.spec.networks.iter().map(|n| n.network).collect()
@@ -110,16 +110,12 @@ pub(crate) fn host_ports(state: &State, task: &Task) -> Vec<PortSpec> {
 pub(crate) enum VipError {
     /// The network has no free address of this protocol version.
     Full { network: String, family: Family },
-    /// The user requests an IPv6 address, but the network has no IPv6.
-    NoIpv6 { network: String, address: IpAddr },
     /// Another service or task has the requested address.
     Taken {
         network: String,
         address: IpAddr,
         holder: String,
     },
-    /// The requested address is outside the subnets of the network, or reserved.
-    Outside { network: String, address: IpAddr },
 }
 
 /// The virtual addresses of a service: existing ones are kept, missing ones are added, and unneeded ones are dropped.
@@ -172,14 +168,6 @@ fn vip(
                 family,
             }),
         },
-        Some(address) if !has => Err(VipError::NoIpv6 {
-            network: name(),
-            address,
-        }),
-        Some(address) if !address::can_be_given(network, address) => Err(VipError::Outside {
-            network: name(),
-            address,
-        }),
         Some(address) => match state.address_holder(network.id, address) {
             Some(holder) => Err(VipError::Taken {
                 network: name(),

@@ -1,6 +1,10 @@
 //! Secrets and configs: small files that the cluster stores.
 
+use std::time::Duration;
+
 use super::Labels;
+use crate::signal;
+use crate::units::parse_duration;
 
 /// Maximum size of a secret, in bytes.
 pub const SECRET_MAX: usize = 500 * 1024 - 1;
@@ -36,10 +40,69 @@ pub struct SecretDriver {
     pub options: Labels,
 }
 
+/// What happens to a running task after a driver has given it another value. Its file changes in any case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnChange {
+    /// Nothing else happens.
+    Nothing,
+    /// The program gets the signal with this number.
+    Signal(i32),
+    /// A new task replaces the task.
+    Restart,
+}
+
+impl SecretDriver {
+    /// Name of the option with the time to live of a value.
+    pub const TTL: &str = "ttl";
+    /// Name of the option that says what happens after a value has changed.
+    pub const ON_CHANGE: &str = "on-change";
+    /// Shortest time to live. Each renewal starts a program.
+    pub const TTL_MIN: Duration = Duration::from_secs(1);
+
+    /// The time to live that the options give to each value.
+    ///
+    /// # Errors
+    /// As for [`Self::parse_ttl`].
+    pub fn ttl(&self) -> Result<Option<Duration>, String> {
+        self.options
+            .get(Self::TTL)
+            .map(|text| Self::parse_ttl(text))
+            .transpose()
+    }
+
+    /// Parses a time to live.
+    ///
+    /// # Errors
+    /// One sentence: the text is no duration, or is shorter than [`Self::TTL_MIN`].
+    pub fn parse_ttl(text: &str) -> Result<Duration, String> {
+        let ttl = parse_duration(text).ok().filter(|ttl| *ttl >= Self::TTL_MIN);
+        ttl.ok_or_else(|| {
+            format!("the ttl \"{text:.40}\" is not a time of at least 1s: write one such as 90s or 12h")
+        })
+    }
+
+    /// What the options ask for after a value has changed.
+    ///
+    /// # Errors
+    /// One sentence about an unknown word.
+    pub fn on_change(&self) -> Result<OnChange, String> {
+        match self.options.get(Self::ON_CHANGE).map(String::as_str) {
+            None | Some("none") => Ok(OnChange::Nothing),
+            Some("restart") => Ok(OnChange::Restart),
+            Some(word) => signal::parse(word).map(OnChange::Signal).ok_or_else(|| {
+                format!("on-change cannot be \"{word:.40}\": write none, restart, or a signal such as SIGHUP")
+            }),
+        }
+    }
+}
+
 impl<const IS_SECRET: bool> std::fmt::Debug for FileSpec<IS_SECRET> {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut out = out.debug_struct(if IS_SECRET { "SecretSpec" } else { "ConfigSpec" });
         out.field("name", &self.name).field("labels", &self.labels);
+        if let Some(driver) = &self.driver {
+            out.field("driver", driver);
+        }
         if IS_SECRET {
             return out.finish_non_exhaustive();
         }

@@ -1,48 +1,15 @@
-//! Checks the specs of jobs, and handles their changes and manual runs.
+//! Handles the changes and manual runs of jobs.
 
 use std::sync::Arc;
 
 use model::Timestamp;
 use model::job::JobStatus;
 use model::object::{Endpoint, Key, Service};
-use model::spec::{Concurrency, HISTORY_MAX, RUNS_ACTIVE_MAX, RestartCondition, ServiceSpec, UpdateConfig};
+use model::spec::{Concurrency, RUNS_ACTIVE_MAX, ServiceSpec};
 
-use super::duration::duration;
 use super::{Admitted, Refusal, RefusalKind};
 use crate::orchestrate::{job, revision};
 use crate::state::{Kind, Scratch, State};
-
-/// Checks the parts of a job's spec that do not depend on the state.
-pub(super) fn check(spec: &ServiceSpec) -> Result<(), String> {
-    if !spec.mode.is_job() {
-        return match &spec.schedule {
-            None => Ok(()),
-            Some(_) => Err(format!(
-                "a schedule is for jobs, and the mode of this service is {}: use mode replicated-job or global-job",
-                spec.mode.as_str()
-            )),
-        };
-    }
-    if spec.task.restart.condition == RestartCondition::Any {
-        return Err(
-            "restart condition any would run a job forever: use on-failure, the default of jobs, or none"
-                .into(),
-        );
-    }
-    if spec.update != UpdateConfig::default() || spec.rollback != UpdateConfig::default() {
-        return Err("a job has no rollout: remove the settings for update and rollback".into());
-    }
-    let Some(schedule) = &spec.schedule else {
-        return Ok(());
-    };
-    if !(1..=HISTORY_MAX).contains(&schedule.history) {
-        return Err(format!(
-            "schedule: a history of {} runs is not between 1 and {HISTORY_MAX}",
-            schedule.history
-        ));
-    }
-    duration("schedule: starting deadline", schedule.starting_deadline)
-}
 
 fn at(spec: &ServiceSpec, problem: &str) -> Refusal {
     Refusal::invalid(format!("service {}: {problem}", spec.name))

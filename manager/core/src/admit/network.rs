@@ -2,47 +2,19 @@
 
 use std::sync::Arc;
 
-use ipnet::{IpNet, Ipv6Net};
+use ipnet::IpNet;
 use model::ids::IdSource;
 use model::object::{Key, Meta, Network, Object};
-use model::spec::{ENCRYPTED, Family, HOST_NETWORK, NetworkSpec, check_name, without_effect};
-use model::{Level, NetworkId, Timestamp};
+use model::spec::{Family, NetworkSpec, without_effect};
+use model::{Level, NetworkId, Timestamp, check};
 
 use super::{Admitted, Refusal, RefusalKind, check_version, level, owner, user_of_object, validate};
 use crate::allocate;
 use crate::state::{Kind, Scratch, State};
 
-/// Maximum number of subnets of a network.
-const SUBNETS_MAX: usize = 64;
-/// Longest prefix that an IPv4 subnet may have. A subnet of this size has five usable addresses.
-const PREFIX_MAX: u8 = 29;
-/// Prefix lengths that an IPv6 subnet may have: not larger than the network of a site (RFC 6177), and with room for
-/// more than a few addresses.
-const IPV6_PREFIXES: std::ops::RangeInclusive<u8> = 48..=120;
-/// IPv6 ranges that the networks of the cluster cannot use, each with its purpose.
-const IPV6_RESERVED: [(&str, &str); 3] = [
-    (
-        "::/8",
-        "loopback, addresses of IPv4 and others that are reserved (RFC 4291)",
-    ),
-    ("fe80::/10", "addresses of one link (RFC 4291)"),
-    ("ff00::/8", "multicast (RFC 4291)"),
-];
-
-/// Refuses the names of networks that Docker has on every node, such as `bridge`. rswarm has no such networks. Returns
-/// `None` for other names.
+/// Refuses the names of networks that Docker has on every node, such as `bridge`. Returns `None` for other names.
 pub(super) fn predefined(name: &str) -> Option<Refusal> {
-    let instead = match name {
-        HOST_NETWORK => "the name stands for the network of each node",
-        "bridge" => {
-            "leave it out: a service without a network can reach the outside, and clients reach it only by published ports"
-        }
-        "none" => "create a network with --internal: its tasks cannot reach the outside",
-        _ => return None,
-    };
-    Some(Refusal::invalid(format!(
-        "rswarm has no network {name}, and no network can have this name: {instead}"
-    )))
+    check::predefined_network(name).map(Refusal::from)
 }
 
 /// Creates a network.
@@ -83,11 +55,7 @@ pub(super) fn add(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<NetworkId, Refusal> {
-    check_name("network", &spec.name)?;
-    if let Some(refusal) = predefined(&spec.name) {
-        return Err(refusal);
-    }
-    validate::labels("network", &spec.name, &spec.labels)?;
+    validate::passes(check::network(&spec))?;
     let name = spec.name.clone();
     if scratch.named(Kind::Network, &name).is_some() {
         return Err(Refusal::taken(Kind::Network, &name));
@@ -95,27 +63,9 @@ pub(super) fn add(
     if spec.driver.is_empty() {
         spec.driver = "overlay".into();
     }
-    if spec.driver != "overlay" {
-        return Err(Refusal::invalid(format!(
-            "network {name}: there is no network driver {}: use overlay",
-            spec.driver
-        )));
-    }
     let what = format!("network {name}");
-    let is_known = |option: &&String| *option == ENCRYPTED || without_effect(option).is_some();
-    if let Some(option) = spec.options.keys().find(|o| !is_known(o)) {
-        return Err(Refusal::invalid(format!(
-            "{what}: there is no option {option}: the only one is {ENCRYPTED}"
-        )));
-    }
-    match spec.encrypted() {
-        Ok(false) => {}
-        Ok(true) => level::require(scratch, Level::ENCRYPTED, &what, "send its packets unencrypted")?,
-        Err(value) => {
-            return Err(Refusal::invalid(format!(
-                "{what}: the option encrypted is \"{value}\": write encrypted, encrypted=true or encrypted=false"
-            )));
-        }
+    if spec.encrypted() == Ok(true) {
+        level::require(scratch, Level::ENCRYPTED, &what, "send its packets unencrypted")?;
     }
     if spec.ipv6 {
         level::require(scratch, Level::IPV6, &what, "give its tasks no IPv6")?;
@@ -151,11 +101,8 @@ pub(super) fn add(
 /// The subnets of a new network: the requested ones, and one that the cluster chooses for each protocol version without
 /// a requested subnet.
 fn subnets(state: &State, spec: &NetworkSpec) -> Result<Vec<IpNet>, Refusal> {
-    if spec.subnets.len() > SUBNETS_MAX {
-        return Err(too_many(&spec.name));
-    }
-    for (at, subnet) in spec.subnets.iter().enumerate() {
-        check_subnet(state, spec, subnet, &spec.subnets[..at])?;
+    for subnet in &spec.subnets {
+        check_free(state, &spec.name, subnet)?;
     }
     let mut subnets = spec.subnets.clone();
     for family in spec.families() {
@@ -177,60 +124,8 @@ fn subnets(state: &State, spec: &NetworkSpec) -> Result<Vec<IpNet>, Refusal> {
     Ok(subnets)
 }
 
-fn too_many(name: &str) -> Refusal {
-    Refusal::invalid(format!(
-        "network {name} cannot have more than {SUBNETS_MAX} subnets"
-    ))
-}
-
-/// Refuses a subnet that is not valid for a network with this spec, whatever other networks exist.
-fn check_shape(spec: &NetworkSpec, subnet: &IpNet) -> Result<(), Refusal> {
-    let name = &spec.name;
-    let is_network = subnet.trunc() == *subnet;
-    let problem = match subnet {
-        IpNet::V4(net) if !is_network || net.prefix_len() > PREFIX_MAX => format!(
-            "{subnet} is not a valid subnet for it: write an IPv4 network of at least 8 addresses, such as {}",
-            subnet.trunc()
-        ),
-        IpNet::V4(_) => return Ok(()),
-        IpNet::V6(_) if !spec.ipv6 => format!(
-            "{subnet} is an IPv6 subnet, but the network has only IPv4: create it with --ipv6 (in a stack file enable_ipv6: true)"
-        ),
-        IpNet::V6(net) if !is_network || !IPV6_PREFIXES.contains(&net.prefix_len()) => format!(
-            "{subnet} is not a valid subnet for it: write an IPv6 network of /48 to /120, such as {}",
-            Ipv6Net::new_assert(net.network(), 64).trunc()
-        ),
-        IpNet::V6(net) => match reserved(net) {
-            Some(what) => format!(
-                "{subnet} is not a valid subnet for it, because this range is reserved for {what}: leave the subnet out and the cluster chooses one, or write one such as \
-                 fd12:3456:789a::/64"
-            ),
-            None => return Ok(()),
-        },
-    };
-    Err(Refusal::invalid(format!("network {name}: {problem}")))
-}
-
-/// The purpose of the reserved IPv6 range that contains the subnet; `None` if no reserved range contains it.
-fn reserved(net: &Ipv6Net) -> Option<&'static str> {
-    let within = |range: &str| {
-        let range: Result<Ipv6Net, _> = range.parse();
-        range.is_ok_and(|range| range.contains(net))
-    };
-    (IPV6_RESERVED.iter().find(|(range, _)| within(range))).map(|(_, what)| *what)
-}
-
-/// Refuses a subnet that is not valid, or that overlaps with another network or with `others`, the other subnets of its
-/// own network.
-fn check_subnet(state: &State, spec: &NetworkSpec, subnet: &IpNet, others: &[IpNet]) -> Result<(), Refusal> {
-    check_shape(spec, subnet)?;
-    let name = &spec.name;
-    let own = |other: &&IpNet| other.contains(&subnet.network()) || subnet.contains(&other.network());
-    if let Some(other) = others.iter().find(own) {
-        return Err(Refusal::invalid(format!(
-            "network {name}: {subnet} overlaps with its subnet {other}"
-        )));
-    }
+/// Refuses a subnet of the network `name` that overlaps with another network, or contains an address that is in use.
+fn check_free(state: &State, name: &str, subnet: &IpNet) -> Result<(), Refusal> {
     if let Some(other) = allocate::overlaps(state, subnet) {
         return Err(Refusal::new(
             RefusalKind::AlreadyExists,
@@ -304,11 +199,9 @@ pub fn update_network(
         )));
     };
     let mut subnets = known.subnets.clone();
-    if subnets.len() + more.len() > SUBNETS_MAX {
-        return Err(too_many(name));
-    }
+    validate::passes(check::added_subnets(spec, &subnets, more))?;
     for subnet in more {
-        check_subnet(state, spec, subnet, &subnets)?;
+        check_free(state, name, subnet)?;
         subnets.push(*subnet);
     }
     let (mut spec, mut warnings) = (spec.clone(), Vec::new());

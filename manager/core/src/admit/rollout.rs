@@ -92,7 +92,12 @@ fn go_back(
     allocate::endpoint(&scratch, earlier, service.id, &service.endpoint)?;
     revision::roll_back(&mut scratch, service.id, to, now, message, cause);
     dependencies::check_circular(&scratch, service.id)?;
-    Ok(Admitted::new(scratch, vec![Key::Service(service.id)]))
+    let mut warnings = Vec::new();
+    dependencies::restart_dependents(state, &mut scratch, [service.id], now, &mut warnings)?;
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, vec![Key::Service(service.id)])
+    })
 }
 
 /// Pauses, resumes, promotes or aborts the rollout of a service.

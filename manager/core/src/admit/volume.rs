@@ -18,45 +18,24 @@ use crate::volumes::{self, host_name};
 /// Maximum number of volumes or services that one message names.
 const NAMED_MAX: usize = 10;
 
-/// Refuses a scope or a size that is malformed, or that cannot apply to its volume.
+/// Refuses a scope or a size of a volume that hosts with an older build do not know.
 pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     for mount in &spec.task.container.mounts {
         let MountKind::Volume { name, labels, .. } = &mount.kind else {
             continue;
         };
-        let what = format!(
-            "service {}: volume {}",
-            spec.name,
-            if name.is_empty() { &mount.target } else { name }
-        );
-        let refuse = |why: &str| Refusal::invalid(format!("{what}: {why}"));
-        if let Some(size) = labels.get(VOLUME_SIZE_LABEL) {
-            if size.parse::<Bytes>().map_err(|why| refuse(&why.to_string()))?.0 == 0 {
-                return Err(refuse("the size is 0: leave it out for a volume without a limit"));
-            }
-            level::require(state, Level::HOMES, &format!("{what}: a size"), "ignore it")?;
-            if mount.disk_volume().is_none() {
-                return Err(refuse(
-                    "a size needs a named volume without a driver or options: leave out the size",
-                ));
-            }
-        }
-        let Some(word) = labels.get(VOLUME_SCOPE_LABEL) else {
-            continue;
+        let volume = if name.is_empty() { &mount.target } else { name };
+        let require = |setting: &str, they_would| {
+            let what = format!("service {}: volume {volume}: {setting}", spec.name);
+            level::require(state, Level::HOMES, &what, they_would)
         };
-        let scope = VolumeScope::parse(word).map_err(|why| refuse(&why))?;
-        if scope == VolumeScope::Cluster {
-            level::require(
-                state,
-                Level::HOMES,
-                &format!("{what}: the scope cluster"),
-                "start its tasks on any node",
-            )?;
-            if mount.disk_volume().is_none_or(|v| v.is_named_by_node_or_task()) {
-                return Err(refuse(
-                    "the scope cluster needs a volume without a driver or options, whose name is the same for every node and task: leave out the scope",
-                ));
-            }
+        if labels.contains_key(VOLUME_SIZE_LABEL) {
+            require("a size", "ignore it")?;
+        }
+        if (labels.get(VOLUME_SCOPE_LABEL))
+            .is_some_and(|word| VolumeScope::parse(word) == Ok(VolumeScope::Cluster))
+        {
+            require("the scope cluster", "start its tasks on any node")?;
         }
     }
     Ok(())

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv6Net};
-use model::ClusterId;
 use model::object::{Cluster, Network};
 use model::spec::Family;
+use model::{ClusterId, check};
 use sha2::{Digest, Sha256};
 
 use crate::node_health;
@@ -40,7 +40,7 @@ pub(crate) fn free_address(state: &State, network: &Network, family: Family, see
     let subnets = network.subnets.iter().filter(|s| Family::of_subnet(s) == family);
     let (rest, mut resting) = (reuse_after(state), None);
     for subnet in subnets {
-        let (first, count) = given(subnet);
+        let (first, count) = check::assignable(subnet);
         let start = seed.checked_rem(count).unwrap_or(0);
         // The loop ends at most one step after all held and recently released addresses.
         for step in 0..count {
@@ -59,35 +59,6 @@ pub(crate) fn free_address(state: &State, network: &Network, family: Family, see
     resting
 }
 
-/// Whether a network can assign this address to a task or service.
-pub(crate) fn can_be_given(network: &Network, address: IpAddr) -> bool {
-    let number = match address {
-        IpAddr::V4(address) => u32::from(address).into(),
-        IpAddr::V6(address) => u128::from(address),
-    };
-    network.subnets.iter().any(|subnet| {
-        let (first, count) = given(subnet);
-        Family::of_subnet(subnet) == Family::of(address) && (first..first + count).contains(&number)
-    })
-}
-
-/// The addresses that a subnet can assign, as numbers: the first address and the count. Three addresses are excluded:
-/// the address of the network (in IPv6 that of all routers), the next one (kept for a gateway), and the IPv4 broadcast
-/// address.
-fn given(subnet: &IpNet) -> (u128, u128) {
-    let size = |bits: u8| 1u128.checked_shl(bits.into()).unwrap_or(0);
-    match subnet {
-        IpNet::V4(net) => {
-            let first = u128::from(u32::from(net.network())) + 2;
-            (first, size(32 - net.prefix_len()).saturating_sub(3))
-        }
-        IpNet::V6(net) => {
-            let first = u128::from(net.network()).saturating_add(2);
-            (first, size(128 - net.prefix_len()).saturating_sub(2))
-        }
-    }
-}
-
 /// Converts a number to an IPv4 or IPv6 address.
 fn address(family: Family, number: u128) -> Option<IpAddr> {
     match family {
@@ -100,11 +71,7 @@ fn address(family: Family, number: u128) -> Option<IpAddr> {
 pub(crate) fn overlaps<'a>(state: &'a State, subnet: &IpNet) -> Option<&'a str> {
     state
         .networks()
-        .find(|n| {
-            n.subnets
-                .iter()
-                .any(|s| s.contains(&subnet.network()) || subnet.contains(&s.network()))
-        })
+        .find(|n| n.subnets.iter().any(|s| check::overlap(s, subnet)))
         .map(|n| n.spec.name.as_str())
 }
 
@@ -170,7 +137,7 @@ pub(crate) fn free_subnet(
     let used: Vec<IpNet> = used.copied().collect();
     let held: Vec<IpAddr> = held(state).map(|(address, _)| address).collect();
     let is_free = |c: &IpNet| {
-        let overlaps = |u: &IpNet| u.contains(&c.network()) || c.contains(&u.network());
+        let overlaps = |u: &IpNet| check::overlap(u, c);
         !used.iter().any(overlaps) && !held.iter().any(|a| c.contains(a))
     };
     let sites: BTreeSet<IpNet> = hosts(state).filter_map(|(host, _)| site(host)).collect();
@@ -256,10 +223,16 @@ mod tests {
             let ends = (found.first().copied(), found.last().copied());
             assert_eq!(ends, (first.parse().ok(), last.parse().ok()), "{subnet}");
             assert_eq!(found.len(), count, "{subnet}");
-            assert!(found.iter().all(|a| can_be_given(&network, *a)), "{subnet}");
+            assert!(
+                found.iter().all(|a| check::can_be_given(&network.subnets, *a)),
+                "{subnet}"
+            );
             let net = network.subnets[0];
             let all: BTreeSet<IpAddr> = net.hosts().chain([net.network(), net.broadcast()]).collect();
-            let given = all.iter().filter(|a| can_be_given(&network, **a)).count();
+            let given = all
+                .iter()
+                .filter(|a| check::can_be_given(&network.subnets, **a))
+                .count();
             assert_eq!(given, count, "{subnet}: no other address");
         }
     }

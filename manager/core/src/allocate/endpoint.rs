@@ -1,11 +1,12 @@
 //! Computes the endpoint of a service: its published ports with their numbers, and its virtual addresses.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::ServiceId;
+use model::check::{self, KnownNetwork, SpecProblem};
 use model::object::{Endpoint, Node, Service};
-use model::spec::{EndpointMode, Family, PortSpec, Protocol, PublishMode, ServiceMode, ServiceSpec};
+use model::spec::{Family, PortSpec, Protocol, PublishMode, ServiceSpec};
 
 use super::port::free_port;
 use super::{VipError, no_free_address, vips};
@@ -15,8 +16,8 @@ use crate::state::State;
 /// The reason why a service cannot get the ports and addresses that its spec requests.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EndpointError {
-    #[error("service {service}: a port in ingress mode needs endpoint mode vip; use mode=host with dnsrr")]
-    NeedsVip { service: String },
+    #[error(transparent)]
+    Invalid(SpecProblem),
     #[error(
         "service {service}: the cluster has no free port from 30000 to 32767: choose the published port yourself"
     )]
@@ -55,14 +56,6 @@ pub(crate) enum EndpointError {
         program: String,
     },
     #[error(
-        "service {service}: port {port} cannot be published on {address}, because the service is in no network with IPv6: add a network made with `rswarm network create --ipv6`"
-    )]
-    OnlyIpv4 {
-        service: String,
-        port: u16,
-        address: String,
-    },
-    #[error(
         "service {service}: network {network} has {}: remove tasks, or add a subnet (rswarm network update --subnet-add)",
         no_free_address(*family)
     )]
@@ -72,18 +65,6 @@ pub(crate) enum EndpointError {
         family: Family,
     },
     #[error(
-        "service {service}: network {network} has no IPv6, so the service cannot have the address {address} there: leave the address out, or create another network with --ipv6 (in a stack file enable_ipv6: true)"
-    )]
-    NoIpv6 {
-        service: String,
-        network: String,
-        address: IpAddr,
-    },
-    #[error(
-        "service {service}: a fixed address in network {network} needs endpoint mode vip, because all tasks share it"
-    )]
-    Fixed { service: String, network: String },
-    #[error(
         "service {service}: address {address} of network {network} is held by {holder}: choose another address"
     )]
     AddressTaken {
@@ -91,14 +72,6 @@ pub(crate) enum EndpointError {
         network: String,
         address: IpAddr,
         holder: String,
-    },
-    #[error(
-        "service {service}: address {address} cannot be used in network {network}: choose another address of its subnets (rswarm network inspect {network}), but not the first two, and not the last one in IPv4"
-    )]
-    AddressOutside {
-        service: String,
-        network: String,
-        address: IpAddr,
     },
 }
 
@@ -113,12 +86,8 @@ fn holder<'a>(
     if port.published == 0 {
         return None;
     }
-    let clash = |other: &Service, p: &PortSpec| {
-        let same = p.collides(port, state.level());
-        let everywhere = p.mode == PublishMode::Ingress || port.mode == PublishMode::Ingress;
-        let on_each = other.spec.mode == ServiceMode::Global && spec.mode == ServiceMode::Global;
-        same && (everywhere || on_each)
-    };
+    let clash =
+        |other: &Service, p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port), state.level());
     // During a rollout, tasks with the old spec still hold their host ports.
     let by_tasks = |s: &Service| {
         let mut tasks = state
@@ -195,21 +164,16 @@ pub(crate) fn endpoint(
 ) -> Result<Endpoint, EndpointError> {
     let service = || spec.name.clone();
     let mut ports = spec.endpoint.ports.clone();
-    let networks = spec.task.networks.iter();
-    let has_ipv6 = networks
-        .filter_map(|n| state.network(n.network))
-        .any(|n| n.spec.ipv6);
+    let problems = check::endpoint(spec, |attachment| {
+        state.network(attachment.network).map(|network| KnownNetwork {
+            ipv6: network.spec.ipv6,
+            subnets: &network.subnets,
+        })
+    });
+    if let Some(problem) = problems.into_iter().next() {
+        return Err(EndpointError::Invalid(problem));
+    }
     for port in &ports {
-        if !has_ipv6 && port.host_ip.parse::<Ipv6Addr>().is_ok() {
-            return Err(EndpointError::OnlyIpv4 {
-                service: service(),
-                port: port.target,
-                address: port.host_ip.clone(),
-            });
-        }
-        if port.mode == PublishMode::Ingress && spec.endpoint.mode == EndpointMode::DnsRr {
-            return Err(EndpointError::NeedsVip { service: service() });
-        }
         check_not_of_cluster(state, spec, port)?;
         if let Some(holder) = holder(state, spec, id, port) {
             return Err(EndpointError::Taken {
@@ -238,27 +202,11 @@ pub(crate) fn endpoint(
                 .ok_or_else(|| EndpointError::NoPort { service: service() })?,
         };
     }
-    let fixed = spec
-        .task
-        .networks
-        .iter()
-        .find(|n| n.address.is_some() || n.address6.is_some());
-    if let Some(attachment) = fixed.filter(|_| spec.endpoint.mode == EndpointMode::DnsRr) {
-        return Err(EndpointError::Fixed {
-            service: service(),
-            network: attachment.name.clone(),
-        });
-    }
     let vips = vips(state, spec, &have.vips, id.0).map_err(|e| match e {
         VipError::Full { network, family } => EndpointError::NoAddress {
             service: service(),
             network,
             family,
-        },
-        VipError::NoIpv6 { network, address } => EndpointError::NoIpv6 {
-            service: service(),
-            network,
-            address,
         },
         VipError::Taken {
             network,
@@ -269,11 +217,6 @@ pub(crate) fn endpoint(
             network,
             address,
             holder,
-        },
-        VipError::Outside { network, address } => EndpointError::AddressOutside {
-            service: service(),
-            network,
-            address,
         },
     })?;
     Ok(Endpoint { ports, vips })

@@ -1,41 +1,10 @@
 //! Affinities: services that must have a task on the same node as a task, or must not have one there.
 
+use model::affinity::{Affinity, parse};
 use model::object::{Node, Task};
-use model::spec::check_name;
 use model::{ServiceId, TaskId};
 
 use crate::state::State;
-
-/// Maximum number of affinities of one service.
-pub const AFFINITIES_MAX: usize = 32;
-
-/// A parsed affinity of a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Affinity {
-    /// Whether the node must have a task of the other service (true), or must not have one (false).
-    pub together: bool,
-    /// Name of the other service.
-    pub service: String,
-}
-
-/// Parses an affinity: `service==NAME` or `service!=NAME`.
-///
-/// # Errors
-/// An error text for the operator.
-pub fn parse(text: &str) -> Result<Affinity, String> {
-    let form = || format!("\"{text}\" is not an affinity: write service==NAME or service!=NAME");
-    let rest = text.trim().strip_prefix("service").ok_or_else(form)?.trim_start();
-    let (together, name) = match (rest.strip_prefix("=="), rest.strip_prefix("!=")) {
-        (Some(name), _) => (true, name.trim()),
-        (None, Some(name)) => (false, name.trim()),
-        (None, None) => return Err(form()),
-    };
-    check_name("service", name).map_err(|e| format!("{}: {e}", form()))?;
-    Ok(Affinity {
-        together,
-        service: name.to_owned(),
-    })
-}
 
 /// Whether a task needs a task of another service on the same node. The other task may be placed at any time.
 pub(crate) fn wants_company(task: &Task) -> bool {
@@ -99,28 +68,5 @@ impl Neighbours {
             .iter()
             .all(|a| has(&a.service, !a.together) == a.together)
             && !there().any(|t| self.shunned_by.contains(&t.service))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_affinity_contains_the_name_of_a_service() {
-        let read = |text: &str| parse(text).map(|a| (a.together, a.service));
-        assert_eq!(read("service==db"), Ok((true, "db".into())));
-        assert_eq!(read(" service != shop_db "), Ok((false, "shop_db".into())));
-        for bad in [
-            "",
-            "db",
-            "service=db",
-            "service==",
-            "node==db",
-            "service==a b",
-            "service==/",
-        ] {
-            assert!(parse(bad).is_err(), "{bad}");
-        }
     }
 }

@@ -12,8 +12,8 @@ use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 
-use model::Timestamp;
-use model::spec::Schedule;
+use crate::Timestamp;
+use crate::spec::Schedule;
 
 /// Maximum length of a schedule's text, in characters. A list of all 60 minutes has 169.
 const CRON_MAX: usize = 512;
@@ -27,7 +27,7 @@ const AHEAD: [Duration; 3] = [
 ];
 
 /// The parsed schedule of a job with its time zone.
-pub(crate) struct CronSchedule {
+pub struct CronSchedule {
     cron: Cron,
     zone: Tz,
 }
@@ -37,7 +37,7 @@ impl CronSchedule {
     ///
     /// # Errors
     /// An error text for the user.
-    pub(crate) fn new(schedule: &Schedule) -> Result<Self, String> {
+    pub fn new(schedule: &Schedule) -> Result<Self, String> {
         let text = schedule.cron.trim();
         let problem = |why: String| {
             format!(
@@ -66,7 +66,7 @@ impl CronSchedule {
     }
 
     /// The first time after `after` at which the schedule starts a run; `None` if it never starts one again.
-    pub(crate) fn next(&self, after: Timestamp) -> Option<Timestamp> {
+    pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         AHEAD.into_iter().find_map(|ahead| {
             let from = self.moment(after + ahead)?;
             let found = self.cron.find_next_occurrence(&from, false).ok()?;
@@ -76,7 +76,7 @@ impl CronSchedule {
 
     /// The last time up to `now` at which the schedule starts a run. `first` must be such a time, and is the result if
     /// there is no later one.
-    pub(crate) fn last(&self, first: Timestamp, now: Timestamp) -> Timestamp {
+    pub fn last(&self, first: Timestamp, now: Timestamp) -> Timestamp {
         let found = (self.moment(now)).and_then(|now| self.cron.find_previous_occurrence(&now, true).ok());
         let last = found.as_ref().and_then(instant);
         last.filter(|at| (first..=now).contains(at)).unwrap_or(first)
@@ -86,6 +86,20 @@ impl CronSchedule {
         let seconds = i64::try_from(at.0 / 1_000).ok()?;
         self.zone.timestamp_opt(seconds, 0).single()
     }
+}
+
+/// The first time after `after` at which a schedule starts a run.
+///
+/// # Errors
+/// A text for the user that describes the problem with the schedule. A schedule that never starts a run is an error, too.
+pub fn next_run(schedule: &Schedule, after: Timestamp) -> Result<Timestamp, String> {
+    let never = || {
+        format!(
+            "schedule \"{}\" never starts a run: no date matches it",
+            schedule.cron
+        )
+    };
+    CronSchedule::new(schedule)?.next(after).ok_or_else(never)
 }
 
 fn instant(at: &DateTime<Tz>) -> Option<Timestamp> {

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 
+use crate::object::{Node, NodeRole};
 use ipnet::IpNet;
-use model::object::{Node, NodeRole};
 use regex_lite::{Regex, RegexBuilder};
 
 /// Maximum number of placement constraints of one service.
@@ -63,14 +63,22 @@ pub struct Constraint {
 
 /// A property of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum NodeField {
+pub enum NodeField {
+    /// `node.id`
     Id,
+    /// `node.hostname`
     Hostname,
+    /// `node.ip`
     Ip,
+    /// `node.role`
     Role,
+    /// `node.platform.os`
     Os,
+    /// `node.platform.arch`
     Arch,
+    /// `node.labels.NAME`
     NodeLabel(String),
+    /// `engine.labels.NAME`
     EngineLabel(String),
 }
 
@@ -184,7 +192,7 @@ fn regex(text: &str) -> Result<Regex, ConstraintError> {
 }
 
 /// The property with this name.
-pub(super) fn key(name: &str) -> Option<NodeField> {
+pub fn key(name: &str) -> Option<NodeField> {
     // Labels are case-sensitive; the prefix before them is not.
     let lower = name.to_ascii_lowercase();
     if lower.starts_with("node.labels.") && name.len() > 12 {
@@ -206,7 +214,7 @@ pub(super) fn key(name: &str) -> Option<NodeField> {
 
 impl Constraint {
     /// Whether the constraint is about the id, name or address of a node. These differ between the nodes of one class.
-    pub(super) fn names_one_node(&self) -> bool {
+    pub fn names_one_node(&self) -> bool {
         self.key.names_one_node()
     }
 
@@ -246,12 +254,12 @@ impl Constraint {
 
 impl NodeField {
     /// Whether this is the id, name or address of a node.
-    pub(super) fn names_one_node(&self) -> bool {
+    pub fn names_one_node(&self) -> bool {
         matches!(self, Self::Id | Self::Hostname | Self::Ip)
     }
 
     /// The value of this property for a node; `None` for a label that the node does not have.
-    pub(super) fn of<'a>(&self, node: &'a Node) -> Option<Cow<'a, str>> {
+    pub fn of<'a>(&self, node: &'a Node) -> Option<Cow<'a, str>> {
         Some(match self {
             Self::Id => node.id.to_string().into(),
             Self::Hostname => node.description.hostname.as_str().into(),
@@ -285,7 +293,7 @@ fn is_at(address: &str, value: &str) -> bool {
 }
 
 /// Converts processor names of `uname` to the names that Go uses.
-pub(super) fn canonical(name: &str) -> &str {
+pub fn canonical(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -296,11 +304,20 @@ pub(super) fn canonical(name: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::orchestrate_tests::node;
+    use crate::NodeId;
 
     #[test]
     fn every_key_and_operator() {
-        let mut n = node(7, "Alpha");
+        let mut n = Node {
+            id: NodeId(7),
+            meta: Default::default(),
+            spec: Default::default(),
+            description: Default::default(),
+            identity: Default::default(),
+            status: Default::default(),
+        };
+        n.description.hostname = "Alpha".into();
+        (n.description.platform.os, n.description.platform.arch) = ("linux".into(), "amd64".into());
         n.spec.labels.insert("Zone".into(), "A".into());
         n.description.engine_labels.insert("ssd".into(), "yes".into());
         n.spec.labels.insert("disks".into(), "12".into());

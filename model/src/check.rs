@@ -1,0 +1,197 @@
+//! The rules for specs that need no state of the cluster. The manager refuses a spec for its first problem; the crate `deploy`
+//! shows all problems with their places in a file.
+
+mod container;
+mod endpoint;
+mod file;
+mod health;
+mod job;
+mod network;
+mod placement;
+mod service;
+mod stack;
+mod volume;
+
+use std::time::Duration;
+
+use crate::spec::{Labels, check_name};
+
+pub use endpoint::{KnownNetwork, assignable, can_be_given, endpoint, is_of_node, is_on_host, ports_clash};
+pub use file::file;
+pub use network::{added_subnets, network, overlap, predefined_network};
+pub use placement::is_label;
+pub use service::{reserved_label, service};
+pub use stack::{StackObject, stack};
+
+/// Maximum number of problems that one check returns.
+pub const PROBLEMS_MAX: usize = 100;
+/// Maximum number of labels of one object. With this limit and [`LABEL_MAX`], objects stay below the size limit of a
+/// Raft entry.
+const LABELS_MAX: usize = 1_000;
+/// Maximum size of one label with its name, in bytes.
+const LABEL_MAX: usize = 16 << 10;
+/// Longest duration that any setting accepts: a year.
+const DURATION_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// The part of a spec that has a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each variant has the name of a field of a spec")]
+pub enum SpecPart {
+    // Of all objects.
+    Name,
+    Labels,
+    // Of a service.
+    Replicas,
+    Autoscale,
+    Rebalance,
+    Schedule,
+    Update,
+    Rollback,
+    OnDisconnect,
+    Restart,
+    Constraints,
+    Affinity,
+    Spread,
+    Priority,
+    Dependencies,
+    Ports,
+    Networks,
+    Log,
+    Limits,
+    Reservations,
+    // Of its container.
+    ContainerLabels,
+    Image,
+    Command,
+    Environment,
+    Hostname,
+    WorkingDir,
+    OomScore,
+    StopSignal,
+    StopGrace,
+    DnsServers,
+    DnsSearch,
+    DnsOptions,
+    Hosts,
+    Sysctls,
+    ContainerOptions,
+    Healthcheck,
+    Readiness,
+    PreStart,
+    PostStart,
+    PreStop,
+    Mounts,
+    Secrets,
+    Configs,
+    // Of a network, secret or config.
+    Driver,
+    DriverOptions,
+    Subnets,
+    Data,
+}
+
+/// A broken rule in a spec. It is displayed with the name of its object.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{subject}{message}")]
+pub struct SpecProblem {
+    /// The part of the spec.
+    pub part: SpecPart,
+    /// The entry, if the part is a list or a map: its text, its key or its target. Empty: the whole part.
+    pub entry: String,
+    /// The problem, and what to do.
+    pub message: String,
+    /// The words that name the object, unless the message names it.
+    subject: String,
+}
+
+/// Collects the problems of one object.
+struct Problems<'a> {
+    kind: &'static str,
+    name: &'a str,
+    all: Vec<SpecProblem>,
+}
+
+impl<'a> Problems<'a> {
+    fn of(kind: &'static str, name: &'a str) -> Self {
+        let all = Vec::new();
+        Self { kind, name, all }
+    }
+
+    fn add(&mut self, part: SpecPart, message: impl Into<String>) {
+        self.add_entry(part, "", message);
+    }
+
+    fn add_entry(&mut self, part: SpecPart, entry: impl ToString, message: impl Into<String>) {
+        self.push(SpecProblem {
+            part,
+            entry: entry.to_string(),
+            message: message.into(),
+            subject: format!("{} {}: ", self.kind, self.name),
+        });
+    }
+
+    /// Adds a message that names the object itself.
+    fn add_sentence(&mut self, part: SpecPart, message: String) {
+        self.push(SpecProblem {
+            part,
+            entry: String::new(),
+            message,
+            subject: String::new(),
+        });
+    }
+
+    /// Adds the error of a rule, if it has one.
+    fn note(&mut self, part: SpecPart, result: Result<(), String>) {
+        if let Err(message) = result {
+            self.add(part, message);
+        }
+    }
+
+    fn note_entry(&mut self, part: SpecPart, entry: &str, result: Result<(), String>) {
+        if let Err(message) = result {
+            self.add_entry(part, entry, message);
+        }
+    }
+
+    fn push(&mut self, problem: SpecProblem) {
+        if self.all.len() < PROBLEMS_MAX {
+            self.all.push(problem);
+        }
+    }
+
+    fn check_name_and_labels(&mut self, labels: &Labels) {
+        if let Err(error) = check_name(self.kind, self.name) {
+            self.add_sentence(SpecPart::Name, error.to_string());
+        }
+        self.check_labels(SpecPart::Labels, self.kind, labels);
+    }
+
+    fn check_labels(&mut self, part: SpecPart, kind: &str, labels: &Labels) {
+        let name = self.name;
+        let is_wrong =
+            |(key, value): (&String, &String)| key.is_empty() || key.len() + value.len() > LABEL_MAX;
+        if labels.len() > LABELS_MAX {
+            self.add_sentence(part, format!("{kind} {name} has more than {LABELS_MAX} labels"));
+        } else if labels.iter().any(is_wrong) {
+            self.add_sentence(part, format!(
+                "{kind} {name}: a label needs a name, and its name and value can have at most {LABEL_MAX} bytes together"
+            ));
+        }
+    }
+}
+
+/// Checks the labels of an object.
+pub fn labels(kind: &'static str, name: &str, labels: &Labels) -> Vec<SpecProblem> {
+    let mut out = Problems::of(kind, name);
+    out.check_labels(SpecPart::Labels, kind, labels);
+    out.all
+}
+
+/// Checks the bound for all durations in a spec.
+fn duration(what: &str, d: Duration) -> Result<(), String> {
+    if d > DURATION_MAX {
+        Err(format!("the {what} is longer than a year"))
+    } else {
+        Ok(())
+    }
+}
