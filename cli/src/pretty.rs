@@ -107,6 +107,10 @@ pub(crate) fn secret(s: &Secret) -> String {
     sheet.line("ID", s.id);
     sheet.line("Name", &s.spec.name);
     sheet.pairs("Labels", " - ", &s.spec.labels);
+    if let Some(driver) = &s.spec.driver {
+        sheet.line("Driver", &driver.name);
+        sheet.pairs("Options", " - ", &driver.options);
+    }
     sheet.times(s.meta);
     sheet.0
 }
@@ -124,7 +128,7 @@ pub(crate) fn config(c: &Config) -> String {
 
 /// Formats a value without nested values. The key decides whether a number is a duration in nanoseconds, a size in
 /// bytes or a number of billionths of a CPU.
-pub(crate) fn scalar(key: &str, value: &Value) -> String {
+fn scalar(key: &str, value: &Value) -> String {
     const TIMES: [&str; 14] = [
         "Delay",
         "Interval",
@@ -264,6 +268,7 @@ mod tests {
         };
         let secret = Secret {
             owner: None,
+            is_earlier: false,
             id: model::SecretId(1),
             meta: Meta::default(),
             spec: spec.into(),

@@ -293,18 +293,13 @@ pub fn network(n: &Network) -> Value {
 
 /// A secret, without its data.
 pub fn secret(s: &Secret) -> Value {
-    let spec = file::shown(&s.spec.name, &s.spec.labels, None, s.spec.is_template);
+    let spec = file::shown(&s.spec);
     object(s.id.to_string(), s.meta, without_nulls(json!({"Spec": spec})))
 }
 
 /// A config.
 pub fn config(c: &Config) -> Value {
-    let spec = file::shown(
-        &c.spec.name,
-        &c.spec.labels,
-        Some(&c.spec.data),
-        c.spec.is_template,
-    );
+    let spec = file::shown(&c.spec);
     object(c.id.to_string(), c.meta, without_nulls(json!({"Spec": spec})))
 }
 

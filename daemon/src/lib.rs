@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_worker::{Agent, AgentConfig, ControlService, Encryption, Steering, chain};
+use agent_worker::{Agent, AgentConfig, ControlService, Encryption, SecretSettings, Steering, chain};
 use manager_server::{ClusterEvent, ListenerKind, Manager, ManagerConfig, Membership};
 use model::Level;
 use model::object::NodeRole;
@@ -101,6 +101,10 @@ pub struct Args {
         env = "RSWARM_NODE_GENERIC_RESOURCES"
     )]
     node_generic_resource: Vec<String>,
+    /// Folder with the programs that secrets can name as their driver [default: `driver_dir` in the table `[secrets]` of the
+    /// configuration file, or /etc/rswarm/secret-drivers]
+    #[arg(long, value_name = "PATH", env = "RSWARM_SECRET_DRIVER_DIR")]
+    secret_driver_dir: Option<PathBuf>,
     #[command(flatten)]
     docker: docker_api::Options,
     #[command(flatten)]
@@ -278,6 +282,8 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         peers: Some(Arc::new(manager.keychain().clone())),
         registries: settings.registries,
         containers: settings.containers,
+        secrets: (args.secret_driver_dir)
+            .map_or(settings.secrets, |driver_dir| SecretSettings { driver_dir }),
     })
     .await
     .map_err(|e| DaemonError::new(chain(&e)))?;

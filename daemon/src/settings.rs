@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use agent_worker::{ContainerSettings, RegistrySettings};
+use agent_worker::{ContainerSettings, RegistrySettings, SecretSettings};
 use serde::Deserialize;
 
 use crate::DaemonError;
@@ -37,6 +37,8 @@ pub(crate) struct Settings {
     pub(crate) registries: RegistrySettings,
     /// Settings for all containers.
     pub(crate) containers: ContainerSettings,
+    /// Settings for secrets with drivers.
+    pub(crate) secrets: SecretSettings,
 }
 
 impl Settings {
@@ -81,6 +83,8 @@ mod tests {
         assert_eq!(Settings::parse("").unwrap().registries.mirrors.len(), 0);
         let strict = Settings::parse("[containers]\nno_new_privileges = true").unwrap();
         assert!(strict.containers.no_new_privileges);
+        let drivers = Settings::parse("[secrets]\ndriver_dir = \"/opt/d\"").unwrap();
+        assert_eq!(drivers.secrets.driver_dir, Path::new("/opt/d"));
         let error = Settings::parse("[registries]\nplain_htp = []").unwrap_err();
         assert!(error.contains("line 2") && error.contains("plain_htp"), "{error}");
         let none = Path::new("/nonexistent/rswarm.toml");

@@ -37,6 +37,7 @@ pub use operations::error::{
     CreateError, ExecError, OpenError, RemoveError, ResizeError, StartError, StopError, UpdateError,
 };
 pub use operations::exec::{ExecConfig, ExecSession};
+pub use operations::given_files::GivenFile;
 pub use operations::processes::Process;
 pub use privileges::apparmor::prepare_apparmor;
 pub use resources::limits::HostFacts;

@@ -33,6 +33,7 @@ use crate::manager_contact::ManagerContact;
 use crate::manager_session::CurrentSession;
 use crate::network::HostNetwork;
 use crate::peers::Peers;
+use crate::secret_drivers::{SecretDrivers, SecretSettings};
 use crate::session::{self, AnnouncedLeader, SessionContext, UsageMeter};
 use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
@@ -87,6 +88,8 @@ pub struct AgentConfig {
     pub registries: RegistrySettings,
     /// Settings for all containers of this host.
     pub containers: ContainerSettings,
+    /// Settings for secrets with drivers.
+    pub secrets: SecretSettings,
 }
 
 /// Why an agent cannot start, or cannot remove its network.
@@ -185,6 +188,7 @@ impl Agent {
             volumes: volumes.clone(),
             contact: contact.clone(),
             statuses: statuses.clone(),
+            secret_drivers: SecretDrivers::new(&config.secrets),
             health: HealthReports::default(),
             attachments: Attachments::default(),
             events: events.clone(),

@@ -28,6 +28,7 @@ mod cdi;
 mod exposed_ports;
 mod images;
 mod network;
+mod secret_drivers;
 mod volumes;
 
 // The tasks of this host, and its containers without a service.
@@ -53,4 +54,5 @@ pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;
 pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;
+pub use secret_drivers::SecretSettings;
 pub use tasks::{MissingDevice, check_devices};

@@ -14,6 +14,7 @@ mod host_resolver_copies;
 mod host_shutdown;
 pub(crate) mod probes;
 mod resolvers;
+mod secret_values;
 mod status_queue;
 mod stop;
 mod volumes;

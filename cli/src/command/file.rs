@@ -5,7 +5,7 @@ use std::io::Read;
 use client::docker;
 use client::time;
 use model::object::Object;
-use model::spec::{CONFIG_MAX, ConfigSpec, Labels, SECRET_MAX, SecretSpec};
+use model::spec::{CONFIG_MAX, ConfigSpec, Labels, SECRET_MAX, SecretDriver, SecretSpec};
 use proto::control::{CreateRequest, Spec, spec};
 use proto::types::Kind;
 use serde_json::json;
@@ -16,9 +16,41 @@ use crate::command::remove::remove_each;
 use crate::pretty;
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
+// The arguments that give a secret its content.
+#[derive(clap::Args)]
+pub(crate) struct SecretContent {
+    /// Let each task get its value from this program of its node, instead of a file [default: no driver]
+    #[arg(long, short, value_name = "DRIVER", conflicts_with_all = ["file", "template_driver"])]
+    driver: Option<String>,
+    /// Pass an option to the driver (repeatable). `ttl=1h` renews each value within that time; `on-change=restart` or a signal such as
+    /// `on-change=SIGHUP` tells a task about a new value
+    #[arg(long, value_name = "KEY=VALUE", requires = "driver", conflicts_with = "file")]
+    driver_opt: Vec<String>,
+    /// File with the content of the secret, or `-` for standard input
+    #[arg(required_unless_present = "driver")]
+    file: Option<String>,
+}
+
+// The argument that gives a config its content.
+#[derive(clap::Args)]
+pub(crate) struct ConfigContent {
+    /// File with the content of the config, or `-` for standard input
+    file: String,
+}
+
+impl From<ConfigContent> for SecretContent {
+    fn from(config: ConfigContent) -> Self {
+        Self {
+            driver: None,
+            driver_opt: Vec::new(),
+            file: Some(config.file),
+        }
+    }
+}
+
 /// Defines the commands for one kind of object. Only the words in their help differ.
 macro_rules! commands {
-    ($name:ident, $kind:expr, $noun:literal, $value:literal, $inspect:literal) => {
+    ($name:ident, $content:ty, $kind:expr, $noun:literal, $value:literal, $inspect:literal) => {
         #[derive(clap::Subcommand)]
         #[command(about = concat!("Manage ", $noun, "s"))]
         pub(crate) enum $name {
@@ -35,13 +67,13 @@ macro_rules! commands {
                 template_driver: Option<String>,
                 #[arg(help = concat!("Name of the new ", $noun))]
                 name: String,
-                #[arg(help = concat!("File with the content of the ", $noun, ", or `-` for standard input"))]
-                file: String,
+                #[command(flatten)]
+                content: $content,
             },
             #[command(
                 alias = "list",
                 about = concat!("List ", $noun, "s"),
-                after_help = "Keys of --filter: id, name, label"
+                after_help = "Keys of --filter: id, name, label, versions (current or all)"
             )]
             Ls(ListArgs),
             #[command(about = $inspect)]
@@ -50,6 +82,14 @@ macro_rules! commands {
                 names: Vec<String>,
                 #[command(flatten)]
                 how: InspectArgs,
+            },
+            #[command(about = concat!("List the versions of a ", $noun, " that deploys of its stack have made"))]
+            History {
+                #[arg(value_name = $value, help = concat!("Name of the ", $noun))]
+                name: String,
+                /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
+                #[arg(long, value_name = "FORMAT")]
+                format: Option<String>,
             },
             #[command(alias = "remove", about = concat!("Remove one or more ", $noun, "s"))]
             Rm {
@@ -65,13 +105,14 @@ macro_rules! commands {
                         label,
                         template_driver,
                         name,
-                        file,
+                        content,
                     } => {
                         let given = (pairs(&label), template_driver.is_some());
-                        create(client, $kind, name, given, &file).await?;
+                        create(client, $kind, name, given, content).await?;
                     }
                     Self::Ls(args) => ls(&client.accepting_old(crate::render::warn), $kind, &args).await?,
                     Self::Inspect { names, how } => show(&client.accepting_old(crate::render::warn), $kind, &names, &how).await?,
+                    Self::History { name, format } => super::file_versions::history(client, $kind, &name, format).await?,
                     Self::Rm { names } => remove_each(client, $kind, &names, false).await?,
                 }
                 Ok(0)
@@ -82,6 +123,7 @@ macro_rules! commands {
 
 commands!(
     SecretCommand,
+    SecretContent,
     Kind::Secret,
     "secret",
     "SECRET",
@@ -89,6 +131,7 @@ commands!(
 );
 commands!(
     ConfigCommand,
+    ConfigContent,
     Kind::Config,
     "config",
     "CONFIG",
@@ -100,15 +143,16 @@ async fn create(
     kind: Kind,
     name: String,
     (labels, is_template): (Labels, bool),
-    file: &str,
+    content: impl Into<SecretContent>,
 ) -> Result<(), Fail> {
+    let content = content.into();
     let secret = kind == Kind::Secret;
     // Read at most one byte more than the limit. The manager then refuses the object as too large.
     let most = if secret { SECRET_MAX } else { CONFIG_MAX } as u64 + 1;
     let mut data = Vec::new();
-    if file == "-" {
+    if content.file.as_deref() == Some("-") {
         std::io::stdin().lock().take(most).read_to_end(&mut data)?;
-    } else {
+    } else if let Some(file) = &content.file {
         let open = std::fs::File::open(file).map_err(|e| Fail::new(format!("read {file}: {e}")))?;
         open.take(most)
             .read_to_end(&mut data)
@@ -120,7 +164,10 @@ async fn create(
             labels,
             data,
             is_template,
-            driver: None,
+            driver: content.driver.map(|name| SecretDriver {
+                name,
+                options: pairs(&content.driver_opt),
+            }),
         };
         spec::Spec::Secret((&spec).into())
     } else {

@@ -1,7 +1,7 @@
 //! Secrets and configs, and their files in containers.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use model::spec::{ConfigRef, ConfigSpec, FileTarget, Labels, SecretRef, SecretSpec};
+use model::spec::{ConfigRef, ConfigSpec, FileSpec, FileTarget, Labels, SecretDriver, SecretRef, SecretSpec};
 use serde_json::Value;
 
 use super::decode::{Anything, decode};
@@ -26,6 +26,7 @@ forms! {
 
     struct DriverJson {
         name: String,
+        options: Option<Labels>,
     }
 
     struct SecretReferenceJson {
@@ -51,13 +52,19 @@ forms! {
 }
 
 /// The spec of a config, or that of a secret, which shows no data.
-pub(crate) fn shown(name: &str, labels: &Labels, data: Option<&[u8]>, is_template: bool) -> SecretSpecJson {
+pub(crate) fn shown<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> SecretSpecJson {
     SecretSpecJson {
-        name: name.into(),
-        labels: labels.clone(),
-        data: data.map(|data| BASE64_STANDARD.encode(data)),
-        driver: None,
-        templating: is_template.then(|| DriverJson { name: GOLANG.into() }),
+        name: spec.name.clone(),
+        labels: spec.labels.clone(),
+        data: (!IS_SECRET).then(|| BASE64_STANDARD.encode(&spec.data)),
+        driver: spec.driver.as_ref().map(|driver| DriverJson {
+            name: driver.name.clone(),
+            options: Some(driver.options.clone()),
+        }),
+        templating: spec.is_template.then(|| DriverJson {
+            name: GOLANG.into(),
+            options: None,
+        }),
     }
 }
 
@@ -94,16 +101,9 @@ fn shown_target(target: &FileTarget) -> FileTargetJson {
 /// Converts the body of `POST /secrets/create` and `POST /secrets/{id}/update`. An update without data has empty data.
 ///
 /// # Errors
-/// [`SpecError`] if the JSON does not fit, the data is not base64, or the secret needs a driver.
+/// [`SpecError`] if the JSON does not fit, the data is not base64, or its templating driver is unknown.
 pub fn secret(json: &Value) -> Result<SecretSpec, SpecError> {
-    let (name, labels, data, is_template) = file_of_cluster("secret", json)?;
-    Ok(SecretSpec {
-        name,
-        labels,
-        data,
-        is_template,
-        driver: None,
-    })
+    file_of_cluster("secret", json)
 }
 
 /// Converts the body of `POST /configs/create` and `POST /configs/{id}/update`. An update without data has empty data.
@@ -111,24 +111,20 @@ pub fn secret(json: &Value) -> Result<SecretSpec, SpecError> {
 /// # Errors
 /// [`SpecError`] if the JSON does not fit, the data is not base64, or its templating driver is unknown.
 pub fn config(json: &Value) -> Result<ConfigSpec, SpecError> {
-    let (name, labels, data, is_template) = file_of_cluster("config", json)?;
-    Ok(ConfigSpec {
-        name,
-        labels,
-        data,
-        is_template,
-        driver: None,
-    })
+    file_of_cluster("config", json)
 }
 
-fn file_of_cluster(kind: &str, json: &Value) -> Result<(String, Labels, Vec<u8>, bool), SpecError> {
+fn file_of_cluster<const IS_SECRET: bool>(
+    kind: &str,
+    json: &Value,
+) -> Result<FileSpec<IS_SECRET>, SpecError> {
     let body: SecretSpecJson = decode(json)?;
-    let is_set = |driver: &Option<DriverJson>| driver.as_ref().is_some_and(|d| !d.name.is_empty());
+    let driver = body.driver.filter(|driver| !driver.name.is_empty());
     let what = |setting: &str| format!("{kind} {}: {setting}", body.name);
     refuse(
-        is_set(&body.driver),
+        driver.is_some() && !IS_SECRET,
         &what("Driver"),
-        "the cluster stores the data itself, so send it",
+        "only a secret can have a driver, so send the data",
     )?;
     let templating = body.templating.as_ref().map_or("", |driver| driver.name.as_str());
     refuse(
@@ -141,7 +137,16 @@ fn file_of_cluster(kind: &str, json: &Value) -> Result<(String, Labels, Vec<u8>,
     let data = BASE64_STANDARD
         .decode(text)
         .map_err(|_| SpecError::Invalid(format!("{}: send the data as base64", what("Data is not valid"))))?;
-    Ok((body.name, body.labels, data, templating == GOLANG))
+    Ok(FileSpec {
+        name: body.name,
+        labels: body.labels,
+        data,
+        is_template: templating == GOLANG,
+        driver: driver.map(|driver| SecretDriver {
+            name: driver.name,
+            options: driver.options.unwrap_or_default(),
+        }),
+    })
 }
 
 fn target(json: FileTargetJson, default_name: String) -> Result<FileTarget, SpecError> {
@@ -191,4 +196,22 @@ pub(super) fn config_reference(json: ConfigReferenceJson, names: &Names<'_>) -> 
         target: target(json.file, format!("/{name}"))?,
         name,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::spec::form::to_json;
+
+    #[test]
+    fn only_a_secret_has_a_driver_and_it_is_shown_again() {
+        let body = json!({"Name": "key", "Driver": {"Name": "vault", "Options": {"ttl": "1h"}}});
+        let spec = secret(&body).unwrap();
+        assert_eq!(to_json(&shown(&spec))["Driver"], body["Driver"]);
+        assert!(config(&body).is_err());
+        // Docker's clients send an empty name for no driver.
+        assert_eq!(secret(&json!({"Driver": {"Name": ""}})).unwrap().driver, None);
+    }
 }

@@ -44,9 +44,10 @@ fn enter_from_empty(plan: &RootfsPlan, given: GivenMounts, namespace: OwnedFd) -
     empty_mounts::enter(namespace, &[store.as_fd(), root.as_fd()])?;
     mount_system(root.as_fd(), plan, given, &cgroups)?;
     for mount in &plan.mounts {
-        place(root.as_fd(), mount, None)?;
+        place(root.as_fd(), &before_files(mount, &plan.files), None)?;
     }
     bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
+    after_files(root.as_fd(), plan)?;
     mounted_list(root.as_fd())
 }
 
@@ -65,7 +66,7 @@ fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
     attach(root.as_fd(), rustix::fs::CWD, &plan.target.to_string_lossy())?;
     mount_system(root.as_fd(), plan, given, &CgroupMounts::open(&plan.cgroups)?)?;
     for (mount, tree) in plan.mounts.iter().zip(&mut following) {
-        place(root.as_fd(), mount, tree.take())?;
+        place(root.as_fd(), &before_files(mount, &plan.files), tree.take())?;
     }
     if !plan.files.is_empty() {
         // /dev/shm serves as a temporary mount point.
@@ -74,9 +75,34 @@ fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
         bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
         detach(resolve(root.as_fd(), "/dev/shm", false)?.as_fd())?;
     }
+    after_files(root.as_fd(), plan)?;
     mounted_list(root.as_fd())?;
     run_hooks(plan)?;
     empty_mounts::replace_root(root.as_fd())
+}
+
+/// Whether a mount is a read-only file system in memory with given files inside.
+fn awaits_files(mount: &MountConfig, files: &[FileMount]) -> bool {
+    mount.read_only
+        && matches!(mount.source, MountSource::Tmpfs(_))
+        && (files.iter()).any(|file| Path::new(&file.target).starts_with(&mount.target))
+}
+
+/// A mount as it is until the given files are mounted. Their mount points can only be made while it is writable.
+fn before_files(mount: &MountConfig, files: &[FileMount]) -> MountConfig {
+    MountConfig {
+        read_only: mount.read_only && !awaits_files(mount, files),
+        ..mount.clone()
+    }
+}
+
+/// Makes the mounts read-only that [`before_files`] left writable.
+fn after_files(root: BorrowedFd<'_>, plan: &RootfsPlan) -> Step {
+    for mount in plan.mounts.iter().filter(|m| awaits_files(m, &plan.files)) {
+        sys::mount_read_only(folder_fd(root, &mount.target)?.as_fd(), false)
+            .map_err(at(format!("make {} read-only", mount.target)))?;
+    }
+    Ok(())
 }
 
 /// Runs the hooks of a container. They find its files with the help of `config.json`, as for every OCI runtime.
@@ -319,14 +345,17 @@ pub(crate) fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option
     }
 }
 
+/// The source in the mount table by which the file system of [`file_store`] is recognized.
+pub(crate) const FILE_STORE: &str = "rswarm-files";
+
 /// Creates the file system in memory for all files with given content.
 fn file_store() -> Result<OwnedFd, String> {
     let quiet = MountAttrFlags::MOUNT_ATTR_NOSUID
         | MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     // Secrets must not be swapped out. Kernels before 6.4 do not have this option, so a second attempt omits it.
-    file_system("tmpfs", &[("mode", "700"), ("noswap", "")], quiet)
-        .or_else(|_| file_system("tmpfs", &[("mode", "700")], quiet))
+    let options = [("source", FILE_STORE), ("mode", "700"), ("noswap", "")];
+    file_system("tmpfs", &options, quiet).or_else(|_| file_system("tmpfs", &options[..2], quiet))
 }
 
 /// Creates files with given content, such as configs and secrets, and mounts each file at its own path in a container. The file

@@ -137,14 +137,14 @@ pub(crate) fn pidfd_signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()>
 /// Moves this process into existing namespaces (setns(2)). `kinds` are the `CLONE_NEW…` flags of the namespaces to
 /// join.
 pub(crate) fn setns(fd: BorrowedFd<'_>, kinds: i32) -> io::Result<()> {
-    // SAFETY: takes two integers; changes namespaces of this one-threaded process only.
+    // SAFETY: takes two integers; changes namespaces of the calling thread only.
     check(libc::c_long::from(unsafe { libc::setns(fd.as_raw_fd(), kinds) }))?;
     Ok(())
 }
 
 /// Moves this process into new namespaces (unshare(2)). `kinds` are their `CLONE_NEW…` flags.
 pub(crate) fn unshare(kinds: i32) -> io::Result<()> {
-    // SAFETY: takes an integer; changes namespaces of this one-threaded process only.
+    // SAFETY: takes an integer; changes namespaces of the calling thread only.
     check(libc::c_long::from(unsafe { libc::unshare(kinds) }))?;
     Ok(())
 }

@@ -71,27 +71,33 @@ fn values(task: &Task, set: &AssignmentSet, facts: &HostFacts<'_>) -> Result<Tas
     Ok(values)
 }
 
-/// Creates the files for a container.
+/// The folder of secrets with a relative target.
+pub(super) const SECRETS_FOLDER: &str = "/run/secrets/";
+
+/// The path of a secret or config in its container. A relative target lies in `folder`.
+pub(super) fn target_path(target: &FileTarget, folder: &str) -> String {
+    let folder = if target.name.starts_with('/') { "" } else { folder };
+    format!("{folder}{}", target.name)
+}
+
+/// Creates the secrets and then the configs of a container, in the order of its spec.
 ///
 /// # Errors
 /// One sentence: a secret or config of the task was removed.
-pub(super) fn files(
+pub(super) fn secrets_and_configs(
     of: &Described,
     set: &AssignmentSet,
-    hostname: &str,
     facts: &HostFacts<'_>,
 ) -> Result<Vec<FileMount>, String> {
     let spec = &of.spec.container;
-    // A relative target lies in `folder`.
     let file = |data: &[u8], is_template: bool, name: &str, target: &FileTarget, folder: &str| {
         let content = match of.task().filter(|_| is_template) {
             Some(task) => template::expand_file(data, task, facts.for_templates(), values(task, set, facts)?)
                 .map_err(|why| format!("the template in {name}: {why}"))?,
             None => data.to_vec(),
         };
-        let folder = if target.name.starts_with('/') { "" } else { folder };
         Ok::<_, String>(FileMount {
-            target: format!("{folder}{}", target.name),
+            target: target_path(target, folder),
             content,
             uid: target.uid,
             gid: target.gid,
@@ -108,13 +114,28 @@ pub(super) fn files(
             secret.is_template,
             name,
             target,
-            "/run/secrets/",
+            SECRETS_FOLDER,
         )?);
     }
     for ConfigRef { id, name, target } in &spec.configs {
         let config = &set.configs.get(id).ok_or_else(|| removed("config", name))?.spec;
         files.push(file(&config.data, config.is_template, name, target, "/")?);
     }
+    Ok(files)
+}
+
+/// Creates the files for a container.
+///
+/// # Errors
+/// As for [`secrets_and_configs`].
+pub(super) fn files(
+    of: &Described,
+    set: &AssignmentSet,
+    hostname: &str,
+    facts: &HostFacts<'_>,
+) -> Result<Vec<FileMount>, String> {
+    let spec = &of.spec.container;
+    let mut files = secrets_and_configs(of, set, facts)?;
     let mut hosts = String::from("127.0.0.1\tlocalhost\n");
     if facts.has_ipv6 {
         hosts.push_str(HOSTS_OF_IPV6);

@@ -21,6 +21,7 @@ use crate::images::Images;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::network::TaskNetwork;
+use crate::secret_drivers::SecretDrivers;
 use crate::volumes::Volumes;
 
 /// Interval at which the agent reads the name servers of the host again.
@@ -41,6 +42,7 @@ pub(crate) struct TaskContext {
     pub(crate) images: Arc<Images>,
     pub(crate) network: Arc<TaskNetwork>,
     pub(crate) volumes: Arc<Volumes>,
+    pub(crate) secret_drivers: SecretDrivers,
     pub(crate) contact: Arc<ManagerContact>,
     pub(crate) statuses: Arc<StatusQueue>,
     pub(crate) health: HealthReports,
