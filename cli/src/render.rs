@@ -40,6 +40,12 @@ pub(crate) fn line(text: impl AsRef<str>) {
     raw_line(&escape(text.as_ref()));
 }
 
+/// Prints a value as YAML, which has its own escapes for control characters.
+pub(crate) fn yaml(value: &Value) {
+    let text = deploy::to_yaml(value);
+    raw_line(text.strip_suffix('\n').unwrap_or(&text));
+}
+
 /// Prints the result of the user's template. Another program gets the exact characters, and a terminal gets them escaped.
 fn template_line(text: &str) {
     if std::io::stdout().is_terminal() {
@@ -75,7 +81,7 @@ pub(crate) struct ListArgs {
     /// Show only entries that match a condition, such as label=NAME (repeatable)
     #[arg(long, short = 'f', value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<String>,
-    /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     pub(crate) format: Option<String>,
     /// Show IDs only
@@ -86,7 +92,7 @@ pub(crate) struct ListArgs {
     pub(crate) no_trunc: bool,
 }
 
-/// Prints rows in the format that the user chose: a table, JSON lines, a template, or only IDs. `columns` contains the
+/// Prints rows in the format that the user chose: a table, JSON lines, YAML, a template, or only IDs. `columns` contains the
 /// heading and the field of each column of the table.
 pub(crate) fn list(rows: &[Value], columns: &[(&str, &str)], args: &ListArgs) -> Result<(), Fail> {
     let text = |v: &Value, field: &str| match v.get(field) {
@@ -107,6 +113,7 @@ pub(crate) fn list(rows: &[Value], columns: &[(&str, &str)], args: &ListArgs) ->
             table(std::iter::once(head).chain(body).collect(), !args.no_trunc);
         }
         Some("json") => rows.iter().for_each(|r| line(r.to_string())),
+        Some("yaml") => yaml(&Value::from(rows)),
         Some(format) => {
             let (heads, text) = format
                 .strip_prefix("table ")
@@ -266,7 +273,7 @@ fn shorten_ids(rows: &mut [Vec<String>]) {
 /// Options of the `inspect` commands.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct InspectArgs {
-    /// Format output: json, or a Go template
+    /// Format output: json, yaml, or a Go template
     #[arg(long, short, value_name = "FORMAT")]
     format: Option<String>,
     /// Print the information in a form that is easy to read
@@ -323,10 +330,11 @@ pub(crate) fn inspect_found(results: Vec<Result<Inspected, Fail>>, how: &Inspect
     all.map_or(Ok(()), Err)
 }
 
-/// Prints the values as a JSON list, or each value with a Go template if `format` contains one.
+/// Prints the values as a JSON or YAML list, or each value with a Go template if `format` contains one.
 pub(crate) fn formatted(values: &[Value], format: Option<&str>) -> Result<(), Fail> {
     match format {
         None | Some("json") => line(serde_json::to_string_pretty(values).unwrap_or_default()),
+        Some("yaml") => yaml(&Value::from(values)),
         Some(format) => {
             let template = Template::parse(format)?;
             for value in values {

@@ -1,68 +1,131 @@
 //! Interpolates variables in values, such as `$VAR` and `${VAR:-default}`, like docker/cli and compose.
 
+use model::spec::Reading;
+
+use crate::node::FILE_MAX;
+
 /// Variables of the environment.
 pub type Vars<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Deepest nesting of default values.
 const DEPTH_MAX: usize = 32;
 
-/// Fills in the variables of a text. Calls `unset` with the name of each variable without a value.
+/// The warning for a variable without a value, in Docker's words.
+pub(crate) fn unset_warning(name: &str) -> String {
+    format!("The \"{name}\" variable is not set. Defaulting to a blank string.")
+}
+
+/// Fills in the variables of a text. Calls `unset` with the name of each variable without a value. A `$` that no name, `{`
+/// or `$` follows is itself.
 ///
 /// # Errors
-/// A syntax error, or the message of a required variable (`?`).
-pub fn interpolate(text: &str, vars: Vars<'_>, unset: &mut dyn FnMut(&str)) -> Result<String, String> {
-    expand(text, vars, unset, 0)
+/// A syntax error, or the message of a required variable (`?`). Errors do not repeat the text, which may be a password.
+pub(crate) fn interpolate(
+    text: &str,
+    vars: Vars<'_>,
+    reading: Reading,
+    unset: &mut dyn FnMut(&str),
+) -> Result<String, String> {
+    Interpolation { vars, reading, unset }.expand(text, 0)
 }
 
-fn expand(text: &str, vars: Vars<'_>, unset: &mut dyn FnMut(&str), depth: usize) -> Result<String, String> {
-    if depth > DEPTH_MAX {
-        return Err(format!(
-            "E_INTERPOLATE: defaults are nested deeper than {DEPTH_MAX}"
-        ));
-    }
-    let mut out = String::new();
-    let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        out.push_str(&rest[..at]);
-        rest = &rest[at + 1..];
-        if let Some(tail) = rest.strip_prefix('$') {
-            out.push('$');
-            rest = tail;
-            continue;
+struct Interpolation<'a> {
+    vars: Vars<'a>,
+    reading: Reading,
+    unset: &'a mut dyn FnMut(&str),
+}
+
+impl Interpolation<'_> {
+    fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
+        if depth > DEPTH_MAX {
+            return Err(format!(
+                "E_INTERPOLATE: defaults are nested deeper than {DEPTH_MAX}"
+            ));
         }
-        let Some(inner) = rest.strip_prefix('{') else {
-            let len = name_length(rest);
-            if len == 0 {
+        let mut out = String::new();
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('$') {
+            out.push_str(before);
+            let (name, tail) = after.split_at(name_length(after));
+            if let Some(inner) = after.strip_prefix('{') {
+                let end = closing(inner, self.reading).ok_or(
+                    "E_INTERPOLATE: a variable has no closing brace: add it, or write $$ for a dollar sign",
+                )?;
+                out.push_str(&self.braced(&inner[..end], depth)?);
+                rest = &inner[end + 1..];
+            } else if name.is_empty() {
+                out.push('$');
+                rest = after.strip_prefix('$').unwrap_or(after);
+            } else {
+                out.push_str(&self.value(name));
+                rest = tail;
+            }
+            if out.len() > FILE_MAX {
                 return Err(format!(
-                    "E_INTERPOLATE: a single $ in \"{text}\": write $$ for a dollar sign"
+                    "E_INTERPOLATE: with its variables the value has more than {FILE_MAX} bytes, which is the maximum"
                 ));
             }
-            out.push_str(&value(&rest[..len], vars, unset));
-            rest = &rest[len..];
-            continue;
-        };
-        let end =
-            closing(inner).ok_or_else(|| format!("E_INTERPOLATE: \"${{\" is not closed in \"{text}\""))?;
-        out.push_str(&braced(&inner[..end], vars, unset, depth)?);
-        rest = &inner[end + 1..];
+        }
+        Ok(out + rest)
     }
-    out.push_str(rest);
-    Ok(out)
+
+    fn value(&mut self, name: &str) -> String {
+        (self.vars)(name).unwrap_or_else(|| {
+            (self.unset)(name);
+            String::new()
+        })
+    }
+
+    fn braced(&mut self, inner: &str, depth: usize) -> Result<String, String> {
+        let (name, action) = inner.split_at(name_length(inner));
+        if name.is_empty() {
+            return Err("E_INTERPOLATE: the braces after $ do not begin with the name of a variable: write $$ for a dollar sign".to_owned());
+        }
+        if action.is_empty() {
+            return Ok(self.value(name));
+        }
+        let (colon, action) = action.strip_prefix(':').map_or((false, action), |a| (true, a));
+        let found = (self.vars)(name).filter(|v| !colon || !v.is_empty());
+        match (action.split_at_checked(1), found) {
+            (Some(("-" | "?", _)), Some(value)) => Ok(value),
+            // Docker's stacks take a default as it is written, such as the hash `$2y$05$abc`.
+            (Some(("-", word)), None) if self.reading == Reading::Swarm && is_literal(word) => {
+                Ok(word.to_owned())
+            }
+            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => self.expand(word, depth + 1),
+            (Some(("+", _)), None) => Ok(String::new()),
+            (Some(("?", "")), None) => Err(format!("required variable {name} is missing a value")),
+            (Some(("?", message)), None) => Err(format!(
+                "required variable {name} is missing a value: {}",
+                self.expand(message, depth + 1)?
+            )),
+            _ => Err(format!(
+                "E_INTERPOLATE: only :-, -, :+, +, :? or ? can follow the name {name}: write $$ to leave the variable to a shell"
+            )),
+        }
+    }
 }
 
-/// The position of the closing brace for a brace before the text. Nested braces are skipped.
-fn closing(text: &str) -> Option<usize> {
+/// The position of the closing brace for a brace before the text. Compose skips all pairs of braces, as in
+/// `${A:-{"a":1}}`, and Swarm only those of variables.
+fn closing(text: &str, reading: Reading) -> Option<usize> {
     let mut open = 0usize;
     let bytes = text.as_bytes();
     for (i, b) in bytes.iter().enumerate() {
         match b {
-            b'{' if i > 0 && bytes[i - 1] == b'$' => open += 1,
+            b'{' if reading == Reading::Compose || bytes[..i].ends_with(b"$") => open += 1,
             b'}' if open == 0 => return Some(i),
             b'}' => open -= 1,
             _ => {}
         }
     }
-    None
+    text.rfind('}').filter(|_| reading == Reading::Compose)
+}
+
+/// Whether a text has a `$` that begins no variable, and no variable in braces.
+fn is_literal(text: &str) -> bool {
+    let has_lone_dollar = |part: &str| part.split('$').skip(1).any(|after| name_length(after) == 0);
+    !text.contains("${") && text.split("$$").any(has_lone_dollar)
 }
 
 fn name_length(text: &str) -> usize {
@@ -72,47 +135,6 @@ fn name_length(text: &str) -> usize {
             .unwrap_or(text.len())
     } else {
         0
-    }
-}
-
-fn value(name: &str, vars: Vars<'_>, unset: &mut dyn FnMut(&str)) -> String {
-    vars(name).unwrap_or_else(|| {
-        unset(name);
-        String::new()
-    })
-}
-
-fn braced(inner: &str, vars: Vars<'_>, unset: &mut dyn FnMut(&str), depth: usize) -> Result<String, String> {
-    let len = name_length(inner);
-    let (name, action) = inner.split_at(len);
-    if len == 0 {
-        return Err(format!(
-            "E_INTERPOLATE: ${{{inner}}} does not contain the name of a variable"
-        ));
-    }
-    if action.is_empty() {
-        return Ok(value(name, vars, unset));
-    }
-    let (colon, action) = action.strip_prefix(':').map_or((false, action), |a| (true, a));
-    let found = vars(name).filter(|v| !colon || !v.is_empty());
-    let mut word = |w: &str| expand(w, vars, unset, depth + 1);
-    match action.split_at_checked(1) {
-        Some(("-", default)) => found.map_or_else(|| word(default), Ok),
-        Some(("+", instead)) => {
-            if found.is_some() {
-                word(instead)
-            } else {
-                Ok(String::new())
-            }
-        }
-        Some(("?", message)) => match found {
-            Some(v) => Ok(v),
-            None => Err(format!(
-                "required variable {name} is missing a value: {}",
-                word(message)?
-            )),
-        },
-        Some(_) | None => Err(format!("E_INTERPOLATE: ${{{inner}}} has an unknown operator")),
     }
 }
 
@@ -139,14 +161,27 @@ mod tests {
             ("${E:?x}", None),
             ("${", None),
             ("${A", None),
-            ("$", None),
+            ("$", Some("$")),
+            ("$2y$10$(x)$|5$ $é", Some("$2y$10$(x)$|5$ $é")),
+            ("${A:+${E:-${X-$$}}}", Some("$")),
+            ("${A:0:1}", None),
             ("${1}", None),
         ] {
-            let mut unset = Vec::new();
-            let got = interpolate(text, &vars, &mut |n| unset.push(n.to_owned()));
-            assert_eq!(got.as_deref().ok(), want, "{text}");
+            for reading in [Reading::Swarm, Reading::Compose] {
+                let got = interpolate(text, &vars, reading, &mut |_| {});
+                assert_eq!(got.as_deref().ok(), want, "{text}");
+            }
         }
+        let filled = |text: &str, reading| interpolate(text, &vars, reading, &mut |_| {});
+        assert_eq!(filled("${A:-{x}}", Reading::Swarm).unwrap(), "1}");
+        assert_eq!(filled("${A:-{x}}", Reading::Compose).unwrap(), "1");
+        assert_eq!(filled("${X:-a{b}", Reading::Compose).unwrap(), "a{b");
+        assert_eq!(
+            filled("${X:-$2y$A}${X:-$$$A}", Reading::Swarm).unwrap(),
+            "$2y$A$1"
+        );
+        assert_eq!(filled("${X:-$2y$A}", Reading::Compose).unwrap(), "$2y1");
         let deep = format!("{}x{}", "${A1:-".repeat(10_000), "}".repeat(10_000));
-        assert!(interpolate(&deep, &vars, &mut |_| {}).is_err());
+        assert!(filled(&deep, Reading::Compose).is_err());
     }
 }

@@ -6,16 +6,25 @@
 
 // The whole way from files to a stack.
 mod load;
-pub use load::{Compose, FILES_MAX, Source, load};
+pub use load::{Compose, FILES_MAX, Project, load};
+
+// The user's machine.
+mod files;
+mod paths;
+pub use files::{EntryKind, Files, FolderEntry, ReadError, Source};
+pub use paths::project_name;
 
 // Step 1: YAML to a tree whose nodes know their position.
 mod node;
 pub mod text;
+mod yaml;
 pub use node::FILE_MAX;
 
 // Step 2: variables.
+mod env_file;
 mod interpolate;
-pub use interpolate::{Vars, interpolate};
+pub use env_file::{EnvFile, read_env_file};
+pub use interpolate::Vars;
 
 // Step 3: every value in its long form.
 mod normalise;
@@ -32,7 +41,12 @@ mod compose;
 // Step 6: specs, or a file again.
 mod convert;
 mod print;
-pub use convert::{IMAGE_LABEL, Read, StackEnvironment, parse_dependency};
+pub use convert::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
+pub use convert::{Converted, IMAGE_LABEL, ProjectNode, StackEnvironment, parse_dependency};
+pub use print::to_yaml;
+
+// The other direction: specs of a Swarm as stack files.
+pub mod export;
 
 // Short forms that files and command line flags share.
 pub mod grammar;

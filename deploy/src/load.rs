@@ -1,90 +1,266 @@
-//! Loads compose files and converts them to one stack.
+//! Loads the compose files of a project into one tree, and converts it to a stack.
 
-use model::spec::StackSpec;
+mod extends;
+mod fill;
+mod include;
+mod profiles;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::spec::Reading;
 
 use crate::compose::ComposeFile;
-use crate::convert::{StackEnvironment, absolute, convert};
+use crate::convert::{Converted, StackEnvironment, convert, validate};
+use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
-use crate::merge::merge;
-use crate::node::{YamlNode, YamlValue, parse};
+use crate::merge::{clear, merge};
+use crate::node::{Position, YamlNode, YamlValue};
 use crate::normalise::normalise;
+use crate::paths::{absolute, change_in_file, project_name};
 use crate::problem::{Problem, Report};
 use crate::schema::FILE;
+use crate::yaml::{NODES_MAX, TEXT_MAX, YamlDocument, parse};
 
-/// Most files of one stack.
+/// Most files that the caller gives for one stack.
 pub const FILES_MAX: usize = 64;
+/// Most files that `extends` and `include` read. Files that include each other twice would double the work at each level.
+const READS_MAX: usize = 1_000;
+/// Most values of all files, with the copies that `extends` makes.
+const PROJECT_NODES_MAX: usize = 2 * NODES_MAX;
+/// Most text of all files, with these copies and the values of variables, in bytes.
+const PROJECT_TEXT_MAX: usize = 2 * TEXT_MAX;
 
-/// A compose file.
-#[derive(Debug, Clone)]
-pub struct Source {
-    /// Its name, for messages.
-    pub name: String,
-    /// Its content.
-    pub text: String,
+/// The variable with the name of the project.
+const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+
+/// The files of a stack, and everything that their meaning depends on.
+#[derive(Clone, Copy)]
+pub struct Project<'a> {
+    /// The rules by which the files are read.
+    pub reading: Reading,
+    /// The compose files; later ones win.
+    pub sources: &'a [Source],
+    /// Absolute folder in which the relative paths of the sources begin.
+    pub folder: &'a str,
+    /// Home folder of the user, for `~`.
+    pub home: &'a str,
+    /// Variables of the environment and of `.env`.
+    pub vars: Vars<'a>,
+    /// Whether variables are filled in.
+    pub interpolate: bool,
+    /// The active profiles; `*` stands for all.
+    pub profiles: &'a [String],
+    /// Reads the files of `extends` and `include`.
+    pub files: &'a dyn Files,
 }
 
 /// The merged files in long form.
 #[derive(Debug)]
 pub struct Compose {
     tree: YamlNode,
+    name: Option<String>,
+    reading: Reading,
     files: Vec<String>,
     filled: bool,
+    /// See [`ProjectLoader::data_variables`].
+    data_variables: BTreeMap<String, String>,
     warnings: Vec<Problem>,
 }
 
-/// Parses files, fills in variables (without `vars` they stay as they are), and merges the files; later files win.
+/// The state of one load.
+struct ProjectLoader<'a> {
+    project: &'a Project<'a>,
+    report: Report,
+    reads: usize,
+    nodes: usize,
+    text: usize,
+    /// Paths of the files that are being included, from the outermost.
+    including: Vec<String>,
+    /// Names of the services that others extend.
+    bases: BTreeSet<String>,
+    /// Variables from the env files of included projects that are the content of their secrets and configs.
+    data_variables: BTreeMap<String, String>,
+}
+
+/// The folder and the variables of the project, or of an included one.
+#[derive(Clone, Copy)]
+struct ProjectScope<'a> {
+    folder: &'a str,
+    vars: Vars<'a>,
+}
+
+/// Parses the files, fills in variables, resolves `include` and `extends`, merges the files, and leaves out the services of
+/// other profiles. Relative paths of all files begin in the project's folder afterwards.
 ///
 /// # Errors
-/// All problems, in the order of the files.
-pub fn load(files: &[Source], vars: Option<Vars<'_>>) -> Result<Compose, Vec<Problem>> {
-    let mut report = Report::new(files.iter().map(|f| f.name.clone()).collect());
-    let mut merged: Option<YamlNode> = None;
-    if files.len() > FILES_MAX {
-        let message = format!("at most {FILES_MAX} files make one stack");
-        report.problem(crate::node::Position::default(), "", message);
-        return Err(report.problems);
+/// All problems.
+pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
+    let mut loader = ProjectLoader {
+        project,
+        report: Report::new(Vec::new(), project.reading),
+        reads: 0,
+        nodes: 0,
+        text: 0,
+        including: Vec::new(),
+        bases: BTreeSet::new(),
+        data_variables: BTreeMap::new(),
+    };
+    let mut documents = Vec::new();
+    for source in project.sources.iter().take(FILES_MAX) {
+        documents.extend(loader.documents(source));
     }
-    for (i, file) in files.iter().enumerate() {
-        let tree = match parse(i, &file.text) {
-            Ok(tree) => tree,
-            Err((at, message)) => {
-                report.problem(at, "", message);
-                continue;
+    if !(1..=FILES_MAX).contains(&project.sources.len()) {
+        let message = format!("a stack needs 1 to {FILES_MAX} files");
+        loader.report.problem(Position::default(), "", message);
+    }
+    let name = written_name(&documents, project);
+    let default = || name.clone().unwrap_or_else(|| project_name(project.folder));
+    let has_name = |variable: &str| variable == NAME_VARIABLE && project.reading == Reading::Compose;
+    let vars = |variable: &str| (project.vars)(variable).or_else(|| has_name(variable).then(default));
+    let scope = ProjectScope {
+        folder: project.folder,
+        vars: &vars,
+    };
+    let mut tree = loader.merged(documents, scope, project.reading);
+    profiles::select(&mut tree, project.profiles, &loader.bases, &mut loader.report);
+    without_effect(&tree, &mut loader.report);
+    Ok(Compose {
+        tree,
+        name,
+        reading: project.reading,
+        files: loader.report.files.clone(),
+        filled: project.interpolate,
+        data_variables: loader.data_variables,
+        warnings: loader.report.finish()?,
+    })
+}
+
+/// The last `name` of the files. It is needed before all other variables are filled in, which reports its problems.
+fn written_name(documents: &[YamlDocument], project: &Project<'_>) -> Option<String> {
+    let filled = |document: &YamlDocument| {
+        interpolate(
+            document.tree.text_of("name")?,
+            project.vars,
+            project.reading,
+            &mut |_| {},
+        )
+        .ok()
+    };
+    documents
+        .iter()
+        .rev()
+        .filter_map(filled)
+        .find(|name| !name.is_empty())
+}
+
+impl ProjectLoader<'_> {
+    /// Reads a file that another one names.
+    fn read(&mut self, path: &str) -> Result<Source, ReadError> {
+        self.reads += 1;
+        if self.reads > READS_MAX {
+            return Err(ReadError::Other(format!(
+                "extends and include read more than {READS_MAX} files, which is the maximum"
+            )));
+        }
+        read_source(self.project.files, path)
+    }
+
+    /// Counts values and bytes against the limits of the project. False: a limit is exceeded, and the work must end.
+    fn count(&mut self, (nodes, text): (usize, usize)) -> bool {
+        self.nodes += nodes;
+        self.text += text;
+        let fits = self.nodes <= PROJECT_NODES_MAX && self.text <= PROJECT_TEXT_MAX;
+        if !fits {
+            let message = format!(
+                "with extends, include and variables, the files have more than {PROJECT_NODES_MAX} values or {PROJECT_TEXT_MAX} bytes, which is the maximum: split the stack"
+            );
+            self.report.problem(Position::default(), "", message);
+        }
+        fits
+    }
+
+    /// The documents of a file that have content.
+    fn documents(&mut self, source: &Source) -> Vec<YamlDocument> {
+        let file = self.report.file(&source.name);
+        let parsed = self
+            .count((0, 0))
+            .then(|| parse(file, &source.text, &mut self.report));
+        let Some(mut documents) = parsed.flatten() else {
+            return Vec::new();
+        };
+        documents.retain(|document| document.tree.value != YamlValue::Null);
+        if documents.is_empty() {
+            self.report.problem(
+                Position {
+                    file,
+                    line: 1,
+                    column: 1,
+                },
+                "",
+                "the file is empty",
+            );
+        }
+        documents.retain(|document| self.count(document.tree.size()));
+        documents
+    }
+
+    /// Fills in the variables of a document, and brings it into its long form.
+    fn long_form(&mut self, mut tree: YamlNode, vars: Vars<'_>) -> Option<YamlNode> {
+        if let YamlValue::Map(entries) = &mut tree.value {
+            entries.retain(|entry| !entry.key.starts_with("x-"));
+        }
+        if self.project.interpolate {
+            self.fill(&mut tree, vars, None);
+        }
+        normalise(&tree, &FILE, "", &mut self.report)
+    }
+
+    /// The documents as one tree, merged by the rules of a reading.
+    fn merged(&mut self, documents: Vec<YamlDocument>, scope: ProjectScope<'_>, rules: Reading) -> YamlNode {
+        let mut all = YamlNode::new(Position::default(), YamlValue::Map(Vec::new()));
+        for mut document in documents {
+            if rules == Reading::Compose {
+                clear_empty_commands(&mut document);
             }
-        };
-        if tree.value == YamlValue::Null {
-            report.problem(tree.at, "", "the file is empty");
-            continue;
+            let cleared = || document.cleared.iter().map(Vec::as_slice);
+            let Some(mut tree) = self.long_form(document.tree, scope.vars) else {
+                continue;
+            };
+            if let Some(entries) = tree.take("include") {
+                let mut included = self.included(&entries, scope);
+                clear(&mut included, cleared());
+                merge(&mut included, tree, &[], Reading::Compose);
+                tree = included;
+            }
+            self.extend(&mut tree, &document.cleared, scope);
+            clear(&mut all, cleared());
+            merge(&mut all, tree, &[], rules);
         }
-        let tree = match vars {
-            Some(vars) => fill(&tree, vars, "", &mut report),
-            None => tree,
-        };
-        if let Some(tree) = normalise(&tree, &FILE, "", &mut report) {
-            merged = Some(match merged {
-                Some(base) => merge(base, tree, &FILE),
-                None => tree,
-            });
+        all
+    }
+}
+
+/// For Compose, `command: null` brings the command of the image back.
+fn clear_empty_commands(document: &mut YamlDocument) {
+    for service in document.tree.entries_of("services") {
+        for key in ["command", "entrypoint"] {
+            if service
+                .node
+                .get(key)
+                .is_some_and(|node| node.value == YamlValue::Null)
+            {
+                document
+                    .cleared
+                    .push(["services", &service.key, key].map(str::to_owned).into());
+            }
         }
-    }
-    if let Some(tree) = &merged {
-        without_effect(tree, &mut report);
-    }
-    match merged {
-        Some(tree) if report.problems.is_empty() => Ok(Compose {
-            tree,
-            files: report.files,
-            filled: vars.is_some(),
-            warnings: report.warnings,
-        }),
-        _ => Err(report.problems),
     }
 }
 
 /// Warns about options of Docker's network driver. Files with such options work, but the options have no effect.
 fn without_effect(tree: &YamlNode, report: &mut Report) {
-    for network in tree.get("networks").map_or(&[][..], YamlNode::entries) {
-        for option in network.node.get("driver_opts").map_or(&[][..], YamlNode::entries) {
+    for network in tree.entries_of("networks") {
+        for option in network.node.entries_of("driver_opts") {
             if let Some(why) = model::spec::without_effect(&option.key) {
                 let path = format!("networks.{}.driver_opts.{}", network.key, option.key);
                 report.warn(option.at, &path, format!("has no effect: {why}"));
@@ -93,69 +269,31 @@ fn without_effect(tree: &YamlNode, report: &mut Report) {
     }
 }
 
-/// Fills variables into values, never into keys. Top-level keys that begin with `x-` are removed.
-fn fill(node: &YamlNode, vars: Vars<'_>, path: &str, report: &mut Report) -> YamlNode {
-    let value = match &node.value {
-        YamlValue::Text(text) => {
-            let mut unset = Vec::new();
-            let filled = interpolate(text, vars, &mut |name| unset.push(name.to_owned()));
-            for name in unset {
-                let message = format!("The \"{name}\" variable is not set. Defaulting to a blank string.");
-                report.warn(node.at, path, message);
-            }
-            match filled {
-                Ok(text) => YamlValue::Text(text),
-                Err(e) => {
-                    report.problem(node.at, path, e);
-                    YamlValue::Null
-                }
-            }
-        }
-        YamlValue::List(items) => YamlValue::List(
-            items
-                .iter()
-                .enumerate()
-                .map(|(i, n)| fill(n, vars, &format!("{path}[{i}]"), report))
-                .collect(),
-        ),
-        YamlValue::Map(entries) => YamlValue::Map(
-            entries
-                .iter()
-                .filter(|e| !(path.is_empty() && e.key.starts_with("x-")))
-                .map(|e| {
-                    let path = match path {
-                        "" => e.key.clone(),
-                        _ => format!("{path}.{}", e.key),
-                    };
-                    e.with(fill(&e.node, vars, &path, report))
-                })
-                .collect(),
-        ),
-        YamlValue::Null | YamlValue::Bool(_) | YamlValue::Number(_) => node.value.clone(),
-    };
-    YamlNode { at: node.at, value }
-}
-
-/// Changes every node at a path; `*` stands for any key or item.
-fn edit(node: &mut YamlNode, path: &[&str], change: &mut dyn FnMut(&mut YamlNode)) {
-    let Some((first, rest)) = path.split_first() else {
-        return change(node);
-    };
-    match &mut node.value {
-        YamlValue::Map(entries) => entries
-            .iter_mut()
-            .filter(|e| *first == "*" || e.key == *first)
-            .for_each(|e| edit(&mut e.node, rest, change)),
-        YamlValue::List(items) if *first == "*" => items.iter_mut().for_each(|n| edit(n, rest, change)),
-        YamlValue::List(_)
-        | YamlValue::Null
-        | YamlValue::Bool(_)
-        | YamlValue::Number(_)
-        | YamlValue::Text(_) => {}
-    }
-}
-
 impl Compose {
+    /// The top-level `name`, if a file has one.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// The keys of the services of the active profiles.
+    pub fn service_names(&self) -> Vec<String> {
+        self.tree
+            .entries_of("services")
+            .iter()
+            .map(|service| service.key.clone())
+            .collect()
+    }
+
+    /// The names that the external volumes have in the cluster.
+    pub fn external_volumes(&self) -> Vec<String> {
+        let volumes = ComposeFile::read(&self.tree).volumes;
+        let external = volumes
+            .iter()
+            .map(|volume| &volume.object)
+            .filter(|object| object.external);
+        external.map(|object| object.name.as_ref().unwrap_or(&object.key).clone()).collect()
+    }
+
     /// Warnings for the user, for example about ignored keys and unset variables.
     pub fn warnings(&self) -> &[Problem] {
         &self.warnings
@@ -163,24 +301,12 @@ impl Compose {
 
     /// Makes paths absolute, so that the output of [`Compose::to_yaml`] is valid in any folder.
     pub fn absolute(&mut self, folder: &str, home: &str) {
-        let mut resolve = |node: &mut YamlNode| {
-            if let YamlValue::Text(path) = &mut node.value {
-                *path = absolute(path, folder, home);
-            }
-        };
-        edit(&mut self.tree, &["secrets", "*", "file"], &mut resolve);
-        edit(&mut self.tree, &["configs", "*", "file"], &mut resolve);
-        edit(&mut self.tree, &["services", "*", "env_file", "*"], &mut resolve);
-        edit(&mut self.tree, &["services", "*", "volumes", "*"], &mut |mount| {
-            if mount.get("type").and_then(YamlNode::scalar) == Some("bind") {
-                edit(mount, &["source"], &mut resolve);
-            }
-        });
+        change_in_file(&mut self.tree, &|path| absolute(path, folder, home));
     }
 
     /// The merged file in long form. Loading it again gives the same result.
     pub fn to_yaml(&self) -> String {
-        crate::print::yaml(&self.tree, self.filled)
+        crate::print::tree_to_yaml(&self.tree, self.filled)
     }
 
     /// Converts the files to a stack with this name. New warnings are added to [`Compose::warnings`].
@@ -191,14 +317,17 @@ impl Compose {
         &mut self,
         namespace: &str,
         from: &StackEnvironment<'_>,
-    ) -> Result<StackSpec, Vec<Problem>> {
-        let mut report = Report::new(self.files.clone());
-        let stack = convert(&ComposeFile::read(&self.tree), namespace, from, &mut report);
+    ) -> Result<Converted, Vec<Problem>> {
+        let has_name = |variable: &str| variable == NAME_VARIABLE && self.reading == Reading::Compose;
+        let vars = |variable: &str| {
+            let value = (from.vars)(variable).or_else(|| self.data_variables.get(variable).cloned());
+            value.or_else(|| has_name(variable).then(|| namespace.to_owned()))
+        };
+        let from = StackEnvironment { vars: &vars, ..*from };
+        let mut report = Report::new(self.files.clone(), self.reading);
+        let stack = convert(&ComposeFile::read(&self.tree), namespace, &from, &mut report);
+        validate(&self.tree, &stack.stack, &mut report);
         self.warnings.append(&mut report.warnings);
-        if report.problems.is_empty() {
-            Ok(stack)
-        } else {
-            Err(report.problems)
-        }
+        report.finish().map(|_| stack)
     }
 }

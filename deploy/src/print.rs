@@ -1,13 +1,50 @@
-//! Prints a tree as YAML with sorted keys, like `docker stack config`.
+//! Writes YAML.
 
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use crate::node::{YamlNode, YamlValue};
 
-/// The YAML text of a tree. With `dollars` each `$` is doubled, so that it does not start a variable.
-pub(crate) fn yaml(tree: &YamlNode, dollars: bool) -> String {
-    // A tree of texts and numbers can always be written as YAML.
-    serde_saphyr::to_string(&Printed(tree, dollars)).unwrap_or_default()
+/// The YAML text of a value. Readers of YAML 1.1 and 1.2 get the same value from it.
+///
+/// # Panics
+/// If the value contains raw bytes, or an enum directly inside an enum. YAML has no form for them.
+pub fn to_yaml<T: Serialize + ?Sized>(value: &T) -> String {
+    const EXPRESSIBLE: &str = "callers pass only values that YAML can express";
+    let text = serde_yaml::to_string(value).expect(EXPRESSIBLE);
+    if text.contains(['\u{2028}', '\u{2029}']) {
+        // The writer takes these two for line ends, which they are only in YAML 1.1. The other writer escapes them.
+        return serde_saphyr::to_string(&value).expect(EXPRESSIBLE);
+    }
+    // The writer knows only YAML 1.2, and has no option for more quotes.
+    let (mut out, mut done) = (String::new(), 0);
+    for (event, span) in Parser::new_from_str(&text).map_while(Result::ok) {
+        if let (Event::Scalar(word, ScalarStyle::Plain, ..), Some(start)) = (event, span.start.byte_offset())
+            && needs_quotes(&word)
+        {
+            out.extend([&text[done..start], "'", &word, "'"]);
+            done = start + word.len();
+        }
+    }
+    out + &text[done..]
+}
+
+/// Whether YAML 1.1, parts of which Compose follows, may read a text of YAML 1.2 as a boolean, number, date or merge key.
+fn needs_quotes(word: &str) -> bool {
+    let is_numeric = word.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c))
+        && word
+            .chars()
+            .all(|c| c.is_ascii_hexdigit() || "xXoO_:.+- TtZ".contains(c));
+    let is_word = ["y", "n", "yes", "no", "on", "off", "<<", "="]
+        .iter()
+        .any(|w| w.eq_ignore_ascii_case(word));
+    is_word || (is_numeric && word.parse::<f64>().is_err())
+}
+
+/// The YAML text of a tree with sorted keys, like `docker stack config`. With `dollars` each `$` is doubled, so that it
+/// does not start a variable.
+pub(crate) fn tree_to_yaml(tree: &YamlNode, dollars: bool) -> String {
+    to_yaml(&Printed(tree, dollars))
 }
 
 struct Printed<'a>(&'a YamlNode, bool);
@@ -40,6 +77,65 @@ impl Serialize for Printed<'_> {
                 }
                 map.end()
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::problem::Report;
+
+    #[test]
+    fn a_text_that_looks_like_another_type_gets_quotes() {
+        let texts = [
+            "é",
+            "no",
+            "ON",
+            "22:22",
+            "0755",
+            "1_000",
+            "2026-01-01",
+            "<<",
+            "true",
+            "1e3",
+            "10s",
+        ];
+        let want = "- é\n- 'no'\n- 'ON'\n- '22:22'\n- '0755'\n- '1_000'\n- '2026-01-01'\n- '<<'\n- 'true'\n- '1e3'\n- 10s\n";
+        assert_eq!(to_yaml(&texts), want);
+        assert_eq!(to_yaml(&(5, -0.5, true)), "- 5\n- -0.5\n- true\n");
+    }
+
+    #[test]
+    fn a_text_comes_back_as_key_and_as_value() {
+        for text in [
+            "",
+            " a ",
+            "a\n",
+            "a\n\n",
+            "\n b",
+            "\ta\nb",
+            "a \nb",
+            "a\r\n",
+            "<<",
+            "~",
+            "#",
+            "a: b",
+            "\u{1b}",
+            "\u{a0}",
+            "a\u{2028}b",
+            "a\u{85}b",
+            "\u{feff}",
+        ] {
+            let yaml = to_yaml(&BTreeMap::from([(text, text)]));
+            let documents = crate::yaml::parse(0, &yaml, &mut Report::default());
+            assert_eq!(
+                documents.expect(&yaml)[0].tree.text_of(text),
+                Some(text),
+                "{yaml}"
+            );
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Problems of a file, with their positions.
 
+use model::spec::Reading;
+
 use crate::node::Position;
 
 /// Most problems and most warnings of one load.
@@ -36,20 +38,41 @@ impl std::fmt::Display for Problem {
 /// Collects problems, so that the user sees all of them at once.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
+    pub(crate) reading: Reading,
     pub(crate) files: Vec<String>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) warnings: Vec<Problem>,
+    suspects: Vec<Problem>,
 }
 
 impl Report {
-    pub(crate) fn new(files: Vec<String>) -> Self {
+    pub(crate) fn new(files: Vec<String>, reading: Reading) -> Self {
         Self {
+            reading,
             files,
             ..Self::default()
         }
     }
 
-    fn entry(&self, at: Position, path: &str, message: String) -> Problem {
+    /// The index of a file for positions. A new name gets the next one.
+    pub(crate) fn file(&mut self, name: &str) -> usize {
+        self.files
+            .iter()
+            .position(|known| known == name)
+            .unwrap_or_else(|| {
+                self.files.push(name.to_owned());
+                self.files.len() - 1
+            })
+    }
+
+    /// A position as `FILE:LINE:COLUMN`.
+    pub(crate) fn place(&self, at: Position) -> String {
+        let file = self.files.get(at.file).map_or("", String::as_str);
+        format!("{file}:{}:{}", at.line, at.column)
+    }
+
+    /// A problem that is not added to the report.
+    pub(crate) fn entry(&self, at: Position, path: &str, message: String) -> Problem {
         Problem {
             file: self.files.get(at.file).cloned().unwrap_or_default(),
             line: at.line,
@@ -70,12 +93,34 @@ impl Report {
         let entry = self.entry(at, path, message.into());
         push(&mut self.warnings, entry);
     }
+
+    /// Adds a likely cause of problems. It stands before them, and is a warning if there are none.
+    pub(crate) fn suspect(&mut self, at: Position, message: String) {
+        let entry = self.entry(at, "", message);
+        push(&mut self.suspects, entry);
+    }
+
+    /// Removes the problems and warnings of some paths.
+    pub(crate) fn forget(&mut self, is_unwanted: impl Fn(&str) -> bool) {
+        self.problems.retain(|p| !is_unwanted(&p.path));
+        self.warnings.retain(|p| !is_unwanted(&p.path));
+    }
+
+    /// The warnings, or the problems if there are any.
+    pub(crate) fn finish(self) -> Result<Vec<Problem>, Vec<Problem>> {
+        if self.problems.is_empty() {
+            Ok([self.suspects, self.warnings].concat())
+        } else {
+            Err([self.suspects, self.problems].concat())
+        }
+    }
 }
 
 fn push(all: &mut Vec<Problem>, entry: Problem) {
+    let same_place = |p: &Problem| !p.path.is_empty() || (&p.file, p.line) == (&entry.file, entry.line);
     let known = all
         .iter()
-        .any(|p| p.path == entry.path && p.message == entry.message);
+        .any(|p| p.path == entry.path && p.message == entry.message && same_place(p));
     if known || all.len() > PROBLEMS_MAX {
         return;
     }
@@ -96,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_list_is_bounded_and_has_no_repeats() {
-        let mut report = Report::new(vec!["a.yml".into()]);
+        let mut report = Report::new(vec!["a.yml".into()], Reading::Swarm);
         let at = Position {
             file: 0,
             line: 2,

@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// Show only events that match a condition, such as type=container or event=die (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = condition)]
     filter: Vec<Filter>,
-    /// Format output: json, or a Go template
+    /// Format output: json, yaml, or a Go template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     /// Show the events of this node, by hostname or ID [default: this node]
@@ -89,7 +89,7 @@ fn line(event: &Event) -> String {
 
 pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     let template = match args.format.as_deref() {
-        None | Some("json") => None,
+        None | Some("json" | "yaml") => None,
         Some(text) => Some(Template::parse(&text.replace("\\t", "\t").replace("\\n", "\n"))?),
     };
     let node = node_id(client, args.node.as_deref()).await?;
@@ -113,11 +113,13 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         if !wanted.matches(&event) {
             continue;
         }
-        render::line(match (&template, &args.format) {
-            (Some(template), _) => rendered(template, &event)?,
-            (None, Some(_)) => value(&event).to_string(),
-            (None, None) => line(&event),
-        });
+        match (&template, args.format.as_deref()) {
+            (Some(template), _) => render::line(rendered(template, &event)?),
+            // The items of all events make one list.
+            (None, Some("yaml")) => render::yaml(&json!([value(&event)])),
+            (None, Some(_)) => render::line(value(&event).to_string()),
+            (None, None) => render::line(line(&event)),
+        }
     }
     Ok(0)
 }

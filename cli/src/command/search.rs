@@ -21,7 +21,7 @@ pub(crate) struct Args {
     /// Show only images that match, such as stars=3 or is-official=true (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     /// Maximum number of results, up to 100
@@ -50,7 +50,10 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     };
     let mut images = filters::applied(found, rule)?.images;
     images.sort_by_key(|image| std::cmp::Reverse(image.stars));
-    let as_json = args.format.as_ref().is_some_and(|format| format.contains("json"));
+    let as_json = args
+        .format
+        .as_ref()
+        .is_some_and(|format| format == "yaml" || format.contains("json"));
     let rows: Vec<Value> = (images.iter())
         .map(|image| row(image, as_json, args.no_trunc))
         .collect();

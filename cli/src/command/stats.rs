@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     /// Show the containers of all nodes

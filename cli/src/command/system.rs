@@ -37,7 +37,7 @@ pub(crate) enum Command {
 
 #[derive(clap::Args)]
 pub(crate) struct DfArgs {
-    /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
 }

@@ -1,12 +1,13 @@
-//! Converts the environment variables of containers and hooks.
+//! Converts the environment variables of containers and hooks, and the labels of containers.
 
 use std::collections::BTreeMap;
 
+use model::spec::{Labels, Reading};
+
 use super::context::StackContext;
 use crate::compose::{ComposeHook, ComposeService, ComposeVariable};
-use crate::grammar;
-use crate::node::FILE_MAX;
-use crate::text;
+use crate::env_file::{add_raw_variables, add_variables};
+use crate::files::{ReadError, read_source};
 
 /// Variables by name. A variable without a value is removed from those of the image.
 type Variables = BTreeMap<String, Option<String>>;
@@ -14,57 +15,76 @@ type Variables = BTreeMap<String, Option<String>>;
 /// The variables of a service: first those of the files, then those of `environment`. They are sorted by name, so that a
 /// changed order alone changes nothing.
 pub(super) fn of_service(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<String> {
-    let mut all = Variables::new();
+    let path = format!("services.{}", service.key);
+    let mut all = written(&service.environment, &path, stack);
+    let mut from_files = BTreeMap::new();
+    let vars = stack.environment.vars;
+    let with_own = |name: &str| vars(name).or_else(|| all.get(name).cloned().flatten());
     for (i, file) in service.env_file.iter().enumerate() {
-        match read(&stack.path(&file.value), stack) {
-            Ok(lines) => all.extend(lines.iter().map(|l| {
-                let (name, value) = l.split_once('=').unwrap_or((l, ""));
-                (name.to_owned(), Some(value.to_owned()))
-            })),
-            Err(e) => {
-                let path = format!("services.{}.env_file[{i}]", service.key);
-                stack.report.problem(file.at, &path, e);
+        let name = stack.path(&file.path);
+        match read_source(stack.environment.files, &name) {
+            Ok(source) if file.is_raw || stack.report.reading == Reading::Swarm => {
+                add_raw_variables(&source, vars, &mut from_files, stack.report);
             }
+            Ok(source) => add_variables(&source, &with_own, &mut from_files, stack.report),
+            Err(ReadError::Missing) if !file.required => {}
+            Err(e) => stack.report.problem(
+                file.at,
+                &format!("{path}.env_file[{i}]"),
+                format!("read {name}: {e}"),
+            ),
         }
     }
-    let path = format!("services.{}", service.key);
-    add(&service.environment, &path, &mut all, stack);
+    for (name, value) in from_files {
+        all.entry(name).or_insert(Some(value));
+    }
     lines(all)
 }
 
 /// The variables of a hook.
 pub(super) fn of_hook(hook: &ComposeHook, path: &str, stack: &mut StackContext<'_>) -> Vec<String> {
-    let mut all = Variables::new();
-    add(&hook.environment, path, &mut all, stack);
-    lines(all)
+    lines(written(&hook.environment, path, stack))
 }
 
-/// The lines `NAME=VALUE` of an environment file.
-fn read(path: &str, stack: &StackContext<'_>) -> Result<Vec<String>, String> {
-    let bytes = (stack.environment.read)(path, FILE_MAX)?;
-    let text = text::decode(bytes).map_err(|e| format!("read {path}: {e}"))?;
-    grammar::parse_env_file(&text, stack.environment.vars).map_err(|e| format!("{path}: {e}"))
+/// The labels of a service's containers: first those of the files, then those of `labels`.
+pub(super) fn labels(service: &ComposeService, stack: &mut StackContext<'_>) -> Labels {
+    let mut all = Labels::new();
+    for (i, file) in service.label_file.iter().enumerate() {
+        let name = stack.path(&file.value);
+        match read_source(stack.environment.files, &name) {
+            // As in Compose, these files see no variables of the environment.
+            Ok(source) => add_variables(&source, &|_| None, &mut all, stack.report),
+            Err(e) => {
+                let path = format!("services.{}.label_file[{i}]", service.key);
+                stack.report.problem(file.at, &path, format!("read {name}: {e}"));
+            }
+        }
+    }
+    all.extend(service.labels.clone());
+    all
 }
 
-/// Adds the variables of `environment`. A variable without a value gets that of the user's environment.
-fn add(variables: &[ComposeVariable], path: &str, all: &mut Variables, stack: &mut StackContext<'_>) {
-    for variable in variables {
+/// The variables of `environment`. A variable without a value gets that of the user's environment.
+fn written(variables: &[ComposeVariable], path: &str, stack: &mut StackContext<'_>) -> Variables {
+    let entry = |variable: &ComposeVariable| {
         let name = &variable.name;
         let value = (variable.value.clone()).or_else(|| (stack.environment.vars)(name));
-        if value.is_none() {
+        // Compose projects list their optional settings in this way.
+        if value.is_none() && stack.report.reading == Reading::Swarm {
             let path = format!("{path}.environment.{name}");
             let message = "has no value here or in your environment: the container will not have it";
             stack.report.warn(variable.at, &path, message);
         }
-        all.insert(name.clone(), value);
-    }
+        (name.clone(), value)
+    };
+    variables.iter().map(entry).collect()
 }
 
 /// Entries `NAME=VALUE`, or the name alone for a variable that the container must not have.
 fn lines(all: Variables) -> Vec<String> {
     all.into_iter()
         .map(|(name, value)| match value {
-            Some(value) => format!("{name}={value}"),
+            Some(value) => [name, value].join("="),
             None => name,
         })
         .collect()

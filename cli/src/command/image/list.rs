@@ -115,7 +115,7 @@ pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<u8, Fail
 pub(crate) struct HistoryArgs {
     /// Image whose build steps are shown, by name or ID
     image: String,
-    /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     /// Print sizes and times in a readable form; with --human=false as bytes and dates

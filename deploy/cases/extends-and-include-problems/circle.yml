@@ -1,0 +1,1 @@
+services: {x: {extends: y}, y: {extends: {file: circle.yml, service: x}}}

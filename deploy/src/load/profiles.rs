@@ -1,0 +1,129 @@
+//! Leaves out the services of inactive profiles, and the objects that only they use.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::spec::Reading;
+
+use crate::node::{YamlEntry, YamlNode, YamlValue};
+use crate::problem::Report;
+
+fn profiles(service: &YamlNode) -> impl Iterator<Item = &str> {
+    service.items_of("profiles").iter().filter_map(YamlNode::scalar)
+}
+
+fn is_active(service: &YamlNode, active: &[String]) -> bool {
+    // Compose takes the empty name as the profile that is active when no other is.
+    service.items_of("profiles").is_empty()
+        || (active.is_empty() && profiles(service).any(str::is_empty))
+        || profiles(service).any(|own| active.iter().any(|name| name == own || name == "*"))
+}
+
+/// Keeps the services without profiles and those with an active one. `bases` are the services that others extend.
+pub(super) fn select(tree: &mut YamlNode, active: &[String], bases: &BTreeSet<String>, report: &mut Report) {
+    let mut disabled = Vec::new();
+    tree.edit(&["services"], &mut |services| {
+        let YamlValue::Map(enabled) = &mut services.value else {
+            return;
+        };
+        disabled.extend(enabled.extract_if(.., |service| !is_active(&service.node, active)));
+        forget_messages(&disabled, enabled, bases, report);
+        let disabled: BTreeMap<_, _> = disabled.iter().map(|s| (s.key.as_str(), &s.node)).collect();
+        for service in enabled.iter_mut() {
+            service.node.take("profiles");
+            check_dependencies(service, &disabled, report);
+        }
+        if enabled.is_empty() && !disabled.is_empty() {
+            let all: BTreeSet<_> = disabled.values().flat_map(|service| profiles(service)).collect();
+            let all = Vec::from_iter(all).join(", ");
+            let message = format!(
+                "each service belongs to a profile, and none is active: choose with --profile from: {all}"
+            );
+            report.problem(services.at, "services", message);
+        }
+    });
+    for kind in ["networks", "volumes", "secrets", "configs"] {
+        // Compose reads the file of a secret only for a service. Swarm stores all secrets.
+        let only_used = report.reading == Reading::Compose && matches!(kind, "secrets" | "configs");
+        if tree.entries_of(kind).is_empty() || (disabled.is_empty() && !only_used) {
+            continue;
+        }
+        let (needed, left) = (used(tree.entries_of("services"), kind), used(&disabled, kind));
+        let is_kept = |key: &str| needed.contains(key) || !(only_used || left.contains(key));
+        let kept: Vec<bool> = tree
+            .entries_of(kind)
+            .iter()
+            .map(|object| is_kept(&object.key))
+            .collect();
+        let mut kept = kept.into_iter();
+        tree.edit(&[kind], &mut |objects| {
+            if let YamlValue::Map(all) = &mut objects.value {
+                all.retain(|_| kept.next() == Some(true));
+            }
+        });
+    }
+}
+
+/// A service that is not deployed may have keys that a stack cannot use.
+fn forget_messages(
+    disabled: &[YamlEntry],
+    enabled: &[YamlEntry],
+    bases: &BTreeSet<String>,
+    report: &mut Report,
+) {
+    if disabled.is_empty() {
+        return;
+    }
+    let mut needed: BTreeMap<&str, bool> = disabled
+        .iter()
+        .map(|service| (service.key.as_str(), false))
+        .collect();
+    let names = enabled.iter().map(|service| &service.key).chain(bases);
+    needed.extend(names.map(|name| (name.as_str(), true)));
+    report.forget(|path| {
+        let Some(rest) = path.strip_prefix("services.") else {
+            return false;
+        };
+        // A name can contain dots, so a path can fit several services.
+        let ends = rest.match_indices('.').map(|(end, _)| end).chain([rest.len()]);
+        ends.filter_map(|end| needed.get(&rest[..end])).max() == Some(&false)
+    });
+}
+
+/// Reports required dependencies on disabled services.
+fn check_dependencies(service: &YamlEntry, disabled: &BTreeMap<&str, &YamlNode>, report: &mut Report) {
+    for dependency in service.node.entries_of("depends_on") {
+        let name = dependency.key.as_str();
+        if let Some(other) = disabled.get(name)
+            && dependency.node.text_of("required") != Some("false")
+        {
+            let profile = profiles(other).next().unwrap_or_default();
+            let message = format!(
+                "{name} belongs to the profile {profile}, which is not active: give --profile {profile}, or write required: false"
+            );
+            report.problem(
+                dependency.at,
+                &format!("services.{}.depends_on.{name}", service.key),
+                message,
+            );
+        }
+    }
+}
+
+/// The keys of the objects of one kind that the services use.
+fn used<'a>(services: &'a [YamlEntry], kind: &str) -> BTreeSet<&'a str> {
+    let mut all = BTreeSet::new();
+    for service in services.iter().map(|service| &service.node) {
+        if kind == "networks" && service.entries_of(kind).is_empty() {
+            all.insert("default");
+        }
+        for user in [Some(service), service.get("build")].into_iter().flatten() {
+            all.extend(user.entries_of(kind).iter().map(|entry| entry.key.as_str()));
+            all.extend(
+                user.items_of(kind)
+                    .iter()
+                    .filter_map(|item| item.text_of("source")),
+            );
+        }
+    }
+    all
+}
