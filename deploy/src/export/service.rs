@@ -1,0 +1,140 @@
+//! Writes a service of a stack file.
+
+use model::spec::{
+    ContainerSpec, HOST_NETWORK, Healthcheck, PortSpec, Protocol, PublishMode, ServiceSpec, TaskSpec,
+};
+use serde_yaml::Value;
+
+use super::declarations::{DEFAULT_NETWORK, Declarations};
+use super::mapping::{YamlMapping, duration, labels, pairs};
+use super::{mounts, rollout};
+
+pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarations<'_>) -> YamlMapping {
+    let container = &spec.task.container;
+    let secrets = container.secrets.iter().map(|secret| {
+        let key = declarations.secret(&secret.name);
+        mounts::file(&key, &key, &secret.target)
+    });
+    let secrets: Vec<Value> = secrets.collect();
+    let configs = container.configs.iter().map(|config| {
+        let key = declarations.config(&config.name);
+        mounts::file(&key, &format!("/{key}"), &config.target)
+    });
+    let configs: Vec<Value> = configs.collect();
+    let hosts = (container.hosts.iter()).map(|(name, address)| format!("{name}:{address}"));
+    let logging = YamlMapping::default()
+        .with("driver", spec.task.log.name.as_str())
+        .with("options", pairs(&spec.task.log.options));
+    process(container)
+        .with("ports", spec.endpoint.ports.iter().map(port).collect::<Vec<_>>())
+        .maybe("networks", networks(&spec.task, key, declarations))
+        .with("hostname", container.hostname.as_str())
+        .with("extra_hosts", hosts.collect::<Vec<_>>())
+        .with("dns", container.dns.servers.clone())
+        .with("dns_search", container.dns.search.clone())
+        .with("dns_opt", container.dns.options.clone())
+        .and(mounts::mounts(&container.mounts, declarations))
+        .with("secrets", secrets)
+        .with("configs", configs)
+        .maybe("healthcheck", container.healthcheck.as_ref().map(healthcheck))
+        .and(privileges(container))
+        .with("logging", logging)
+        .with("labels", labels(&container.labels))
+        .with("deploy", rollout::deploy(spec))
+}
+
+fn process(container: &ContainerSpec) -> YamlMapping {
+    let mut environment = YamlMapping::default();
+    for line in &container.env {
+        environment = match line.split_once('=') {
+            Some((name, value)) => environment.always(name, value),
+            None => environment.always(line, Value::Null),
+        };
+    }
+    YamlMapping::default()
+        .with("image", container.image.as_str())
+        .with("entrypoint", container.command.clone())
+        .with("command", container.args.clone())
+        .with("environment", environment)
+        .with("working_dir", container.dir.as_str())
+        .with("user", container.user.as_str())
+        .with("group_add", container.groups.clone())
+        .maybe("init", container.init)
+        .with("tty", container.tty)
+        .with("stdin_open", container.open_stdin)
+        .with("stop_signal", container.stop_signal.as_str())
+        .maybe("stop_grace_period", container.stop_grace.map(duration))
+}
+
+fn privileges(container: &ContainerSpec) -> YamlMapping {
+    let ulimits = container
+        .ulimits
+        .iter()
+        .fold(YamlMapping::default(), |all, limit| {
+            if limit.soft == limit.hard {
+                return all.always(&limit.name, limit.soft);
+            }
+            let both = YamlMapping::default()
+                .always("soft", limit.soft)
+                .always("hard", limit.hard);
+            all.always(&limit.name, both)
+        });
+    let security = container
+        .no_new_privileges
+        .then(|| vec!["no-new-privileges:true"]);
+    YamlMapping::default()
+        .with("read_only", container.read_only)
+        .with("cap_add", container.cap_add.clone())
+        .with("cap_drop", container.cap_drop.clone())
+        .maybe("security_opt", security)
+        .with("sysctls", pairs(&container.sysctls))
+        .with("ulimits", ulimits)
+        .with("oom_score_adj", container.oom_score_adj)
+}
+
+fn healthcheck(check: &Healthcheck) -> YamlMapping {
+    YamlMapping::default()
+        .with("test", check.test.clone())
+        .duration("interval", check.interval)
+        .duration("timeout", check.timeout)
+        .with("retries", check.retries)
+        .duration("start_period", check.start_period)
+        .duration("start_interval", check.start_interval)
+}
+
+fn port(port: &PortSpec) -> Value {
+    let protocol = (port.protocol != Protocol::Tcp).then(|| port.protocol.as_str());
+    if port.mode == PublishMode::Ingress && port.name.is_empty() {
+        let suffix = protocol.map(|name| format!("/{name}")).unwrap_or_default();
+        return match port.published {
+            0 => format!("{}{suffix}", port.target).into(),
+            published => format!("{published}:{}{suffix}", port.target).into(),
+        };
+    }
+    YamlMapping::default()
+        .with("name", port.name.as_str())
+        .with("published", port.published)
+        .with("target", port.target)
+        .maybe("protocol", protocol)
+        .maybe("mode", (port.mode == PublishMode::Host).then_some("host"))
+        .into()
+}
+
+/// The key `networks`; absent for the default network. A deploy adds the key of the service as an alias.
+fn networks(task: &TaskSpec, service: &str, declarations: &mut Declarations<'_>) -> Option<Value> {
+    if task.host_network {
+        return Some(vec![declarations.network(HOST_NETWORK)].into());
+    }
+    let (mut keys, mut long, mut has_aliases) = (Vec::new(), YamlMapping::default(), false);
+    for joined in &task.networks {
+        let key = declarations.network(&joined.name);
+        let aliases: Vec<String> = joined.aliases.iter().filter(|a| *a != service).cloned().collect();
+        has_aliases |= !aliases.is_empty();
+        long = long.always(&key, YamlMapping::default().with("aliases", aliases));
+        keys.push(key);
+    }
+    if has_aliases {
+        return Some(long.into());
+    }
+    (keys != [DEFAULT_NETWORK]).then(|| keys.into())
+}
