@@ -192,7 +192,15 @@ impl<E: CallError> Follower<E> {
     }
 
     async fn watch(&mut self, kinds: Vec<i32>, service: String) -> Result<(), E> {
-        let opened = self.client.control().watch(WatchRequest { kinds, service }).await;
+        let opened = self
+            .client
+            .control()
+            .watch(WatchRequest {
+                kinds,
+                service,
+                services: Vec::new(),
+            })
+            .await;
         let mut changes = self.client.reply(opened).await?;
         let events = self.events.clone();
         self.readers.spawn(async move {

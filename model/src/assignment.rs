@@ -103,6 +103,8 @@ pub struct Backend {
     /// Published ports whose connections this task expects on a different container port than
     /// [`ServiceEndpoints::ports`] says, because the task still has an earlier spec.
     pub earlier: Vec<EarlierPort>,
+    /// Whether the task is not healthy yet, but its networks may reach it while the service has no healthy task.
+    pub is_early: bool,
 }
 
 /// A published port, and the container port on which a task with an earlier spec expects its connections.

@@ -270,6 +270,7 @@ mod tests {
             hostname: String::new(),
             addresses: Vec::new(),
             earlier: Vec::new(),
+            is_early: false,
         };
         let service = ServiceEndpoints {
             id: ServiceId(service),

@@ -55,9 +55,14 @@ fn holds(state: &State, dependency: &Dependency) -> bool {
     };
     let ends = service.spec.mode.is_job() || service.spec.task.restart.condition != RestartCondition::Any;
     let runs = |t: &Task| t.status.state == TaskState::Running && t.desired == DesiredState::Running;
+    let starts = |t: &Task| {
+        t.spec.available_at_start
+            && t.status.state == TaskState::Starting
+            && t.desired == DesiredState::Running
+    };
     let ended = |t: &Task| t.status.state == TaskState::Complete;
     match dependency.condition {
-        DependencyCondition::Started => slots(&|t| runs(t) || (ends && ended(t))) > 0,
+        DependencyCondition::Started => slots(&|t| runs(t) || starts(t) || (ends && ended(t))) > 0,
         DependencyCondition::Healthy => wanted > 0 && slots(&|t| runs(t) && !t.status.unready) >= wanted,
         DependencyCondition::Completed => match service.job.as_ref() {
             Some(job) => job.runs.last().is_some_and(|r| r.state == RunState::Completed),

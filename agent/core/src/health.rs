@@ -31,6 +31,22 @@ impl Health {
 /// Maximum number of bytes that are stored of a probe's output.
 pub const OUTPUT_MAX: usize = 4096;
 
+/// The error of a task that is stopped because its health check fails. `output` is that of the last probe, and `has_passed` tells
+/// whether the check ever succeeded.
+pub fn failure(output: &str, has_passed: bool) -> String {
+    // The advice comes first, because tables cut long texts.
+    let what = if has_passed {
+        "unhealthy container"
+    } else {
+        "unhealthy container: its health check never passed; if it needs longer to start, raise start_period"
+    };
+    match (output.is_empty(), has_passed) {
+        (true, _) => what.to_owned(),
+        (false, true) => format!("{what}: {output}"),
+        (false, false) => format!("{what}. Last probe: {output}"),
+    }
+}
+
 /// Tolerance for comparing timestamps, which are rounded to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(1);
 

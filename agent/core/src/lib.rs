@@ -15,6 +15,7 @@ pub mod hooks;
 pub mod http_probe;
 pub mod offline_restart;
 pub mod readiness;
+pub mod secret_renewal;
 pub mod step;
 
 // Containers that belong to no service.

@@ -10,7 +10,7 @@ use model::spec::{EndpointMode, PortSpec, Protocol};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, TaskId};
 
-use crate::task_names::{ServiceName, TaskNames};
+use crate::task_names::{ServiceName, TaskNames, tasks_by_alias};
 
 /// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
 const INNER_PORTS: u16 = 1 << 15;
@@ -632,10 +632,14 @@ fn add_service(
         .map(|t| (t.id, t.name(), t.addresses.as_slice()))
         .chain(others.map(|b| (b.task, b.name.clone(), b.addresses.as_slice())))
         .collect();
+    // Without a healthy task, the names lead to tasks that are starting. Published ports never do.
+    let early = service.others.iter().filter(|b| b.is_early && tasks.is_empty());
+    let reached = early.map(|b| b.addresses.as_slice());
+    let reached: Vec<_> = reached.chain(tasks.iter().map(|(.., list)| *list)).collect();
     for network in &service.networks {
         let here = number(&network.network);
         let in_it = |(n, _): &(NetworkId, IpAddr)| *n == network.network;
-        let behind: Vec<IpAddr> = (tasks.iter().flat_map(|(.., list)| *list).filter(|t| in_it(t)))
+        let behind: Vec<IpAddr> = (reached.iter().copied().flatten().filter(|t| in_it(t)))
             .map(|(_, address)| *address)
             .collect();
         let vips: &[IpAddr] = match service.mode {
@@ -649,7 +653,7 @@ fn add_service(
         }
         // The service has joined this network, but none of its tasks has. Clients that share another network with them
         // use the addresses there.
-        let none_yet = behind.is_empty() && !tasks.is_empty();
+        let none_yet = behind.is_empty() && !reached.is_empty();
         let direct = if vips.is_empty() || none_yet {
             behind.clone()
         } else {
@@ -682,6 +686,7 @@ fn add_service(
                     net.srv_records.entry((here, name)).or_default().extend(places);
                 }
             }
+            names.extend(tasks_by_alias(service, &name, (network.network, here)));
             names.push((here, format!("tasks.{name}"), behind.clone()));
             names.push((here, name, direct.clone()));
         }

@@ -26,6 +26,7 @@ fn task(id: u128, node: u128, network: NetworkId, address: &str) -> Backend {
         hostname: if id == 3 { "Node-3".into() } else { String::new() },
         addresses: vec![(network, ip(address))],
         earlier: Vec::new(),
+        is_early: false,
     }
 }
 
@@ -667,4 +668,61 @@ fn named_ports_have_srv_records() {
     };
     assert_eq!(with(EndpointMode::Vip, Some("10.0.0.9")), all(["s1", "web"]));
     assert_eq!(with(EndpointMode::DnsRr, None), all(["web.1", "web.1"]));
+}
+
+#[test]
+fn a_starting_task_gets_clients_of_its_network_only_while_no_task_is_healthy() {
+    let network = Arc::new(Network {
+        owner: None,
+        id: NEAR,
+        meta: Meta::default(),
+        spec: model::spec::NetworkSpec::default(),
+        vni: 7,
+        subnets: vec!["10.0.0.0/24".parse().unwrap()],
+    });
+    let port = PortSpec {
+        name: String::new(),
+        protocol: Protocol::Tcp,
+        target: 80,
+        published: 8080,
+        mode: PublishMode::Ingress,
+        host_ip: String::new(),
+        proxy: false,
+    };
+    let (vip, new, old) = (ip("10.0.0.9"), ip("10.0.0.1"), ip("10.0.0.2"));
+    // The number of healthy tasks, the tasks behind the names and behind the port, and whether `db.1` is known.
+    for (name, is_early, healthy, by_name, by_port, is_aliased) in [
+        ("it starts", true, 0, vec![new], vec![], true),
+        ("Swarm's reading", false, 0, vec![], vec![], true),
+        ("its predecessor is healthy", true, 1, vec![old], vec![old], true),
+        ("a large service", true, 16, vec![old; 16], vec![old; 16], false),
+    ] {
+        let healthy = (2..2 + healthy).map(|id| task(id, 2, NEAR, "10.0.0.2"));
+        let mut db = service(1, NEAR, vec![port.clone()], healthy.collect());
+        db.mode = EndpointMode::Vip;
+        (db.networks[0].aliases, db.networks[0].vips) = (vec!["db".into()], vec![vip]);
+        db.others = vec![Backend {
+            is_early,
+            ..task(1, 2, NEAR, "10.0.0.1")
+        }];
+        let set = AssignmentSet {
+            networks: [(NEAR, network.clone())].into(),
+            services: [(db.id, Arc::new(db))].into(),
+            ..AssignmentSet::default()
+        };
+        let net = wanted_network(&set, NodeId(1), &BTreeSet::new(), &BTreeSet::new());
+        let find = |name: &str| net.names.get(&(7, name.to_owned())).cloned();
+        assert_eq!(net.vips[&vip].1, by_name, "{name}");
+        assert_eq!(
+            (find("db"), find("tasks.db")),
+            (Some(vec![vip]), Some(by_name)),
+            "{name}"
+        );
+        assert_eq!(find("db.1"), is_aliased.then(|| vec![new]), "{name}");
+        let published: Vec<IpAddr> = net.ports[&(Protocol::Tcp, 8080)]
+            .iter()
+            .map(|(a, _)| *a)
+            .collect();
+        assert_eq!(published, by_port, "{name}");
+    }
 }

@@ -7,12 +7,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::ServiceId;
-use model::assignment::AssignmentSet;
+use model::assignment::{AssignmentSet, ServiceEndpoints};
 use model::object::Task;
+use model::{NetworkId, ServiceId};
 
 /// A DNS name of a service: the number of the network, the name, and its addresses.
 pub(crate) type ServiceName = (u32, String, Vec<IpAddr>);
+
+/// Maximum number of tasks of a service that have names such as `db.1` for each alias. Every task of the stack on this host
+/// gets its own copy of these names.
+const ALIASED_TASKS_MAX: usize = 16;
+
+/// The names of single tasks under an alias of their service: `db.1` for the task `shop_db.1`. `network` contains the ID and the
+/// number of the network.
+pub(crate) fn tasks_by_alias(
+    service: &ServiceEndpoints,
+    alias: &str,
+    network: (NetworkId, u32),
+) -> Vec<ServiceName> {
+    if alias.eq_ignore_ascii_case(&service.name) || service.tasks().count() > ALIASED_TASKS_MAX {
+        return Vec::new();
+    }
+    let named = service.tasks().filter_map(|task| {
+        let (_, slot) = task.name.rsplit_once('.')?;
+        let here = task.addresses.iter().filter(|(id, _)| *id == network.0);
+        let addresses: Vec<IpAddr> = here.map(|(_, address)| *address).collect();
+        (!addresses.is_empty()).then(|| (network.1, format!("{alias}.{slot}"), addresses))
+    });
+    named.collect()
+}
 
 /// DNS names that mean other addresses for some tasks of this host than for the other tasks.
 #[derive(Default)]

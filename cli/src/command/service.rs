@@ -19,7 +19,7 @@ use crate::command::service_changes::{UpdateArgs, from_update};
 use crate::command::service_flags::{CreateArgs, Wait, from_create};
 use crate::command::service_list::{SERVICE_FILTERS, TASK_FILTERS, ls, task_rows};
 use crate::command::{exec, job, logs, registry, revisions};
-use crate::progress::{ProgressOutput, Target, last_rollout};
+use crate::progress::{OnCrashes, ProgressOutput, Target, Waited, last_rollout};
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 use crate::{pretty, progress};
 
@@ -106,7 +106,7 @@ pub(crate) enum Command {
     Runs {
         /// Job whose runs the command lists, by name or ID of its service
         service: String,
-        /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+        /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
         #[arg(long, value_name = "FORMAT")]
         format: Option<String>,
     },
@@ -148,6 +148,20 @@ pub(crate) async fn wait_unless_detached(
         return Ok(0);
     }
     progress::wait(client, target, wait.timeout, output).await
+}
+
+/// Waits for the services of a stack, except with `--detach`. The targets contain their IDs.
+pub(crate) async fn wait_for_all(
+    client: &Client,
+    targets: &[Target<'_>],
+    wait: &Wait,
+    on_crashes: OnCrashes,
+) -> Result<Waited, Fail> {
+    if wait.detach {
+        return Ok(Waited::default());
+    }
+    let output = ProgressOutput::new(wait.quiet);
+    progress::wait_for_all(client, targets, wait.timeout, &output, on_crashes).await
 }
 
 async fn get(client: &Client, reference: &str) -> Result<Arc<Service>, Fail> {
@@ -362,7 +376,7 @@ async fn steer(client: &Client, service: &str, steer: Steer) -> Result<Option<Ti
 pub(crate) struct WhyArgs {
     /// Service to explain, by name or ID
     service: String,
-    /// Format output: table, json, a Go template, or `table TEMPLATE` with column headers
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
 }

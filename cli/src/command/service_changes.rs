@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use deploy::grammar;
-use model::spec::{ConfigRef, HOST_NETWORK, Mount, NetworkAttachment, PortSpec, SecretRef, ServiceSpec};
+use model::spec::{
+    ConfigRef, HOST_NETWORK, Mount, NO_NETWORK, NetworkAttachment, PortSpec, SecretRef, ServiceSpec,
+};
 
 use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::given::set;
 use crate::command::network::pairs;
-use crate::command::service_flags::{FORMATS, Ports, SpecArgs, amounts, parse_all, preference};
+use crate::command::service_flags::{FORMATS, Ports, SpecArgs, add_networks, amounts, parse_all, preference};
 use crate::render;
 
 /// A published port to remove.
@@ -160,7 +162,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "CONFIG")]
     config_rm: Vec<String>,
     /// Add or update a dependency on another service, as --depends-on of `rswarm service create` (repeatable)
-    #[arg(long, value_name = "SERVICE[=started|healthy|completed][,optional]")]
+    #[arg(long, value_name = "SERVICE[=started|healthy|completed][,optional][,restart]")]
     depends_on_add: Vec<String>,
     /// Remove the dependency on another service (repeatable)
     #[arg(long, value_name = "SERVICE")]
@@ -299,15 +301,18 @@ pub(super) fn from_update(args: &UpdateArgs, old: &ServiceSpec) -> Result<Servic
     c.hosts.retain(|(name, _)| !gone.contains(&name.as_str()));
     c.hosts.extend(added);
     let mut gone = args.network_rm.clone();
-    if s.task.host_network {
-        // The host network is a separate field, not an entry of the list.
-        gone.retain(|name| name != HOST_NETWORK);
-        s.task.host_network = gone.len() == args.network_rm.len();
+    // These two networks are separate fields, not entries of the list.
+    for (name, is_used) in [
+        (HOST_NETWORK, &mut s.task.host_network),
+        (NO_NETWORK, &mut s.task.no_network),
+    ] {
+        if *is_used && gone.iter().any(|gone| gone == name) {
+            gone.retain(|gone| gone != name);
+            *is_used = false;
+        }
     }
     remove_networks(&mut s.task.networks, &gone)?;
-    s.task
-        .networks
-        .extend(parse_all(&args.network_add, grammar::parse_network)?);
+    add_networks(&mut s.task, &args.network_add)?;
     let placement = &mut s.task.placement;
     edit(
         "constraint",

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use deploy::grammar;
 use model::spec::{
-    Amounts, Autoscale, EndpointMode, FailureAction, Limits, OnDisconnect, PlacementStrategy, PortSpec,
-    Rebalance, RestartCondition, ServiceMode, ServiceSpec, UpdateOrder, parse_amount,
+    Amounts, Autoscale, EndpointMode, FailureAction, Limits, NO_NETWORK, OnDisconnect, PlacementStrategy,
+    PortSpec, Rebalance, RestartCondition, ServiceMode, ServiceSpec, TaskSpec, UpdateOrder, parse_amount,
 };
 use model::units::{UnitError, parse_duration};
 use model::{Bytes, NanoCpus};
@@ -92,7 +92,7 @@ pub(crate) struct SpecArgs {
     replicas: Option<u32>,
     #[command(flatten)]
     job: JobArgs,
-    /// Replace the entrypoint of the image; quote words that contain spaces
+    /// Replace the entrypoint of the image; quote words that contain spaces. '""' removes it, and an empty text restores it
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
     /// Working directory inside the container [default: that of the image]
@@ -296,7 +296,7 @@ pub(crate) struct CreateArgs {
     /// volume], source=NAME|PATH, target=PATH, readonly, and options such as volume-driver=NAME or tmpfs-size=BYTES
     #[arg(long, value_name = "type=TYPE,source=SOURCE,target=PATH")]
     mount: Vec<String>,
-    /// Attach the service to a network (repeatable); host: use the network of the node. The long form is name=NETWORK with the
+    /// Attach the service to a network (repeatable); host: use the network of the node; none: only loopback. The long form is name=NETWORK with the
     /// optional fields alias=NAME (a further DNS name), ip=IP and ip6=IP (the virtual IPs of the service)
     #[arg(long, value_name = "NETWORK")]
     network: Vec<String>,
@@ -339,8 +339,8 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
     /// Start tasks only after another service has started, is healthy or has completed [default: started]; optional: ignore the
-    /// dependency while that service does not exist (repeatable)
-    #[arg(long, value_name = "SERVICE[=started|healthy|completed][,optional]")]
+    /// dependency while that service does not exist; restart: replace the tasks after those of that service (repeatable)
+    #[arg(long, value_name = "SERVICE[=started|healthy|completed][,optional][,restart]")]
     depends_on: Vec<String>,
     #[command(flatten)]
     pub(super) spec: SpecArgs,
@@ -378,7 +378,7 @@ impl SpecArgs {
         self.job.apply(self.replicas, s)?;
         let c = &mut s.task.container;
         if let Some(text) = &self.entrypoint {
-            c.command = words(text)?;
+            c.set_command(words(text)?);
         }
         set(&self.workdir, &mut c.dir);
         set(&self.user, &mut c.user);
@@ -466,6 +466,18 @@ pub(super) fn parse_all<T>(
     texts.iter().map(|t| parse(t).map_err(Fail::new)).collect()
 }
 
+/// Attaches a task to networks. The network `none` is a separate field, not an entry of the list.
+pub(super) fn add_networks(task: &mut TaskSpec, texts: &[String]) -> Result<(), Fail> {
+    for network in parse_all(texts, grammar::parse_network)? {
+        if network.name == NO_NETWORK {
+            task.no_network = true;
+        } else {
+            task.networks.push(network);
+        }
+    }
+    Ok(())
+}
+
 /// Parses a placement preference `spread=LABEL` and returns the label.
 pub(super) fn preference(text: &str) -> Result<String, String> {
     let label = text.strip_prefix("spread=");
@@ -510,7 +522,7 @@ pub(super) fn from_create(args: &CreateArgs) -> Result<ServiceSpec, Fail> {
     c.dns.search.clone_from(&args.dns_search);
     c.dns.options.clone_from(&args.dns_option);
     c.hosts = parse_all(&args.host, grammar::parse_host)?;
-    s.task.networks = parse_all(&args.network, grammar::parse_network)?;
+    add_networks(&mut s.task, &args.network)?;
     s.task.placement.constraints.clone_from(&args.constraint);
     s.task.placement.affinity.clone_from(&args.affinity);
     s.task.resources.reservations.generic = amounts(&args.generic_resource)?;

@@ -26,7 +26,8 @@ fn mode(mode: &ServiceMode) -> String {
     mode.as_str().replace('-', " ")
 }
 
-/// Formats the numbers of running and wanted tasks, and those of completed tasks for a job, as Docker does.
+/// Formats the numbers of running and wanted tasks, and those of completed tasks for a job, as Docker does, or for a
+/// service that runs once.
 fn replicas(status: ServiceStatus, tally: Option<JobTally>) -> String {
     let running = format!("{}/{}", status.running, status.desired);
     match tally {

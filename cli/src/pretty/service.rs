@@ -7,8 +7,8 @@ use client::docker;
 use client::time;
 use model::object::{Network, Service};
 use model::spec::{
-    EndpointMode, HOST_NETWORK, Healthcheck, Hook, ImageRef, Limits, MountKind, NetProbe, OnDisconnect,
-    PlacementStrategy, PublishMode, Rebalance, Resources, ServiceMode, TaskSpec, UpdateConfig,
+    EndpointMode, Healthcheck, Hook, ImageRef, Limits, MountKind, NetProbe, OnDisconnect, PlacementStrategy,
+    PublishMode, Rebalance, Resources, ServiceMode, TaskSpec, UpdateConfig,
 };
 use model::units::format_duration;
 use model::{Bytes, NanoCpus, NetworkId};
@@ -39,8 +39,8 @@ pub(crate) fn service(s: &Service, networks: &[Arc<Network>]) -> String {
     resources(&mut sheet, &spec.task.resources);
     let name = |id: NetworkId| networks.iter().find(|n| n.id == id).map(|n| n.spec.name.as_str());
     let joined = (spec.task.networks.iter()).map(|n| name(n.network).unwrap_or(&n.name));
-    let joined: Vec<&str> = (spec.task.host_network.then_some(HOST_NETWORK).into_iter())
-        .chain(joined)
+    let joined: Vec<&str> = joined
+        .chain(spec.task.predefined_networks().map(|name| -> &str { name }))
         .collect();
     sheet.line_if_set("Networks", joined.join(" "));
     let is_vip = spec.endpoint.mode == EndpointMode::Vip;
@@ -167,6 +167,9 @@ fn container(sheet: &mut Sheet, task: &TaskSpec) {
     sheet.head("ContainerSpec");
     sheet.line(" Image", ImageRef::shown(&c.image));
     sheet.line_if_set(" Command", c.command.join(" "));
+    if c.no_entrypoint {
+        sheet.line(" Entrypoint", "none");
+    }
     sheet.line_if_set(" Args", c.args.join(" "));
     sheet.line_if_set(" Env", c.env.join(" "));
     sheet.line_if_set(" Dir", &c.dir);
@@ -340,7 +343,11 @@ fn additional_fields(sheet: &mut Sheet, s: &Service) {
         sheet.head("Depends On");
     }
     for other in &task.depends_on {
-        sheet.line(&format!(" {}", other.service), other.condition.as_str());
+        let restart = if other.restart { ", restart" } else { "" };
+        sheet.line(
+            &format!(" {}", other.service),
+            format!("{}{restart}", other.condition.as_str()),
+        );
     }
     if let OnDisconnect::StopAfter(after) = task.on_disconnect {
         sheet.line("On Disconnect", format!("stop after {}", format_duration(after)));

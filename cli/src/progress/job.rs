@@ -1,19 +1,15 @@
 //! Progress and result of a run of a job.
 
-use std::collections::BTreeMap;
-
-use model::TaskId;
 use model::job::{JobRun, RunState};
-use model::object::{Service, Task};
+use model::object::Service;
 use model::spec::ServiceMode;
 use model::units::format_duration;
 
+use super::exit_code::FAILED;
 use crate::render;
 
-/// Exit code of a command whose run failed permanently or was replaced by another run.
-const FAILED: u8 = 1;
-
-/// The result of a run.
+/// The result of a run, or of the wait for a service.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
     /// Message for the user.
     pub(super) text: String,
@@ -71,10 +67,4 @@ pub(super) fn outcome(service: &Service, by_hand: bool) -> Option<Outcome> {
 /// Returns the newest run of a job.
 pub(super) fn newest(service: &Service) -> Option<&JobRun> {
     service.job.as_ref()?.runs.last()
-}
-
-/// Returns the completed slots of the newest run and their total number; absent if the service is not a job.
-pub(super) fn tally(service: &Service, tasks: &BTreeMap<TaskId, Task>) -> Option<(usize, usize)> {
-    let (done, all) = service.tally(tasks.values())?;
-    Some((done as usize, all as usize))
 }

@@ -24,7 +24,8 @@ forms! {
     struct ContainerSpecJson for ContainerSpec {
         image: String => image,
         labels: Labels => labels,
-        command: Vec<String> => command,
+        /// One empty word means no entrypoint, as in Docker.
+        command: Vec<String>,
         args: Vec<String> => args,
         hostname: String => hostname,
         env: Vec<String> => env,
@@ -117,6 +118,7 @@ pub(super) fn shown(spec: &ContainerSpec) -> ContainerSpecJson {
             apparmor: (spec.options.apparmor == UNCONFINED).then(|| mode("disabled", None)),
             ..Form::of(spec)
         },
+        command: spec.written_command(),
         host_config: Kept(Some(host_config::shown_options(beyond_docker(&spec.options)))),
         mounts: spec.mounts.iter().map(mount::shown).collect(),
         stop_grace_period: Some(nanoseconds(spec.stop_grace_or_default())),
@@ -141,7 +143,8 @@ pub(super) fn container(
     };
     privileges(&json.privileges, &mut options)?;
     choice("ContainerSpec.Isolation", &json.isolation, &[("default", ())])?;
-    let tied = json.privileges.onto(json.onto(old.clone()));
+    let mut tied = json.privileges.onto(json.onto(old.clone()));
+    tied.set_command(json.command);
     let secrets = json.secrets.into_iter();
     let configs = json.configs.into_iter();
     Ok(ContainerSpec {

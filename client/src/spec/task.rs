@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use model::NetworkId;
 use model::spec::{
-    Dependency, DependencyCondition, HOST_NETWORK, NetworkAttachment, OnDisconnect, Placement, Platform,
-    RestartCondition, RestartPolicy, TaskSpec,
+    Dependency, DependencyCondition, HOST_NETWORK, NO_NETWORK, NetworkAttachment, OnDisconnect, Placement,
+    Platform, RestartCondition, RestartPolicy, TaskSpec,
 };
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,7 @@ forms! {
         log_driver: DriverJson => log,
         force_update: u64 => force_update,
         priority: Kept<u32> => priority,
+        available_at_start: Kept<bool> => available_at_start,
         depends_on: Option<Vec<DependencyJson>>,
         on_disconnect: Option<OnDisconnectJson>,
     }
@@ -92,6 +93,8 @@ forms! {
         service: String,
         condition: String,
         required: Option<bool>,
+        #[serde(skip_serializing_if = "is_default")]
+        restart: bool,
     }
 }
 
@@ -112,6 +115,7 @@ pub(crate) fn shown(task: &TaskSpec) -> TaskSpecJson {
         service: d.service.clone(),
         condition: d.condition.as_str().into(),
         required: Some(!d.optional),
+        restart: d.restart,
     };
     let mut resources = resources::shown(&task.resources);
     resources.memory_swappiness = task.container.options.memory_swappiness.map(Into::into);
@@ -137,12 +141,14 @@ pub(crate) fn shown(task: &TaskSpec) -> TaskSpecJson {
     }
 }
 
-/// The networks of a task. The host network has a name but no id.
+/// The networks of a task. The networks `host` and `none` have a name but no id.
 fn shown_networks(task: &TaskSpec) -> Vec<NetworkAttachmentConfigJson> {
-    let host = task.host_network.then(|| NetworkAttachmentConfigJson {
-        target: HOST_NETWORK.into(),
-        ..Default::default()
-    });
+    let predefined = task
+        .predefined_networks()
+        .map(|name| NetworkAttachmentConfigJson {
+            target: name.into(),
+            ..Default::default()
+        });
     let joined = task.networks.iter().map(|n| NetworkAttachmentConfigJson {
         target: n.network.to_string(),
         aliases: Some(n.aliases.clone()),
@@ -150,7 +156,7 @@ fn shown_networks(task: &TaskSpec) -> Vec<NetworkAttachmentConfigJson> {
         address: n.address.map(|a| a.to_string()).into(),
         address6: n.address6.map(|a| a.to_string()).into(),
     });
-    host.into_iter().chain(joined).collect()
+    predefined.chain(joined).collect()
 }
 
 pub(super) fn task(
@@ -176,7 +182,10 @@ pub(super) fn task(
     let container = json.container_spec.ok_or_else(|| {
         SpecError::Invalid("TaskTemplate.ContainerSpec is missing: a service needs an image".into())
     })?;
-    let (networks, host_network) = networks(json.networks, &old.networks, names)?;
+    let mut wanted = json.networks;
+    let host_network = take_predefined(&mut wanted, HOST_NETWORK);
+    let no_network = take_predefined(&mut wanted, NO_NETWORK);
+    let networks = networks(wanted, &old.networks, names)?;
     let mut container = container::container(container, &old.container, names)?;
     if let Some(given) = json.resources.memory_swappiness {
         container.options.memory_swappiness = resources::swappiness(given)?;
@@ -188,6 +197,7 @@ pub(super) fn task(
         placement: placement(json.placement, &old.placement)?,
         networks,
         host_network,
+        no_network,
         depends_on: match json.depends_on {
             Some(list) => list.into_iter().map(dependency).collect::<Result<_, _>>()?,
             None => old.depends_on.clone(),
@@ -238,17 +248,25 @@ fn dependency(json: DependencyJson) -> Result<Dependency, SpecError> {
         })?,
         service: json.service,
         optional: json.required == Some(false),
-restart: false,
+restart: json.restart,
 })
 }
 
-/// The networks of a task, and whether it uses the network of its node.
+/// Removes the network `host` or `none` from a list. Returns whether it was there.
+fn take_predefined(list: &mut Vec<NetworkAttachmentConfigJson>, name: &str) -> bool {
+    let before = list.len();
+    // An entry with options stays, and is refused.
+    list.retain(|n| !(n.driver_opts.is_empty() && (n.target == name || n.target == predefined_id(name))));
+    list.len() < before
+}
+
+/// The networks of a task.
 fn networks(
     list: Vec<NetworkAttachmentConfigJson>,
     old: &[NetworkAttachment],
     names: &Names<'_>,
-) -> Result<(Vec<NetworkAttachment>, bool), SpecError> {
-    let (mut all, mut host) = (Vec::new(), false);
+) -> Result<Vec<NetworkAttachment>, SpecError> {
+    let mut all = Vec::new();
     for json in list {
         refuse(
             !json.driver_opts.is_empty(),
@@ -256,9 +274,8 @@ fn networks(
             "set options when you create the network",
         )?;
         match json.target.as_str() {
-            target if target == HOST_NETWORK || target == predefined_id(HOST_NETWORK) => host = true,
-            // The manager refuses these names and explains what to use instead.
-            "bridge" | "none" => all.push(NetworkAttachment {
+            // The manager refuses this name and explains what to use instead.
+            "bridge" => all.push(NetworkAttachment {
                 network: NetworkId::NIL,
                 name: json.target,
                 encrypted: false,
@@ -285,7 +302,7 @@ fn networks(
             }
         }
     }
-    Ok((all, host))
+    Ok(all)
 }
 
 fn address<A: FromStr>(network: &str, text: &str) -> Result<A, SpecError> {

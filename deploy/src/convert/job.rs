@@ -1,7 +1,10 @@
 //! Converts `deploy.mode`, the schedule of a job, and the restart policy.
 
-use model::spec::{HISTORY_DEFAULT, RestartCondition, RestartPolicy, Schedule, ServiceMode};
+use model::spec::{
+    DependencyCondition, HISTORY_DEFAULT, Reading, RestartCondition, RestartPolicy, Schedule, ServiceMode,
+};
 
+use super::context::StackContext;
 use crate::compose::{ComposeDeploy, ComposeMode, ComposeSchedule, ComposeService};
 use crate::node::Position;
 use crate::problem::Report;
@@ -67,8 +70,45 @@ pub(super) fn schedule(schedule: &ComposeSchedule) -> Schedule {
     }
 }
 
-/// The restart policy: `deploy.restart_policy`, otherwise `restart`. The default of a job is on-failure.
-pub(super) fn restart_policy(service: &ComposeService, mode: &ServiceMode) -> RestartPolicy {
+/// The restart policy of a service.
+///
+/// Compose restarts nothing by default, but a cluster must replace the tasks of a lost node. So the default stays `any`,
+/// except where the file shows that the service is meant to end.
+pub(super) fn restart(
+    service: &ComposeService,
+    mode: &ServiceMode,
+    stack: &mut StackContext<'_>,
+) -> RestartPolicy {
+    let mut policy = written_policy(service, mode);
+    if stack.report.reading == Reading::Swarm || policy.condition != RestartCondition::Any || mode.is_job() {
+        return policy;
+    }
+    let all = &stack.file.services;
+    let awaits = |other: &&ComposeService| {
+        let mut entries = other.depends_on.iter();
+        entries.any(|d| d.condition == DependencyCondition::Completed && d.service == service.key)
+    };
+    let condition = service.deploy.restart_policy.as_ref().and_then(|p| p.condition);
+    let is_written = service.restart.is_some() || condition.is_some();
+    if let Some(other) = all.iter().find(awaits) {
+        if is_written {
+            let message = format!(
+                "is restarted only after a failure, because \"{}\" waits for its end",
+                other.key
+            );
+            stack
+                .report
+                .warn(service.at, &format!("services.{}", service.key), message);
+        }
+        policy.condition = RestartCondition::OnFailure;
+    } else if !is_written && !service.has_deploy && all.iter().any(|other| other.restart.is_some()) {
+        policy.condition = RestartCondition::OnFailure;
+    }
+    policy
+}
+
+/// The restart policy as written: `deploy.restart_policy`, otherwise `restart`. The default of a job is on-failure.
+fn written_policy(service: &ComposeService, mode: &ServiceMode) -> RestartPolicy {
     let default = RestartPolicy {
         condition: if mode.is_job() {
             RestartCondition::OnFailure

@@ -379,7 +379,16 @@ fn backend(task: &Task) -> Backend {
         hostname: String::new(),
         addresses: task.addresses.clone(),
         earlier: Vec::new(),
+        is_early: is_early(task),
     }
+}
+
+/// Whether the networks of a task may reach it before it is healthy. This begins before its process starts, so that other nodes
+/// know it when a service that has waited for the start connects. A readiness check forbids it.
+fn is_early(task: &Task) -> bool {
+    let starts = matches!(task.status.state, TaskState::Ready | TaskState::Starting);
+    let may = task.spec.available_at_start && task.spec.container.readiness.is_none();
+    may && starts && task.desired == model::task_state::DesiredState::Running
 }
 
 /// The host name of a task's container, by which other tasks can find it. Empty if the spec has none, or if its template is malformed:
@@ -480,7 +489,7 @@ pub fn affected(changes: &Changes) -> Affected {
                     affected.everyone = true;
                 }
                 Object::Task(t) => affected.nodes.extend(t.node),
-                Object::Cluster(_) | Object::Node(_) | Object::Volume(_) => {}
+                Object::Cluster(_) | Object::Node(_) | Object::Volume(_) | Object::Stack(_) => {}
             }
         }
         affected.everyone |= match (&change.before, &change.after) {

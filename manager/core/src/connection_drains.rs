@@ -335,6 +335,7 @@ mod tests {
             hostname: String::new(),
             addresses: Vec::new(),
             earlier: Vec::new(),
+            is_early: false,
         };
         if let Some(behind) = behind {
             let service = ServiceEndpoints {

@@ -1,7 +1,6 @@
 //! Creates, replaces and ends the tasks of each service until they match its spec, and drives rollouts.
 
 mod begun;
-pub(crate) mod cron;
 pub mod dependencies;
 pub(crate) mod job;
 mod leave;

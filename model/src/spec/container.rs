@@ -109,6 +109,20 @@ impl ContainerSpec {
     pub fn stop_grace_or_default(&self) -> Duration {
         self.stop_grace.unwrap_or(STOP_GRACE_DEFAULT)
     }
+
+    /// Sets the command as Docker writes it: no word means the entrypoint of the image, and one empty word means none.
+    pub fn set_command(&mut self, words: Vec<String>) {
+        self.no_entrypoint = words == [""];
+        self.command = if self.no_entrypoint { Vec::new() } else { words };
+    }
+
+    /// The command as [`ContainerSpec::set_command`] takes it.
+    pub fn written_command(&self) -> Vec<String> {
+        if self.no_entrypoint && self.command.is_empty() {
+            return vec![String::new()];
+        }
+        self.command.clone()
+    }
 }
 
 /// One mount of a container.

@@ -159,6 +159,9 @@ impl Default for ServiceMode {
 /// The network name with which a service uses the network of its nodes, as in Docker. No network object has this name.
 pub const HOST_NETWORK: &str = "host";
 
+/// The network name with which a service has only the loopback interface. No network object has this name.
+pub const NO_NETWORK: &str = "none";
+
 /// The spec of each task of a service: its container, its placement, and what happens after it ends.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TaskSpec {
@@ -177,7 +180,7 @@ pub struct TaskSpec {
     /// Whether the task has only the loopback interface.
     pub no_network: bool,
     /// Whether other services can use the task before it is healthy, as in Compose: `service_started` holds once its process
-    /// runs, and the only task of a service is reachable from its networks. Published ports wait for health.
+    /// runs, and its networks reach it while no task of the service is healthy. Published ports wait for health.
     pub available_at_start: bool,
     /// The log driver of the container.
     pub log: LogDriver,
@@ -191,4 +194,12 @@ pub struct TaskSpec {
     /// Priority of the task, 0 to [`PRIORITY_MAX`](super::PRIORITY_MAX). If no node has room for the task, tasks of
     /// lower priority are stopped.
     pub priority: u32,
+}
+
+impl TaskSpec {
+    /// The names [`HOST_NETWORK`] and [`NO_NETWORK`], if the task uses them.
+    pub fn predefined_networks(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let host = self.host_network.then_some(HOST_NETWORK);
+        host.into_iter().chain(self.no_network.then_some(NO_NETWORK))
+    }
 }

@@ -27,7 +27,7 @@ checked_messages! {
             .map(|vip| parse(vip, "services.networks.vip"))
             .collect::<Result<_, _>>()?
     };
-    b: m::Backend, w::Backend, in "services.backends" { task, node, name, hostname, addresses, earlier };
+    b: m::Backend, w::Backend, in "services.backends" { task, node, name, hostname, addresses, earlier, is_early };
     p: m::EarlierPort, w::EarlierPort, in "services.backends.earlier" { published, target }
     write { udp: p.protocol == Protocol::Udp, address: p.address.to_wire() }
     read { protocol: if p.udp { Protocol::Udp } else { Protocol::Tcp }, address: p.address.parse().ok() };
@@ -111,10 +111,10 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
                 Key::Secret(id) => diff.remove_secrets.push(id),
                 Key::Config(id) => diff.remove_configs.push(id),
                 Key::Service(id) => diff.remove_services.push(id),
-                Key::Cluster | Key::Node(_) | Key::Volume(_) => {
+                Key::Cluster | Key::Node(_) | Key::Volume(_) | Key::Stack(_) => {
                     return Err(WireError {
                         field: "removed",
-                        problem: "names a node, a volume or the cluster".into(),
+                        problem: "names a node, a volume, a stack or the cluster".into(),
                     });
                 }
             }

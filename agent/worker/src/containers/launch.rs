@@ -71,15 +71,13 @@ fn runtime_config(
 /// The program of a container and its arguments. The configuration says what comes from the image.
 pub(super) fn argv(config: &w::ContainerConfig, spec: &ContainerSpec, image: &Image) -> Vec<String> {
     use w::container_config::ImageDefaults;
+    let mut spec = spec.clone();
     match config.image_defaults() {
-        ImageDefaults::Arguments if spec.command.is_empty() && spec.args.is_empty() => {
-            image.config.cmd.clone()
-        }
-        ImageDefaults::Arguments | ImageDefaults::Nothing if spec.command.is_empty() => spec.args.clone(),
-        ImageDefaults::Entrypoint | ImageDefaults::Arguments | ImageDefaults::Nothing => {
-            container_config::argv(spec, image)
-        }
+        ImageDefaults::Entrypoint => {}
+        ImageDefaults::Arguments => spec.no_entrypoint = true,
+        ImageDefaults::Nothing => return [spec.command, spec.args].concat(),
     }
+    container_config::argv(&spec, image)
 }
 
 fn image_of(host: &HostContainers, entry: &Entry) -> Result<Image, ContainerError> {

@@ -100,6 +100,9 @@ fn config(image: ImageConfig, spec: ContainerSpec, own: Option<&w::ContainerConf
         env: env(&spec.env, &image.env),
         ..image
     };
+    if spec.no_entrypoint {
+        config.entrypoint.clear();
+    }
     if !spec.command.is_empty() {
         (config.entrypoint, config.cmd) = (spec.command, Vec::new());
     }

@@ -21,6 +21,7 @@ use model::{NodeId, TaskId};
 use net::{Applied, Dataplane, EndpointConfig, NetError};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
+use runtime::NetworkNamespace;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
@@ -258,14 +259,21 @@ impl TaskNetwork {
         }
     }
 
-    /// Creates the network namespace of a task, and returns its path. `exposed` contains the ports that its image exposes.
-    pub(crate) async fn attach(&self, task: &Task, exposed: &[(Protocol, u16)]) -> Result<PathBuf, NetError> {
+    /// Creates the network namespace of a task, and returns it. `exposed` contains the ports that its image exposes.
+    pub(crate) async fn attach(
+        &self,
+        task: &Task,
+        exposed: &[(Protocol, u16)],
+    ) -> Result<NetworkNamespace, NetError> {
+        if task.spec.no_network {
+            return Ok(NetworkNamespace::New);
+        }
         if task.spec.host_network {
             self.change(|inputs| {
                 inputs.host_network.insert(task.id);
             });
             // The process that creates the container is in the network of the host.
-            return Ok("/proc/self/ns/net".into());
+            return Ok(NetworkNamespace::Path("/proc/self/ns/net".into()));
         }
         let (config, frees_dns_port) = {
             let set = &self.inputs.lock().set;
@@ -295,7 +303,7 @@ impl TaskNetwork {
         });
         self.apply().await?;
         self.add_routes().await;
-        Ok(path)
+        Ok(NetworkNamespace::Path(path))
     }
 
     /// Removes the network namespace of a task.

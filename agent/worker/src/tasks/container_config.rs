@@ -62,7 +62,7 @@ fn template_values(
 }
 
 /// The program and its arguments. A command in the spec replaces the entrypoint of the image. If the spec contains only
-/// arguments, the entrypoint gets them.
+/// arguments, the entrypoint gets them. Without an entrypoint, the arguments are the whole command.
 pub(crate) fn argv(spec: &ContainerSpec, image: &Image) -> Vec<String> {
     if !spec.command.is_empty() {
         return [spec.command.clone(), spec.args.clone()].concat();
@@ -72,7 +72,8 @@ pub(crate) fn argv(spec: &ContainerSpec, image: &Image) -> Vec<String> {
     } else {
         &spec.args
     };
-    [image.config.entrypoint.clone(), args.clone()].concat()
+    let entrypoint = image.config.entrypoint.iter().filter(|_| !spec.no_entrypoint);
+    entrypoint.chain(args).cloned().collect()
 }
 
 /// Merges the environment variables of the image and of the spec. The last value of a variable wins. An entry without
@@ -380,7 +381,7 @@ pub(crate) fn step(
     set: &AssignmentSet,
     volumes: &Volumes,
     facts: &HostFacts<'_>,
-    namespace: PathBuf,
+    namespace: NetworkNamespace,
 ) -> Result<ContainerConfig, ConfigError> {
     let mut of = Described::of_task(task);
     let c = &mut Arc::make_mut(&mut of.spec).container;
@@ -393,7 +394,7 @@ pub(crate) fn step(
             own.clone_from(of_step);
         }
     }
-    let mut config = container(&of, image, set, volumes, facts, NetworkNamespace::Path(namespace))?;
+    let mut config = container(&of, image, set, volumes, facts, namespace)?;
     // Searches for the task must find only its main container.
     config.labels.remove(TASK_LABEL);
     let suffix = id.trim_start_matches(&task.id.to_string());

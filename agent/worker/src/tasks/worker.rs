@@ -7,8 +7,8 @@ mod disk_limit;
 mod former_writers;
 mod hooks;
 mod image_fetch;
+mod secrets;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use model::object::{Activity, ContainerStatus, Task, TaskStatus};
 use model::spec::{RestartPolicy, SecretRef};
 use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
-use runtime::{ContainerState, ExitStatus};
+use runtime::{ContainerState, ExitStatus, NetworkNamespace};
 use tokio::sync::{mpsc, watch};
 
 use super::container_config;
@@ -91,6 +91,7 @@ pub(super) struct Worker {
     /// Whether the container that this worker has created has mounts. Without them, its start needs no volume.
     has_mounts: bool,
     checks: Checks,
+    secrets: secrets::TaskSecrets,
     post_start: Option<tokio::task::AbortHandle>,
     /// The error of a pre_stop hook that failed.
     pre_stop_error: Option<String>,
@@ -152,6 +153,7 @@ impl Worker {
             container: None,
             has_mounts: false,
             checks: Checks::default(),
+            secrets: secrets::TaskSecrets::default(),
             post_start: None,
             pre_stop_error: None,
             not_ready: None,
@@ -330,6 +332,9 @@ impl Worker {
             preparation = self.wait_for_volume_space().await;
         }
         if let Preparation::Done = preparation {
+            preparation = self.wait_for_secrets().await;
+        }
+        if let Preparation::Done = preparation {
             preparation = self.make_container().await;
         }
         match preparation {
@@ -387,7 +392,7 @@ impl Worker {
     }
 
     /// Reads the image from the store and creates the network namespace of the task.
-    async fn attach(&self) -> Result<(Arc<image::Image>, PathBuf), String> {
+    async fn attach(&self) -> Result<(Arc<image::Image>, NetworkNamespace), String> {
         let _counted = self.context.statuses.count_start();
         let _permit = self.context.start_limits.attach.acquire().await;
         let image = self.look_for_image().await?.map_err(|e| e.to_string())?;
@@ -403,11 +408,11 @@ impl Worker {
     }
 
     /// Creates the container. Returns whether it has mounts.
-    async fn create(&self, image: Arc<image::Image>, namespace: PathBuf) -> Result<bool, String> {
+    async fn create(&self, image: Arc<image::Image>, namespace: NetworkNamespace) -> Result<bool, String> {
         let _counted = self.context.statuses.count_start();
         let _permit = self.context.start_limits.create.acquire().await;
         let (context, task) = (self.context.clone(), self.task.clone());
-        let set = self.order.borrow().set.clone();
+        let set = self.files();
         blocking(move || {
             let config = container_config::container(
                 &Described::of_task(&task),
@@ -415,7 +420,7 @@ impl Worker {
                 &set,
                 &context.volumes,
                 &context.facts(),
-                runtime::NetworkNamespace::Path(namespace),
+                namespace,
             )
             .map_err(chain)?;
             let has_mounts = !config.mounts.is_empty();
@@ -427,6 +432,9 @@ impl Worker {
     }
 
     async fn start(&mut self) {
+        if !self.freshen_secrets().await {
+            return;
+        }
         let name = self.id.to_string();
         if self.has_mounts {
             let described = Described::of_task(&self.task);
@@ -669,9 +677,8 @@ impl Worker {
                     "task: its exit code is unknown, because its node was restarted or the shim of its container was killed".into()
                 }
             },
-            Seen::Ended { .. } | Seen::Nothing | Seen::Prepared | Seen::Running(_) | Seen::Stopping => {
-                String::new()
-            }
+            Seen::Nothing | Seen::Prepared | Seen::Running(_) => self.secrets.problem.clone().unwrap_or_default(),
+            Seen::Ended { .. } | Seen::Stopping => String::new(),
         };
         let unready = is_unready(&self.local, boottime());
         let (activity, message) = match self.not_ready_yet() {

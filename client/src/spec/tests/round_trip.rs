@@ -13,11 +13,12 @@ use crate::spec::{network, node, service};
 /// Reads a spec as a client in Go does: without defaults, the fields that only rswarm has, and null.
 fn through_docker(json: &mut Value) {
     docker::leave_out_defaults(json);
-    const OURS: [&str; 24] = [
+    const OURS: [&str; 25] = [
         "Address",
         "Address6",
         "Affinity",
         "Autoscale",
+        "AvailableAtStart",
         "Canary",
         "DependsOn",
         "DiskBytes",

@@ -11,9 +11,9 @@ use model::spec::{
 };
 use model::{Bytes, ConfigId, NanoCpus, NetworkId, SecretId};
 
-pub(super) type Change = fn(&mut ServiceSpec);
+pub(crate) type Change = fn(&mut ServiceSpec);
 
-pub(super) fn words(all: &[&str]) -> Vec<String> {
+pub(crate) fn words(all: &[&str]) -> Vec<String> {
     all.iter().map(|w| (*w).to_owned()).collect()
 }
 
@@ -64,7 +64,7 @@ fn mount(kind: MountKind, target: &str) -> Mount {
 pub(super) const S: Duration = Duration::from_secs(1);
 
 /// Settings that Docker has as well.
-pub(super) const DOCKERS: &[(&str, Change)] = &[
+pub(crate) const DOCKERS: &[(&str, Change)] = &[
     ("no change", |_| {}),
     ("labels with capital letters and empty values", |s| {
         s.labels = pairs(&[("Name", "a"), ("name", "b"), ("com.x", "")]);
@@ -215,6 +215,8 @@ pub(super) const DOCKERS: &[(&str, Change)] = &[
         s.task.networks = vec![member(8, "vault"), member(7, "shop")]
     }),
     ("the network of the node", |s| s.task.host_network = true),
+    ("no network", |s| s.task.no_network = true),
+    ("no entrypoint", |s| s.task.container.set_command(words(&[""]))),
     ("logs", |s| {
         s.task.log.name = "json-file".into();
         s.task.log.options = pairs(&[("max-size", "1m")]);
@@ -241,7 +243,7 @@ pub(super) const DOCKERS: &[(&str, Change)] = &[
 ];
 
 /// Settings that Docker does not have.
-pub(super) const OURS: &[(&str, Change)] = &[
+pub(crate) const OURS: &[(&str, Change)] = &[
     ("autoscaling", |s| {
         s.autoscale = Some(Autoscale {
             min: 1,
@@ -362,13 +364,14 @@ pub(super) const OURS: &[(&str, Change)] = &[
             service: "db".into(),
             condition: DependencyCondition::Healthy,
             optional: true,
-            restart: false,
+            restart: true,
         }];
+        s.task.available_at_start = true;
     }),
 ];
 
 /// Specs that differ from others only in JSON of the same meaning. They come back if the stored spec is known.
-pub(super) const SAME_JSON: &[(&str, Change)] = &[
+pub(crate) const SAME_JSON: &[(&str, Change)] = &[
     ("the default grace", |s| {
         s.task.container.stop_grace = Some(S * 10)
     }),
@@ -387,7 +390,7 @@ pub(super) const SAME_JSON: &[(&str, Change)] = &[
     }),
 ];
 
-pub(super) fn base() -> ServiceSpec {
+pub(crate) fn base() -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: "web".into(),
         ..ServiceSpec::default()
@@ -396,14 +399,14 @@ pub(super) fn base() -> ServiceSpec {
     spec
 }
 
-pub(super) fn changed(change: Change) -> ServiceSpec {
+pub(crate) fn changed(change: Change) -> ServiceSpec {
     let mut spec = base();
     change(&mut spec);
     spec
 }
 
 /// A spec with all changes of a table, which may contradict each other.
-pub(super) fn with_all(changes: &[(&str, Change)]) -> ServiceSpec {
+pub(crate) fn with_all(changes: &[(&str, Change)]) -> ServiceSpec {
     let mut spec = base();
     changes.iter().for_each(|(_, change)| change(&mut spec));
     spec

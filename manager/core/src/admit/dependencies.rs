@@ -1,38 +1,15 @@
 //! Checks the dependencies of services: the services on which they depend exist, the conditions can become true, and no
 //! service waits for itself.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 
-use model::ServiceId;
 use model::object::Key;
-use model::spec::{DEPENDENCIES_MAX, ServiceSpec};
+use model::{ServiceId, Timestamp};
 
-use super::{Refusal, RefusalKind};
-use crate::state::{Kind, State};
-
-/// Checks the parts of a service's dependencies that do not depend on the state.
-pub(super) fn validate(spec: &ServiceSpec) -> Result<(), String> {
-    let all = &spec.task.depends_on;
-    if all.len() > DEPENDENCIES_MAX {
-        return Err(format!(
-            "the service depends on more than {DEPENDENCIES_MAX} services, which is the maximum"
-        ));
-    }
-    let mut names = BTreeSet::new();
-    for dependency in all {
-        let name = dependency.service.as_str();
-        if name == spec.name {
-            return Err(
-                "the service depends on itself, and would never start: remove this dependency".into(),
-            );
-        }
-        if !names.insert(name) {
-            return Err(format!("the service depends on {name} twice: list it once"));
-        }
-    }
-    Ok(())
-}
+use super::{Refusal, RefusalKind, job};
+use crate::orchestrate::revision;
+use crate::state::{Kind, Scratch, State};
 
 /// Checks the new dependencies of the services `ids`. The services on which they depend must exist in the new state
 /// `now`, their conditions must be able to become true, and no service may wait for itself.
@@ -71,6 +48,62 @@ pub(super) fn check(
         check_circular(now, id)?;
     }
     Ok(())
+}
+
+/// Replaces the tasks of the services that ask for it with `restart` in a dependency on one of `ids`, if the tasks of that
+/// one are replaced. `before` is the state before the request. Returns these services.
+///
+/// Their rollouts begin in the same log entry, so no leader repeats or forgets them. Each one waits for the rollouts of its
+/// dependencies, as every rollout does.
+pub(super) fn restart_dependents(
+    before: &State,
+    scratch: &mut Scratch,
+    ids: impl IntoIterator<Item = ServiceId>,
+    now: Timestamp,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<ServiceId>, Refusal> {
+    let number = |state: &State, id| state.service(id).map(|s| s.spec_version);
+    let has_new_spec = |state: &State, id| number(state, id) != number(before, id);
+    let is_replaced = |id: &ServiceId| before.service(*id).is_some() && has_new_spec(scratch, *id);
+    let mut todo: Vec<ServiceId> = ids.into_iter().filter(is_replaced).collect();
+    let mut restarted = Vec::new();
+    while let Some(id) = todo.pop() {
+        let Some(name) = scratch.service(id).map(|s| s.spec.name.clone()) else {
+            continue;
+        };
+        for id in scratch.dependents(&name) {
+            let Some(service) = scratch.service(id).cloned() else {
+                continue;
+            };
+            let asks = (service.spec.task.depends_on.iter()).any(|d| d.restart && d.service == name);
+            // The next run of a scheduled job has new tasks anyway.
+            if !asks || has_new_spec(scratch, id) || service.spec.schedule.is_some() {
+                continue;
+            }
+            // A new rollout would spread a spec that has failed, or that waits for a promotion.
+            if service.is_between_specs() && !service.update.as_ref().is_some_and(|u| u.state.is_active()) {
+                warnings.push(format!(
+                    "service {0} is not restarted after {name}, because its rollout waits for you: see rswarm service inspect --pretty {0}",
+                    service.spec.name
+                ));
+                continue;
+            }
+            let mut spec = (*service.spec).clone();
+            spec.task.force_update = spec.task.force_update.wrapping_add(1);
+            if spec.mode.is_job() {
+                job::change(scratch, &service, spec, service.endpoint.clone(), now)?;
+            } else {
+                revision::begin(scratch, id, spec, now);
+            }
+            let cause = format!("restart after {name}");
+            scratch.edit_service(id, |s| {
+                s.origin.iter_mut().for_each(|o| o.cause.clone_from(&cause))
+            });
+            todo.push(id);
+            restarted.push(id);
+        }
+    }
+    Ok(restarted)
 }
 
 /// Refuses the service `id` if it waits for itself through other services.

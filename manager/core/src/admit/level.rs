@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use model::object::{Node, TunnelKey};
+use model::spec::ServiceSpec;
 use model::{Level, NodeId};
 
 use super::{Refusal, RefusalKind};
@@ -43,6 +44,37 @@ pub(super) fn require(state: &State, level: Level, what: &str, they_would: &str)
         "E_LEVEL: {what}: this needs level {level}, but the cluster uses level {written}, and hosts that know only level \
          {written} would {they_would}: raise the level with rswarm swarm update --level newest"
     )))
+}
+
+/// Refuses the settings of a service that hosts below [`Level::PROJECTS`] would lose.
+///
+/// # Errors
+/// As for [`require`].
+pub(super) fn check_project_fields(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    let task = &spec.task;
+    let fields = [
+        (
+            task.container.no_entrypoint,
+            "an empty entrypoint",
+            "run the entrypoint of the image",
+        ),
+        (task.no_network, "the network none", "give it a network"),
+        (
+            task.available_at_start,
+            "the start order of Compose",
+            "wait for its health check",
+        ),
+        (
+            task.depends_on.iter().any(|d| d.restart),
+            "restart in depends_on",
+            "not restart it",
+        ),
+    ];
+    let mut used = fields.into_iter().filter(|(is_used, ..)| *is_used);
+    used.try_for_each(|(_, what, they_would)| {
+        let what = format!("service {}: {what}", spec.name);
+        require(state, Level::PROJECTS, &what, they_would)
+    })
 }
 
 /// Whether the state may store the tunnel key of a node. Builds below [`Level::ENCRYPTED`] would lose the key, and two
@@ -167,6 +199,37 @@ mod tests {
                 (Err(got), Err(part)) => assert!(got.contains(part), "{got}"),
                 _ => panic!("{written} {known:?} {wanted:?}: {got:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn the_fields_of_projects_need_their_level() {
+        let restarts = |s: &mut ServiceSpec| {
+            s.task.depends_on = vec![model::spec::Dependency {
+                service: "db".into(),
+                optional: true,
+                restart: true,
+                ..Default::default()
+            }];
+        };
+        let rows: [fn(&mut ServiceSpec); 4] = [
+            |s| s.task.container.no_entrypoint = true,
+            |s| s.task.no_network = true,
+            |s| s.task.available_at_start = true,
+            restarts,
+        ];
+        for (row, change) in rows.into_iter().enumerate() {
+            let mut spec = crate::orchestrate_tests::spec("a", 1);
+            change(&mut spec);
+            let create = |level| {
+                let (state, mut sim) = (cluster(level, &[5]), Sim::new(0));
+                crate::admit::create_service(&state, spec.clone(), sim.now, &mut sim.ids).map(|_| ())
+            };
+            assert!(
+                create(4).is_err_and(|e| e.to_string().contains("needs level 5")),
+                "row {row}"
+            );
+            assert!(create(5).is_ok(), "row {row}");
         }
     }
 

@@ -203,9 +203,11 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
             t.is_ready() && t.desired == DesiredState::Running
         }),
         DependencyCondition::Completed if service.spec.mode.is_job() => run_completed(state, service),
-        DependencyCondition::Completed => in_each_slot(state, service, "completed", |t| {
-            t.status.state == TaskState::Complete && service.is_current(t)
-        }),
+        DependencyCondition::Completed => {
+            let newest = service.newest_tasks(state.tasks_of_service(service.id).map(|t| &**t));
+            let done: BTreeSet<_> = newest.iter().filter(|t| t.is_done()).map(|t| t.id).collect();
+            in_each_slot(state, service, "completed", |t| done.contains(&t.id))
+        }
     };
     by.map(|mut keys| {
         keys.push(Key::Service(service.id));
@@ -216,7 +218,10 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
 /// Checks that at least one task of a service runs. For services whose tasks end, a completed task counts, too.
 fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     let ends = service.spec.mode.is_job() || service.spec.task.restart.condition != RestartCondition::Any;
-    let runs = |t: &Task| t.status.state == TaskState::Running && t.desired == DesiredState::Running;
+    let runs = |t: &Task| {
+        let is_enough = t.status.state == TaskState::Running || is_started_early(t);
+        is_enough && t.desired == DesiredState::Running
+    };
     let ran = |t: &&Arc<Task>| runs(t) || (ends && t.status.state == TaskState::Complete);
     match state.tasks_of_service(service.id).find(ran) {
         Some(task) => Ok(vec![Key::Task(task.id)]),
@@ -225,6 +230,13 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         }
         None => Err("no task runs".into()),
     }
+}
+
+/// Whether the process of a task runs, and other services do not wait for its health check.
+fn is_started_early(task: &Task) -> bool {
+    // A task that could not start is also Starting, until its node has cleaned up.
+    let has_process = task.status.container.as_ref().is_some_and(|c| c.pid != 0);
+    task.spec.available_at_start && task.status.state == TaskState::Starting && has_process
 }
 
 /// Checks that every wanted slot of a service has a task for which `is_so` returns true.

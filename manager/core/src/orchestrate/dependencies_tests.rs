@@ -526,3 +526,136 @@ fn changes_of_a_service_wake_those_that_wait_for_it() {
     assert!(sim.tasks("db").iter().all(|t| !t.desired.is_live()));
     assert!(sim.tasks("web").is_empty());
 }
+
+fn once(name: &str, image: &str) -> ServiceSpec {
+    let mut spec = named_as(name, spec(image, 1));
+    spec.task.restart.condition = RestartCondition::OnFailure;
+    spec
+}
+
+fn ids(sim: &Sim, name: &str) -> BTreeSet<model::TaskId> {
+    sim.tasks(name).iter().map(|t| t.id).collect()
+}
+
+#[test]
+fn a_service_that_runs_once_runs_again_only_for_another_spec() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        let mut sim = sim();
+        let stack = |version: &str| {
+            let mut migrate = once("db", "exit");
+            (migrate.task.container.args, migrate.update.order) = (vec![version.into()], order);
+            let mut web = needs(&[on("db", Completed)], spec("a", 1));
+            web.task.container.args = vec![version.into()];
+            vec![migrate, web]
+        };
+        // The return to an earlier spec must not count the task that completed with it. The history is cut meanwhile.
+        for version in ["1", "2", "1", "2", "1", "2", "1"] {
+            let (before, old_web) = (ids(&sim, "db"), ids(&sim, "web"));
+            deploy(&mut sim, stack(version)).expect("valid");
+            sim.run(2);
+            let is_new = |t: &&&Task| !old_web.contains(&t.id) && t.desired == DesiredState::Running;
+            assert_eq!(sim.tasks("web").iter().filter(is_new).count(), 0, "web waits");
+            sim.run(15);
+            deploy(&mut sim, stack(version)).expect("valid");
+            sim.run(15);
+            assert_eq!(
+                ids(&sim, "db").difference(&before).count(),
+                1,
+                "{order:?} {version}"
+            );
+            let db = named(&sim.state, "db").expect("there");
+            assert_eq!(db.completion(sim.tasks("db")), Some((1, 1)));
+            let rollout = db.update.as_ref().map(|u| u.message.as_str());
+            assert!(
+                rollout.is_none_or(|text| text == "update completed"),
+                "{rollout:?}"
+            );
+            assert_eq!(sim.running()[0].spec.container.args, [version]);
+        }
+    }
+}
+
+#[test]
+fn a_task_that_is_available_at_its_start_counts_once_it_has_a_process() {
+    for (name, is_available, pid, condition, holds) in [
+        ("its process runs", true, 7, Started, true),
+        ("it could not start", true, 0, Started, false),
+        ("Swarm's reading", false, 7, Started, false),
+        ("it is not healthy", true, 7, Healthy, false),
+    ] {
+        let mut sim = sim();
+        let mut db = named_as("db", spec("unready", 1));
+        db.task.available_at_start = is_available;
+        deploy(&mut sim, vec![db, needs(&[on("db", condition)], spec("a", 1))]).expect("valid");
+        sim.run(3);
+        let task = sim.tasks("db")[0].clone();
+        let mut status = task.status.clone();
+        status.container.get_or_insert_default().pid = pid;
+        let report = Action::TaskStatus {
+            node: task.node.expect("placed"),
+            task: task.id,
+            status,
+        };
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![report],
+        });
+        sim.run(3);
+        assert_eq!(sim.running().len(), usize::from(holds), "{name}");
+        let view = crate::assignments::endpoints(&sim.state, named(&sim.state, "db").expect("there"));
+        assert_eq!(
+            (view.backends.len(), view.others[0].is_early),
+            (0, is_available),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_service_is_restarted_once_after_its_dependency_was_rolled() {
+    let restarts = |service: &str| Dependency {
+        restart: true,
+        ..on(service, Started)
+    };
+    let stack = |db: &str, cache: &str| {
+        vec![
+            needs(&[restarts("cache")], spec("a", 1)),
+            needs(&[restarts("db")], named_as("cache", spec(cache, 1))),
+            needs(&[on("db", Started)], named_as("other", spec("a", 1))),
+            named_as("db", spec(db, 1)),
+        ]
+    };
+    let numbers = |sim: &Sim| {
+        ["db", "cache", "web", "other"].map(|name| named(&sim.state, name).expect("there").spec_version)
+    };
+    let mut sim = sim();
+    for (name, db, cache, want) in [
+        ("the first deploy", "a", "a", [1, 1, 1, 1]),
+        ("db changes", "b", "a", [2, 2, 2, 1]),
+        ("the same again", "b", "a", [2, 2, 2, 1]),
+        ("db and cache change", "c", "c", [3, 3, 3, 1]),
+        ("cache changes", "c", "d", [3, 4, 4, 1]),
+    ] {
+        deploy(&mut sim, stack(db, cache)).expect("valid");
+        sim.run(30);
+        assert_eq!(numbers(&sim), want, "{name}");
+    }
+    change(&mut sim, "db", image("e")).expect("valid");
+    sim.run(30);
+    let update = |name| {
+        named(&sim.state, name)
+            .and_then(|s| s.update.clone())
+            .expect("a rollout")
+    };
+    assert!(Some(sim.running()[0].meta.created_at) >= update("cache").completed_at);
+    assert!(update("cache").completed_at > update("db").completed_at);
+    assert_eq!(numbers(&sim), [4, 5, 5, 1]);
+    // A spec that has failed is not rolled out again.
+    change(&mut sim, "web", image("missing")).expect("valid");
+    sim.run(10);
+    change(&mut sim, "db", image("f")).expect("valid");
+    assert_eq!(
+        (numbers(&sim), sim.rollout()),
+        ([5, 6, 6, 1], Some(UpdateState::Paused))
+    );
+}

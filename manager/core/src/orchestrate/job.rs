@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::cron::{self, CronSchedule};
 use model::ids::IdSource;
 use model::job::{JobStatus, RunState};
 use model::object::{Service, SlotKey, Task};
@@ -14,7 +15,6 @@ use model::spec::{Concurrency, ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, Timestamp};
 
-use super::cron::CronSchedule;
 use super::{
     Restart, SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, node, restart_after,
     retire_ended, start_prepared,
@@ -49,13 +49,7 @@ pub(crate) fn next_of(spec: &ServiceSpec, now: Timestamp) -> Result<Option<Times
     let Some(schedule) = &spec.schedule else {
         return Ok(None);
     };
-    match CronSchedule::new(schedule)?.next(now) {
-        Some(at) => Ok(Some(at)),
-        None => Err(format!(
-            "schedule \"{}\" never starts a run: no date matches it",
-            schedule.cron
-        )),
-    }
+    cron::next_run(schedule, now).map(Some)
 }
 
 /// The number of slots of a run that have completed.

@@ -51,6 +51,9 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
             return None;
         }
         let next = match restart_after(service, tasks) {
+            Restart::Never if last.is_done() => {
+                "it is done, and runs again when the spec of the service changes"
+            }
             Restart::Never if is_job => "the run of the job makes no further attempt",
             Restart::Never if last.spec.restart.condition == RestartCondition::None => {
                 "the restart condition is none: `rswarm service update --force` starts a new task"

@@ -246,9 +246,13 @@ fn failed_in_rollout(service: &Service, status: &UpdateStatus, config: &UpdateCo
     ended_in_rollout(service, status, task) && task.running_at.is_none_or(watched)
 }
 
-/// Whether a task of the new spec ended by itself. Tasks that ended before the rollout was last resumed do not count.
+/// Whether a task of the new spec ended by itself, and not because its work was done. Tasks that ended before the rollout
+/// was last resumed do not count.
 fn ended_in_rollout(service: &Service, status: &UpdateStatus, task: &Task) -> bool {
-    of_rollout(service, task) && ended_by_itself(task) && task.over_at() >= status.started_at
+    of_rollout(service, task)
+        && ended_by_itself(task)
+        && !task.is_done()
+        && task.over_at() >= status.started_at
 }
 
 /// Whether a task of the new spec has ever run in a slot.
@@ -288,7 +292,8 @@ fn is_late(
     // A task that waits for its restart delay does not count as waiting for another task.
     let stands = |t: &Arc<Task>| (t.status.state == TaskState::Ready && t.run_at <= now) || t.is_ready();
     let waits = (tasks.iter()).any(|t| t.is_live() && service.is_current(t) && stands(t));
-    !waits && deadline_of(service, status, config, tasks).is_some_and(|at| at <= now)
+    let is_done = tasks.last().is_some_and(|t| service.is_current(t) && t.is_done());
+    !waits && !is_done && deadline_of(service, status, config, tasks).is_some_and(|at| at <= now)
 }
 
 /// Whether the new task of a slot runs, but is not ready.
@@ -487,6 +492,7 @@ fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now:
     let Some(fresh) = live.iter().rev().find(|t| service.is_current(t)) else {
         // If the last task of the slot ended with another spec, the slot is changed like any other.
         return match tasks.last() {
+            Some(last) if old && of_rollout(service, last) && last.is_done() => SlotProgress::Changing,
             _ if old => SlotProgress::Old,
             Some(last) if service.is_current(last) => SlotProgress::Empty,
             Some(last) if ended_by_itself(last) => SlotProgress::Old,
@@ -527,10 +533,14 @@ fn hand_over(
 ) {
     for tasks in slots.values() {
         let fresh = tasks.iter().rev().find(|t| t.is_live() && service.is_current(t));
-        let Some(fresh) = fresh else { continue };
+        // A short task may be done before the managers see it ready.
+        let done = || tasks.last().filter(|t| of_rollout(service, t) && t.is_done());
+        let Some(fresh) = fresh.or_else(done) else {
+            continue;
+        };
         let enough = match config.order {
             UpdateOrder::StopFirst => fresh.status.state >= TaskState::Ready,
-            UpdateOrder::StartFirst => fresh.is_ready(),
+            UpdateOrder::StartFirst => fresh.is_ready() || fresh.is_done(),
         };
         if !enough {
             continue;

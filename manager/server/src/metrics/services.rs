@@ -28,6 +28,8 @@ pub(super) fn add(registry: &mut Registry, state: &State) {
         // A job that has completed lacks no task.
         if spec.mode.is_job() {
             desired = tasks().filter(|task| task.is_live()).count();
+        } else if let Some((done, all)) = service.completion(tasks()) {
+            desired = (all - done) as usize;
         }
         wanted.get_or_create(&labels).set(number(desired));
         running.get_or_create(&labels).set(number(ready));

@@ -1,15 +1,16 @@
 //! Starts the health check, the readiness check and the disk limit of a running container, and reacts to their results.
 
 use agent_core::Seen;
-use agent_core::health::{Health, ProbeCounter};
+use agent_core::health::{Health, ProbeCounter, failure};
 use agent_core::readiness::WINDOW;
 use model::units::format_duration;
 
-use super::{Worker, disk_limit};
+use super::{Worker, disk_limit, secrets};
 use crate::clock::boottime;
 use crate::tasks::container_config;
 use crate::tasks::health::ProbeVerdict;
 use crate::tasks::probes::{Check, ProbeTarget};
+use crate::tasks::secret_values::RenewalNews;
 
 /// The running checks of one container. A check that the service does not use is `None`.
 #[derive(Default)]
@@ -17,6 +18,7 @@ pub(super) struct Checks {
     health: Option<Check>,
     readiness: Option<Check>,
     disk: Option<disk_limit::DiskWatch>,
+    secrets: Option<secrets::RenewalWatch>,
 }
 
 /// A new result of a check. For readiness, the text is the output of the last probe.
@@ -24,6 +26,7 @@ pub(super) enum CheckVerdict {
     Health(ProbeVerdict),
     Readiness(Health, String),
     TooMuchWritten(disk_limit::Excess),
+    Renewal(RenewalNews),
 }
 
 impl Checks {
@@ -33,6 +36,7 @@ impl Checks {
             verdict = Check::next(&mut self.health) => CheckVerdict::Health(verdict),
             verdict = Check::next(&mut self.readiness) => CheckVerdict::Readiness(verdict.health, verdict.output),
             written = disk_limit::exceeded(&mut self.disk) => CheckVerdict::TooMuchWritten(written),
+            news = secrets::news(&mut self.secrets) => CheckVerdict::Renewal(news),
         }
     }
 }
@@ -67,6 +71,7 @@ impl Worker {
             health,
             readiness,
             disk: disk_limit::watch(context, &self.task),
+            secrets: self.begin_renewals(),
         };
     }
 
@@ -78,21 +83,18 @@ impl Worker {
                 context.health.add(self.id, &verdict, &context.events, &self.task);
                 let ProbeVerdict { health, output, .. } = verdict;
                 if let Seen::Running(seen) = &mut self.local.seen {
-                    *seen = health;
+                    let has_passed = std::mem::replace(seen, health) == Health::Healthy;
                     if health == Health::Unhealthy {
                         // The task stops in any case, so a later success must not give it connections again.
                         self.checks.health = None;
-                        self.unhealthy = Some(if output.is_empty() {
-                            "unhealthy container".into()
-                        } else {
-                            format!("unhealthy container: {output}")
-                        });
+                        self.unhealthy = Some(failure(&output, has_passed));
                     }
                 }
             }
             CheckVerdict::Readiness(health, output) => {
                 self.judge_readiness(health == Health::Healthy, output)
             }
+            CheckVerdict::Renewal(news) => self.judge_renewal(news),
             CheckVerdict::TooMuchWritten(excess) => {
                 // Otherwise the next successful health check would revoke this verdict.
                 self.checks.health = None;

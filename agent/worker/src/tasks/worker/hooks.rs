@@ -1,6 +1,5 @@
 //! Runs the hooks of a task: commands before the start of its container, after the start, and before the stop.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,7 @@ use model::TaskId;
 use model::object::{Activity, Task};
 use model::spec::Hook;
 use model::units::format_duration;
-use runtime::{ExecConfig, LogQuery};
+use runtime::{ExecConfig, LogQuery, NetworkNamespace};
 
 use super::{ContainerEvent, Preparation, Worker};
 use crate::blocking::blocking;
@@ -30,7 +29,11 @@ const LINES: usize = 10;
 
 impl Worker {
     /// Runs the pre_start hooks one after the other, each in its own container.
-    pub(super) async fn pre_start(&mut self, image: &Arc<Image>, namespace: &Path) -> Preparation {
+    pub(super) async fn pre_start(
+        &mut self,
+        image: &Arc<Image>,
+        namespace: &NetworkNamespace,
+    ) -> Preparation {
         let task = self.task.clone();
         let hooks = &task.spec.container.pre_start;
         for (hook, number) in hooks.iter().zip(1..) {
@@ -38,7 +41,7 @@ impl Worker {
             self.set_activity(Activity::Hook, step);
             self.report();
             let name = format!("{}.pre_start-{number}", self.id);
-            let done = self.step(&name, hook, image.clone(), namespace.to_owned()).await;
+            let done = self.step(&name, hook, image.clone(), namespace.clone()).await;
             if let Err(error) = self.context.runtime.remove(&name).await {
                 tracing::warn!(%error, container = name, "cannot remove the container of a pre_start hook");
             }
@@ -57,12 +60,18 @@ impl Worker {
     }
 
     /// Runs one pre_start hook in a container with the ID `name`, and waits for its end.
-    async fn step(&mut self, name: &str, hook: &Hook, image: Arc<Image>, namespace: PathBuf) -> Preparation {
+    async fn step(
+        &mut self,
+        name: &str,
+        hook: &Hook,
+        image: Arc<Image>,
+        namespace: NetworkNamespace,
+    ) -> Preparation {
         let context = self.context.clone();
         let begun = async {
             // An earlier try may have left its container.
             context.runtime.remove(name).await.map_err(chain)?;
-            let (task, set) = (self.task.clone(), self.order.borrow().set.clone());
+            let (task, set) = (self.task.clone(), self.files());
             let (inner, hook, id) = (context.clone(), hook.clone(), name.to_owned());
             blocking(move || {
                 let facts = inner.facts();

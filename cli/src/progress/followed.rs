@@ -1,0 +1,276 @@
+//! One service that a command waits for: what the command knows about it, and whether it has a result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::object::{Activity, Service, SlotKey, Task, UpdateState};
+use model::spec::RestartCondition;
+use model::task_state::TaskState;
+use model::{TaskId, Timestamp};
+
+use super::exit_code::{FAILED, PAUSED, ROLLED_BACK, TIMED_OUT};
+use super::job::{self, Outcome};
+use super::reason::reason;
+
+/// Number of failed tasks in one slot that make a crash loop. With the default restart delay they take 20 s or more.
+const CRASHES_MAX: usize = 5;
+/// Time between two failures of a slot that makes a crash loop, too. Failed health checks take minutes each.
+const CRASHING_MAX: Duration = Duration::from_secs(60);
+
+/// A service that a command waits for.
+pub(crate) struct Target<'a> {
+    /// Id or name of the service.
+    pub(crate) service: &'a str,
+    /// Text at the beginning of each line; empty if the command waits for one service only.
+    pub(crate) label: &'a str,
+    /// Start time of the last rollout before the command. The command does not report the result of that rollout.
+    pub(crate) known: Option<Timestamp>,
+    /// Whether the command started a run of a job. Other commands do not wait for the runs of a scheduled job.
+    pub(crate) by_hand: bool,
+}
+
+/// Returns the start time of the last rollout of a service.
+pub(crate) fn last_rollout(service: &Service) -> Option<Timestamp> {
+    service.update.as_ref().map(|u| u.started_at)
+}
+
+/// How far a service is.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// Tasks are missing, or a rollout or a run is active.
+    Busy,
+    /// All tasks run. The service has converged if they stay for its monitoring period.
+    Running,
+    /// The service has a result.
+    Ended(Outcome),
+}
+
+/// A service and its tasks, as the watch has shown them.
+pub(super) struct Followed {
+    /// The service, without a rollout that ended before the command.
+    pub(super) service: Service,
+    pub(super) tasks: BTreeMap<TaskId, Task>,
+    /// The reason of the rollback, once one has begun.
+    pub(super) rollback: Option<String>,
+    /// Whether to report the result of the rollout: this command started it, or it was still active at the beginning.
+    follows: bool,
+    /// Whether a rollout of an earlier command waits after its canaries. Tasks of both specs count then.
+    any_spec: bool,
+    by_hand: bool,
+    /// The ends of the tasks that have failed while the command watched them, by slot.
+    crashes: BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>,
+}
+
+impl Followed {
+    pub(super) fn new(service: Service, target: &Target<'_>) -> Self {
+        let mut new = Self {
+            service: service.clone(),
+            tasks: BTreeMap::new(),
+            rollback: None,
+            follows: false,
+            any_spec: false,
+            by_hand: target.by_hand,
+            crashes: BTreeMap::new(),
+        };
+        new.put_service(service, target);
+        new
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.service.spec.name
+    }
+
+    pub(super) fn put_service(&mut self, mut service: Service, target: &Target<'_>) {
+        let state = service.update.as_ref().map(|u| u.state);
+        self.follows |= state.is_some_and(UpdateState::is_active) || last_rollout(&service) != target.known;
+        self.any_spec = !self.follows && state == Some(UpdateState::Canary);
+        // A paused rollout needs the user's attention, even if an earlier command started it.
+        if !self.follows && !matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
+            service.update = None;
+        }
+        if state == Some(UpdateState::RollbackStarted) && self.rollback.is_none() {
+            self.rollback = service.update.as_ref().map(|u| u.message.clone());
+        }
+        self.service = service;
+    }
+
+    pub(super) fn put_task(&mut self, task: Task) {
+        let was_alive = self
+            .tasks
+            .get(&task.id)
+            .is_some_and(|t| !t.status.state.is_terminal());
+        if was_alive && has_failed(&task) && self.service.is_current(&task) {
+            let ends = self.crashes.entry(task.slot).or_default();
+            ends.insert((task.over_at(), task.id));
+            if ends.len() > CRASHES_MAX {
+                ends.pop_first();
+            }
+        }
+        self.tasks.insert(task.id, task);
+    }
+
+    /// Whether the tasks of a slot fail again and again, and none of them runs at present.
+    pub(super) fn is_crashing(&self) -> bool {
+        let is_loop = |ends: &BTreeSet<(Timestamp, TaskId)>| {
+            let span = ends
+                .first()
+                .zip(ends.last())
+                .map(|(first, last)| last.0.since(first.0));
+            ends.len() >= CRASHES_MAX || span >= Some(CRASHING_MAX)
+        };
+        let runs = |slot: SlotKey| {
+            let has_begun = |t: &Task| t.is_live() && t.status.state >= TaskState::Starting;
+            (self.tasks.values()).any(|t| t.slot == slot && has_begun(t) && self.service.is_current(t))
+        };
+        self.crashes
+            .iter()
+            .any(|(slot, ends)| is_loop(ends) && !runs(*slot))
+    }
+
+    /// Counts failures from zero again, because their cause may have gone.
+    pub(super) fn forget_crashes(&mut self) {
+        self.crashes.clear();
+    }
+
+    /// Whether the managers hold back the tasks or the rollout of the service for a dependency.
+    pub(super) fn waits(&self) -> bool {
+        let waits = |t: &Task| t.is_live() && t.status.activity == Activity::Waiting;
+        self.service.update.as_ref().is_some_and(|u| u.waiting) || self.tasks.values().any(waits)
+    }
+
+    /// The reason why the service has not converged, in brackets and after a space; empty if none is known.
+    pub(super) fn reason(&self) -> String {
+        reason(self.service.update.as_ref(), &self.tasks)
+    }
+
+    /// The task whose log explains a failure: the newest one that ran and failed, else the newest one that runs.
+    pub(super) fn task_to_blame(&self) -> Option<TaskId> {
+        let ran = self.tasks.values().filter(|t| t.status.container.is_some());
+        let ran = ran.filter(|t| has_failed(t) || t.is_live());
+        ran.max_by_key(|t| (t.spec_version, has_failed(t), t.meta.created_at))
+            .map(|t| t.id)
+    }
+
+    /// Returns the number of tasks that run or are done with the current spec, and the number of wanted tasks.
+    pub(super) fn count(&self) -> (usize, usize) {
+        let (service, tasks) = (&self.service, || self.tasks.values());
+        let completion = (service.completion(tasks())).map(|(done, all)| (done as usize, all as usize));
+        if service.spec.mode.is_job() {
+            return completion.unwrap_or_default();
+        }
+        let (running, _) = service.count(tasks().filter(|t| self.any_spec || service.is_current(t)));
+        let (done, wanted) = completion.unwrap_or_else(|| (0, service.count(tasks()).1));
+        (running + done, wanted)
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        let (service, name) = (&self.service, self.name());
+        let ended = |code, text| Standing::Ended(Outcome { text, code });
+        if service.spec.mode.is_job() {
+            return match job::outcome(service, self.by_hand) {
+                None => Standing::Busy,
+                Some(end) if end.code == 0 => Standing::Ended(end),
+                Some(end) => ended(end.code, format!("service {name}: {}{}", end.text, self.reason())),
+            };
+        }
+        if let Some(update) = &service.update {
+            match update.state {
+                UpdateState::Paused | UpdateState::RollbackPaused => {
+                    let code = if update.timed_out { TIMED_OUT } else { PAUSED };
+                    return ended(code, format!("service {name}: {}", update.message));
+                }
+                UpdateState::Canary => {
+                    let next = format!("`rswarm service promote {name}` or `rswarm service abort {name}`");
+                    return ended(0, format!("{}: {next}", update.message));
+                }
+                UpdateState::Updating | UpdateState::RollbackStarted => return Standing::Busy,
+                UpdateState::Completed | UpdateState::RollbackCompleted => {}
+            }
+        }
+        if let Some(task) = self.failed_for_good() {
+            let text = format!(
+                "service {name} has failed and is not restarted ({}: {}): `rswarm service update --force {name}` starts it again",
+                task.name(),
+                crate::render::one_line(&task.status.error)
+            );
+            return ended(
+                if self.was_rolled_back() {
+                    ROLLED_BACK
+                } else {
+                    FAILED
+                },
+                text,
+            );
+        }
+        let (running, wanted) = self.count();
+        if running != wanted {
+            return Standing::Busy;
+        }
+        // The manager has already monitored a completed update for the `monitor` period.
+        if self.is_done() || service.update.is_some() {
+            return Standing::Ended(self.converged());
+        }
+        Standing::Running
+    }
+
+    /// Whether all tasks of the service have done their work.
+    pub(super) fn is_done(&self) -> bool {
+        let completion = self.service.completion(self.tasks.values());
+        completion.is_some_and(|(done, all)| done == all)
+    }
+
+    fn was_rolled_back(&self) -> bool {
+        (self.service.update.as_ref()).is_some_and(|u| u.state == UpdateState::RollbackCompleted)
+    }
+
+    /// The result of a service that has come to rest.
+    pub(super) fn converged(&self) -> Outcome {
+        let name = self.name();
+        let (code, text) = if self.was_rolled_back() {
+            (ROLLED_BACK, format!("rollback: Service {name} was rolled back"))
+        } else if self.is_done() {
+            (
+                0,
+                format!("verify: Service {name} is done: it ended with exit code 0"),
+            )
+        } else {
+            (0, format!("verify: Service {name} converged"))
+        };
+        Outcome { text, code }
+    }
+
+    /// A failed task whose restart policy allows no successor.
+    fn failed_for_good(&self) -> Option<&Task> {
+        let is_final = |task: &&Task| {
+            let policy = &task.spec.restart;
+            let is_attempt =
+                |t: &&Task| (t.slot, t.spec_version) == (task.slot, task.spec_version) && has_failed(t);
+            // The entry that retires a failed task also makes its successor. That of a rejected one comes later.
+            let is_last = || match task.status.state {
+                TaskState::Rejected => {
+                    policy.window.is_zero()
+                        && self.tasks.values().filter(is_attempt).count() as u64 > policy.max_attempts
+                }
+                _ => !task.desired.is_live(),
+            };
+            has_failed(task)
+                && (policy.condition == RestartCondition::None || (policy.max_attempts > 0 && is_last()))
+        };
+        // A global service needs no task on a node that is gone, and a move has another task in the slot.
+        let (running, wanted) = self.count();
+        let is_short = running < wanted || wanted == 0;
+        let newest = self.service.newest_tasks(self.tasks.values());
+        newest.into_iter().find(is_final).filter(|_| is_short)
+    }
+
+    /// Returns the time since the last state change of a live task. A service that was stable before the command has then
+    /// already passed its monitoring period.
+    pub(super) fn stable_for(&self, now: Timestamp) -> Duration {
+        let live = self.tasks.values().filter(|t| t.desired.is_live());
+        now.since(live.map(|t| t.status.at).max().unwrap_or(now))
+    }
+}
+
+fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+}

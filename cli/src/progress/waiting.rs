@@ -1,0 +1,346 @@
+//! All services that a command waits for: applies the events of the watch, and decides when the wait is over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use client::time;
+use model::object::{Key, Object};
+use model::spec::DependencyCondition;
+use model::units::format_duration;
+use model::{ServiceId, TaskId};
+
+use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
+use super::exit_code::{FAILED, ROLLED_BACK};
+use super::followed::{Followed, Standing, Target};
+use super::job::Outcome;
+use crate::client::Fail;
+
+/// Whether a command waits for a service whose tasks fail again and again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnCrashes {
+    /// The command waits until its timeout, as Docker does.
+    KeepWaiting,
+    /// The command fails, as soon as it waits for no other service.
+    GiveUp,
+}
+
+/// The result of a wait.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Waited {
+    /// The highest exit code of all services.
+    pub(crate) code: u8,
+    /// The services that caused a failure, without those that only waited for one of them.
+    pub(crate) failed: Vec<FailedService>,
+}
+
+/// A service that did not converge with its new spec.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct FailedService {
+    pub(crate) name: String,
+    /// The task whose log may show the cause; absent if no task ran.
+    pub(crate) task: Option<TaskId>,
+}
+
+/// One of the services.
+struct Entry<'a> {
+    followed: Followed,
+    display: Display<'a>,
+    /// The end of the monitoring period, while all tasks run.
+    stable_at: Option<Instant>,
+    /// The exit code, once the service has a result.
+    code: Option<u8>,
+}
+
+/// The services of one command.
+pub(super) struct Waiting<'a> {
+    targets: BTreeMap<ServiceId, &'a Target<'a>>,
+    entries: BTreeMap<ServiceId, Entry<'a>>,
+    /// The service of each known task.
+    owners: BTreeMap<TaskId, ServiceId>,
+    output: &'a ProgressOutput,
+    summary: Summary,
+    on_crashes: OnCrashes,
+}
+
+impl<'a> Waiting<'a> {
+    pub(super) fn new(
+        targets: BTreeMap<ServiceId, &'a Target<'a>>,
+        output: &'a ProgressOutput,
+        on_crashes: OnCrashes,
+    ) -> Self {
+        Self {
+            summary: Summary::new(output, targets.len()),
+            targets,
+            entries: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            output,
+            on_crashes,
+        }
+    }
+
+    /// Applies one event of the watch. A snapshot contains all objects.
+    ///
+    /// # Errors
+    /// One of the services was removed.
+    pub(super) fn apply(
+        &mut self,
+        is_snapshot: bool,
+        mut changed: Vec<Object>,
+        removed: &[Key],
+    ) -> Result<(), Fail> {
+        if is_snapshot {
+            self.owners.clear();
+            self.entries.values_mut().for_each(|e| e.followed.tasks.clear());
+        }
+        // A task needs its service.
+        changed.sort_by_key(|object| !matches!(object, Object::Service(_)));
+        let mut touched: BTreeSet<ServiceId> = changed.into_iter().filter_map(|o| self.put(o)).collect();
+        for key in removed {
+            if let Key::Task(task) = key
+                && let Some(id) = self.owners.remove(task)
+                && let Some(entry) = self.entries.get_mut(&id)
+            {
+                entry.followed.tasks.remove(task);
+                touched.insert(id);
+            }
+        }
+        let is_gone =
+            |id: &ServiceId| removed.contains(&Key::Service(*id)) || (is_snapshot && !touched.contains(id));
+        if let Some((id, target)) = self.targets.iter().find(|(id, _)| is_gone(id)) {
+            let name = self.entries.get(id).map_or(target.service, |e| e.followed.name());
+            return Err(Fail::new(format!("service {name} was removed meanwhile")));
+        }
+        // The bars appear in the order of the names.
+        let mut touched = Vec::from_iter(touched);
+        touched.sort_by_key(|id| self.targets.get(id).map(|target| target.label));
+        touched.into_iter().for_each(|id| self.review(id));
+        self.show_summary();
+        Ok(())
+    }
+
+    /// Stores an object, and returns its service if the command waits for it.
+    fn put(&mut self, object: Object) -> Option<ServiceId> {
+        match object {
+            Object::Service(service) => {
+                let (id, target) = (service.id, *self.targets.get(&service.id)?);
+                let is_brief = self.targets.len() > BARS_MAX;
+                let entry = self.entries.entry(id).or_insert_with(|| Entry {
+                    followed: Followed::new((*service).clone(), target),
+                    display: Display::new(self.output, target.label, is_brief),
+                    stable_at: None,
+                    code: None,
+                });
+                entry.followed.put_service((*service).clone(), target);
+                Some(id)
+            }
+            Object::Task(task) => {
+                self.entries
+                    .get_mut(&task.service)?
+                    .followed
+                    .put_task((*task).clone());
+                self.owners.insert(task.id, task.service);
+                Some(task.service)
+            }
+            _ => None,
+        }
+    }
+
+    /// Shows the progress of a service after a change, and notes its result.
+    fn review(&mut self, id: ServiceId) {
+        let Some(entry) = self.entries.get_mut(&id) else {
+            return;
+        };
+        // A task that fails later than its monitoring period has converged once. Other services may still wait for its end.
+        if entry.code == Some(0) && self.on_crashes == OnCrashes::GiveUp && entry.followed.is_crashing() {
+            entry.code = None;
+        }
+        let (followed, standing) = (&entry.followed, entry.followed.standing());
+        if let Some(code) = entry.code {
+            // A service that runs once counts as converged while it runs, and may still fail.
+            if let (0, Standing::Ended(end @ Outcome { code: FAILED, .. })) = (code, standing) {
+                self.end(id, &end);
+            }
+            return;
+        }
+        if let Some(cause) = &followed.rollback {
+            entry.display.rollback(cause);
+        }
+        (entry.display).progress(followed.count(), &followed.service, &followed.tasks);
+        match standing {
+            Standing::Busy => entry.stable_at = None,
+            Standing::Running if entry.stable_at.is_some() => {}
+            Standing::Running => {
+                let monitor = followed.service.spec.update.monitor_or_default();
+                let rest = monitor.saturating_sub(followed.stable_for(time::now()));
+                if rest >= Duration::from_millis(1) {
+                    let time = format_duration(rest);
+                    (entry.display).step(&format!(
+                        "verify: Waiting {time} to verify that tasks are stable..."
+                    ));
+                }
+                entry.stable_at = Some(Instant::now() + rest);
+            }
+            Standing::Ended(end) => self.end(id, &end),
+        }
+    }
+
+    /// Notes and shows the result of a service.
+    fn end(&mut self, id: ServiceId, end: &Outcome) {
+        let Some(entry) = self.entries.get_mut(&id) else {
+            return;
+        };
+        (entry.code, entry.stable_at) = (Some(end.code), None);
+        let Followed {
+            service, rollback, ..
+        } = &entry.followed;
+        match end.code {
+            0 | ROLLED_BACK => entry.display.message(&end.text),
+            _ => self.output.warn(&end.text),
+        }
+        // A revision without an author comes from the cluster, after a failure.
+        if end.code == ROLLED_BACK && service.origin.as_ref().is_none_or(|origin| origin.by.is_empty()) {
+            let name = &service.spec.name;
+            let cause = rollback
+                .as_ref()
+                .map(|cause| format!(" ({cause})"))
+                .unwrap_or_default();
+            self.output.warn(&format!(
+                "service {name} was rolled back and runs its earlier spec{cause}: `rswarm service ps {name}` shows the failed tasks"
+            ));
+        }
+        entry.display.end();
+        if end.code == 0 {
+            // Programs often crash until another service is there.
+            self.entries
+                .values_mut()
+                .for_each(|e| e.followed.forget_crashes());
+        }
+    }
+
+    /// The next end of a monitoring period.
+    pub(super) fn next_stable_at(&self) -> Option<Instant> {
+        self.entries.values().filter_map(|e| e.stable_at).min()
+    }
+
+    /// Ends the wait for the services whose monitoring period is over.
+    pub(super) fn pass_time(&mut self, now: Instant) {
+        let stable = self
+            .entries
+            .iter()
+            .filter(|(_, e)| e.stable_at.is_some_and(|at| at <= now));
+        let stable: Vec<_> = stable.map(|(id, e)| (*id, e.followed.converged())).collect();
+        stable.iter().for_each(|(id, end)| self.end(*id, end));
+        self.show_summary();
+    }
+
+    fn open(&self) -> impl Iterator<Item = &Followed> {
+        self.entries
+            .values()
+            .filter(|e| e.code.is_none())
+            .map(|e| &e.followed)
+    }
+
+    fn show_summary(&self) {
+        let text = || {
+            let told = self
+                .open()
+                .max_by_key(|f| (!f.waits(), f.task_to_blame().is_some()));
+            told.map(|f| format!("waiting for {}{}", f.name(), f.reason()))
+                .unwrap_or_default()
+        };
+        self.summary.show(self.entries.len() - self.open().count(), text);
+    }
+
+    /// Returns the result if no service can make progress any more: each one has a result, crashes again and again, or
+    /// waits for such a service.
+    pub(super) fn result(&self) -> Option<Waited> {
+        let crashes = |f: &Followed| self.on_crashes == OnCrashes::GiveUp && f.is_crashing();
+        if self.entries.len() < self.targets.len() || self.open().any(|f| !f.waits() && !crashes(f)) {
+            return None;
+        }
+        let failed = self
+            .entries
+            .values()
+            .filter(|e| e.code.is_some_and(|c| c != 0 && c != ROLLED_BACK));
+        let causes = failed
+            .map(|e| &e.followed)
+            .chain(self.open().filter(|f| crashes(f)));
+        let mut stuck: BTreeSet<&str> = causes.map(Followed::name).collect();
+        // A service that has ended is never healthy.
+        let done = self
+            .entries
+            .values()
+            .filter(|e| e.code == Some(0) && e.followed.is_done());
+        let done: BTreeSet<&str> = done.map(|e| e.followed.name()).collect();
+        let mut texts: Vec<String> = (self.open().filter(|f| crashes(f)))
+            .map(|f| {
+                format!(
+                    "service {} fails again and again{}; it is still restarted",
+                    f.name(),
+                    f.reason()
+                )
+            })
+            .collect();
+        while self.open().any(|f| !stuck.contains(f.name())) {
+            let before = stuck.len();
+            for followed in self.open() {
+                let cause = followed.service.spec.task.depends_on.iter().find(|d| {
+                    let name = d.service.as_str();
+                    stuck.contains(name)
+                        || (d.condition == DependencyCondition::Healthy && done.contains(name))
+                });
+                if let Some(cause) = cause.filter(|_| stuck.insert(followed.name())) {
+                    let (name, other, condition) =
+                        (followed.name(), &cause.service, cause.condition.as_str());
+                    texts.push(format!(
+                        "service {name} waits in the background, because {other} does not reach {condition}"
+                    ));
+                }
+            }
+            if stuck.len() == before {
+                return None;
+            }
+        }
+        Some(self.leave(FAILED, texts))
+    }
+
+    /// Stops waiting. `code` counts for each service without a result, and `text` says why the command leaves it.
+    pub(super) fn stop(&self, code: u8, text: impl Fn(&Followed) -> String) -> Waited {
+        let mut open: Vec<&Followed> = self.open().collect();
+        open.sort_by_key(|f| (f.waits(), f.name()));
+        let mut waited = self.leave(code, open.into_iter().map(text).collect());
+        if self.entries.len() < self.targets.len() {
+            waited.code = code;
+        }
+        waited
+    }
+
+    fn leave(&self, code: u8, texts: Vec<String>) -> Waited {
+        texts
+            .iter()
+            .take(BARS_MAX)
+            .for_each(|text| self.output.warn(text));
+        if let Some(more) = texts.len().checked_sub(BARS_MAX).filter(|more| *more > 0) {
+            self.output
+                .warn(&format!("{more} more services have not converged"));
+        }
+        let mut waited = Waited::default();
+        for entry in self.entries.values() {
+            entry.display.end();
+            let (followed, code) = (&entry.followed, entry.code.unwrap_or(code));
+            waited.code = waited.code.max(code);
+            if code != 0 && (entry.code.is_some() || !followed.waits()) {
+                waited.failed.push(FailedService {
+                    name: followed.name().to_owned(),
+                    task: followed.task_to_blame(),
+                });
+            }
+        }
+        waited.failed.sort_by(|a, b| a.name.cmp(&b.name));
+        waited
+    }
+}
+
+#[cfg(test)]
+#[path = "waiting_tests.rs"]
+mod tests;

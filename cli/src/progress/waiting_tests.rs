@@ -1,0 +1,193 @@
+//! When the wait for the services of a stack is over, and with which result.
+
+use std::sync::Arc;
+
+use model::Timestamp;
+use model::object::{Activity, ContainerStatus, Meta, Service, Task};
+use model::spec::{Dependency, RestartCondition, ServiceSpec};
+use model::task_state::{DesiredState, TaskState};
+
+use super::*;
+
+use DependencyCondition::{Completed, Healthy};
+use RestartCondition::{Any, None as Never, OnFailure};
+use TaskState::{Complete, Failed, Ready, Rejected, Running, Starting};
+
+const NAMES: [&str; 3] = ["db", "app", "web"];
+
+/// The services `db`, `app` and `web`. Each one waits for the one before it, if there is a condition.
+fn services(restart: (RestartCondition, u64), condition: Option<DependencyCondition>) -> Vec<Service> {
+    let service = |at: usize| {
+        let mut spec = ServiceSpec {
+            name: NAMES[at].into(),
+            ..ServiceSpec::default()
+        };
+        if at == 0 {
+            (spec.task.restart.condition, spec.task.restart.max_attempts) = restart;
+        } else if let Some(condition) = condition {
+            spec.task.depends_on = vec![Dependency {
+                service: NAMES[at - 1].into(),
+                condition,
+                ..Dependency::default()
+            }];
+        }
+        Service::new(ServiceId(at as u128), Meta::default(), spec)
+    };
+    (0..NAMES.len()).map(service).collect()
+}
+
+/// The task with this number, at `seconds`. A task that is Ready waits for the dependencies of its service.
+fn task(service: &Service, number: u64, state: TaskState, seconds: u64) -> Object {
+    let mut task = Task {
+        id: TaskId(service.id.0 * 100 + u128::from(number)),
+        service: service.id,
+        spec: Arc::new(service.spec.task.clone()),
+        ..Task::default()
+    };
+    (task.meta.created_at, task.status.at, task.status.state) =
+        (Timestamp(number), Timestamp(seconds * 1000), state);
+    task.status.container = (state >= Starting && state != Rejected).then(ContainerStatus::default);
+    if state.is_terminal() {
+        task.desired = DesiredState::Shutdown;
+    } else if state == Ready && !task.spec.depends_on.is_empty() {
+        task.status.activity = Activity::Waiting;
+    }
+    Object::Task(Arc::new(task))
+}
+
+/// Lets the tasks of `db` end one after another as `ends` says, `pause` seconds apart, while the other services have a task in
+/// the state `others`. Returns the exit code and the services to blame.
+fn result(
+    all: &[Service],
+    on_crashes: OnCrashes,
+    (ends, pause): (&[TaskState], u64),
+    others: TaskState,
+) -> Option<(u8, String)> {
+    let target = |label| Target {
+        service: label,
+        label,
+        known: None,
+        by_hand: false,
+    };
+    let (targets, output) = (NAMES.map(target), ProgressOutput::Quiet);
+    let mut waiting = Waiting::new(
+        all.iter().map(|s| s.id).zip(&targets).collect(),
+        &output,
+        on_crashes,
+    );
+    let mut first: Vec<Object> = all[1..].iter().map(|s| task(s, 0, others, 0)).collect();
+    first.extend(all.iter().map(|s| Object::Service(Arc::new(s.clone()))));
+    assert!(waiting.apply(true, first, &[]).is_ok());
+    waiting.pass_time(Instant::now());
+    let mut number = 1;
+    for end in ends {
+        for state in [Starting, *end] {
+            let changed = vec![task(&all[0], number, state, number * pause)];
+            assert!(waiting.apply(false, changed, &[]).is_ok());
+            waiting.pass_time(Instant::now());
+        }
+        number += u64::from(end.is_terminal());
+    }
+    let waited = waiting.result()?;
+    Some((waited.code, waited.failed.into_iter().map(|f| f.name).collect()))
+}
+
+#[test]
+fn the_wait_ends_when_a_service_is_done_or_has_failed_for_good() {
+    let (done, failed) = (Some((0, "")), Some((FAILED, "db")));
+    type Row<'a> = (
+        &'a str,
+        (RestartCondition, u64),
+        &'a [TaskState],
+        Option<(u8, &'a str)>,
+    );
+    let rows: [Row<'_>; 10] = [
+        ("it runs", (Never, 0), &[Running], done),
+        ("it is done", (Never, 0), &[Complete], done),
+        (
+            "it is done at the second attempt",
+            (OnFailure, 0),
+            &[Failed, Complete],
+            done,
+        ),
+        ("it ended and is restarted", (Any, 0), &[Complete], None),
+        ("it failed and is restarted", (OnFailure, 0), &[Failed], None),
+        ("it failed", (Never, 0), &[Failed], failed),
+        ("it was rejected", (Never, 0), &[Rejected], failed),
+        ("no attempt follows", (OnFailure, 1), &[Failed, Failed], failed),
+        ("an attempt is left", (OnFailure, 1), &[Rejected], None),
+        (
+            "no attempt is left",
+            (OnFailure, 1),
+            &[Rejected, Rejected],
+            failed,
+        ),
+    ];
+    for (name, restart, ends, want) in rows {
+        let got = result(
+            &services(restart, None),
+            OnCrashes::KeepWaiting,
+            (ends, 5),
+            Running,
+        );
+        assert_eq!(got, want.map(|(code, names)| (code, names.to_owned())), "{name}");
+    }
+}
+
+#[test]
+fn services_that_wait_for_a_failed_one_end_the_wait_and_are_not_blamed() {
+    for (name, condition, end, want) in [
+        ("it failed", Completed, Failed, Some((FAILED, "db"))),
+        ("it still runs", Completed, Running, None),
+        ("it is done, so they start soon", Completed, Complete, None),
+        (
+            "it is done, so it is never healthy",
+            Healthy,
+            Complete,
+            Some((FAILED, "")),
+        ),
+    ] {
+        let got = result(
+            &services((Never, 0), Some(condition)),
+            OnCrashes::KeepWaiting,
+            (&[end], 5),
+            Ready,
+        );
+        assert_eq!(got, want.map(|(code, names)| (code, names.to_owned())), "{name}");
+    }
+}
+
+#[test]
+fn a_crash_loop_ends_the_wait_only_if_nothing_else_makes_progress() {
+    use OnCrashes::{GiveUp, KeepWaiting};
+    for (name, on_crashes, crashes, pause, others, gives_up) in [
+        ("five failures", GiveUp, 5, 5, Running, true),
+        ("four failures", GiveUp, 4, 5, Running, false),
+        ("two slow failures", GiveUp, 2, 60, Running, true),
+        ("the others wait for it", GiveUp, 5, 5, Ready, true),
+        ("the others still start", GiveUp, 9, 5, Starting, false),
+        ("Swarm's reading", KeepWaiting, 9, 5, Running, false),
+    ] {
+        let got = result(
+            &services((Any, 0), Some(Healthy)),
+            on_crashes,
+            (&vec![Failed; crashes], pause),
+            others,
+        );
+        assert_eq!(got, gives_up.then(|| (FAILED, "db".to_owned())), "{name}");
+    }
+}
+
+#[test]
+fn a_service_that_has_converged_can_still_fail_while_others_wait_for_its_end() {
+    for (condition, failures) in [(Never, 1), (OnFailure, 5)] {
+        let ends = [vec![Running], vec![Failed; failures]].concat();
+        let got = result(
+            &services((condition, 0), Some(Completed)),
+            OnCrashes::GiveUp,
+            (&ends, 5),
+            Ready,
+        );
+        assert_eq!(got, Some((FAILED, "db".to_owned())), "{condition:?}");
+    }
+}
