@@ -22,7 +22,7 @@ pub(crate) mod service;
 pub mod swarm;
 pub(crate) mod task;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use decode::{decode, field};
 pub use file::{config, secret};

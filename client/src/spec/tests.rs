@@ -3,7 +3,7 @@
 mod clients;
 mod refusals;
 mod round_trip;
-mod variants;
+pub(crate) mod variants;
 
 use std::sync::Arc;
 
@@ -51,12 +51,14 @@ impl Cluster {
             networks: vec![network(7, "shop", &[]), network(8, "vault", &["encrypted"])],
             secrets: vec![Arc::new(Secret {
                 owner: None,
+                is_earlier: false,
                 id: SecretId(3),
                 meta: Meta::default(),
                 spec: Arc::new(secret),
             })],
             configs: vec![Arc::new(Config {
                 owner: None,
+                is_earlier: false,
                 id: ConfigId(4),
                 meta: Meta::default(),
                 spec: Arc::new(config),

@@ -54,7 +54,7 @@ pub(crate) fn a_service_has_the_options_of_run(bed: &Bed) -> Outcome {
         "service update -d --privileged=false --device-rm /dev/own --pid '' tool",
     )?;
     runs_with(bed, "1 2 none own lan")?;
-    contains(&bed.ok(1, "service history --no-trunc tool")?, "Privileged")?;
+    contains(&bed.ok(1, "service history --no-trunc tool")?, "privileged: ")?;
 
     bed.ok(
         1,

@@ -46,14 +46,14 @@ pub(crate) fn specs_are_kept(bed: &Bed) -> Outcome {
         "-",
         "--- revision 2",
         "+++ revision 3",
-        "Env.V: 2",
-        "Env.V: 3",
-        "MemoryBytes: 64MiB",
+        "environment.V: 2",
+        "environment.V: 3",
+        "resources.limits.memory: 64MiB",
     ] {
         contains(&diff, part)?;
     }
     let whole = bed.ok(1, "service diff web 1 3")?;
-    contains(&whole, "- TaskTemplate.ContainerSpec.Env.V: 1")?;
+    contains(&whole, "- environment.V: 1")?;
     // The leader that follows knows all of it.
     let asked = bed.followers(3)?[0].number;
     let leader = bed.leader()?;

@@ -1,0 +1,222 @@
+//! The name of every field of the specs. The tables take each struct and enum apart without `..`, so a new field does
+//! not compile until it is listed here.
+
+use model::spec::{
+    Autoscale, Concurrency, ConfigRef, ContainerOptions, ContainerSpec, Dependency, DependencyCondition,
+    Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, FailureAction, FileSpec, FileTarget,
+    Healthcheck, Hook, ImageMount, Limits, LogDriver, Mount, MountKind, NetProbe, NetworkAttachment,
+    NetworkSpec, OnDisconnect, Placement, PlacementStrategy, Platform, PortSpec, Protocol, PublishMode,
+    Rebalance, Reservations, Resources, RestartCondition, RestartPolicy, Schedule, Seccomp, SecretDriver,
+    SecretRef, ServiceMode, ServiceSpec, SharedNamespace, TaskSpec, TmpfsMount, Ulimit, UpdateConfig,
+    UpdateOrder,
+};
+use model::{ConfigId, NetworkId, SecretId};
+
+use super::flatten::{Fields, Flatten, below, one_line};
+
+/// Adds one field of a table. `field: "name"` gives it another name, `""` that of its struct, and `with function` its
+/// own form.
+macro_rules! field {
+    ($field:ident, $path:ident, $into:ident; $($name:literal)?; $($with:ident)?) => {{
+        let path = below($path, [$($name,)? stringify!($field)][0]);
+        field!(@add $field, &path, $into; $($with)?);
+    }};
+    (@add $field:ident, $path:expr, $into:ident;) => { $field.flatten($path, $into) };
+    (@add $field:ident, $path:expr, $into:ident; $with:ident) => { $with($field, $path, $into) };
+}
+
+macro_rules! structs {
+    ($($kind:ty { $($field:ident $(: $name:literal)? $(with $with:ident)?),* })*) => {$(
+        impl Flatten for $kind {
+            fn flatten(&self, path: &str, into: &mut Fields) {
+                let Self { $($field),* } = self;
+                $(field!($field, path, into; $($name)?; $($with)?);)*
+            }
+        }
+    )*};
+}
+
+/// Each variant has a word, and is followed by its fields.
+macro_rules! enums {
+    ($($kind:ty { $($word:literal = $variant:ident $(($one:ident))? $({ $($field:ident),* })?),* })*) => {$(
+        impl Flatten for $kind {
+            fn flatten(&self, path: &str, into: &mut Fields) {
+                match self {$(
+                    Self::$variant $(($one))? $({ $($field),* })? => {
+                        into.set(path, $word);
+                        $(field!($one, path, into;;);)?
+                        $($(field!($field, path, into;;);)*)?
+                    }
+                )*}
+            }
+        }
+    )*};
+}
+
+/// Each entry of these lists is one line, under the name that the closure returns.
+macro_rules! lists {
+    ($($kind:ty: $name:expr;)*) => {$(
+        impl Flatten for Vec<$kind> {
+            fn flatten(&self, path: &str, into: &mut Fields) {
+                let name: fn(usize, &$kind) -> String = $name;
+                let entry = |(at, entry)| (name(at + 1, entry), one_line(entry));
+                into.entries(path, self.iter().enumerate().map(entry));
+            }
+        }
+    )*};
+}
+
+structs! {
+    ServiceSpec {
+        name, labels: "deploy.labels", task: "", mode with replicas, update: "update_config", rollback: "rollback_config", endpoint: "",
+        schedule, autoscale, rebalance
+    }
+    TaskSpec {
+        container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
+        log: "logging", force_update, on_disconnect, depends_on, priority
+    }
+    ContainerSpec {
+        image, command: "entrypoint", no_entrypoint, args: "command", env: "environment" with variables, hostname, dir: "working_dir",
+        user, groups: "group_add", tty, open_stdin: "stdin_open", read_only, init, labels, mounts: "volumes", secrets, configs,
+        healthcheck, readiness, pre_start, post_start, pre_stop, hosts: "extra_hosts" with addresses, dns, stop_signal,
+        stop_grace: "stop_grace_period", cap_add, cap_drop, no_new_privileges, ulimits, sysctls, oom_score_adj, options: ""
+    }
+    ContainerOptions {
+        privileged, devices, device_rules: "device_cgroup_rules", pid, ipc, uts_of_host, cgroups_of_host, cgroup_parent, seccomp,
+        apparmor, unmasked, domainname, shm_size, cpu_shares, cpuset_cpus, cpuset_mems, memory_reservation, memory_swappiness,
+        oom_kill_disable, disk_weight, disks, mac_address, volumes_from, links, image_mounts
+    }
+    Autoscale { min, max, cpu, memory, scale_down_after }
+    ConfigRef { id: "version", name with in_path, target: "" }
+    Dependency { service with in_path, condition: "", optional, restart }
+    Device { host, container with in_path, access }
+    DiskLimits { path with in_path, weight, read_bytes, write_bytes, read_operations, write_operations }
+    DnsConfig { servers, search, options }
+    EndpointSpec { mode: "endpoint_mode", ports }
+    FileTarget { name: "target", uid, gid, mode with octal }
+    Healthcheck { test, net: "probe", interval, timeout, retries, start_period, start_interval }
+    Hook { command, user, dir: "working_dir", env: "environment" }
+    ImageMount { image, subpath, target with in_path, image_id }
+    Limits { cpu: "cpus", memory, pids, disk, swap }
+    LogDriver { name: "driver", options }
+    Mount { kind: "", target with in_path, read_only }
+    NetworkAttachment { network: "id", name with in_path, encrypted, aliases, address, address6 }
+    NetworkSpec { name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved }
+    Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity }
+    Platform { os, arch }
+    PortSpec { published, target with in_path, protocol with in_path, mode, host_ip, proxy, name }
+    Reservations { cpu: "cpus", memory, generic, named }
+    Resources { limits, reservations }
+    RestartPolicy { condition, delay, max_attempts, window, max_delay, reset_after }
+    Schedule { cron, timezone, concurrency, history, starting_deadline }
+    SecretDriver { name: "", options }
+    SecretRef { id: "version", name with in_path, target: "" }
+    TmpfsMount { size, mode with optional_octal, uid, gid, exec }
+    Ulimit { name with in_path, soft, hard }
+    UpdateConfig {
+        parallelism, delay, monitor, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, progress_deadline
+    }
+}
+
+enums! {
+    Concurrency { "forbid" = Forbid, "allow" = Allow, "replace" = Replace }
+    DependencyCondition { "started" = Started, "healthy" = Healthy, "completed" = Completed }
+    EndpointMode { "vip" = Vip, "dnsrr" = DnsRr }
+    FailureAction { "pause" = Pause, "continue" = Continue, "rollback" = Rollback }
+    MountKind {
+        "volume" = Volume { name, no_copy, subpath, driver, options, labels },
+        "bind" = Bind { source, propagation, non_recursive, create_source },
+        "tmpfs" = Tmpfs(tmpfs)
+    }
+    NetProbe { "http" = Http { port, path, status }, "tcp" = Tcp { port } }
+    OnDisconnect { "keep" = Keep, "stop" = StopAfter(after) }
+    PlacementStrategy { "spread" = Spread, "binpack" = Binpack }
+    PublishMode { "ingress" = Ingress, "host" = Host }
+    Rebalance { "never" = Never, "on-join" = OnJoin }
+    RestartCondition { "none" = None, "on-failure" = OnFailure, "any" = Any }
+    Seccomp { "default" = Default, "unconfined" = Unconfined, "profile" = Profile(profile) }
+    SharedNamespace { "private" = Own, "host" = Host, "container" = Container(container) }
+    UpdateOrder { "stop-first" = StopFirst, "start-first" = StartFirst }
+}
+
+lists! {
+    ConfigRef: |_, config| config.name.clone();
+    Dependency: |_, dependency| dependency.service.clone();
+    Device: |_, device| device.container.clone();
+    DiskLimits: |_, disk| disk.path.clone();
+    Hook: |number, _| number.to_string();
+    ImageMount: |_, mount| mount.target.clone();
+    Mount: |_, mount| mount.target.clone();
+    NetworkAttachment: |_, attachment| attachment.name.clone();
+    Platform: |number, _| number.to_string();
+    PortSpec: |_, port| format!("{}/{}", port.target, Protocol::as_str(port.protocol));
+    SecretRef: |_, secret| secret.name.clone();
+    Ulimit: |_, limit| limit.name.clone();
+}
+
+impl<const IS_SECRET: bool> Flatten for FileSpec<IS_SECRET> {
+    fn flatten(&self, path: &str, into: &mut Fields) {
+        // The parent module compares the data.
+        let Self {
+            name,
+            labels,
+            data: _,
+            is_template,
+            driver,
+        } = self;
+        field!(name, path, into;;);
+        field!(labels, path, into;;);
+        field!(is_template, path, into; "template";);
+        field!(driver, path, into;;);
+    }
+}
+
+macro_rules! ids {
+    ($($kind:ty),*) => {$(
+        impl Flatten for $kind {
+            fn flatten(&self, path: &str, into: &mut Fields) {
+                // An object that a plan would create has no id yet.
+                into.set(path, if *self == Self::NIL { "new".into() } else { self.short() });
+            }
+        }
+    )*};
+}
+ids!(ConfigId, NetworkId, SecretId);
+
+/// For a field that names its entry in a list, so that the path contains it already.
+fn in_path<T>(_: &T, _: &str, _: &mut Fields) {}
+
+fn replicas(mode: &ServiceMode, path: &str, into: &mut Fields) {
+    into.set(path, mode.as_str());
+    match mode {
+        ServiceMode::Replicated { replicas } => replicas.flatten("replicas", into),
+        ServiceMode::ReplicatedJob {
+            completions,
+            max_concurrent,
+        } => {
+            completions.flatten("replicas", into);
+            max_concurrent.flatten("max_concurrent", into);
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => {}
+    }
+}
+
+fn variables(entries: &[String], path: &str, into: &mut Fields) {
+    let variable = |entry: &String| {
+        let (name, value) = entry.split_once('=').unwrap_or((entry, "(unset)"));
+        (name.to_owned(), value.to_owned())
+    };
+    into.entries(path, entries.iter().map(variable));
+}
+
+fn addresses(hosts: &[(String, String)], path: &str, into: &mut Fields) {
+    into.entries(path, hosts.iter().cloned());
+}
+
+fn octal(mode: &u32, path: &str, into: &mut Fields) {
+    into.set(path, format!("{mode:04o}"));
+}
+
+fn optional_octal(mode: &Option<u32>, path: &str, into: &mut Fields) {
+    mode.iter().for_each(|mode| octal(mode, path, into));
+}
