@@ -2,7 +2,6 @@
 //! Assigned.
 
 pub mod affinity;
-pub mod constraint;
 pub mod explain;
 pub mod filter;
 mod generic;
@@ -13,6 +12,9 @@ pub(crate) mod spread;
 mod succession;
 pub(crate) mod survey;
 
+pub use model::constraint;
+
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -110,10 +112,22 @@ fn no_node(state: &State, closed: ClosedNodes<'_>, task: &Task) -> String {
     explain::no_node(&refused, task)
 }
 
-/// The tasks that wait for a node, in a fixed order, so that equal input gives an equal result.
+/// The tasks that wait for a node, in a fixed order, so that equal input gives an equal result. Services are ordered by
+/// name, because the id of a new service is random, and a preview must show the nodes that its tasks will get.
 fn pending(mut open: Vec<Arc<Task>>) -> Vec<Arc<Task>> {
     open.retain(|t| t.status.state == TaskState::Pending && t.node.is_none());
-    open.sort_by_key(|t| (std::cmp::Reverse(t.spec.priority), t.service, t.slot, t.id));
+    open.sort_by(|a, b| {
+        // Tasks of one service, which are most pairs, need no comparison of names.
+        let by_name = || {
+            if a.service == b.service {
+                return Ordering::Equal;
+            }
+            (&a.service_name, a.service).cmp(&(&b.service_name, b.service))
+        };
+        (b.spec.priority.cmp(&a.spec.priority))
+            .then_with(by_name)
+            .then((a.slot, a.id).cmp(&(b.slot, b.id)))
+    });
     open
 }
 

@@ -7,7 +7,7 @@ use model::task_state::TaskState;
 use model::{Bytes, NanoCpus, ServiceId, TaskId};
 
 use super::filter::{self, ExclusionReason};
-use super::homes::HomeRule;
+use super::homes::{HomeRule, VolumeNeeds};
 use crate::state::State;
 use crate::volumes::host_name;
 use crate::{allocate, host_ports};
@@ -83,6 +83,14 @@ pub(super) fn waits_for_volume(
         ),
         (None, _) => waits,
     })
+}
+
+/// The only node on which a task may run because of a volume, and the name of that volume.
+pub(crate) fn home_of(state: &State, task: &Task) -> Option<(model::NodeId, String)> {
+    match VolumeNeeds::of(state, task).rule {
+        HomeRule::At(home, name) => Some((home, name)),
+        HomeRule::Anywhere | HomeRule::Beside(_) | HomeRule::Nowhere(_) => None,
+    }
 }
 
 fn words(refused: ExclusionReason) -> &'static str {
@@ -182,7 +190,7 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
             format!("{}: the node has {} free", asked(), free.join(" and "))
         }
         ExclusionReason::VolumeSpace => {
-            let reserved = super::homes::VolumeNeeds::of(state, task).reserved_by_others(state, node.id);
+            let reserved = VolumeNeeds::of(state, task).reserved_by_others(state, node.id);
             let disk = node.description.volume_disk;
             format!("{}: other volumes reserve {reserved} of {disk}", asked())
         }

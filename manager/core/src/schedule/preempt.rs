@@ -146,10 +146,10 @@ impl Preemptions {
         }
         // Some victims may not be necessary after all. They stay, the highest priority first.
         for at in (0..going.len()).rev() {
-            let mut fewer = going.clone();
-            fewer.remove(at);
-            if fits(&without(&start, &fewer)) {
-                going = fewer;
+            let with_it = then.as_if(&[], [going[at].clone()]);
+            if fits(&with_it) {
+                then = with_it;
+                going.remove(at);
             }
         }
         Some(Offer {

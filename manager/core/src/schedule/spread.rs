@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::Node;
-use model::spec::{Placement, PlacementStrategy};
 
-use super::constraint::{self, CONSTRAINTS_MAX};
+use super::constraint;
 
 /// The candidate nodes in a tree of label values, with the number of tasks of the service in each branch. So the
 /// scheduler finds the branch with the fewest tasks without examining every node.
@@ -115,7 +114,7 @@ pub(super) fn path(node: &Node, preferences: &[String]) -> Path {
 
 /// The value of a node's property for spreading. Nodes without a label have an empty value, and form a group of their
 /// own. The id, name and address are empty as well: within the last group, tasks are always spread over single nodes.
-pub(super) fn value<'a>(node: &'a Node, preference: &str) -> Cow<'a, str> {
+pub(crate) fn value<'a>(node: &'a Node, preference: &str) -> Cow<'a, str> {
     let label = if let Some(name) = preference.strip_prefix("node.labels.") {
         node.spec.labels.get(name)
     } else if let Some(name) = preference.strip_prefix("engine.labels.") {
@@ -125,31 +124,4 @@ pub(super) fn value<'a>(node: &'a Node, preference: &str) -> Cow<'a, str> {
         return field.and_then(|field| field.of(node)).unwrap_or_default();
     };
     label.map_or("", String::as_str).into()
-}
-
-/// Whether a spread preference names a label in the way that all levels know.
-pub(crate) fn is_label(preference: &str) -> bool {
-    preference.starts_with("node.labels.") || preference.starts_with("engine.labels.")
-}
-
-/// Checks that the tasks can be spread as the preferences say.
-pub(crate) fn check(placement: &Placement) -> Result<(), String> {
-    if placement.spread.len() > CONSTRAINTS_MAX {
-        return Err(format!(
-            "the service has more than {CONSTRAINTS_MAX} placement preferences, which is the maximum"
-        ));
-    }
-    for text in placement.spread.iter().filter(|text| !is_label(text)) {
-        let field = constraint::key(text).ok_or_else(|| {
-            format!(
-                "tasks cannot be spread over \"{text}\": write node.labels.NAME, engine.labels.NAME, node.role, node.platform.os, node.platform.arch, node.id, node.hostname or node.ip"
-            )
-        })?;
-        if field.names_one_node() && placement.strategy == PlacementStrategy::Binpack {
-            return Err(format!(
-                "tasks cannot be spread over {text} with the strategy binpack, which keeps them on few nodes: remove one of the two"
-            ));
-        }
-    }
-    Ok(())
 }
