@@ -1,0 +1,219 @@
+//! Runs the planner on a copy of the state until nothing changes any more. The simulated agents do at once whatever
+//! they are asked, and no task fails.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::ids::IdSource;
+use model::object::{Key, NodeState, Object, Service, Task, TaskStatus};
+use model::spec::{DependencyCondition, ServiceMode};
+use model::task_state::{DesiredState, TaskState};
+use model::{ServiceId, TaskId, Timestamp};
+
+use crate::node_health::UnregisteredNodes;
+use crate::plan::{Dirty, plan};
+use crate::state::State;
+use crate::txn::{Action, Entry, Txn};
+
+/// Maximum work for one preview, counted in tasks that the planner looks at. This is a few seconds.
+pub(super) const WORK_MAX: usize = 1_000_000;
+/// The work of a plan that looks at no task.
+const PLAN_WORK: usize = 10;
+/// Maximum product of the tasks and the groups of all rollouts. The planner looks at each task several times for each
+/// group, so larger rollouts are simulated in fewer and larger groups.
+const ROLLOUT_WORK: usize = 20_000;
+
+/// A cluster that exists only in memory.
+#[derive(Clone)]
+pub(super) struct Simulation {
+    state: State,
+    now: Timestamp,
+    dirty: Dirty,
+    timers: BTreeMap<ServiceId, Timestamp>,
+    /// Services that have changed, or whose tasks have. All other services stand still.
+    followed: BTreeSet<ServiceId>,
+    /// Services that the next plan looks at.
+    changed: BTreeSet<ServiceId>,
+    /// Tasks whose agents may have something to do.
+    busy: BTreeSet<TaskId>,
+}
+
+impl Simulation {
+    pub(super) fn new(state: &State, now: Timestamp) -> Self {
+        Self {
+            state: state.clone(),
+            now,
+            dirty: Dirty::default(),
+            timers: BTreeMap::new(),
+            followed: BTreeSet::new(),
+            changed: BTreeSet::new(),
+            busy: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    /// The services that have changed in the simulation, or whose tasks have.
+    pub(super) fn followed(&self) -> impl Iterator<Item = ServiceId> {
+        self.followed.iter().copied()
+    }
+
+    /// Lets the planner and the agents continue what a service has begun.
+    pub(super) fn follow(&mut self, id: ServiceId) {
+        self.dirty.add_service(id);
+        self.changed.insert(id);
+        if self.followed.insert(id) {
+            self.busy
+                .extend(self.state.tasks_of_service(id).map(|task| task.id));
+        }
+    }
+
+    /// Applies a transaction that was made for the present state.
+    pub(super) fn apply(&mut self, txn: Txn) {
+        let entry = Entry {
+            index: self.state.index() + 1,
+            now: self.now,
+            txn,
+        };
+        let changes = (self.state.apply(&entry)).expect("nothing else changes the state of a simulation");
+        self.dirty.add(&changes);
+        for change in &changes.items {
+            if let Key::Service(id) = change.key {
+                self.follow(id);
+            } else if let Some(Object::Task(task)) = change.after.as_ref().or(change.before.as_ref()) {
+                self.follow(task.service);
+                self.busy.insert(task.id);
+            } else if let Key::Node(_) = change.key {
+                let global = self.state.services().filter(|s| s.spec.mode.is_global());
+                self.changed.extend(global.map(|service| service.id));
+            }
+        }
+    }
+
+    /// Applies actions that depend on no version.
+    pub(super) fn act(&mut self, actions: Vec<Action>) {
+        self.apply(Txn {
+            expect: Vec::new(),
+            actions,
+        });
+    }
+
+    /// Lets large rollouts and jobs change more slots at a time, so that they end within the limit of work. Returns
+    /// whether there are any.
+    pub(super) fn widen_rollouts(&mut self) -> bool {
+        let slots = |service: &Service| match service.spec.mode {
+            ServiceMode::ReplicatedJob { completions, .. } => completions as usize,
+            ServiceMode::Replicated { replicas } if service.is_between_specs() => replicas as usize,
+            ServiceMode::Global if service.is_between_specs() => self.state.node_count(),
+            ServiceMode::Replicated { .. } | ServiceMode::Global | ServiceMode::GlobalJob => 0,
+        };
+        let services = || self.followed().filter_map(|id| self.state.service(id));
+        let all: usize = services().map(|service| slots(service)).sum();
+        // With two groups, the first one still shows whether a rollout would pause.
+        let groups = (ROLLOUT_WORK / all.max(1)).max(2);
+        let widened = services().filter_map(|service| {
+            let least = u32::try_from(slots(service).div_ceil(groups)).unwrap_or(u32::MAX);
+            let mut spec = (*service.spec).clone();
+            let widen = |size: &mut u32| *size = if *size == 0 { 0 } else { least.max(*size) };
+            if let ServiceMode::ReplicatedJob { max_concurrent, .. } = &mut spec.mode {
+                widen(max_concurrent);
+            } else {
+                widen(&mut spec.update.parallelism);
+                widen(&mut spec.rollback.parallelism);
+            }
+            (spec != *service.spec).then(|| {
+                let mut service = service.clone();
+                Arc::make_mut(&mut service).spec = Arc::new(spec);
+                Action::Put(Object::Service(service))
+            })
+        });
+        let actions: Vec<Action> = widened.collect();
+        let any = !actions.is_empty();
+        self.act(actions);
+        any
+    }
+
+    /// Plans until nothing changes any more, and subtracts the work from `budget`. Returns false if that was too small.
+    pub(super) fn run(&mut self, budget: &mut usize, ids: &mut dyn IdSource) -> bool {
+        while !self.dirty.is_empty() || self.skip_to_next_timer() {
+            let Some(left) = budget.checked_sub(self.work_of_next_plan()) else {
+                *budget = 0;
+                return false;
+            };
+            *budget = left;
+            let dirty = self.dirty.take();
+            let next = plan(&self.state, &dirty, &UnregisteredNodes::default(), self.now, ids);
+            // A schedule never ends.
+            let ends = |id: &ServiceId| self.state.service(*id).is_some_and(|s| s.spec.schedule.is_none());
+            self.timers
+                .extend(next.wake.into_iter().filter(|(id, _)| ends(id)));
+            self.apply(next.txn);
+            // The planner orders the tasks of a slot by the times of their creation.
+            self.now = Timestamp(self.now.0 + 1);
+            let busy = std::mem::take(&mut self.busy);
+            let reports = busy
+                .into_iter()
+                .filter_map(|id| self.report(self.state.task(id)?));
+            self.act(reports.collect());
+        }
+        true
+    }
+
+    fn work_of_next_plan(&mut self) -> usize {
+        let services = std::mem::take(&mut self.changed).into_iter();
+        let tasks: usize = services.map(|id| self.state.tasks_of_service(id).count()).sum();
+        // The planner explains for all nodes why tasks have none.
+        let nodes = self
+            .state
+            .unplaced()
+            .next()
+            .map_or(0, |_| self.state.node_count());
+        PLAN_WORK + tasks + self.state.unplaced().count() + nodes
+    }
+
+    /// Moves the clock to the next time at which the planner wants to look again. Returns false if there is none.
+    fn skip_to_next_timer(&mut self) -> bool {
+        let Some(next) = self.timers.values().min() else {
+            return false;
+        };
+        self.now = self.now.max(*next);
+        let due: Vec<_> = self.timers.extract_if(.., |_, at| *at <= self.now).collect();
+        due.into_iter().for_each(|(id, _)| self.follow(id));
+        true
+    }
+
+    /// The next report of the agent of a task; `None` if it has nothing to do.
+    fn report(&self, task: &Task) -> Option<Action> {
+        let node = (self.state.node(task.node?)).filter(|node| node.status.state != NodeState::Down)?;
+        let state = match task.desired {
+            DesiredState::Ready => TaskState::Ready,
+            DesiredState::Running if task.status.state < TaskState::Running => TaskState::Running,
+            DesiredState::Running if self.runs_once(task) => TaskState::Complete,
+            DesiredState::Running => return None,
+            DesiredState::Shutdown | DesiredState::Remove => TaskState::Shutdown,
+        };
+        (state > task.status.state).then(|| Action::TaskStatus {
+            node: node.id,
+            task: task.id,
+            status: TaskStatus {
+                state,
+                ..TaskStatus::new(self.now)
+            },
+        })
+    }
+
+    /// Whether a task is meant to end: it belongs to a job, or another service waits for its end.
+    fn runs_once(&self, task: &Task) -> bool {
+        let dependents = self.state.dependents(&task.service_name).into_iter();
+        let mut wishes =
+            (dependents.filter_map(|id| self.state.service(id))).flat_map(|s| &s.spec.task.depends_on);
+        task.iteration > 0
+            || wishes.any(|d| d.service == task.service_name && d.condition == DependencyCondition::Completed)
+    }
+}
