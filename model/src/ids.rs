@@ -110,6 +110,8 @@ ids! {
     ConfigId,
     /// Identifies a volume that the managers know. It follows from the name of the volume.
     VolumeId,
+    /// Identifies the record of a stack. It follows from the name of the stack.
+    StackId,
 }
 
 impl TaskId {

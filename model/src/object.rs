@@ -4,6 +4,7 @@ mod cluster;
 mod kind;
 mod node;
 mod service;
+mod stack;
 mod task;
 mod volume;
 
@@ -11,6 +12,7 @@ pub use cluster::*;
 pub use kind::*;
 pub use node::*;
 pub use service::*;
+pub use stack::*;
 pub use task::*;
 pub use volume::*;
 
@@ -59,6 +61,9 @@ pub struct StoredFile<Id, const IS_SECRET: bool> {
     pub meta: Meta,
     /// The stack that the file belongs to; see [`Object::stack`].
     pub owner: Option<String>,
+    /// Whether this is an earlier version, which a deploy of its stack replaced or pruned. Its name does not refer to it.
+    /// It stays while services, tasks or revisions refer to its id.
+    pub is_earlier: bool,
     /// Name, labels and data of the file.
     pub spec: Arc<FileSpec<IS_SECRET>>,
 }

@@ -15,6 +15,7 @@ mod object;
 mod options;
 mod plain;
 mod spec;
+mod stack;
 mod volume;
 
 /// Error in the content of a received message.

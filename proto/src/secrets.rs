@@ -223,8 +223,9 @@ classify! {
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed }
     types::Network { id, meta, spec, subnets, vni, owner }
-    types::Secret { id, meta, spec, owner }
-    types::Config { id, meta, spec, owner }
+    types::Secret { id, meta, spec, owner, is_earlier }
+    types::Config { id, meta, spec, owner, is_earlier }
+    types::Stack { id, meta, name, oldest, history: nothing, pruned }
     types::Volume { id, meta, name, scope, home, epoch, role, may_have_data, size_bytes }
     types::VolumeClaim { name, epoch, role }
     types::NodeVolumes { files, mounts }
@@ -236,6 +237,11 @@ classify! {
     }
     control::ListReply { objects, index }
     control::ServiceHistoryReply { revisions, previous }
+    control::StackHistoryReply { revisions, target }
+    control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms }
+    control::StackChange { kind, name, id, change }
+    control::CompareStackReply { revision, objects }
+    control::ObjectVersions { before, after }
     control::ListClusterVolumesReply { volumes }
     control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes }
     control::WatchEvent { index, snapshot, changed, removed }
@@ -297,7 +303,7 @@ classify_oneof! {
     types::mount::Kind { Volume, Bind, Tmpfs }
     types::healthcheck::Net { Http, Tcp }
     types::slot::Slot { Replica, Node }
-    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume }
+    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume, Stack }
 }
 
 #[cfg(test)]

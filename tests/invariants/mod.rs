@@ -19,6 +19,7 @@ mod jobs_keep_their_word;
 mod live_processes;
 mod log_time_is_steady;
 mod moves_keep_serving;
+mod needed_versions_stay;
 mod networks_are_apart;
 mod never_empty_twice;
 mod new_tasks_are_watched;
@@ -34,6 +35,7 @@ mod scaling_is_no_rollout;
 mod secrets_stay_near;
 mod session_is_current;
 mod slots_match_replicas;
+mod stacks_are_whole;
 mod state_grows;
 mod state_is_sound;
 mod stops_have_a_reason;
@@ -105,6 +107,7 @@ const ALWAYS: &[Always] = &[
     ("jobs_keep_their_word", "D15", jobs_keep_their_word::check),
     ("log_time_is_steady", "M25", log_time_is_steady::check),
     ("moves_keep_serving", "D18", moves_keep_serving::check),
+    ("needed_versions_stay", "I53", needed_versions_stay::check),
     ("networks_are_apart", "I31", networks_are_apart::check),
     ("never_empty_twice", "I51", never_empty_twice::check),
     ("new_tasks_are_watched", "D2", new_tasks_are_watched::check),
@@ -120,6 +123,7 @@ const ALWAYS: &[Always] = &[
     ("scaling_is_no_rollout", "D4, D5", scaling_is_no_rollout::check),
     ("secrets_stay_near", "I43", secrets_stay_near::check),
     ("session_is_current", "I39", session_is_current::check),
+    ("stacks_are_whole", "I54", stacks_are_whole::check),
     ("state_grows", "I12", state_grows::check),
     ("state_is_sound", "I29", state_is_sound::check),
     (

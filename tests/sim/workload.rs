@@ -8,7 +8,7 @@ use std::time::Duration;
 use manager_core::admit::Steer;
 use manager_core::{Action, Admitted, Refusal, RefusalKind, admit};
 use model::NanoCpus;
-use model::object::{Availability, Drain, Node, NodeState, Object, Service, Task, UpdateState};
+use model::object::{Availability, Drain, Node, NodeState, Object, Service, StackPoint, Task, UpdateState};
 use model::spec::{
     Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget, Healthcheck, Mount, MountKind,
     NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, Placement, PlacementStrategy, PortSpec,
@@ -46,6 +46,7 @@ impl Cluster {
         let now = self.managers.log_now(self.now);
         let services: Vec<_> = self.state.services().cloned().collect();
         let some = self.rng.pick(&services);
+        let is_stack_removed = self.state.stacks().any(|stack| stack.removed_at().is_some());
         let choice = self.rng.below(25);
         match (choice, some) {
             (20, Some(s)) => {
@@ -73,6 +74,9 @@ impl Cluster {
                 self.ask("services removed", gone)
             }
             (14..=16, _) => self.change_node(),
+            (17, _) if services.len() < SERVICES_MAX && (is_stack_removed || self.rng.percent(30)) => {
+                self.roll_stack_back()
+            }
             (17, _) => {
                 let gone = admit::remove_stacks(&self.state, &["shop".into()]);
                 self.ask("stacks removed", gone)
@@ -81,7 +85,8 @@ impl Cluster {
                 let image = self.image();
                 self.disturbed();
                 let six = self.six();
-                let wanted = stack(&image, six);
+                let mut wanted = stack(&image, six);
+                wanted.secrets[0].data = self.rng.below(3).to_string().into();
                 let made = admit::deploy_stack(&self.state, wanted, true, now, &mut self.rng);
                 let kind = match six {
                     Six::None => "stacks deployed",
@@ -95,6 +100,27 @@ impl Cluster {
             (22, _) => self.reset_volume(),
             _ => Ok(()),
         }
+    }
+
+    /// Returns the stack to its previous revision, or to any other one. The stack may be a removed one.
+    fn roll_stack_back(&mut self) -> Result<(), String> {
+        let Some(stack) = self.state.stack("shop").cloned() else {
+            return Ok(());
+        };
+        let now = self.managers.log_now(self.now);
+        self.disturbed();
+        let known: Vec<_> = stack
+            .history
+            .iter()
+            .map(|r| StackPoint::Revision(r.number))
+            .collect();
+        let to = self.rng.pick(&known).filter(|_| self.rng.percent(50));
+        let back = admit::rollback_stack(&self.state, "shop", to, now, &mut self.rng);
+        let kind = match stack.removed_at() {
+            Some(_) => "stacks brought back",
+            None => "stacks rolled back",
+        };
+        self.ask(kind, back)
     }
 
     /// For the planted bugs [`Plant::ScaleResumes`] and [`Plant::ScaleOverwrites`], changes the same fields as Docker
@@ -340,7 +366,8 @@ impl Cluster {
                     service,
                     condition,
                     optional: self.rng.percent(30),
-                    restart: false,
+                    // Derived from the ID, so that the seeds keep their random numbers.
+                    restart: other.id.0 % 2 == 0 && self.state.level() >= model::Level::PROJECTS,
                 });
             }
         }

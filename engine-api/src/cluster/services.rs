@@ -120,8 +120,18 @@ async fn known(daemon: &Daemon, spec: &Value) -> Result<Known, ApiError> {
         if !fields.iter().any(|field| has_field(spec, field)) {
             continue;
         }
-        for object in daemon.list_wire(kind, Vec::new()).await? {
-            match object.try_into()? {
+        let all_versions = (kind != Kind::Network).then(|| proto::control::Filter {
+            key: "versions".into(),
+            value: "all".into(),
+        });
+        let text = spec.to_string();
+        for object in daemon.list_wire(kind, Vec::from_iter(all_versions)).await? {
+            let object = Object::try_from(object)?;
+            // A service may still use an earlier version of a secret or config, but only by its id.
+            if object.is_earlier() && !text.contains(&object.key().id_text()) {
+                continue;
+            }
+            match object {
                 Object::Network(network) => known.networks.push(network),
                 Object::Secret(secret) => known.secrets.push(secret),
                 Object::Config(config) => known.configs.push(config),

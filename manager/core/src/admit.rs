@@ -4,7 +4,6 @@
 mod attachment;
 mod cluster;
 mod dependencies;
-mod duration;
 mod health;
 mod job;
 mod join;
@@ -19,6 +18,8 @@ mod secrets_and_configs;
 mod service;
 mod spelling;
 mod stack;
+mod stack_removal;
+mod stack_rollback;
 mod validate;
 mod volume;
 
@@ -26,10 +27,10 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{Key, Object};
-use model::spec::{NameError, TaskSpec};
+use model::spec::NameError;
 
 use crate::allocate::EndpointError;
-use crate::state::{FindError, Kind, Scratch, State};
+use crate::state::{FindError, Kind, Scratch, State, user_of_object};
 use crate::txn::{Action, Txn};
 
 pub use attachment::{AttachRequest, attach_container, detach_container};
@@ -46,7 +47,9 @@ pub use rebalance::rebalance_service;
 pub use rollout::{Steer, rollback_service, steer_rollout};
 pub use secrets_and_configs::{create_file, relabel_file};
 pub use service::{create_service, remove_services, scale_services, update_service};
-pub use stack::{deploy_stack, remove_stacks};
+pub use stack::{deploy_stack, deploy_stack_in_its_reading};
+pub use stack_removal::{purge_stacks, remove_stacks};
+pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
 pub use volume::{rehome_volume, remove_volumes};
 
 pub use crate::txn::{StackChange, StackVerdict};
@@ -68,7 +71,7 @@ pub struct Admitted {
 }
 
 impl Admitted {
-    /// Records `by` as the author of the service specs that the request has written at the time `now`.
+    /// Records `by` as the author of the revisions of services and stacks that the request has written at the time `now`.
     #[must_use]
     pub fn signed(mut self, by: &str, now: Timestamp) -> Self {
         for action in &mut self.txn.actions {
@@ -80,6 +83,11 @@ impl Admitted {
                 && let Some(made) = &mut Arc::make_mut(service).origin
             {
                 made.by = by.chars().take(BY_MAX).collect();
+            }
+            if let Action::Put(Object::Stack(stack)) = action
+                && let Some(revision) = Arc::make_mut(stack).history.last_mut()
+            {
+                Arc::make_mut(revision).origin.by = by.chars().take(BY_MAX).collect();
             }
         }
         self
@@ -133,7 +141,7 @@ impl Refusal {
         )
     }
 
-    fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
         Self {
             kind,
             message: message.into(),
@@ -194,13 +202,9 @@ impl From<EndpointError> for Refusal {
             | EndpointError::InUse { .. }
             | EndpointError::Listens { .. }
             | EndpointError::DataPath { .. } => RefusalKind::AlreadyExists,
-            EndpointError::NeedsVip { .. }
-            | EndpointError::Fixed { .. }
-            | EndpointError::AddressOutside { .. }
-            | EndpointError::NoIpv6 { .. }
-            | EndpointError::NoPort { .. }
-            | EndpointError::OnlyIpv4 { .. }
-            | EndpointError::NoAddress { .. } => RefusalKind::Invalid,
+            EndpointError::Invalid(_) | EndpointError::NoPort { .. } | EndpointError::NoAddress { .. } => {
+                RefusalKind::Invalid
+            }
         };
         Self::new(kind, error.to_string())
     }
@@ -221,32 +225,6 @@ fn check_version(kind: Kind, name: &str, expected: Option<u64>, found: u64) -> R
     }
 }
 
-/// The name of a user of an object: a service whose spec or possible rollback spec uses the object, or a task that uses
-/// the object and has not ended.
-fn user_of(state: &State, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
-    let by_service = state.services().find(|s| {
-        let may_go_back = s.update.as_ref().is_some_and(|u| u.completed_at.is_none());
-        let previous = s.previous_spec.as_ref().filter(|_| may_go_back);
-        uses(&s.spec.task) || previous.is_some_and(|p| uses(&p.task))
-    });
-    if let Some(service) = by_service {
-        return Some(format!("service {}", service.spec.name));
-    }
-    let task = (state.tasks())
-        .find(|t| !t.status.state.is_terminal() && state.service(t.service).is_some() && uses(&t.spec))?;
-    Some(format!("task {}", task.name()))
-}
-
-/// The name of a service or task that refers to an object by its id.
-fn user_of_object(state: &State, key: Key) -> Option<String> {
-    user_of(state, |task| {
-        (task.networks.iter().map(|n| Key::Network(n.network)))
-            .chain(task.container.secrets.iter().map(|s| Key::Secret(s.id)))
-            .chain(task.container.configs.iter().map(|c| Key::Config(c.id)))
-            .any(|used| used == key)
-    })
-}
-
 /// Removes objects of a kind that has no rules of its own for that. If one of them cannot be removed, none is.
 ///
 /// # Errors
@@ -256,6 +234,13 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
     let mut keys = Vec::new();
     for reference in references {
         let key = scratch.find(kind, reference)?;
+        if let Some(earlier) = scratch.object(key).filter(Object::is_earlier) {
+            let (kind, name) = (kind.as_str(), earlier.name());
+            let message = format!(
+                "{kind} {reference} is an earlier version of {name}, which a service or a rollback needs: it goes by itself when none does"
+            );
+            return Err(Refusal::new(RefusalKind::InUse, message));
+        }
         if let Some(user) = user_of_object(&scratch, key) {
             return Err(Refusal::in_use(kind, reference, &user));
         }

@@ -270,7 +270,7 @@ fn a_port_in_use_by_a_program_of_a_node_is_refused() {
 #[test]
 fn predefined_networks_of_docker_are_refused_with_an_alternative() {
     let mut cluster = Cluster::new();
-    for (name, instead) in [("bridge", "leave it out"), ("none", "--internal")] {
+    for (name, instead) in [("bridge", "leave it out"), ("none", "network_mode: none")] {
         let mut web = service("web");
         web.task.networks = vec![crate::orchestrate_tests::joined(name)];
         let refused = cluster.create(web).expect_err("refused").to_string();
@@ -929,5 +929,25 @@ fn each_change_of_host_ports_reaches_the_tasks_and_so_does_its_rollback() {
             sim.run(30);
             assert_eq!(sim.running()[0].host_ports, first.host_ports, "back to {from:?}");
         }
+    }
+}
+
+#[test]
+fn a_driver_of_a_secret_needs_its_level() {
+    for (level, is_accepted) in [(4, false), (5, true)] {
+        let mut cluster = Cluster::at(model::Level::new(level));
+        let driver = model::spec::SecretDriver {
+            name: "vault".into(),
+            ..Default::default()
+        };
+        let spec = model::spec::SecretSpec {
+            name: "key".into(),
+            driver: Some(driver),
+            ..Default::default()
+        };
+        assert_eq!(
+            admit::create_file(&cluster.state, spec, START, &mut cluster.ids).is_ok(),
+            is_accepted
+        );
     }
 }

@@ -87,7 +87,8 @@ fn is_visible(before: &Object, after: &Object) -> bool {
 }
 
 fn event(change: &Change) -> Option<ClusterEvent> {
-    let (before, after) = (change.before.as_ref(), change.after.as_ref());
+    // For clients, a secret or config ends when it becomes an earlier version.
+    let [before, after] = [&change.before, &change.after].map(|o| o.as_ref().filter(|o| !o.is_earlier()));
     let (kind, _) = change.key.parts().filter(|(kind, _)| has_events(*kind))?;
     let object = after.or(before)?;
     let facts = describe(object)?;

@@ -5,6 +5,9 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
 
+// A copy of the state shows what a request would do.
+pub mod preview;
+
 // A request becomes a transaction, or a refusal.
 pub mod admit;
 
@@ -29,6 +32,9 @@ pub mod orchestrate;
 pub mod schedule;
 
 pub mod allocate;
+
+// Earlier revisions of stacks, and the end of those that nothing needs.
+pub mod stacks;
 
 // Changes become events for clients.
 pub mod events;
@@ -60,6 +66,8 @@ mod orchestrate_tests;
 mod placement_tests;
 #[cfg(test)]
 mod readiness_tests;
+#[cfg(test)]
+mod stack_tests;
 #[cfg(test)]
 mod volume_tests;
 

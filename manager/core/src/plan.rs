@@ -13,6 +13,7 @@ use crate::allocate;
 use crate::node_health::UnregisteredNodes;
 use crate::orchestrate;
 use crate::schedule;
+use crate::stacks;
 use crate::state::{Scratch, State};
 use crate::txn::{Changes, Txn};
 use crate::volumes;
@@ -31,6 +32,8 @@ pub struct Dirty {
     /// Whether a node started to take tasks, or a move ended. Then another service may begin to move tasks to new
     /// nodes.
     joined: bool,
+    /// Whether a revision of a stack, a pruned object or an earlier version may have become unneeded.
+    stacks: bool,
     all: bool,
 }
 
@@ -58,12 +61,18 @@ impl Dirty {
         self.services.insert(id);
     }
 
+    /// Records that the time in [`Plan::stacks_expire_at`] has come.
+    pub fn add_stacks(&mut self) {
+        self.stacks = true;
+    }
+
     /// Adds the objects that a log entry changed, and those that depend on them.
     pub fn add(&mut self, changes: &Changes) {
         for change in &changes.items {
             match change.key {
                 Key::Service(id) => {
                     self.services.insert(id);
+                    self.stacks = true;
                     for object in change.before.iter().chain(change.after.iter()) {
                         if let Object::Service(service) = object {
                             self.waited_for.insert(service.spec.name.clone());
@@ -85,9 +94,12 @@ impl Dirty {
                         }
                     }
                     self.add_task(change.before.as_ref(), change.after.as_ref());
-                    self.room |= freed(change.before.as_ref(), change.after.as_ref());
+                    let is_freed = freed(change.before.as_ref(), change.after.as_ref());
+                    self.room |= is_freed;
+                    self.stacks |= is_freed || change.after.is_none();
                     self.joined |= moved(change.before.as_ref(), change.after.as_ref());
                 }
+                Key::Stack(_) => self.stacks = true,
                 Key::Secret(_) | Key::Config(_) => {}
             }
         }
@@ -181,6 +193,8 @@ pub struct Plan {
     pub wake: BTreeMap<ServiceId, Timestamp>,
     /// For each task without a node or an address: the reason, as a text for the user.
     pub report: BTreeMap<TaskId, String>,
+    /// The time when a revision of a stack or a removed stack becomes too old; absent: the plan found or sought none.
+    pub stacks_expire_at: Option<Timestamp>,
 }
 
 /// Plans the next transaction for the objects in `dirty`. After the transaction is applied, the next plan is empty.
@@ -193,6 +207,7 @@ pub fn plan(
     ids: &mut dyn IdSource,
 ) -> Plan {
     let mut scratch = Scratch::new(state);
+    scratch.occasion.is_automatic = true;
     let mut services = dirty.services.clone();
     let nodes: Vec<NodeId> = if dirty.all {
         services.extend(state.services().map(|s| s.id));
@@ -254,7 +269,10 @@ pub fn plan(
             break;
         }
     }
+    let has_stacks = dirty.stacks || dirty.all;
+    let stacks_expire_at = (has_stacks.then(|| stacks::forget_unneeded(&mut scratch, now))).flatten();
     Plan {
+        stacks_expire_at,
         txn: scratch.into_txn(),
         wake,
         report,

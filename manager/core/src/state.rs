@@ -6,7 +6,9 @@ mod find;
 mod node_loads;
 mod released_addresses;
 mod scratch;
+pub(crate) mod stack_history;
 mod tasks_by_node;
+mod users;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,10 +16,12 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use model::object::{
-    Cluster, Config, Key, Network, Node, NodeRole, NodeVolumes, Object, Secret, Service, SlotKey, Task,
-    Volume, VolumeContent, VolumeRole,
+    Cluster, Config, Key, Network, Node, NodeRole, NodeVolumes, Object, Secret, Service, SlotKey, Stack,
+    Task, Volume, VolumeContent, VolumeRole,
 };
-use model::{Bytes, ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp, VolumeId};
+use model::{
+    Bytes, ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId, Timestamp, VolumeId,
+};
 use sha2::{Digest, Sha256};
 
 use crate::txn::Answer;
@@ -27,6 +31,7 @@ pub use model::object::Kind;
 pub use node_loads::NodeReservations;
 pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
+pub(crate) use users::{references, user_of_object};
 
 /// All objects that the cluster stores. A clone is cheap, and does not change with the original.
 #[derive(Debug, Clone, Default)]
@@ -42,6 +47,7 @@ pub struct State {
     secrets: OrdMap<SecretId, Arc<Secret>>,
     configs: OrdMap<ConfigId, Arc<Config>>,
     volumes: OrdMap<VolumeId, Arc<Volume>>,
+    stacks: OrdMap<StackId, Arc<Stack>>,
     // Indexes: functions of the tables above, updated by `put` and `delete` only.
     // Each write copies one leaf of every map that it touches. So keys in random order must not hold values that are
     // reference-counted.
@@ -194,6 +200,7 @@ impl State {
             Kind::Secret => Box::new(self.secrets.values().cloned().map(Object::Secret)),
             Kind::Config => Box::new(self.configs.values().cloned().map(Object::Config)),
             Kind::Volume => Box::new(self.volumes.values().cloned().map(Object::Volume)),
+            Kind::Stack => Box::new(self.stacks.values().cloned().map(Object::Stack)),
         }
     }
 
@@ -471,6 +478,7 @@ impl State {
             Key::Secret(id) => self.secrets.get(&id).map(|o| o.meta.version),
             Key::Config(id) => self.configs.get(&id).map(|o| o.meta.version),
             Key::Volume(id) => self.volumes.get(&id).map(|o| o.meta.version),
+            Key::Stack(id) => self.stacks.get(&id).map(|o| o.meta.version),
         };
         version.unwrap_or(0)
     }
@@ -486,13 +494,16 @@ impl State {
             Key::Secret(id) => self.secrets.get(&id).cloned().map(Object::Secret),
             Key::Config(id) => self.configs.get(&id).cloned().map(Object::Config),
             Key::Volume(id) => self.volumes.get(&id).cloned().map(Object::Volume),
+            Key::Stack(id) => self.stacks.get(&id).cloned().map(Object::Stack),
         }
     }
 
     fn put(&mut self, object: Object) {
         self.unindex(object.key());
         self.note_change(object.key());
-        if let Some((heading, (kind, id))) = object.heading().zip(object.key().parts()) {
+        if let Some((heading, (kind, id))) = object.heading().zip(object.key().parts())
+            && !object.is_earlier()
+        {
             self.names.insert(name_key(kind, heading.name), id);
         }
         match object {
@@ -524,6 +535,7 @@ impl State {
             Object::Network(o) => drop(self.networks.insert(o.id, o)),
             Object::Secret(o) => drop(self.secrets.insert(o.id, o)),
             Object::Config(o) => drop(self.configs.insert(o.id, o)),
+            Object::Stack(o) => drop(self.stacks.insert(o.id, o)),
             Object::Volume(o) => {
                 let entry = home_entry(&o);
                 let old = self.volumes.insert(o.id, o);
@@ -632,6 +644,7 @@ impl State {
             Key::Network(id) => drop(self.networks.remove(&id)),
             Key::Secret(id) => drop(self.secrets.remove(&id)),
             Key::Config(id) => drop(self.configs.remove(&id)),
+            Key::Stack(id) => drop(self.stacks.remove(&id)),
             Key::Volume(id) => {
                 let old = self.volumes.remove(&id);
                 self.unindex_home(old);
@@ -659,8 +672,8 @@ impl State {
     /// Checks the rules that hold in every state.
     ///
     /// # Errors
-    /// One line for each problem: an address or network number that is used twice, or an index that differs from its
-    /// table.
+    /// One line for each problem: an address or network number that is used twice, an index that differs from its
+    /// table, or a history that does not fit its stack.
     pub fn check(&self) -> Result<(), Vec<String>> {
         let mut problems = Vec::new();
         let mut held = std::collections::BTreeMap::new();
@@ -688,6 +701,7 @@ impl State {
         if vnis.len() != self.networks.len() {
             problems.push("two networks have the same VXLAN network identifier".into());
         }
+        problems.extend(stack_history::problems(self));
         let rebuilt = Self::from_objects(self.index, self.objects());
         if rebuilt.by_service != self.by_service
             || rebuilt.managers != self.managers

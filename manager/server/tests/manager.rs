@@ -212,6 +212,7 @@ async fn running(control: &mut ControlClient<Channel>, n: usize) -> (Vec<String>
     let request = control::WatchRequest {
         kinds: vec![types::Kind::Task.into()],
         service: String::new(),
+        services: Vec::new(),
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut tasks: BTreeMap<String, types::Task> = BTreeMap::new();
@@ -437,6 +438,7 @@ async fn a_silent_node_is_down_and_is_ready_again_when_it_registers() {
     let request = control::WatchRequest {
         kinds: vec![types::Kind::Node.into()],
         service: String::new(),
+        services: Vec::new(),
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut states = Vec::new();

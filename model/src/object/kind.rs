@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Cluster, Config, Meta, Network, Node, Secret, Service, Task, Volume};
+use super::{Cluster, Config, Meta, Network, Node, Secret, Service, Stack, Task, Volume};
 use crate::spec::{Labels, STACK_LABEL};
-use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId, VolumeId};
+use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId, VolumeId};
 
 /// A kind of object. Code that finds, lists, labels or removes objects uses this trait or [`Object`], and names no kind.
 pub trait ObjectKind: Sized {
@@ -126,6 +126,7 @@ kinds! {
     Secret(SecretId) "secret" named by spec,
     Config(ConfigId) "config" named by spec,
     Volume(VolumeId) "volume",
+    Stack(StackId) "stack",
 }
 
 /// What all objects have that users create under a name.
@@ -147,9 +148,17 @@ impl Object {
             &task.service_name
         } else if let Self::Volume(volume) = self {
             &volume.name
+        } else if let Self::Stack(stack) = self {
+            &stack.name
         } else {
             self.heading().map_or("", |heading| heading.name)
         }
+    }
+
+    /// Whether the object is an earlier version of a secret or a config; see
+    /// [`StoredFile::is_earlier`](super::StoredFile::is_earlier).
+    pub fn is_earlier(&self) -> bool {
+        matches!(self, Self::Secret(o) if o.is_earlier) || matches!(self, Self::Config(o) if o.is_earlier)
     }
 
     /// The stack that the object belongs to. From [`Level::OWNERS`](crate::Level::OWNERS) on, an object gets its owner

@@ -5,6 +5,10 @@ use super::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
 /// Label that contains the name of an object's stack. It is Docker's label, so that Docker's tools find it.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
+/// Label of a config or secret that stands for a file of the project. A deploy removes such a file as soon as the stack no
+/// longer has it, also without `--prune`.
+pub const PROJECT_FILE_LABEL: &str = "rswarm.project.file";
+
 /// The rules by which the files of a stack are read. Swarm and Compose give the same text different meanings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Reading {
@@ -13,6 +17,16 @@ pub enum Reading {
     Swarm,
     /// The rules of `docker compose up`.
     Compose,
+}
+
+impl Reading {
+    /// Name of the reading, for tables and messages.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Swarm => "Swarm",
+            Self::Compose => "Compose",
+        }
+    }
 }
 
 /// A stack as the user wants it. All names already have the prefix `<stack>_`, and all objects have the
@@ -27,9 +41,9 @@ pub struct StackSpec {
     pub services: Vec<ServiceSpec>,
     /// Networks of the stack. Missing ones are created.
     pub networks: Vec<NetworkSpec>,
-    /// Secrets of the stack. Missing ones are created.
+    /// Secrets of the stack. Missing ones are created, and other content gives a new version.
     pub secrets: Vec<SecretSpec>,
-    /// Configs of the stack. Missing ones are created.
+    /// Configs of the stack. Missing ones are created, and other content gives a new version.
     pub configs: Vec<ConfigSpec>,
     /// Names of networks outside the stack that must exist already.
     pub external_networks: Vec<String>,

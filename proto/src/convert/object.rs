@@ -57,11 +57,11 @@ checked_messages! {
 
     n: m::Network, w::Network { id, meta, owner, spec, subnets, vni };
 
-    s: m::Secret, w::Secret { id, meta, owner }
+    s: m::Secret, w::Secret { id, meta, owner, is_earlier }
     write { spec: s.spec.to_wire() }
     read { spec: Arc::new(need(s.spec, "spec")?.into()) };
 
-    c: m::Config, w::Config { id, meta, owner }
+    c: m::Config, w::Config { id, meta, owner, is_earlier }
     write { spec: c.spec.to_wire() }
     read { spec: Arc::new(need(c.spec, "spec")?.into()) };
 }
@@ -279,6 +279,7 @@ impl From<&m::Object> for w::Object {
                 m::Object::Secret(x) => Object::Secret((&**x).into()),
                 m::Object::Config(x) => Object::Config((&**x).into()),
                 m::Object::Volume(x) => Object::Volume((&**x).into()),
+                m::Object::Stack(x) => Object::Stack((&**x).into()),
             }),
         }
     }
@@ -297,6 +298,7 @@ impl TryFrom<w::Object> for m::Object {
             Object::Secret(x) => Self::Secret(Arc::new(x.try_into()?)),
             Object::Config(x) => Self::Config(Arc::new(x.try_into()?)),
             Object::Volume(x) => Self::Volume(Arc::new(x.try_into()?)),
+            Object::Stack(x) => Self::Stack(Arc::new(x.try_into()?)),
         })
     }
 }
@@ -311,6 +313,7 @@ impl From<m::Kind> for w::Kind {
             m::Kind::Secret => Self::Secret,
             m::Kind::Config => Self::Config,
             m::Kind::Volume => Self::Volume,
+            m::Kind::Stack => Self::Stack,
         }
     }
 }

@@ -24,7 +24,7 @@ macro_rules! texts {
 unchanged! { bool, i32, i64, u32, u64, String, Vec<u8>, Labels }
 texts! { IpAddr, Ipv4Addr, Ipv6Addr, IpNet, SharedNamespace }
 texts! { model::ClusterId, model::NodeId, model::ServiceId, model::TaskId }
-texts! { model::NetworkId, model::SecretId, model::ConfigId, model::VolumeId }
+texts! { model::NetworkId, model::SecretId, model::ConfigId, model::VolumeId, model::StackId }
 
 values! {
     Bytes, u64: |bytes| bytes.0, Bytes;

@@ -151,6 +151,7 @@ mod tests {
         let mut set = AssignmentSet::default();
         let secret = Secret {
             owner: None,
+            is_earlier: false,
             id: SecretId(1),
             meta: Meta::default(),
             spec: Arc::new(model::spec::SecretSpec {
@@ -161,6 +162,7 @@ mod tests {
         set.secrets.insert(SecretId(1), Arc::new(secret));
         let config = Config {
             owner: None,
+            is_earlier: false,
             id: ConfigId(2),
             meta: Meta::default(),
             spec: Arc::new(model::spec::ConfigSpec {

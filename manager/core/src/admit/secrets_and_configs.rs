@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, Meta, ObjectKind, StoredFile};
-use model::spec::{CONFIG_MAX, FileSpec, SECRET_MAX, check_name};
-use model::{Level, Timestamp, template};
+use model::object::{Key, Meta, Object, ObjectKind, StoredFile};
+use model::spec::{FileSpec, STACK_LABEL};
+use model::{Level, Timestamp};
 
 use super::{Admitted, Refusal, StackVerdict, check_version, level, owner, validate};
+use crate::stacks;
 use crate::state::{Kind, Scratch, State};
 
 /// Creates a secret or a config.
@@ -38,25 +39,20 @@ where
     StoredFile<Id, IS_SECRET>: ObjectKind<Id = Id>,
 {
     let kind = StoredFile::<Id, IS_SECRET>::KIND;
-    check_name(kind.as_str(), &spec.name)?;
-    validate::labels(kind.as_str(), &spec.name, &spec.labels)?;
-    let (what, size) = (format!("{} {}", kind.as_str(), spec.name), spec.data.len());
-    let (least, most) = if IS_SECRET {
-        ("at least 1 and ", SECRET_MAX)
-    } else {
-        ("", CONFIG_MAX)
-    };
-    if (IS_SECRET && size == 0) || size > most {
-        let problem = format!("{what} has {size} bytes: it must have {least}at most {most}");
-        return Err(Refusal::invalid(problem));
-    }
+    validate::passes(model::check::file(&spec))?;
+    let what = format!("{} {}", kind.as_str(), spec.name);
     if spec.is_template {
-        template::check_file(&spec.data).map_err(|why| Refusal::invalid(format!("{what}: {why}")))?;
-        let (what, they_would) = (
-            format!("{what}: its template"),
+        let what = format!("{what}: its template");
+        level::require(
+            scratch,
+            Level::TEMPLATES,
+            &what,
             "give tasks the text of the template",
-        );
-        level::require(scratch, Level::TEMPLATES, &what, they_would)?;
+        )?;
+    }
+    if spec.driver.is_some() {
+        let what = format!("{what}: its driver");
+        level::require(scratch, Level::PROJECTS, &what, "give tasks an empty file")?;
     }
     if scratch.named(kind, &spec.name).is_some() {
         return Err(Refusal::taken(kind, &spec.name));
@@ -70,13 +66,23 @@ where
             updated_at: now,
         },
         owner: owner::of_new(scratch, &spec.labels),
+        is_earlier: false,
         spec: Arc::new(spec),
     };
     scratch.put(file.into_object());
     Ok(kind.key(id))
 }
 
-/// Creates a secret or a config of a stack, or changes its labels.
+/// Whether two specs give a task the same file.
+pub(super) fn has_same_content<const IS_SECRET: bool>(
+    a: &FileSpec<IS_SECRET>,
+    b: &FileSpec<IS_SECRET>,
+) -> bool {
+    (&a.data, a.is_template, &a.driver) == (&b.data, b.is_template, &b.driver)
+}
+
+/// Makes `spec` the current version of a secret or a config of a stack. Other content gives another object, so that
+/// tasks and rollbacks keep the content that they refer to. An earlier version with this content is used again.
 pub(super) fn deploy<Id: Copy, const IS_SECRET: bool>(
     scratch: &mut Scratch,
     spec: FileSpec<IS_SECRET>,
@@ -87,19 +93,31 @@ where
     StoredFile<Id, IS_SECRET>: ObjectKind<Id = Id>,
 {
     let kind = StoredFile::<Id, IS_SECRET>::KIND;
-    let stored = |key| Some((key, StoredFile::<Id, IS_SECRET>::of(scratch.object(key)?)?));
-    let Some((key, old)) = scratch.named(kind, &spec.name).and_then(stored) else {
-        return Ok((
-            add::<Id, IS_SECRET>(scratch, spec, now, ids)?,
-            StackVerdict::Created,
-        ));
+    let stored = |object: Object| Some((object.key(), StoredFile::<Id, IS_SECRET>::of(object)?));
+    let current = (scratch.named(kind, &spec.name)).and_then(|key| stored(scratch.object(key)?));
+    let verdict = (current.as_ref()).map_or(StackVerdict::Created, |(_, old)| {
+        StackVerdict::of_existing(*old.spec == spec)
+    });
+    let same = match current {
+        Some((key, old)) if !has_same_content(&old.spec, &spec) => {
+            let what = format!("{} {}: a change of its content", kind.as_str(), spec.name);
+            level::require(scratch, Level::PROJECTS, &what, "lose its earlier content")?;
+            stacks::retire(scratch, key);
+            None
+        }
+        current => current,
     };
-    if (&old.spec.data, old.spec.is_template) != (&spec.data, spec.is_template) {
-        return Err(labels_only(kind, &spec.name));
-    }
-    let verdict = StackVerdict::of_existing(old.spec.labels == spec.labels);
+    let same = same.or_else(|| {
+        let stack = spec.labels.get(STACK_LABEL).map(String::as_str);
+        let versions = (scratch.objects_of(kind)).filter(|o| o.name() == spec.name && o.stack() == stack);
+        (versions.filter_map(stored)).find(|(_, old)| has_same_content(&old.spec, &spec))
+    });
+    let Some((key, old)) = same else {
+        return Ok((add::<Id, IS_SECRET>(scratch, spec, now, ids)?, verdict));
+    };
+    validate::labels(kind.as_str(), &spec.name, &spec.labels)?;
     let mut new = Arc::unwrap_or_clone(old);
-    new.spec = Arc::new(spec);
+    (new.spec, new.is_earlier) = (Arc::new(spec), false);
     scratch.put(new.into_object());
     Ok((key, verdict))
 }
@@ -141,6 +159,6 @@ where
 fn labels_only(kind: Kind, name: &str) -> Refusal {
     let kind = kind.as_str();
     Refusal::invalid(format!(
-        "only the labels of {kind} {name} can change: create a new {kind} with another name and update the services to use it"
+        "only the labels of {kind} {name} can change: deploy its stack with the new content, or create a new {kind} with another name and update the services to use it"
     ))
 }

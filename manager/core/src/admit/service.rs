@@ -7,13 +7,12 @@ use std::time::Duration;
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, Object, Service};
 use model::spec::{
-    ATTACHMENT_LABEL, ContainerOptions, HOST_NETWORK, LogAddress, LogReceiver, Mount, MountKind,
-    NetworkAttachment, OnDisconnect, PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode,
-    REPLICAS_MAX, Rebalance, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
-    is_local_driver, volume_mount,
+    ContainerOptions, HOST_NETWORK, LogAddress, LogReceiver, Mount, MountKind, OnDisconnect,
+    PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy,
+    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
 };
 use model::units::format_duration;
-use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, template};
+use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check, template};
 
 use super::{
     Admitted, Refusal, check_version, dependencies, health, job, level, network, owner, spelling, validate,
@@ -22,7 +21,6 @@ use super::{
 use crate::allocate;
 use crate::node_health::heartbeat_for;
 use crate::orchestrate::revision;
-use crate::schedule::spread;
 use crate::state::{Kind, Scratch, State};
 
 /// Creates a service.
@@ -50,19 +48,6 @@ pub fn create_service(
     })
 }
 
-/// Refuses the label by which nodes recognize the connection of a single container to a network. A task with this label
-/// would start no container.
-fn check_reserved_label(spec: &ServiceSpec) -> Result<(), Refusal> {
-    let all = [&spec.labels, &spec.task.container.labels];
-    if all.iter().any(|labels| labels.contains_key(ATTACHMENT_LABEL)) {
-        return Err(Refusal::invalid(format!(
-            "service {}: the label {ATTACHMENT_LABEL} is reserved for the connections of single containers to networks: remove it, or choose another name",
-            spec.name
-        )));
-    }
-    Ok(())
-}
-
 /// Adds a service that a user has described.
 pub(super) fn add(
     scratch: &mut Scratch,
@@ -71,7 +56,7 @@ pub(super) fn add(
     ids: &mut dyn IdSource,
     warnings: &mut Vec<String>,
 ) -> Result<ServiceId, Refusal> {
-    check_reserved_label(&spec)?;
+    validate::passes(check::reserved_label(&spec))?;
     owner::check_volumes(scratch, &spec)?;
     insert(scratch, spec, now, ids, warnings)
 }
@@ -228,6 +213,7 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
         )?;
     }
     check_level_of_nodes(state, spec)?;
+    level::check_project_fields(state, spec)?;
     if spec.autoscale.is_some() {
         let what = format!("service {}: autoscale", spec.name);
         level::require(state, Level::AUTOSCALE, &what, "ignore it")?;
@@ -269,7 +255,7 @@ fn check_level_of_nodes(state: &State, spec: &ServiceSpec) -> Result<(), Refusal
         let what = format!("service {}: {flag}", spec.name);
         level::require(state, Level::CONTAINER_OPTIONS, &what, "ignore it")?;
     }
-    if let Some(text) = spec.task.placement.spread.iter().find(|p| !spread::is_label(p)) {
+    if let Some(text) = spec.task.placement.spread.iter().find(|p| !check::is_label(p)) {
         let what = format!("service {}: the spread over {text}", spec.name);
         level::require(state, Level::SPREAD, &what, "ignore it")?;
     }
@@ -381,6 +367,7 @@ pub fn update_service(
     let mut scratch = Scratch::new(state);
     let mut warnings = Vec::new();
     change(&mut scratch, id, spec, now, &mut warnings)?;
+    dependencies::restart_dependents(state, &mut scratch, [id], now, &mut warnings)?;
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;
     if is_same && service.repeated_version != version && state.level() >= Level::REPEATED {
@@ -422,7 +409,7 @@ pub(super) fn change(
     let Some(service) = scratch.service(id).cloned() else {
         return Err(Refusal::gone(Kind::Service, &spec.name));
     };
-    check_reserved_label(&spec)?;
+    validate::passes(check::reserved_label(&spec))?;
     owner::check_volumes(scratch, &spec)?;
     let named = (Kind::Service, service.spec.name.as_str());
     owner::keep(scratch, Key::Service(id), named, &mut spec.labels, warnings)?;
@@ -574,13 +561,9 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
     Ok(Admitted::new(scratch, keys))
 }
 
-fn is_of_node(network: &NetworkAttachment) -> bool {
-    network.network == NetworkId::NIL && network.name == HOST_NETWORK
-}
-
 /// Removes the ports with the mode `host` from a service in the network of its nodes. As in Docker, they have no effect there.
 fn ignore_host_ports(spec: &mut ServiceSpec, warnings: &mut Vec<String>) {
-    if !spec.task.host_network && !spec.task.networks.iter().any(is_of_node) {
+    if !check::is_on_host(spec) {
         return;
     }
     let before = spec.endpoint.ports.len();
@@ -597,33 +580,12 @@ fn ignore_host_ports(spec: &mut ServiceSpec, warnings: &mut Vec<String>) {
 /// this name.
 fn host_network(state: &State, spec: &mut ServiceSpec) -> Result<(), Refusal> {
     let before = spec.task.networks.len();
-    spec.task.networks.retain(|n| !is_of_node(n));
+    spec.task.networks.retain(|n| !check::is_of_node(n));
     spec.task.host_network |= spec.task.networks.len() < before;
     if !spec.task.host_network {
         return Ok(());
     }
     let service = &spec.name;
-    if !spec.task.networks.is_empty() {
-        return Err(Refusal::invalid(format!(
-            "service {service}: a service in the network {HOST_NETWORK} cannot be in other networks: remove them, or that one"
-        )));
-    }
-    if !spec.endpoint.ports.is_empty() {
-        return Err(Refusal::invalid(format!(
-            "service {service}: in the network {HOST_NETWORK} its programs listen directly on ports of the node: remove the published ports"
-        )));
-    }
-    if let Some(key) = spec
-        .task
-        .container
-        .sysctls
-        .keys()
-        .find(|key| key.starts_with("net."))
-    {
-        return Err(Refusal::invalid(format!(
-            "service {service}: in the network {HOST_NETWORK} the setting {key} would change the node: set it on the node itself"
-        )));
-    }
     let what = format!("service {service}: the network {HOST_NETWORK}");
     level::require(state, Level::HOST_NETWORK, &what, "give it a network of its own")
 }
@@ -682,16 +644,6 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Refus
         {
             dependency.service.clone_from(&found.spec.name);
         }
-    }
-    let mut seen: Vec<NetworkId> = Vec::new();
-    for attachment in &spec.task.networks {
-        if seen.contains(&attachment.network) {
-            return Err(Refusal::invalid(format!(
-                "service {}: network {} is listed twice",
-                spec.name, attachment.name
-            )));
-        }
-        seen.push(attachment.network);
     }
     Ok(())
 }

@@ -1,32 +1,37 @@
-//! Deploys and removes stacks, completely or not at all.
+//! Deploys stacks, completely or not at all.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use model::Timestamp;
 use model::ids::IdSource;
-use model::object::{Key, Network, Object};
-use model::spec::{Family, HOST_NETWORK, NetworkSpec, StackSpec, check_name};
+use model::object::{Key, Network, Object, STACK_HISTORY_BYTES};
+use model::spec::{
+    Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, Reading, ServiceSpec, StackSpec, check_name,
+};
+use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
 
 use super::{
-    Admitted, Refusal, RefusalKind, dependencies, network, owner, secrets_and_configs, service,
-    user_of_object,
+    Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service,
 };
-use crate::state::{Kind, Scratch, State};
-use crate::txn::{StackChange, StackVerdict};
+use crate::state::{Kind, Scratch, State, references, user_of_object};
+use crate::txn::{Action, StackChange, StackVerdict};
+use crate::{allocate, stacks};
 
 /// Maximum number of services in one stack. With this limit, the transaction that deploys a stack fits into one Raft
 /// entry.
 const SERVICES_MAX: usize = 500;
+/// Maximum number of objects that the text of a refusal names.
+const NAMED_MAX: usize = 10;
 
-/// Deploys a stack: creates missing objects and changes existing ones. With `prune`, services that the stack does not
-/// contain any more are removed.
+/// Deploys a stack: creates missing objects and changes existing ones. The stack gets the reading of `stack`. With
+/// `prune`, objects that the stack does not contain any more are removed.
 ///
 /// # Errors
 /// [`Refusal`] with the name of the first object that cannot be created or changed. Then nothing is deployed.
 pub fn deploy_stack(
     state: &State,
-    mut stack: StackSpec,
+    stack: StackSpec,
     prune: bool,
     now: Timestamp,
     ids: &mut dyn IdSource,
@@ -38,51 +43,365 @@ pub fn deploy_stack(
             stack.namespace
         )));
     }
-    let mut scratch = Scratch::new(state);
-    let mut out = Out::default();
-    externals(&scratch, &stack)?;
-    claim_names(state, &mut stack)?;
-    for spec in stack.networks {
-        deploy_network(&mut scratch, spec, now, ids, &mut out)?;
+    if stack.reading == Reading::Compose {
+        let what = format!("stack {}: the Compose reading", stack.namespace);
+        level::require(state, Level::PROJECTS, &what, "forget it")?;
     }
-    for spec in stack.secrets {
+    externals(state, &stack)?;
+    let mut change = StackUpdate::new(state, "deploy");
+    // The tasks of a removed stack hold their addresses until they end, so only their own network can have its subnets.
+    let last = state.stack(&stack.namespace).and_then(|s| s.history.last());
+    for object in last.into_iter().flat_map(|revision| &revision.before) {
+        if let Object::Network(old) = object
+            && (stack.networks.iter())
+                .any(|new| new.name == old.spec.name && !new.subnets.is_empty() && has_settings(old, new))
+        {
+            change.restore_network(old);
+        }
+    }
+    change.deploy(stack, prune, now, ids)?;
+    Ok(change.finish())
+}
+
+/// As [`deploy_stack`], for a user who did not ask for another reading.
+///
+/// # Errors
+/// Also a [`Refusal`] that names the objects that would change, if the stack was deployed with the other reading.
+pub fn deploy_stack_in_its_reading(
+    state: &State,
+    stack: StackSpec,
+    prune: bool,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Admitted, Refusal> {
+    let (name, asked) = (stack.namespace.clone(), stack.reading);
+    let known = state.stack(&name).map(|s| s.reading());
+    let outcome = deploy_stack(state, stack, prune, now, ids);
+    if known.unwrap_or_default() == asked || state.level() < Level::PROJECTS {
+        return outcome;
+    }
+    let (was, is) = (known.unwrap_or_default().as_str(), asked.as_str());
+    if !state.has_stack(&name) {
+        let mut admitted = outcome?;
+        admitted.warnings.extend(known.map(|_| {
+            format!(
+                "stack {name} had the {was} reading before it was removed, and gets the {is} reading: data in its volumes may have been set up with other values"
+            )
+        }));
+        return Ok(admitted);
+    }
+    let effect = match outcome {
+        Ok(admitted) => format!("would change {}", changed_objects(&admitted.changes)),
+        Err(refusal) => format!("would be refused ({refusal})"),
+    };
+    let (flag, keep) = match asked {
+        Reading::Compose => (" --compose", "`rswarm stack deploy` without --compose"),
+        Reading::Swarm => ("", "`rswarm up`"),
+    };
+    Err(Refusal::new(
+        RefusalKind::InUse,
+        format!(
+            "stack {name} has the {was} reading, and a deploy with the {is} reading {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the reading, or add --change-reading"
+        ),
+    ))
+}
+
+/// The objects that a deploy changes, in words.
+fn changed_objects(changes: &[StackChange]) -> String {
+    let changed = changes.iter().filter(|c| c.verdict != StackVerdict::Unchanged);
+    let names: Vec<String> = changed.map(|c| described(c.key, &c.name)).collect();
+    match names.len() {
+        0 => "no object".into(),
+        1..=NAMED_MAX => names.join(", "),
+        all => format!("{} and {} more", names[..NAMED_MAX].join(", "), all - NAMED_MAX),
+    }
+}
+
+/// The kind and the name of an object.
+fn described(key: Key, name: &str) -> String {
+    format!("{} {name}", key.parts().map_or("", |(kind, _)| kind.as_str()))
+}
+
+/// A deploy, rollback or removal of stacks while it is decided.
+pub(super) struct StackUpdate<'a> {
+    /// The state before the request.
+    state: &'a State,
+    pub(super) scratch: Scratch,
+    pub(super) changes: Vec<StackChange>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl<'a> StackUpdate<'a> {
+    /// Begins a change. `cause` is the name of the command in the history.
+    pub(super) fn new(state: &'a State, cause: &str) -> Self {
+        let mut scratch = Scratch::new(state);
+        scratch.occasion.cause = Some(cause.to_owned());
+        Self {
+            state,
+            scratch,
+            changes: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
+
+    fn note(&mut self, key: Key, name: String, verdict: StackVerdict) {
+        self.changes.push(StackChange { key, name, verdict });
+    }
+
+    /// Deletes an object. Earlier versions are not reported.
+    pub(super) fn remove(&mut self, object: &Object) {
+        self.scratch.delete(object.key());
+        if !object.is_earlier() {
+            self.note(object.key(), object.name().to_owned(), StackVerdict::Removed);
+        }
+    }
+
+    pub(super) fn finish(mut self) -> Admitted {
+        let txn = self.scratch.into_txn();
+        for action in &txn.actions {
+            if let Action::Put(Object::Stack(stack)) = action
+                && (stack.history.last()).is_some_and(|r| r.number == stack.oldest && r.number > 1)
+            {
+                self.warnings.push(format!(
+                    "stack {}: no rollback can undo this change, because the objects that it replaces have more than {} MiB",
+                    stack.name,
+                    STACK_HISTORY_BYTES >> 20
+                ));
+            }
+        }
+        Admitted {
+            txn,
+            keys: self.changes.iter().map(|c| c.key).collect(),
+            warnings: self.warnings,
+            changes: self.changes,
+        }
+    }
+
+    /// Brings a removed network back with its id and its subnets, unless another object has taken any of them.
+    pub(super) fn restore_network(&mut self, old: &Arc<Network>) {
+        let scratch = &mut self.scratch;
+        let is_rival = |n: &Arc<Network>| n.vni == old.vni || n.spec.name == old.spec.name;
+        if scratch.networks().any(is_rival)
+            || (old.subnets.iter()).any(|s| allocate::overlaps(scratch, s).is_some())
+        {
+            return;
+        }
+        scratch.put(Object::Network(old.clone()));
+        // Only now, because the addresses of its own tasks do not count.
+        if (old.subnets.iter()).any(|s| allocate::held_within(scratch, s).is_some()) {
+            scratch.delete(Key::Network(old.id));
+        }
+    }
+
+    /// Creates and changes the objects of a stack.
+    pub(super) fn deploy(
+        &mut self,
+        mut stack: StackSpec,
+        prune: bool,
+        now: Timestamp,
+        ids: &mut dyn IdSource,
+    ) -> Result<(), Refusal> {
+        claim_names(self.state, &mut stack)?;
+        let external: BTreeSet<Key> = (external_names(&stack))
+            .filter_map(|(kind, name)| self.state.named(kind, name))
+            .collect();
+        let namespace = stack.namespace;
+        for spec in stack.networks {
+            self.deploy_network(spec, now, ids)?;
+        }
+        for spec in stack.secrets {
+            let name = spec.name.clone();
+            let (key, verdict) = secrets_and_configs::deploy(&mut self.scratch, spec, now, ids)?;
+            self.note(key, name, verdict);
+        }
+        for spec in stack.configs {
+            let name = spec.name.clone();
+            let (key, verdict) = secrets_and_configs::deploy(&mut self.scratch, spec, now, ids)?;
+            self.note(key, name, verdict);
+        }
+        let mut services = stack.services;
+        services.extend(self.other_services(&namespace, &services, prune));
+        for spec in services {
+            self.deploy_service(spec, now, ids)?;
+        }
+        let services = self.services();
+        super::volume::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
+        dependencies::check(self.state, &self.scratch, services.iter().copied())?;
+        let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);
+        let restarted = dependencies::restart_dependents(self.state, scratch, services, now, warnings)?;
+        for change in &mut self.changes {
+            if matches!(change.key, Key::Service(id) if restarted.contains(&id)) {
+                change.verdict = StackVerdict::Updated;
+            }
+        }
+        if self.state.level() >= Level::PROJECTS {
+            self.prune_objects(&namespace, &external, prune);
+        }
+        self.scratch.occasion.reading = Some((namespace, stack.reading));
+        Ok(())
+    }
+
+    /// The services that the request has named or removed.
+    fn services(&self) -> Vec<ServiceId> {
+        let id = |c: &StackChange| {
+            if let Key::Service(id) = c.key {
+                Some(id)
+            } else {
+                None
+            }
+        };
+        self.changes.iter().filter_map(id).collect()
+    }
+
+    fn deploy_network(
+        &mut self,
+        spec: NetworkSpec,
+        now: Timestamp,
+        ids: &mut dyn IdSource,
+    ) -> Result<(), Refusal> {
         let name = spec.name.clone();
-        let (key, verdict) = secrets_and_configs::deploy(&mut scratch, spec, now, ids)?;
-        out.note(key, name, verdict);
+        let named = self.scratch.named(Kind::Network, &name);
+        let Some((key, Object::Network(old))) = named.and_then(|k| Some((k, self.scratch.object(k)?))) else {
+            let id = network::add(&mut self.scratch, spec, now, ids)?;
+            self.note(Key::Network(id), name, StackVerdict::Created);
+            return Ok(());
+        };
+        if !has_settings(&old, &spec) {
+            return Err(Refusal::new(
+                RefusalKind::InUse,
+                format!(
+                    "network {name} exists with other settings. Only its labels can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
+                ),
+            ));
+        }
+        // Only the labels may differ.
+        let verdict = match self.state.network(old.id) {
+            Some(_) => StackVerdict::of_existing(spec.labels == old.spec.labels),
+            None => StackVerdict::Created,
+        };
+        let mut new = Arc::unwrap_or_clone(old);
+        new.spec.labels = spec.labels;
+        self.scratch.put(Object::Network(Arc::new(new)));
+        self.note(key, name, verdict);
+        Ok(())
     }
-    for spec in stack.configs {
+
+    fn deploy_service(
+        &mut self,
+        mut spec: ServiceSpec,
+        now: Timestamp,
+        ids: &mut dyn IdSource,
+    ) -> Result<(), Refusal> {
         let name = spec.name.clone();
-        let (key, verdict) = secrets_and_configs::deploy(&mut scratch, spec, now, ids)?;
-        out.note(key, name, verdict);
-    }
-    let names: Vec<String> = stack.services.iter().map(|s| s.name.clone()).collect();
-    if prune {
-        prune_services(&mut scratch, &stack.namespace, &names, &mut out);
-    }
-    for mut spec in stack.services {
-        let name = spec.name.clone();
-        if let Some(Key::Service(id)) = scratch.named(Kind::Service, &name) {
-            let before = scratch.service(id).cloned();
+        if let Some(Key::Service(id)) = self.scratch.named(Kind::Service, &name) {
+            let before = self.scratch.service(id).cloned();
             // A stack file does not know how often `service update --force` replaced the tasks.
             spec.task.force_update = before.as_ref().map_or(0, |s| s.spec.task.force_update);
-            service::change(&mut scratch, id, spec, now, &mut out.warnings)?;
-            let verdict = StackVerdict::of_existing(before == scratch.service(id).cloned());
-            out.note(Key::Service(id), name, verdict);
+            service::change(&mut self.scratch, id, spec, now, &mut self.warnings)?;
+            let verdict = StackVerdict::of_existing(before == self.scratch.service(id).cloned());
+            self.note(Key::Service(id), name, verdict);
         } else {
-            let id = service::add(&mut scratch, spec, now, ids, &mut out.warnings)?;
-            out.note(Key::Service(id), name, StackVerdict::Created);
+            let id = service::add(&mut self.scratch, spec, now, ids, &mut self.warnings)?;
+            self.note(Key::Service(id), name, StackVerdict::Created);
+        }
+        Ok(())
+    }
+
+    /// Handles the services that are not `given`. Those of the stack go with `prune`, and otherwise get the new content
+    /// of its secrets and configs: returns their new specs. Services outside the stack keep their versions.
+    fn other_services(&mut self, namespace: &str, given: &[ServiceSpec], prune: bool) -> Vec<ServiceSpec> {
+        let state = self.state;
+        let replaced: BTreeSet<Key> = (self.changes.iter())
+            .filter_map(|c| state.named(c.key.parts()?.0, &c.name).filter(|old| *old != c.key))
+            .collect();
+        let given: BTreeSet<&str> = given.iter().map(|s| s.name.as_str()).collect();
+        let mut specs = Vec::new();
+        for service in state.services().filter(|s| !given.contains(s.spec.name.as_str())) {
+            let mut used = references(&service.spec.task).filter(|key| replaced.contains(key));
+            if !owner::belongs(state, Key::Service(service.id), namespace) {
+                self.warnings.extend(used.filter_map(|key| state.object(key)).map(|file| {
+                    format!(
+                        "service {} is outside stack {namespace}, and keeps the earlier content of {}: deploy its stack, or remove and add the file with `rswarm service update`",
+                        service.spec.name,
+                        described(file.key(), file.name())
+                    )
+                }));
+            } else if prune {
+                self.remove(&Object::Service(service.clone()));
+            } else if used.next().is_some() {
+                specs.push(with_files_by_name(&service.spec, |key| replaced.contains(&key)));
+            }
+        }
+        specs
+    }
+
+    /// Removes the networks, secrets and configs that the request does not have. Those in use go later.
+    fn prune_objects(&mut self, namespace: &str, external: &BTreeSet<Key>, prune: bool) {
+        let mut record = self.scratch.stack_or_new(namespace);
+        let waiting = std::mem::take(&mut record.pruned);
+        let given: BTreeSet<Key> = self.changes.iter().map(|c| c.key).collect();
+        for object in self.scratch.stack_objects(namespace).collect::<Vec<_>>() {
+            let key = object.key();
+            let is_kept = matches!(key, Key::Service(_))
+                || object.is_earlier()
+                || given.contains(&key)
+                || external.contains(&key);
+            let is_of_project = !matches!(key, Key::Network(_))
+                && (object.heading()).is_some_and(|h| h.labels.contains_key(PROJECT_FILE_LABEL));
+            if is_kept || !(prune || is_of_project || waiting.contains(&key)) {
+                continue;
+            }
+            let user = (self.scratch.services()).find(|s| references(&s.spec.task).any(|used| used == key));
+            if let Some(user) = user {
+                record.pruned.push(key);
+                self.warnings.extend(prune.then(|| {
+                    let (what, user) = (described(key, object.name()), &user.spec.name);
+                    format!("{what} is no longer part of stack {namespace}, but stays while service {user} uses it")
+                }));
+                continue;
+            }
+            // Tasks and rollbacks can use an earlier version of a file, but a network has no versions.
+            let waits = matches!(key, Key::Network(_)) && user_of_object(&self.scratch, key).is_some();
+            if waits {
+                record.pruned.push(key);
+            } else {
+                stacks::retire(&mut self.scratch, key);
+            }
+            if !(waits && waiting.contains(&key)) {
+                self.note(key, object.name().to_owned(), StackVerdict::Removed);
+            }
+        }
+        if record.pruned != waiting {
+            self.scratch.put(Object::Stack(Arc::new(record)));
         }
     }
-    let services = (out.changes.iter()).filter_map(|c| {
-        if let Key::Service(id) = c.key {
-            Some(id)
-        } else {
-            None
-        }
+}
+
+/// The spec with some of its secrets and configs given by their names, so that they mean the current versions.
+pub(super) fn with_files_by_name(spec: &ServiceSpec, is_chosen: impl Fn(Key) -> bool) -> ServiceSpec {
+    let mut spec = spec.clone();
+    let container = &mut spec.task.container;
+    for secret in (container.secrets.iter_mut()).filter(|s| is_chosen(Key::Secret(s.id))) {
+        secret.id = SecretId::NIL;
+    }
+    for config in (container.configs.iter_mut()).filter(|c| is_chosen(Key::Config(c.id))) {
+        config.id = ConfigId::NIL;
+    }
+    spec
+}
+
+/// Whether a network has the settings of a spec, apart from the labels.
+fn has_settings(network: &Network, spec: &NetworkSpec) -> bool {
+    let fixed = |s: &NetworkSpec| (s.internal, s.ipv6, s.options.clone(), s.attachable, s.ingress);
+    // The network may have got more subnets since it was created.
+    let has_subnets = [Family::V4, Family::V6].into_iter().all(|family| {
+        let of = |list: &[IpNet]| -> Vec<IpNet> {
+            let those = list.iter().filter(|s| Family::of_subnet(s) == family);
+            those.copied().collect()
+        };
+        of(&network.subnets).starts_with(&of(&spec.subnets))
     });
-    super::volume::check_agreement(&scratch, services.clone(), &mut out.warnings)?;
-    dependencies::check(state, &scratch, services)?;
-    Ok(out.finish(scratch))
+    has_subnets && fixed(spec) == fixed(&network.spec)
 }
 
 /// Refuses the stack if one of its names is taken by an object that belongs to another stack, or to none.
@@ -95,33 +414,14 @@ fn claim_names(state: &State, stack: &mut StackSpec) -> Result<(), Refusal> {
     all.try_for_each(|(kind, name, labels)| owner::claim(state, &stack.namespace, kind, name, labels))
 }
 
-#[derive(Default)]
-struct Out {
-    changes: Vec<StackChange>,
-    warnings: Vec<String>,
-}
-
-impl Out {
-    fn note(&mut self, key: Key, name: String, verdict: StackVerdict) {
-        self.changes.push(StackChange { key, name, verdict });
-    }
-
-    fn finish(self, scratch: Scratch) -> Admitted {
-        let keys = self.changes.iter().map(|c| c.key).collect();
-        Admitted {
-            txn: scratch.into_txn(),
-            keys,
-            warnings: self.warnings,
-            changes: self.changes,
-        }
-    }
+fn external_names(stack: &StackSpec) -> impl Iterator<Item = (Kind, &String)> {
+    (stack.external_networks.iter().map(|n| (Kind::Network, n)))
+        .chain(stack.external_secrets.iter().map(|n| (Kind::Secret, n)))
+        .chain(stack.external_configs.iter().map(|n| (Kind::Config, n)))
 }
 
 fn externals(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
-    let wanted = (stack.external_networks.iter().map(|n| (Kind::Network, n)))
-        .chain(stack.external_secrets.iter().map(|n| (Kind::Secret, n)))
-        .chain(stack.external_configs.iter().map(|n| (Kind::Config, n)));
-    for (kind, name) in wanted {
+    for (kind, name) in external_names(stack) {
         if kind == Kind::Network && name == HOST_NETWORK {
             continue;
         }
@@ -139,98 +439,4 @@ fn externals(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
         }
     }
     Ok(())
-}
-
-fn deploy_network(
-    scratch: &mut Scratch,
-    spec: NetworkSpec,
-    now: Timestamp,
-    ids: &mut dyn IdSource,
-    out: &mut Out,
-) -> Result<(), Refusal> {
-    let name = spec.name.clone();
-    let named = scratch.named(Kind::Network, &name);
-    let Some((key, Object::Network(old))) = named.and_then(|k| Some((k, scratch.object(k)?))) else {
-        let id = network::add(scratch, spec, now, ids)?;
-        out.note(Key::Network(id), name, StackVerdict::Created);
-        return Ok(());
-    };
-    let fixed = |s: &NetworkSpec| (s.internal, s.ipv6, s.options.clone(), s.attachable, s.ingress);
-    // The network may have got more subnets since it was created.
-    let subnets_differ = [Family::V4, Family::V6].into_iter().any(|family| {
-        let of = |list: &[IpNet]| -> Vec<IpNet> {
-            let those = list.iter().filter(|s| Family::of_subnet(s) == family);
-            those.copied().collect()
-        };
-        !of(&old.subnets).starts_with(&of(&spec.subnets))
-    });
-    if subnets_differ || fixed(&spec) != fixed(&old.spec) {
-        return Err(Refusal::new(
-            RefusalKind::InUse,
-            format!(
-                "network {name} exists with other settings. Only its labels can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
-            ),
-        ));
-    }
-    // Only the labels may differ.
-    let verdict = StackVerdict::of_existing(spec.labels == old.spec.labels);
-    let spec = NetworkSpec {
-        labels: spec.labels,
-        ..old.spec.clone()
-    };
-    scratch.put(Object::Network(Arc::new(Network {
-        spec,
-        ..(*old).clone()
-    })));
-    out.note(key, name, verdict);
-    Ok(())
-}
-
-fn prune_services(scratch: &mut Scratch, namespace: &str, keep: &[String], out: &mut Out) {
-    let gone: Vec<_> = scratch
-        .services()
-        .filter(|s| owner::belongs(scratch, Key::Service(s.id), namespace) && !keep.contains(&s.spec.name))
-        .map(|s| (s.id, s.spec.name.clone()))
-        .collect();
-    for (id, name) in gone {
-        scratch.delete(Key::Service(id));
-        out.note(Key::Service(id), name, StackVerdict::Removed);
-    }
-}
-
-/// Removes all services, networks, secrets and configs of the given stacks.
-///
-/// # Errors
-/// [`Refusal`] if a stack has no objects, or if a service outside the stack uses one of its objects.
-pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
-    let mut scratch = Scratch::new(state);
-    let mut out = Out::default();
-    for namespace in namespaces {
-        let before = out.changes.len();
-        // The users of objects come first, and networks last, as in the output of Docker.
-        let mut kinds = Kind::ALL.to_vec();
-        kinds.retain(|kind| kind.is_named());
-        kinds.sort_by_key(|kind| *kind == Kind::Network);
-        let all = kinds.into_iter().flat_map(|kind| state.objects_of(kind));
-        for object in all.filter(|object| object.stack() == Some(namespace.as_str())) {
-            scratch.delete(object.key());
-            out.note(object.key(), object.name().to_owned(), StackVerdict::Removed);
-        }
-        if out.changes.len() == before {
-            return Err(Refusal::new(
-                RefusalKind::NotFound,
-                format!("nothing found in stack {namespace}"),
-            ));
-        }
-    }
-    for change in &out.changes {
-        if let Some((kind, _)) = change.key.parts()
-            && kind != Kind::Service
-            && let Some(user) = user_of_object(&scratch, change.key)
-        {
-            let user = format!("{user}, which is outside the stack");
-            return Err(Refusal::in_use(kind, &change.name, &user));
-        }
-    }
-    Ok(out.finish(scratch))
 }

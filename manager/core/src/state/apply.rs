@@ -8,7 +8,7 @@ use model::Timestamp;
 use model::object::{Key, Meta, Object, Revision, Task, TaskStatus};
 use model::task_state::TaskState;
 
-use super::State;
+use super::{State, stack_history};
 use crate::txn::{Action, Change, Changes, Entry, Stale};
 
 impl State {
@@ -72,7 +72,11 @@ impl State {
                 let key = object.key();
                 let was = self.object(key);
                 let created = was.as_ref().map_or(entry.now, |o| o.meta().created_at);
-                let object = self.shared(remembering(object.clone(), was.as_ref()));
+                let object = if let Object::Stack(stack) = object {
+                    Object::Stack(Arc::new(stack_history::remembering(self, stack, entry.now)))
+                } else {
+                    self.shared(remembering(object.clone(), was.as_ref()))
+                };
                 let object = fenced(object, was.as_ref(), entry.index);
                 self.put(stamped(object, entry.index, created, entry.now));
                 Some((key, was))

@@ -56,7 +56,7 @@ impl State {
         } else if kind == Kind::Task {
             keys(&|o| matches!(o, Object::Task(task) if task.container_name() == reference))
         } else {
-            keys(&|o| o.name() == reference)
+            keys(&|o| o.name() == reference && !o.is_earlier())
         };
         // Users know volumes only by their names.
         if matches.is_empty() && kind != Kind::Volume {

@@ -6,10 +6,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task};
-use model::{ServiceId, TaskId};
+use model::{Level, ServiceId, TaskId};
 
 use super::State;
-use crate::txn::{Action, Txn};
+use super::stack_history::{self, Occasion};
+use crate::txn::{Action, Change, Txn};
 
 /// A copy of the state for one decision, which records the changed objects.
 ///
@@ -22,6 +23,8 @@ pub(crate) struct Scratch {
     /// Objects that the decision only read, but that must not change before the transaction is applied. A key may occur
     /// more than once.
     unchanged: Vec<Key>,
+    /// What the histories of the changed stacks say about the decision.
+    pub(crate) occasion: Occasion,
 }
 
 /// A changed object, before and after the decision.
@@ -44,6 +47,7 @@ impl Scratch {
             origin: state.clone(),
             touched: BTreeMap::new(),
             unchanged: Vec::new(),
+            occasion: Occasion::default(),
         }
     }
 
@@ -111,9 +115,40 @@ impl Scratch {
         }
     }
 
+    /// Adds a revision to each stack that the decision has changed, unless it has deleted the record of the stack.
+    fn record_stacks(&mut self) {
+        if self.origin.level() < Level::PROJECTS {
+            return;
+        }
+        let mut stacks: BTreeMap<String, Vec<Change>> = BTreeMap::new();
+        stacks.extend((self.occasion.reading.iter()).map(|(name, _)| (name.clone(), Vec::new())));
+        for (key, Touched { was, is }) in &self.touched {
+            if let Some(name) = is.as_ref().or(was.as_ref()).and_then(Object::stack)
+                && was != is
+            {
+                stacks.entry(name.to_owned()).or_default().push(Change {
+                    key: *key,
+                    before: was.clone(),
+                    after: is.clone(),
+                });
+            }
+        }
+        for (name, changes) in stacks {
+            let record = self.touched.get(&Key::Stack(stack_history::id_of(&name)));
+            if record.is_none_or(|record| record.is.is_some())
+                && let Some(stack) =
+                    stack_history::next((&self.origin, &self.now), &name, &changes, &self.occasion)
+            {
+                self.put(Object::Stack(Arc::new(stack)));
+            }
+        }
+    }
+
     /// Creates the transaction that leads from the original state to the changed one. Deletions come last, so that a
-    /// reader of the actions never sees a reference to a deleted object.
-    pub(crate) fn into_txn(self) -> Txn {
+    /// reader of the actions never sees a reference to a deleted object. Records of stacks come first, because they
+    /// keep the objects that the other actions replace.
+    pub(crate) fn into_txn(mut self) -> Txn {
+        self.record_stacks();
         let mut txn = Txn {
             expect: Vec::with_capacity(self.touched.len() + self.unchanged.len()),
             actions: Vec::with_capacity(self.touched.len()),
@@ -126,6 +161,11 @@ impl Scratch {
             txn.expect
                 .push((key, was.as_ref().map_or(0, |o| o.meta().version)));
             match is {
+                Some(Object::Stack(stack)) => {
+                    let logged = stack_history::for_log(&stack, &self.origin);
+                    txn.actions
+                        .insert(0, Action::Put(Object::Stack(Arc::new(logged))));
+                }
                 Some(object) => txn.actions.push(Action::Put(without_history(object))),
                 None => deletes.push(Action::Delete(key)),
             }

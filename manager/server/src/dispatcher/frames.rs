@@ -123,6 +123,7 @@ mod tests {
             };
             let config = Config {
                 owner: None,
+                is_earlier: false,
                 id: ConfigId(id),
                 meta: Meta::default(),
                 spec: Arc::new(spec),

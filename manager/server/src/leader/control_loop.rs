@@ -56,6 +56,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
     let mut dirty = Dirty::everything();
     dirty.add_joined();
     let mut timers: BTreeMap<ServiceId, Timestamp> = BTreeMap::new();
+    let mut stacks_expire_at: Option<Timestamp> = None;
     let mut registrations = sessions.registrations();
     let mut unregistered = UnregisteredNodes::default();
     let (mut checked, mut check_at) = (Timestamp(0), Some(Timestamp(0)));
@@ -71,6 +72,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
                 () = sleep_until(check_at, sessions.uptime()) => {}
                 () = sleep_until(unregistered.settles_at, sessions.uptime()) => {}
                 () = sleep_until(timers.values().min().copied(), log.now()) => {}
+                () = sleep_until(stacks_expire_at, log.now()) => {}
             }
         }
         // A node may also have registered while the loop woke up for another reason.
@@ -93,6 +95,9 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
             }
         }
         expire(&mut timers, &mut dirty, log.now());
+        if stacks_expire_at.take_if(|at| *at <= log.now()).is_some() {
+            dirty.add_stacks();
+        }
         if dirty.is_empty() {
             continue;
         }
@@ -109,6 +114,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         drop(state);
         drop(timer);
         timers.extend(next.wake);
+        stacks_expire_at = next.stacks_expire_at.or(stacks_expire_at);
         if next.txn.is_empty() {
             dirty.take();
             continue;

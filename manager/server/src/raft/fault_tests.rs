@@ -152,6 +152,7 @@ pub(super) fn config(id: u128, data: Vec<u8>) -> Txn {
     };
     let config = Config {
         owner: None,
+        is_earlier: false,
         id: model::ConfigId(id),
         meta: Meta::default(),
         spec: Arc::new(spec),

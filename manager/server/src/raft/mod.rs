@@ -42,6 +42,8 @@ use tokio::sync::watch;
 use leader_watch::LeaderWatch;
 use leadership_check::LeadershipCheck;
 use quorum::QuorumCount;
+#[cfg(test)]
+pub(crate) use storage::codec::{decode_txn, encode_txn};
 use storage::log_store::{LogStore, exit_on_fatal};
 use storage::state_machine::{PublishedState, StateMachine};
 use storage::synced_mark::SyncedMark;
@@ -553,6 +555,7 @@ mod tests {
         };
         let config = Config {
             owner: None,
+            is_earlier: false,
             id: ConfigId(id),
             meta: Meta::default(),
             spec: Arc::new(spec),

@@ -25,6 +25,7 @@ fn secret(id: u128) -> Txn {
     };
     let secret = Secret {
         owner: None,
+        is_earlier: false,
         id: SecretId(id),
         meta: Meta::default(),
         spec: Arc::new(spec),

@@ -147,6 +147,7 @@ fn an_unencrypted_snapshot_of_an_old_version_is_read_and_encrypted() {
     let dir = tempfile::tempdir().unwrap();
     let secret = Secret {
         owner: None,
+        is_earlier: false,
         id: model::SecretId(3),
         meta: Meta::default(),
         spec: std::sync::Arc::new(model::spec::SecretSpec {

@@ -56,7 +56,10 @@ pub(super) fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Resu
     };
     // Users see the containers without a service, and not the objects that connect them to networks.
     let asks_for_attachments = filters.iter().any(|f| f.value.starts_with(ATTACHMENT_LABEL));
-    let is_shown = |object: &Object| asks_for_attachments || !is_attachment(object);
+    let asks_for_versions = filters.iter().any(|f| f.key == "versions" && f.value == "all");
+    let is_shown = |object: &Object| {
+        (asks_for_attachments || !is_attachment(object)) && (asks_for_versions || !object.is_earlier())
+    };
     let mut objects: Vec<Object> = all(state, kind).filter(is_shown).filter(matching).collect();
     objects.sort_by_cached_key(|o| (name(o), o.key()));
     Ok(objects)
@@ -86,8 +89,8 @@ fn keys(kind: types::Kind) -> &'static [&'static str] {
         types::Kind::Service => &["id", "name", "label", "mode"],
         types::Kind::Task => &["id", "name", "label", "service", "node", "desired-state"],
         types::Kind::Network => &["id", "name", "label", "driver", "scope", "type", "dangling"],
-        types::Kind::Volume => &["name"],
-        _ => &["id", "name", "label"],
+        types::Kind::Volume | types::Kind::Stack => &["name"],
+        types::Kind::Secret | types::Kind::Config => &["id", "name", "label", "versions"],
     }
 }
 
@@ -98,6 +101,7 @@ fn check_value(filter: &Filter) -> Result<(), FilterError> {
             &["replicated", "global", "replicated-job", "global-job"],
             "replicated, global, replicated-job and global-job",
         ),
+        "versions" => ("versions", &["current", "all"], "current and all"),
         "role" => ("role", &["manager", "worker"], "manager and worker"),
         "membership" => ("membership", &["accepted", "pending"], "accepted and pending"),
         "scope" => ("scope", &["swarm", "global", "local"], "swarm, global and local"),
@@ -150,6 +154,7 @@ fn matches(state: &State, object: &Object, key: &str, value: &str) -> bool {
         "mode" => matches!(object, Object::Service(service) if service.spec.mode.as_str() == value),
         "driver" => matches!(object, Object::Network(_) if value == "overlay"),
         "scope" => value == "swarm",
+        "versions" => true,
         "type" => matches!(object, Object::Network(network) if network.spec.ingress == (value == "builtin")),
         "dangling" => {
             let is_used = |n: &Network| n.spec.ingress || admit::network_user(state, n.id).is_some();
@@ -215,6 +220,7 @@ mod tests {
             };
             Object::Config(Arc::new(Config {
                 owner: None,
+                is_earlier: false,
                 id: model::ConfigId(id),
                 meta: Meta::default(),
                 spec: Arc::new(spec),

@@ -5,12 +5,14 @@ mod dependencies;
 mod filter;
 mod image_pins;
 pub(crate) mod old_state;
+mod stack_plan;
+mod stacks;
 mod watch;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use manager_core::admit::{self, StackVerdict};
+use manager_core::admit;
 use manager_core::orchestrate::shortfall;
 use manager_core::schedule::explain;
 use manager_core::volumes::listing;
@@ -125,6 +127,9 @@ fn without_secrets(object: &Object) -> types::Object {
     if let Some(types::object::Object::Service(service)) = &mut wire.object {
         service.history.clear();
     }
+    if let Some(types::object::Object::Stack(stack)) = &mut wire.object {
+        stack.history.clear();
+    }
     cluster::hide_keys(&mut wire);
     wire
 }
@@ -139,7 +144,7 @@ fn count_tasks(state: &State, object: &mut types::Object) {
             running: running as u64,
             desired: desired as u64,
         });
-        let tally = service.tally(state.tasks_of_service(service.id).map(|t| &**t));
+        let tally = service.completion(state.tasks_of_service(service.id).map(|t| &**t));
         shown.tally = tally.map(|(completed, total)| types::JobTally { completed, total });
     }
 }
@@ -168,26 +173,6 @@ fn created((admitted, version): (Admitted, u64)) -> Response<wire::CreateReply> 
 
 fn updated((admitted, version): (Admitted, u64)) -> Response<wire::UpdateReply> {
     Response::new(wire::UpdateReply {
-        version,
-        warnings: admitted.warnings,
-    })
-}
-
-fn deployed((admitted, version): (Admitted, u64)) -> Response<wire::DeployStackReply> {
-    let change = |c: admit::StackChange| wire::StackChange {
-        kind: types::Key::from(c.key).kind,
-        name: c.name,
-        id: c.key.id_text(),
-        change: match c.verdict {
-            StackVerdict::Created => wire::Change::Created,
-            StackVerdict::Updated => wire::Change::Updated,
-            StackVerdict::Unchanged => wire::Change::Unchanged,
-            StackVerdict::Removed => wire::Change::Removed,
-        }
-        .into(),
-    };
-    Response::new(wire::DeployStackReply {
-        changes: admitted.changes.into_iter().map(change).collect(),
         version,
         warnings: admitted.warnings,
     })
@@ -396,7 +381,7 @@ impl Control for ControlRpc {
         let id = RequestOrigin::of(&request);
         let request = request.into_inner();
         let kind = match kind_of(request.kind)?.in_model() {
-            Some(Kind::Task) | None => {
+            Some(Kind::Task | Kind::Stack) | None => {
                 return Err(Status::invalid_argument(
                     "only nodes, services, networks, secrets, configs and volumes can be removed",
                 ));
@@ -411,7 +396,7 @@ impl Control for ControlRpc {
                 Kind::Network => admit::remove_networks(state, &refs),
                 Kind::Secret | Kind::Config => admit::remove_unused(state, kind, &refs),
                 Kind::Volume => admit::remove_volumes(state, &refs),
-                Kind::Task => Ok(Admitted::default()),
+                Kind::Task | Kind::Stack => Ok(Admitted::default()),
             })
             .await?;
         Ok(Response::new(wire::RemoveReply {
@@ -562,37 +547,45 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::DeployStackRequest>,
     ) -> RpcResult<wire::DeployStackReply> {
-        let id = RequestOrigin::of(&request);
-        let request = request.into_inner();
-        let when = request.resolve_image();
-        let stack: model::spec::StackSpec = request
-            .stack
-            .ok_or_else(|| Status::invalid_argument("the request has no stack"))?
-            .try_into()
-            .map_err(|e: WireError| Status::from(e))?;
-        let (prune, when) = (request.prune, image_pins::resolve_image(when));
-        let pinning = self.pinning(&stack.services, when)?;
-        let written = self
-            .write(id, move |state, now, ids| {
-                let mut stack = stack.clone();
-                let pin = |spec| pinning.apply(state, spec);
-                let warnings: Vec<String> = stack.services.iter_mut().filter_map(pin).collect();
-                image_pins::with_warnings(admit::deploy_stack(state, stack, prune, now, ids), warnings)
-            })
-            .await?;
-        Ok(deployed(written))
+        let origin = RequestOrigin::of(&request);
+        self.change_stacks(origin, self.deploy_decision(request.into_inner())?)
+            .await
     }
 
     async fn remove_stacks(
         &self,
         request: Request<wire::RemoveStacksRequest>,
     ) -> RpcResult<wire::DeployStackReply> {
-        let id = RequestOrigin::of(&request);
-        let namespaces = request.into_inner().namespaces;
-        Ok(deployed(
-            self.write(id, move |state, _, _| admit::remove_stacks(state, &namespaces))
-                .await?,
-        ))
+        let origin = RequestOrigin::of(&request);
+        self.change_stacks(origin, stacks::removal_decision(request.into_inner()))
+            .await
+    }
+
+    async fn rollback_stack(
+        &self,
+        request: Request<wire::RollbackStackRequest>,
+    ) -> RpcResult<wire::DeployStackReply> {
+        let origin = RequestOrigin::of(&request);
+        self.change_stacks(origin, self.rollback_decision(request.into_inner())?)
+            .await
+    }
+
+    async fn stack_history(
+        &self,
+        request: Request<wire::StackHistoryRequest>,
+    ) -> RpcResult<wire::StackHistoryReply> {
+        stacks::history(&*self.read().await?, request.get_ref()).map(Response::new)
+    }
+
+    async fn compare_stack(
+        &self,
+        request: Request<wire::CompareStackRequest>,
+    ) -> RpcResult<wire::CompareStackReply> {
+        stacks::compare(&*self.read().await?, request.get_ref()).map(Response::new)
+    }
+
+    async fn plan_stack(&self, request: Request<wire::PlanStackRequest>) -> RpcResult<wire::StackPlan> {
+        self.preview(request.into_inner()).await.map(Response::new)
     }
 
     async fn watch(&self, request: Request<wire::WatchRequest>) -> RpcResult<Self::WatchStream> {
@@ -612,7 +605,12 @@ impl Control for ControlRpc {
                 _ => None,
             },
         };
-        let wanted = watch::WatchSelection { kinds, service };
+        let more = request.services.iter().map(|id| {
+            id.parse()
+                .map_err(|_| Status::invalid_argument(format!("{id} is not the ID of a service")))
+        });
+        let services = more.chain(service.map(Ok)).collect::<Result<_, _>>()?;
+        let wanted = watch::WatchSelection { kinds, services };
         Ok(Response::new(watch::start(&cluster.log, wanted)))
     }
 

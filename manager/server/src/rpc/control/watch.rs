@@ -1,5 +1,6 @@
 //! The Watch call: it sends all objects of the selected kinds first, and then each committed change.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use manager_core::{Changes, State};
@@ -23,20 +24,22 @@ const EVENTS_QUEUED: usize = 64;
 pub(super) struct WatchSelection {
     /// Kinds of objects to watch. An empty list means all kinds.
     pub(super) kinds: Vec<types::Kind>,
-    /// If set, only this service and its tasks are watched.
-    pub(super) service: Option<ServiceId>,
+    /// If there are any, only these services and their tasks are watched.
+    pub(super) services: BTreeSet<ServiceId>,
 }
 
 impl WatchSelection {
     fn takes(&self, object: &Object) -> bool {
         let kind = types::Key::from(object.key()).kind();
-        let of_service = match (self.service, object) {
-            (None, _) => true,
-            (Some(id), Object::Service(service)) => service.id == id,
-            (Some(id), Object::Task(task)) => task.service == id,
-            (Some(_), _) => false,
+        let of_service = match object {
+            _ if self.services.is_empty() => true,
+            Object::Service(service) => self.services.contains(&service.id),
+            Object::Task(task) => self.services.contains(&task.service),
+            _ => false,
         };
-        of_service && (self.kinds.is_empty() || self.kinds.contains(&kind))
+        // Older clients, which ask for all kinds, cannot read the record of a stack.
+        let of_all = self.kinds.is_empty() && kind != types::Kind::Stack;
+        of_service && !object.is_earlier() && (of_all || self.kinds.contains(&kind))
     }
 
     fn snapshot(&self, state: &State) -> WatchEvent {
@@ -68,12 +71,16 @@ impl WatchSelection {
         for change in &changes.items {
             match (&change.before, &change.after) {
                 (_, Some(after)) if self.takes(after) => event.changed.push(client_view(state, after)),
-                (Some(before), None) if self.takes(before) => event.removed.push(change.key.into()),
+                (Some(before), after)
+                    if self.takes(before) && after.as_ref().is_none_or(Object::is_earlier) =>
+                {
+                    event.removed.push(change.key.into())
+                }
                 _ => {}
             }
         }
         let again =
-            (self.service.iter()).flat_map(|id| dependencies::with_changed_reason(state, changes, *id));
+            (self.services.iter()).flat_map(|id| dependencies::with_changed_reason(state, changes, *id));
         event
             .changed
             .extend(again.filter(|o| self.takes(o)).map(|o| client_view(state, &o)));

@@ -1,0 +1,68 @@
+//! Removes stacks, completely or not at all.
+
+use model::object::{Key, Object, REMOVED_STACK_AGE};
+
+use super::stack::StackUpdate;
+use super::{Admitted, Refusal, RefusalKind};
+use crate::state::{Kind, State, user_of_object};
+use crate::txn::Action;
+
+/// Removes all services, networks, secrets and configs of the given stacks. Their histories stay, and a warning says so
+/// for each stack.
+///
+/// # Errors
+/// [`Refusal`] if a stack has no objects, or if a service outside the stack uses one of its objects.
+pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
+    let mut admitted = remove(state, namespaces, false)?;
+    for action in admitted.txn.actions.iter().rev() {
+        if let Action::Put(Object::Stack(stack)) = action
+            && stack.history.last().is_some_and(|r| r.number > stack.oldest)
+        {
+            let (name, days) = (&stack.name, REMOVED_STACK_AGE.as_secs() / (24 * 3600));
+            admitted.warnings.push(format!(
+                "Stack {name} and its secrets are kept for {days} days: `rswarm stack rollback {name}` brings it back, `rswarm stack rm --purge {name}` forgets it"
+            ));
+        }
+    }
+    Ok(admitted)
+}
+
+/// Removes the given stacks and forgets their histories, also those of stacks that are removed already.
+///
+/// # Errors
+/// As for [`remove_stacks`].
+pub fn purge_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
+    remove(state, namespaces, true)
+}
+
+fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted, Refusal> {
+    let mut change = StackUpdate::new(state, "rm");
+    let mut removed = Vec::new();
+    for namespace in namespaces {
+        if !(state.has_stack(namespace) || purge && state.stack(namespace).is_some()) {
+            return Err(Refusal::new(
+                RefusalKind::NotFound,
+                format!("nothing found in stack {namespace}"),
+            ));
+        }
+        for object in state.stack_objects(namespace) {
+            change.remove(&object);
+            removed.push(object);
+        }
+        if purge {
+            change
+                .scratch
+                .delete(Key::Stack(state.stack_or_new(namespace).id));
+        }
+    }
+    for object in removed {
+        if let Some((kind, _)) = object.key().parts()
+            && kind != Kind::Service
+            && let Some(user) = user_of_object(&change.scratch, object.key())
+        {
+            let user = format!("{user}, which is outside the stack");
+            return Err(Refusal::in_use(kind, object.name(), &user));
+        }
+    }
+    Ok(change.finish())
+}

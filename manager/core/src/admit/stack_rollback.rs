@@ -1,0 +1,168 @@
+//! Returns a stack to an earlier revision, by a deploy of the objects that it had then.
+
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use model::ids::IdSource;
+use model::object::{Key, Object, ObjectKind, Service, Stack, StackPoint, StackRevision};
+use model::spec::StackSpec;
+use model::{Level, NetworkId, Timestamp};
+
+use super::secrets_and_configs::has_same_content;
+use super::stack::{StackUpdate, with_files_by_name};
+use super::{Admitted, Refusal, RefusalKind, level};
+use crate::stacks::{self, StackObjects};
+use crate::state::{Kind, Scratch, State, references};
+
+/// Checks that the cluster keeps the history of stacks.
+///
+/// # Errors
+/// [`Refusal`] with the command that raises the level.
+pub fn require_stack_history(state: &State) -> Result<(), Refusal> {
+    level::require(state, Level::PROJECTS, "the history of stacks", "lose it")
+}
+
+/// The record of a stack.
+///
+/// # Errors
+/// [`Refusal`] that says why the cluster has no history of this stack.
+pub fn stack_record<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Stack>, Refusal> {
+    require_stack_history(state)?;
+    state.stack(name).ok_or_else(|| {
+        let message = if state.has_stack(name) {
+            format!("stack {name} has no history yet: it begins with the next change of the stack")
+        } else {
+            format!(
+                "stack {name:.80} not found: `rswarm stack ls` shows the stacks, and `rswarm stack history` the removed ones that are kept"
+            )
+        };
+        Refusal::new(RefusalKind::NotFound, message)
+    })
+}
+
+/// The revision of a stack at a moment; without one, the revision to which a rollback returns.
+///
+/// # Errors
+/// [`Refusal`] if the history has no such revision.
+pub fn find_revision(stack: &Stack, point: Option<StackPoint>) -> Result<&Arc<StackRevision>, Refusal> {
+    let found = point.map_or_else(|| stack.previous(), |point| stack.revision(point));
+    found.ok_or_else(|| {
+        let lacks = match point {
+            None => "has no earlier revision to go back to".to_owned(),
+            Some(StackPoint::Revision(number)) => {
+                format!("has no revision {number}, or it is too old to be kept")
+            }
+            Some(StackPoint::At(at)) => {
+                let first = stack.history.first().map(|r| r.origin.at).unwrap_or_default();
+                format!(
+                    "has no revision of {}, because its history begins at {}",
+                    at.rfc3339(),
+                    first.rfc3339()
+                )
+            }
+        };
+        let name = &stack.name;
+        Refusal::new(
+            RefusalKind::NotFound,
+            format!("stack {name} {lacks}: `rswarm stack history {name}` lists its revisions"),
+        )
+    })
+}
+
+/// Returns a stack to the revision `to`, or to the one before the last change by a user. Objects that the stack did not
+/// have then are removed. The stack may be a removed one.
+///
+/// # Errors
+/// [`Refusal`] if there is no such revision, or for the reasons of a deploy: for example, another object has taken a name
+/// or a port. Then nothing changes.
+pub fn rollback_stack(
+    state: &State,
+    name: &str,
+    to: Option<StackPoint>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Admitted, Refusal> {
+    let record = stack_record(state, name)?;
+    let revision = find_revision(record, to)?;
+    let number = revision.number;
+    if revision.is_removed {
+        return Err(Refusal::invalid(format!(
+            "stack {name} had no objects in revision {number}: choose another revision from `rswarm stack history {name}`, or remove the stack with `rswarm stack rm {name}`"
+        )));
+    }
+    let objects = stacks::objects_at(state, record, number);
+    let mut change = StackUpdate::new(state, &format!("rollback to {number}"));
+    let mut stack = StackSpec {
+        namespace: name.to_owned(),
+        reading: revision.reading,
+        ..StackSpec::default()
+    };
+    for object in objects.values().filter(|o| !o.is_earlier()) {
+        if let Object::Network(network) = object {
+            change.restore_network(network);
+            stack.networks.push(network.spec.clone());
+        } else if let Object::Secret(secret) = object {
+            stack.secrets.push((*secret.spec).clone());
+        } else if let Object::Config(config) = object {
+            stack.configs.push((*config.spec).clone());
+        }
+        if !has_content_of(state, object) {
+            restore_version(&mut change.scratch, object);
+        }
+    }
+    let mut services: Vec<Arc<Service>> = objects.values().cloned().filter_map(Service::of).collect();
+    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    for service in services {
+        restore_service(&mut change, &objects, &service, &mut stack);
+    }
+    change.deploy(stack, true, now, ids)?;
+    Ok(change.finish())
+}
+
+/// Whether the name of a secret or config means the same content today.
+fn has_content_of(state: &State, object: &Object) -> bool {
+    let named = (object.key().parts()).and_then(|(kind, _)| state.named(kind, object.name()));
+    match (named.and_then(|key| state.object(key)), object) {
+        (Some(Object::Secret(a)), Object::Secret(b)) => has_same_content(&a.spec, &b.spec),
+        (Some(Object::Config(a)), Object::Config(b)) => has_same_content(&a.spec, &b.spec),
+        _ => false,
+    }
+}
+
+/// Brings a missing secret or config back under its id, as an earlier version. A deploy of its content makes it current.
+fn restore_version(scratch: &mut Scratch, object: &Object) {
+    if scratch.object(object.key()).is_none()
+        && let Some(earlier) = stacks::as_earlier(object.clone())
+    {
+        scratch.put(earlier);
+    }
+}
+
+/// Adds a service of a revision to `stack`, with references that are valid today.
+fn restore_service(
+    change: &mut StackUpdate<'_>,
+    objects: &StackObjects,
+    service: &Service,
+    stack: &mut StackSpec,
+) {
+    let used = references(&service.spec.task).filter_map(|key| objects.get(&key));
+    for version in used.filter(|o| o.is_earlier()) {
+        restore_version(&mut change.scratch, version);
+    }
+    let scratch = &change.scratch;
+    // An object outside the stack may have been created again under its name.
+    let is_gone = |key| scratch.object(key).is_none();
+    let was_current = |key| objects.get(&key).is_some_and(|o| !o.is_earlier());
+    let mut spec = with_files_by_name(&service.spec, |key| was_current(key) || is_gone(key));
+    for attachment in (spec.task.networks.iter_mut()).filter(|n| is_gone(Key::Network(n.network))) {
+        attachment.network = NetworkId::NIL;
+    }
+    // No update changes the mode, so somebody has removed the service and created it again.
+    let present = (scratch.named(Kind::Service, &spec.name)).and_then(|key| scratch.object(key));
+    if let Some(present) = present.filter(|o| o.stack() == Some(&stack.namespace))
+        && matches!(&present, Object::Service(s) if discriminant(&s.spec.mode) != discriminant(&spec.mode))
+    {
+        change.remove(&present);
+    }
+    stack.services.push(spec);
+}

@@ -1,0 +1,166 @@
+//! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::Timestamp;
+use model::object::{
+    Key, Kind, Object, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Stack, StackRevision,
+};
+
+use crate::state::stack_history::{differs, with_counters_of};
+use crate::state::{Scratch, State, references, user_of_object};
+use crate::txn::Change;
+
+/// The objects of a stack at one revision, including the earlier versions of secrets and configs that its services used.
+pub type StackObjects = BTreeMap<Key, Object>;
+
+/// The objects of a stack as they were after the revision `number`. Services have only their specs.
+pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
+    let mut objects = state.stack_objects(&stack.name).map(|o| (o.key(), o)).collect();
+    for revision in stack.history.iter().rev().take_while(|r| r.number > number) {
+        undo(&mut objects, revision);
+    }
+    objects
+}
+
+/// Takes a revision back. Returns the objects that it had made.
+fn undo(objects: &mut StackObjects, revision: &StackRevision) -> Vec<Object> {
+    let made = revision
+        .changed
+        .iter()
+        .filter_map(|key| objects.remove(key))
+        .collect();
+    objects.extend(revision.before.iter().map(|o| (o.key(), o.clone())));
+    made
+}
+
+/// What each revision of a stack changed, in the order of its history.
+pub fn changes_by_revision(state: &State, stack: &Stack) -> Vec<Vec<Change>> {
+    let mut objects = objects_at(state, stack, u64::MAX);
+    let of =
+        |revision: &Arc<StackRevision>| differences(revision.before.clone(), undo(&mut objects, revision));
+    let mut all: Vec<_> = stack.history.iter().rev().map(of).collect();
+    all.reverse();
+    all
+}
+
+/// The objects that differ between two revisions, ordered by kind and name. Objects with the same name are one object.
+pub fn differences(
+    before: impl IntoIterator<Item = Object>,
+    after: impl IntoIterator<Item = Object>,
+) -> Vec<Change> {
+    let mut named: BTreeMap<(Option<Kind>, String), Change> = BTreeMap::new();
+    let all = (before.into_iter().map(|o| (false, o))).chain(after.into_iter().map(|o| (true, o)));
+    for (is_after, object) in all.filter(|(_, o)| !o.is_earlier()) {
+        let key = object.key();
+        let name = (key.parts().map(|(kind, _)| kind), object.name().to_owned());
+        let (before, after) = (None, None);
+        let change = named.entry(name).or_insert(Change { key, before, after });
+        change.key = key;
+        *(if is_after {
+            &mut change.after
+        } else {
+            &mut change.before
+        }) = Some(object);
+    }
+    let mut changes: Vec<Change> = named.into_values().collect();
+    changes.retain(|c| differs(c.before.as_ref(), c.after.as_ref()));
+    for change in &mut changes {
+        if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&mut change.before, &change.after) {
+            Arc::make_mut(was).spec = Arc::new(with_counters_of(&was.spec, &is.spec));
+        }
+    }
+    changes
+}
+
+/// A secret or a config as an earlier version; `None` for other objects.
+pub(crate) fn as_earlier(mut object: Object) -> Option<Object> {
+    if let Object::Secret(file) = &mut object {
+        Arc::make_mut(file).is_earlier = true;
+    } else if let Object::Config(file) = &mut object {
+        Arc::make_mut(file).is_earlier = true;
+    }
+    Some(object).filter(Object::is_earlier)
+}
+
+/// Turns a secret or a config into an earlier version, and deletes any other object.
+pub(crate) fn retire(scratch: &mut Scratch, key: Key) {
+    match scratch.object(key).and_then(as_earlier) {
+        Some(earlier) => scratch.put(earlier),
+        None => scratch.delete(key),
+    }
+}
+
+/// Removes old revisions, old removed stacks, unused pruned objects and unneeded earlier versions. Returns the time when
+/// the next revision or removed stack becomes too old.
+pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<Timestamp> {
+    let mut removed: Vec<_> = (scratch.stacks())
+        .filter_map(|s| Some((s.removed_at()?, s.id)))
+        .collect();
+    removed.sort_unstable();
+    for (newer, (at, id)) in removed.into_iter().rev().enumerate() {
+        if newer >= REMOVED_STACKS_MAX || at + REMOVED_STACK_AGE <= now {
+            scratch.delete(Key::Stack(id));
+        }
+    }
+    for known in scratch.stacks().cloned().collect::<Vec<_>>() {
+        let is_old = |r: &&Arc<StackRevision>| r.origin.at + STACK_HISTORY_AGE <= now;
+        let oldest = known.history.iter().rfind(is_old).map_or(0, |r| r.number);
+        let (unused, pruned): (Vec<Key>, Vec<Key>) =
+            (known.pruned.iter()).partition(|key| user_of_object(scratch, **key).is_none());
+        if oldest > known.oldest || !unused.is_empty() {
+            unused.into_iter().for_each(|key| retire(scratch, key));
+            let mut stack = Stack {
+                pruned,
+                ..(*known).clone()
+            };
+            stack.forget_before(oldest);
+            scratch.put(Object::Stack(Arc::new(stack)));
+        }
+    }
+    for key in unneeded_versions(scratch) {
+        scratch.delete(key);
+    }
+    let ends = scratch.stacks().flat_map(|stack| {
+        let replaced = stack.history.get(1).map(|r| r.origin.at + STACK_HISTORY_AGE);
+        [replaced, stack.removed_at().map(|at| at + REMOVED_STACK_AGE)]
+    });
+    ends.flatten().min()
+}
+
+/// The earlier versions to which no service, rollback target, revision or task refers.
+fn unneeded_versions(state: &State) -> BTreeSet<Key> {
+    let secrets = state
+        .secrets()
+        .filter(|s| s.is_earlier)
+        .map(|s| Key::Secret(s.id));
+    let configs = state
+        .configs()
+        .filter(|c| c.is_earlier)
+        .map(|c| Key::Config(c.id));
+    let mut unneeded: BTreeSet<Key> = secrets.chain(configs).collect();
+    let of_services = state.services().flat_map(|s| {
+        let revisions = s.history.iter().map(|r| &r.spec);
+        [&s.spec].into_iter().chain(&s.previous_spec).chain(revisions)
+    });
+    let kept = state.stacks().flat_map(|s| &s.history).flat_map(|r| &r.before);
+    let of_stacks = kept.filter_map(|o| {
+        if let Object::Service(s) = o {
+            Some(&s.spec)
+        } else {
+            None
+        }
+    });
+    // Tasks come last: there are many, and the specs before them have mostly named every version.
+    let mut specs =
+        (of_services.chain(of_stacks).map(|spec| &spec.task)).chain(state.tasks().map(|t| &*t.spec));
+    while !unneeded.is_empty()
+        && let Some(spec) = specs.next()
+    {
+        for key in references(spec) {
+            unneeded.remove(&key);
+        }
+    }
+    unneeded
+}

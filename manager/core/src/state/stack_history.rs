@@ -1,0 +1,274 @@
+//! Records each change of a stack's objects as a revision.
+//!
+//! Every transaction passes through [`next`], whatever command made it. So the history also has the changes between two
+//! deploys. The log entry only names the changed objects: [`remembering`] takes their old versions from the state.
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+
+use model::object::{
+    Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, Stack,
+    StackRevision,
+};
+use model::spec::{Reading, ServiceMode, ServiceSpec};
+use model::{StackId, Timestamp};
+
+use super::{State, name_key};
+use crate::txn::Change;
+
+/// Upper bound of the size of a key, and of the fields of an object beside its spec, in bytes.
+const OBJECT_BYTES: u64 = 256;
+
+/// What a decision says about its changes of stacks.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Occasion {
+    /// The command, such as `deploy`; absent: it follows from the changed objects.
+    pub(crate) cause: Option<String>,
+    /// A stack and its reading from now on.
+    pub(crate) reading: Option<(String, Reading)>,
+    /// Whether no user asked for the changes.
+    pub(crate) is_automatic: bool,
+}
+
+/// The id of the record of a stack. Two transactions that create the record thus write the same object.
+pub(super) fn id_of(name: &str) -> StackId {
+    StackId(u128::from_be_bytes(name_key(Kind::Stack, name).1))
+}
+
+impl State {
+    /// The record of the stack with this name.
+    pub fn stack(&self, name: &str) -> Option<&Arc<Stack>> {
+        self.stacks.get(&id_of(name))
+    }
+
+    /// The records of all stacks, also of removed ones.
+    pub fn stacks(&self) -> impl Iterator<Item = &Arc<Stack>> {
+        self.stacks.values()
+    }
+
+    /// The objects of a stack, including earlier versions of secrets and configs. Users come before the objects that they
+    /// use, and networks last, as in the output of Docker.
+    pub fn stack_objects<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Object> + 'a {
+        let kinds = [Kind::Service, Kind::Secret, Kind::Config, Kind::Network];
+        let all = kinds.into_iter().flat_map(|kind| self.objects_of(kind));
+        all.filter(move |object| object.stack() == Some(name))
+    }
+
+    /// Whether a stack has a service, a network, or the current version of a secret or config.
+    pub(crate) fn has_stack(&self, name: &str) -> bool {
+        self.stack_objects(name).any(|object| !object.is_earlier())
+    }
+
+    /// A copy of the record of a stack, or an empty record.
+    pub(crate) fn stack_or_new(&self, name: &str) -> Stack {
+        let new = || Stack {
+            id: id_of(name),
+            meta: Meta::default(),
+            name: name.to_owned(),
+            oldest: 1,
+            history: Vec::new(),
+            pruned: Vec::new(),
+        };
+        self.stack(name).map_or_else(new, |known| (**known).clone())
+    }
+}
+
+/// The spec with those values of `other` that no user describes: the count of forced updates, and the number of replicas
+/// that autoscaling chose.
+pub(crate) fn with_counters_of(spec: &ServiceSpec, other: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.task.force_update = other.task.force_update;
+    let is_scaled = |s: &ServiceSpec| {
+        s.autoscale.is_some() && matches!(s.mode, ServiceMode::Replicated { replicas } if replicas > 0)
+    };
+    if is_scaled(&spec) && is_scaled(other) {
+        spec.mode = other.mode.clone();
+    }
+    spec
+}
+
+/// Whether a user sees a difference between two objects of a stack. An earlier version counts as no object.
+pub(crate) fn differs(was: Option<&Object>, is: Option<&Object>) -> bool {
+    match (was.filter(|o| !o.is_earlier()), is.filter(|o| !o.is_earlier())) {
+        (None, None) => false,
+        (Some(Object::Service(a)), Some(Object::Service(b))) => {
+            a.spec != b.spec && with_counters_of(&a.spec, &b.spec) != *b.spec
+        }
+        (Some(Object::Network(a)), Some(Object::Network(b))) => a.spec != b.spec,
+        (Some(Object::Secret(a)), Some(Object::Secret(b))) => a.spec != b.spec,
+        (Some(Object::Config(a)), Some(Object::Config(b))) => a.spec != b.spec,
+        _ => true,
+    }
+}
+
+/// The record of a stack after a decision that led from `before` to `after`, and made these changes of the stack's
+/// objects. `None` if the decision needs no revision.
+pub(super) fn next(
+    (before, after): (&State, &State),
+    name: &str,
+    changes: &[Change],
+    occasion: &Occasion,
+) -> Option<Stack> {
+    let mut stack = after.stack_or_new(name);
+    let asked = occasion.reading.as_ref().filter(|(of, _)| of == name);
+    let reading = asked.map_or(stack.reading(), |(_, reading)| *reading);
+    let first = (changes.iter()).find(|c| differs(c.before.as_ref(), c.after.as_ref()));
+    let prunes_more =
+        (stack.pruned.iter()).any(|key| before.stack(name).is_none_or(|known| !known.pruned.contains(key)));
+    if first.is_none() && !prunes_more && (reading == stack.reading() || !after.has_stack(name)) {
+        return None;
+    }
+    if stack.history.is_empty() {
+        stack.history.extend(found(before, name));
+    }
+    let number = stack.history.last().map_or(1, |r| r.number + 1);
+    let cause = occasion.cause.clone().or_else(|| first.map(command));
+    stack.history.push(Arc::new(StackRevision {
+        number,
+        origin: RevisionOrigin {
+            cause: cause.unwrap_or_default(),
+            ..RevisionOrigin::default()
+        },
+        reading,
+        is_automatic: occasion.is_automatic,
+        is_removed: !after.has_stack(name),
+        changed: changes.iter().map(|c| c.key).collect(),
+        before: Vec::new(),
+        bytes: (changes
+            .iter()
+            .map(|c| OBJECT_BYTES + c.before.as_ref().map_or(0, size)))
+        .sum(),
+    }));
+    // A revision is of use only together with all later ones. The oldest one needs no objects.
+    let mut bytes = 0;
+    let newer = (stack.history.iter().rev().take(STACK_REVISIONS_MAX - 1)).take_while(|r| {
+        bytes += r.bytes;
+        bytes <= STACK_HISTORY_BYTES
+    });
+    stack.oldest = stack.oldest.max(number - newer.count() as u64);
+    Some(stack)
+}
+
+/// The first revision of a stack that had objects before it had a record.
+fn found(state: &State, name: &str) -> Option<Arc<StackRevision>> {
+    let at = state.stack_objects(name).map(|o| o.meta().updated_at).max()?;
+    Some(Arc::new(StackRevision {
+        number: 1,
+        origin: RevisionOrigin {
+            at,
+            by: String::new(),
+            cause: "start of the history".into(),
+        },
+        ..StackRevision::default()
+    }))
+}
+
+/// The command for single objects that makes such a change.
+fn command(change: &Change) -> String {
+    let verb = match (&change.before, &change.after) {
+        (None, _) => "create",
+        (Some(Object::Service(was)), Some(Object::Service(is))) => match &is.origin {
+            Some(origin) if is.spec_version != was.spec_version => &origin.cause,
+            Some(_) | None if is.spec.mode != was.spec.mode => "scale",
+            Some(_) | None => "update",
+        },
+        (Some(_), Some(is)) if !is.is_earlier() => "update",
+        (Some(_), _) => "rm",
+    };
+    let kind = change.key.parts().map_or("", |(kind, _)| kind.as_str());
+    format!("{kind} {verb}")
+}
+
+/// An upper bound of the stored size of an object's spec, in bytes. The debug text has every field, and is longer than
+/// the encoding. An estimate would not do, because a manager cannot read a snapshot with too large a record.
+fn size(object: &Object) -> u64 {
+    struct Length(usize);
+    impl fmt::Write for Length {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0 += text.len();
+            Ok(())
+        }
+    }
+    let of = |value: &dyn fmt::Debug| {
+        let mut length = Length(0);
+        write!(length, "{value:?}").map_or(usize::MAX, |()| length.0)
+    };
+    let bytes = match object {
+        Object::Service(o) => of(&(&o.owner, &o.spec)),
+        Object::Secret(o) => of(&(&o.owner, &o.spec.labels, &o.spec.driver)) + o.spec.data.len(),
+        Object::Config(o) => of(&(&o.owner, &o.spec.labels)) + o.spec.data.len(),
+        Object::Network(o) => of(o),
+        Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Volume(_) | Object::Stack(_) => 0,
+    };
+    bytes as u64
+}
+
+/// The record as a transaction has it: without the revisions that the state has already.
+pub(super) fn for_log(stack: &Stack, state: &State) -> Stack {
+    let known = state.stack(&stack.name).and_then(|s| s.history.last());
+    let mut stack = stack.clone();
+    stack
+        .history
+        .retain(|r| known.is_none_or(|last| r.number > last.number));
+    stack
+}
+
+/// Completes the record of a transaction: with the earlier revisions, and with the time and the old objects of the new
+/// revision. `state` must still have these objects.
+pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stack {
+    let mut stack = logged.clone();
+    if let Some(last) = stack.history.last_mut() {
+        let last = Arc::make_mut(last);
+        last.origin.at = now;
+        let old = last.changed.iter().filter_map(|key| state.object(*key));
+        last.before = old.map(without_status).collect();
+    }
+    let earlier = state.stack(&stack.name).map_or(&[][..], |s| &s.history);
+    stack.history.splice(..0, earlier.iter().cloned());
+    stack.forget_before(stack.oldest);
+    stack
+}
+
+/// Leaves out the rollout and the earlier specs of a service.
+fn without_status(object: Object) -> Object {
+    let Object::Service(service) = &object else {
+        return object;
+    };
+    Object::Service(Arc::new(Service {
+        owner: service.owner.clone(),
+        spec: service.spec.clone(),
+        ..Service::new(service.id, service.meta, ServiceSpec::default())
+    }))
+}
+
+/// One line for each history that is incomplete or too large, and for each name with two current versions.
+pub(super) fn problems(state: &State) -> Vec<String> {
+    let mut problems = Vec::new();
+    for stack in state.stacks() {
+        let (name, history) = (&stack.name, &stack.history);
+        if history.is_empty() || !history.iter().zip(stack.oldest..).all(|(r, n)| r.number == n) {
+            problems.push(format!("the history of stack {name} lacks a revision"));
+        }
+        let bytes: u64 = history.iter().skip(1).map(|r| r.bytes).sum();
+        if history.len() > STACK_REVISIONS_MAX || bytes > STACK_HISTORY_BYTES {
+            problems.push(format!("the history of stack {name} is too large"));
+        }
+        if stack.removed_at().is_some() == state.has_stack(name) {
+            problems.push(format!(
+                "the history of stack {name} does not end with its present objects"
+            ));
+        }
+    }
+    let files = state
+        .objects_of(Kind::Secret)
+        .chain(state.objects_of(Kind::Config));
+    let mut names = BTreeSet::new();
+    for file in files.filter(|file| !file.is_earlier() && file.stack().is_some()) {
+        let is_secret = matches!(file.key(), Key::Secret(_));
+        if !names.insert((is_secret, file.name().to_owned())) {
+            problems.push(format!("{} has two current versions", file.name()));
+        }
+    }
+    problems
+}

@@ -1,0 +1,286 @@
+//! The calls that deploy, roll back and remove stacks, and those that show their history.
+
+use std::collections::BTreeSet;
+
+use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
+use manager_core::{Admitted, Change, Refusal, State, preview, stacks};
+use model::Timestamp;
+use model::object::{Key, Object, REMOVED_STACK_AGE, Stack, StackPoint, StackRevision};
+use model::spec::StackSpec;
+use proto::control as wire;
+use proto::types;
+use tonic::{Response, Status};
+
+use super::{ControlRpc, RequestOrigin, image_pins, without_secrets};
+use crate::leader::write_queue::WriteError;
+use crate::random::RandomIds;
+use crate::rpc::RpcResult;
+
+/// Maximum number of changed objects that the history names for one revision, so that all revisions fit into one message.
+const CHANGES_MAX: usize = 100;
+
+/// Decides about a request with the newest state. A write and a preview call the same function.
+pub(super) type Decision =
+    Box<dyn FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send>;
+
+impl ControlRpc {
+    /// Writes the changes of a decision, and reports them.
+    pub(super) async fn change_stacks(
+        &self,
+        origin: RequestOrigin,
+        decision: Decision,
+    ) -> RpcResult<wire::DeployStackReply> {
+        crash::point("stack.before_commit");
+        let (admitted, version) = self.write(origin, decision).await?;
+        crash::point("stack.after_commit");
+        let changes = admitted.changes.into_iter();
+        Ok(Response::new(wire::DeployStackReply {
+            changes: changes.map(|c| stack_change(c.key, c.name, c.verdict)).collect(),
+            version,
+            warnings: admitted.warnings,
+        }))
+    }
+
+    pub(super) fn deploy_decision(&self, request: wire::DeployStackRequest) -> Result<Decision, Status> {
+        let when = image_pins::resolve_image(request.resolve_image());
+        let stack = (request.stack).ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
+        let stack = StackSpec::try_from(stack)?;
+        let pinning = self.pinning(&stack.services, when)?;
+        let mut keeping: Pinning = pinning.clone();
+        if when == ResolveImage::Always {
+            keeping.when = ResolveImage::Changed;
+        }
+        let keep_images = BTreeSet::from_iter(request.keep_images);
+        let deploy = if request.change_reading {
+            admit::deploy_stack
+        } else {
+            admit::deploy_stack_in_its_reading
+        };
+        Ok(Box::new(move |state, now, ids| {
+            let (mut wanted, mut warnings) = (stack.clone(), Vec::new());
+            for spec in &mut wanted.services {
+                let pinning = if keep_images.contains(&spec.name) {
+                    &keeping
+                } else {
+                    &pinning
+                };
+                // In a preview, no node has the images that the deploy builds.
+                warnings.extend((pinning.apply(state, spec)).filter(|_| !request.built.contains(&spec.name)));
+            }
+            let admitted =
+                image_pins::with_warnings(deploy(state, wanted, request.prune, now, ids), warnings)?;
+            if let Some(shown) = request.check_index {
+                preview::check(state, &admitted, &stack.namespace, &request.built, shown)?;
+            }
+            Ok(admitted)
+        }))
+    }
+
+    pub(super) fn rollback_decision(&self, request: wire::RollbackStackRequest) -> Result<Decision, Status> {
+        self.manager.require_cluster()?;
+        let to = request.to.map(StackPoint::try_from).transpose()?;
+        Ok(Box::new(move |state, now, ids| {
+            let admitted = admit::rollback_stack(state, &request.namespace, to, now, ids)?;
+            if let Some(shown) = request.check_index {
+                preview::check(state, &admitted, &request.namespace, &[], shown)?;
+            }
+            Ok(admitted)
+        }))
+    }
+}
+
+pub(super) fn removal_decision(request: wire::RemoveStacksRequest) -> Decision {
+    let remove = if request.purge {
+        admit::purge_stacks
+    } else {
+        admit::remove_stacks
+    };
+    Box::new(move |state, _, _| remove(state, &request.namespaces))
+}
+
+fn stack_change(key: Key, name: String, verdict: StackVerdict) -> wire::StackChange {
+    wire::StackChange {
+        kind: types::Key::from(key).kind,
+        name,
+        id: key.id_text(),
+        change: match verdict {
+            StackVerdict::Created => wire::Change::Created,
+            StackVerdict::Updated => wire::Change::Updated,
+            StackVerdict::Unchanged => wire::Change::Unchanged,
+            StackVerdict::Removed => wire::Change::Removed,
+        }
+        .into(),
+    }
+}
+
+fn refused(refusal: Refusal) -> Status {
+    WriteError::Refused(refusal).into()
+}
+
+fn summary(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> wire::StackRevisionSummary {
+    let named = changes.iter().take(CHANGES_MAX).map(|change| {
+        let verdict = match (&change.before, &change.after) {
+            (None, _) => StackVerdict::Created,
+            (Some(_), Some(_)) => StackVerdict::Updated,
+            (Some(_), None) => StackVerdict::Removed,
+        };
+        let name = (change.after.as_ref().or(change.before.as_ref())).map_or("", Object::name);
+        stack_change(change.key, name.to_owned(), verdict)
+    });
+    let is_last = stack
+        .history
+        .last()
+        .is_some_and(|last| last.number == revision.number);
+    wire::StackRevisionSummary {
+        namespace: stack.name.clone(),
+        number: revision.number,
+        made: Some((&revision.origin).into()),
+        reading: types::Reading::from(revision.reading).into(),
+        changes: named.collect(),
+        more_changes: changes.len().saturating_sub(CHANGES_MAX) as u64,
+        kept_until_ms: (stack.removed_at().filter(|_| is_last)).map(|at| (at + REMOVED_STACK_AGE).0),
+    }
+}
+
+/// The revisions of a stack, or the last revision of each removed stack.
+pub(super) fn history(
+    state: &State,
+    request: &wire::StackHistoryRequest,
+) -> Result<wire::StackHistoryReply, Status> {
+    if request.namespace.is_empty() {
+        admit::require_stack_history(state).map_err(refused)?;
+        let removed = state.stacks().filter(|stack| stack.removed_at().is_some());
+        let last = removed.filter_map(|stack| Some(summary(stack, stack.history.last()?, &[])));
+        let mut revisions: Vec<_> = last.collect();
+        revisions.sort_by_key(|r| r.kept_until_ms);
+        return Ok(wire::StackHistoryReply { revisions, target: 0 });
+    }
+    let stack = admit::stack_record(state, &request.namespace).map_err(refused)?;
+    let target = match request.to.map(StackPoint::try_from).transpose()? {
+        None => stack.previous(),
+        to => Some(admit::find_revision(stack, to).map_err(refused)?),
+    };
+    let all = stack
+        .history
+        .iter()
+        .zip(stacks::changes_by_revision(state, stack));
+    Ok(wire::StackHistoryReply {
+        revisions: all
+            .map(|(revision, changes)| summary(stack, revision, &changes))
+            .collect(),
+        target: target.map_or(0, |revision| revision.number),
+    })
+}
+
+/// The objects that a revision changed, or those that have changed since.
+pub(super) fn compare(
+    state: &State,
+    request: &wire::CompareStackRequest,
+) -> Result<wire::CompareStackReply, Status> {
+    let stack = admit::stack_record(state, &request.namespace).map_err(refused)?;
+    let point = request.point.map(StackPoint::try_from).transpose()?;
+    let revision = admit::find_revision(stack, point).map_err(refused)?;
+    let at = |number| stacks::objects_at(state, stack, number).into_values();
+    let changes = if request.with_present {
+        stacks::differences(at(revision.number), at(u64::MAX))
+    } else if revision.number == stack.oldest {
+        stacks::differences([], at(revision.number))
+    } else {
+        stacks::differences(at(revision.number - 1), at(revision.number))
+    };
+    let versions = |change: &Change| wire::ObjectVersions {
+        before: change.before.as_ref().map(without_secrets),
+        after: change.after.as_ref().map(without_secrets),
+    };
+    Ok(wire::CompareStackReply {
+        revision: Some(summary(stack, revision, &[])),
+        objects: changes.iter().map(versions).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use manager_core::Entry;
+    use manager_core::admit::ClusterRequest;
+    use model::spec::{SecretSpec, ServiceSpec};
+    use model::{Level, NodeId};
+    use prost::Message;
+
+    use super::*;
+    use crate::raft::{decode_txn, encode_txn};
+
+    /// Applies a decision as a follower does, from its bytes. Returns their number.
+    fn commit(state: &mut State, admitted: Result<Admitted, Refusal>) -> usize {
+        let bytes = encode_txn(Timestamp(1), &admitted.unwrap().txn);
+        let ((now, txn), index) = (decode_txn(&bytes).unwrap(), state.index() + 1);
+        state.apply(&Entry { index, now, txn }).unwrap();
+        bytes.len()
+    }
+
+    fn deploy(state: &mut State, images: [&str; 2], secret: &str) -> usize {
+        let service = |number: usize| {
+            let mut spec = ServiceSpec {
+                name: format!("shop_{number}"),
+                ..ServiceSpec::default()
+            };
+            spec.task.container.image = images[number.min(1)].into();
+            spec.task.container.env = vec![format!("TEXT={}", "x".repeat(1000))];
+            spec
+        };
+        let stack = StackSpec {
+            namespace: "shop".into(),
+            services: (0..500).map(service).collect(),
+            secrets: vec![SecretSpec {
+                name: "shop_key".into(),
+                data: secret.into(),
+                ..SecretSpec::default()
+            }],
+            ..StackSpec::default()
+        };
+        let admitted = admit::deploy_stack(state, stack, true, Timestamp(1), &mut RandomIds);
+        commit(state, admitted)
+    }
+
+    #[test]
+    fn the_history_of_a_large_stack_stays_out_of_the_log_and_its_secrets_out_of_replies() {
+        let (mut state, mut request) = (State::new(), ClusterRequest::default());
+        request.description.level = Level::OURS;
+        let first = admit::init_cluster(&state, &request, NodeId(1), Timestamp(1), &mut RandomIds);
+        commit(&mut state, first);
+        deploy(&mut state, ["a", "a"], "s3cret 1");
+        assert!(deploy(&mut state, ["b", "b"], "s3cret 2") < 1_500_000);
+        assert!(
+            deploy(&mut state, ["c", "b"], "s3cret 3") < 5_000,
+            "one service changes"
+        );
+        let removed = admit::remove_stacks(&state, &["shop".into()]);
+        assert!(commit(&mut state, removed) < 100_000);
+
+        let record = Object::Stack(Arc::clone(state.stack("shop").unwrap()));
+        let stored = types::Object::from(&record);
+        assert_eq!(Object::try_from(stored.clone()), Ok(record.clone()));
+        let has_secret = |bytes: Vec<u8>| bytes.windows(6).any(|part| part == b"s3cret");
+        assert!(has_secret(stored.encode_to_vec()));
+        assert!(!has_secret(without_secrets(&record).encode_to_vec()));
+        let compared = wire::CompareStackRequest {
+            namespace: "shop".into(),
+            point: Some(StackPoint::Revision(3).into()),
+            with_present: false,
+        };
+        let compared = compare(&state, &compared).unwrap();
+        assert_eq!(compared.objects.len(), 2);
+        assert!(!has_secret(compared.encode_to_vec()));
+        let listed = wire::StackHistoryRequest {
+            namespace: "shop".into(),
+            to: None,
+        };
+        let listed = history(&state, &listed).unwrap();
+        let last = listed.revisions.last().unwrap();
+        assert_eq!(
+            (listed.target, last.changes.len(), last.more_changes),
+            (3, CHANGES_MAX, 401)
+        );
+    }
+}

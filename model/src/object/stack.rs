@@ -1,0 +1,123 @@
+//! Stacks: their reading, and the history of their objects.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Key, Meta, Object, RevisionOrigin};
+use crate::spec::Reading;
+use crate::{StackId, Timestamp};
+
+/// Maximum number of revisions that are kept of a stack.
+pub const STACK_REVISIONS_MAX: usize = 50;
+/// Maximum size of the history of a stack, in bytes. The history is one record of a snapshot, which holds 16 MiB.
+pub const STACK_HISTORY_BYTES: u64 = 8 << 20;
+/// Time for which a revision is kept after the next one has replaced it.
+pub const STACK_HISTORY_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Time for which a removed stack is kept. Its history contains its secrets.
+pub const REMOVED_STACK_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum number of removed stacks that are kept. Test pipelines create and remove stacks with ever new names.
+pub const REMOVED_STACKS_MAX: usize = 100;
+/// Longest time between the removals of two objects that count as one removal of their stack.
+const REMOVAL_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// What the cluster remembers of a stack, from [`Level::PROJECTS`](crate::Level::PROJECTS) on. The services, networks,
+/// secrets and configs of the stack are objects of their own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stack {
+    /// Id of the stack. It follows from the name.
+    pub id: StackId,
+    /// Version of this record, and the times of its creation and last change.
+    pub meta: Meta,
+    /// Name of the stack.
+    pub name: String,
+    /// Number of the oldest revision that is kept.
+    pub oldest: u64,
+    /// The revisions, oldest first; the last one is the present stack. A transaction contains only the new revisions.
+    pub history: Vec<Arc<StackRevision>>,
+    /// Networks, secrets and configs that the files no longer have. Each goes when nothing uses it.
+    pub pruned: Vec<Key>,
+}
+
+/// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the
+/// later revisions, from the present objects backwards.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct StackRevision {
+    /// Number of the revision, from 1.
+    pub number: u64,
+    /// Who made the change, when, and with which command.
+    pub origin: RevisionOrigin,
+    /// The reading of the stack after the change.
+    pub reading: Reading,
+    /// Whether the cluster made the change by itself, as in an automatic rollback.
+    pub is_automatic: bool,
+    /// Whether the stack had no objects after the change.
+    pub is_removed: bool,
+    /// The objects that were created, changed or removed.
+    pub changed: Vec<Key>,
+    /// Those of the changed objects that existed before, as they were. The managers add them when they apply a log
+    /// entry, so transactions leave this field empty.
+    pub before: Vec<Object>,
+    /// An upper bound of the size of `changed` and `before`, in bytes.
+    pub bytes: u64,
+}
+
+/// A moment in the history of a stack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StackPoint {
+    /// The revision with this number.
+    Revision(u64),
+    /// The revision that was the present one at this time.
+    At(Timestamp),
+}
+
+impl Stack {
+    /// The reading of the last deploy.
+    pub fn reading(&self) -> Reading {
+        self.history.last().map(|r| r.reading).unwrap_or_default()
+    }
+
+    /// The time when the stack lost its last object; `None` if it has objects.
+    pub fn removed_at(&self) -> Option<Timestamp> {
+        self.history.last().filter(|r| r.is_removed).map(|r| r.origin.at)
+    }
+
+    /// The revision at a moment; `None` if the history does not reach it.
+    pub fn revision(&self, point: StackPoint) -> Option<&Arc<StackRevision>> {
+        self.history.iter().rev().find(|r| match point {
+            StackPoint::Revision(number) => r.number == number,
+            StackPoint::At(at) => r.origin.at <= at,
+        })
+    }
+
+    /// The revision to which a rollback returns: the newest one with objects before the last change that a user made.
+    pub fn previous(&self) -> Option<&Arc<StackRevision>> {
+        let undone = self.history.iter().rposition(|r| !r.is_automatic)?;
+        let undone = undone.min(self.start_of_removal().unwrap_or(undone));
+        self.history[..undone].iter().rfind(|r| !r.is_removed)
+    }
+
+    /// The position of the revision with which the removal of the stack began. Docker's clients remove a stack object by
+    /// object. The stack ends empty, so a revision has removed its object if no later one changes it.
+    fn start_of_removal(&self) -> Option<usize> {
+        self.removed_at()?;
+        let is_part = |at: &usize| {
+            let (revision, later) = (&self.history[*at], &self.history[at + 1..]);
+            let is_soon =
+                |next: &Arc<StackRevision>| next.origin.at <= revision.origin.at + REMOVAL_PAUSE_MAX;
+            matches!(revision.changed[..], [key] if later.iter().all(|r| !r.changed.contains(&key)))
+                && later.first().is_none_or(is_soon)
+        };
+        (0..self.history.len()).rev().take_while(is_part).last()
+    }
+
+    /// Forgets the revisions before the one with this number, and the objects that only they had.
+    pub fn forget_before(&mut self, number: u64) {
+        self.oldest = self.oldest.max(number);
+        let count = self.history.iter().take_while(|r| r.number < number).count();
+        self.history.drain(..count);
+        if let Some(first) = self.history.first_mut().filter(|_| count > 0) {
+            let first = Arc::make_mut(first);
+            (first.changed, first.before, first.bytes) = (Vec::new(), Vec::new(), 0);
+        }
+    }
+}
