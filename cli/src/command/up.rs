@@ -36,7 +36,7 @@ This is `rswarm stack deploy --compose`. All files are checked, and all images a
 cluster becomes the manager of a new one.
 
 Unlike `docker compose up`:
-  - The command ends when the services run, and they go on. `rswarm service logs -f SERVICE` follows their output.
+  - It ends when the services run. `rswarm service logs -f SERVICE` follows their output.
   - With --detach, it ends before they have started. --timeout limits the wait.
   - A service with `build` and without `image` is built each time, from the cache.
   - It takes the whole project, and no names of services.")]
@@ -83,8 +83,13 @@ pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {
         // Files with a mistake must not keep a stack alive. But only they know which volumes are external.
         (Err(_), Some(name)) if !(args.volumes && has_files) => name,
         (Err(error), _) => {
+            let place = if args.volumes && has_files {
+                " in another folder"
+            } else {
+                ""
+            };
             return Err(Fail::new(format!(
-                "{error}\nnothing was removed: correct this, or run `rswarm down -p NAME` outside the folder of the project"
+                "{error}\nnothing was removed: `rswarm down -p NAME`{place} removes a stack without its files"
             )));
         }
     };

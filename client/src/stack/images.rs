@@ -1,14 +1,17 @@
 //! Finds out which image each service of a deploy runs. Nothing here changes the cluster or a node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use deploy::{BuildWhen, PullPolicy, ServiceImage};
 use futures::{StreamExt, TryStreamExt, stream};
-use model::spec::{ImageRef, Reading, ServiceSpec};
-use proto::control::ResolveImage;
+use model::object::Object;
+use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
+use proto::control::stack_point::Point;
+use proto::control::{CompareStackRequest, ResolveImage, StackHistoryRequest, StackPoint};
 
 use super::frontend::Frontend;
-use crate::calls::Client;
+use crate::calls::{CallError, Client};
 use crate::images::{self, ResolvedImage};
 
 /// Maximum number of images that are looked up at the same time. A silent registry takes 10 s for each.
@@ -21,7 +24,7 @@ pub struct ImageOptions {
     pub build: Option<bool>,
     /// Replaces the `pull_policy` of all services.
     pub pull: Option<PullPolicy>,
-    /// When names are resolved, for services without a `pull_policy`; absent: the reading decides.
+    /// When names are resolved. Only `Never` wins over a `pull_policy`; absent: the reading decides.
     pub resolve: Option<ResolveImage>,
     /// Whether the cluster stores the user's logins for the registries.
     pub share_logins: bool,
@@ -40,19 +43,18 @@ impl ImageOptions {
     /// How the image of a service is looked up; absent: its name goes to the manager as it is.
     /// `is_same` tells whether the service has an image of this name already.
     fn policy(&self, image: &ServiceImage, reading: Reading, is_same: bool) -> Option<PullPolicy> {
+        if self.resolve == Some(ResolveImage::Never) {
+            return (self.build_when(image) == BuildWhen::Missing).then_some(PullPolicy::Never);
+        }
         // No registry has the image of a service that builds at each deploy, and one of another owner must not take its place.
         if (image.build.as_ref()).is_some_and(|build| build.when == BuildWhen::Always) {
             return Some(PullPolicy::Never);
         }
-        let policy = self.pull.or(image.pull).or(match (self.resolve, reading) {
-            (Some(ResolveImage::Never), _) => None,
+        self.pull.or(image.pull).or(match (self.resolve, reading) {
             (Some(ResolveImage::Changed), _) if is_same => None,
-            (Some(ResolveImage::Always | ResolveImage::Changed), _) | (None, Reading::Swarm) => {
-                Some(PullPolicy::Always)
-            }
+            (Some(_), _) | (None, Reading::Swarm) => Some(PullPolicy::Always),
             (None, Reading::Compose) => Some(PullPolicy::Missing),
-        });
-        policy.or((self.build_when(image) == BuildWhen::Missing).then_some(PullPolicy::Never))
+        })
     }
 }
 
@@ -63,6 +65,42 @@ struct Question<'a> {
     policy: PullPolicy,
     /// The exact image that the stack runs under this name.
     running: Option<&'a str>,
+    /// Whether the stack was removed, so that it only ran this image.
+    is_removed: bool,
+}
+
+/// Returns the services that a stack had when it was removed; none if the managers do not remember it. Nodes keep no name for the images of
+/// tasks, so `down` and `up` would otherwise move a database to the newest image of its tag.
+async fn removed_services<E: CallError>(client: &Client<E>, stack: &str) -> Result<Vec<Arc<ServiceSpec>>, E> {
+    let removed = client
+        .control()
+        .stack_history(StackHistoryRequest::default())
+        .await;
+    let removed = client.reply(removed).await?.revisions;
+    let Some(last) = removed.iter().find(|revision| revision.namespace == stack) else {
+        return Ok(Vec::new());
+    };
+    let request = CompareStackRequest {
+        namespace: stack.to_owned(),
+        point: Some(StackPoint {
+            point: Some(Point::Revision(last.number)),
+        }),
+        with_present: false,
+    };
+    let compared = client
+        .reply(client.control().compare_stack(request).await)
+        .await?;
+    let mut services = Vec::new();
+    for object in compared
+        .objects
+        .into_iter()
+        .filter_map(|versions| versions.before)
+    {
+        if let Object::Service(service) = object.try_into()? {
+            services.push(service.spec.clone());
+        }
+    }
+    Ok(services)
 }
 
 /// Looks up the images of the services. There is no answer for a service that is not `asked` for, or whose name stays as it is.
@@ -71,11 +109,15 @@ pub(super) async fn look_up<F: Frontend>(
     client: &Client<F::Error>,
     frontend: &F,
     asked: impl Iterator<Item = (usize, &ServiceSpec, &ServiceImage)>,
-    stored: &[&ServiceSpec],
-    (options, reading): (&ImageOptions, Reading),
+    stored: &[Arc<ServiceSpec>],
+    (options, stack): (&ImageOptions, &StackSpec),
 ) -> Result<BTreeMap<usize, (PullPolicy, ResolvedImage)>, F::Error> {
+    let (is_removed, mut removed) = (stored.is_empty(), Vec::new());
+    if is_removed && stack.reading == Reading::Compose {
+        removed = removed_services(client, &stack.namespace).await?;
+    }
     let mut by_key: BTreeMap<String, Vec<&ServiceSpec>> = BTreeMap::new();
-    for spec in stored {
+    for spec in stored.iter().chain(&removed) {
         by_key
             .entry(ImageRef::parse(&spec.task.container.image).key())
             .or_default()
@@ -90,7 +132,7 @@ pub(super) async fn look_up<F: Frontend>(
         let own = same.iter().find(|old| old.name == service.name);
         let running = own.or(same.first()).map(|old| old.task.container.image.as_str());
         if let Some(policy) = options
-            .policy(image, reading, own.is_some())
+            .policy(image, stack.reading, own.is_some() && !is_removed)
             .filter(|_| images::is_open(name))
         {
             let running = running.filter(|image| !images::is_open(image));
@@ -99,6 +141,7 @@ pub(super) async fn look_up<F: Frontend>(
                     name,
                     policy,
                     running,
+                    is_removed,
                 })
                 .or_default()
                 .push(number);
@@ -127,7 +170,9 @@ async fn answer<F: Frontend>(
         let mut found = images::find_in_cluster(client, name).await?;
         // An image that was built or loaded under this name is the user's wish. A pulled one may be older than that of the stack.
         let is_own = found.is_found && images::is_open(&found.image);
-        if let Some(running) = question.running.filter(|_| !is_own) {
+        if let Some(running) = question.running.filter(|_| !is_own)
+            && (!question.is_removed || images::find_in_cluster(client, running).await?.is_found)
+        {
             (found.image, found.is_found) = (running.to_owned(), true);
         }
         if found.is_found || question.policy == PullPolicy::Never {
@@ -136,7 +181,7 @@ async fn answer<F: Frontend>(
     }
     let mut found = images::resolve(client, name, frontend.login(name).await?).await?;
     // The manager lets a service keep its image if nobody knows the name.
-    found.is_found |= question.running.is_some();
+    found.is_found |= question.running.is_some() && !question.is_removed;
     Ok(found)
 }
 
@@ -169,7 +214,7 @@ mod tests {
             (Compose, None, None, None, None, true, Some(Missing)),
             (Swarm, None, None, Some(Never), None, true, Some(Never)),
             (Compose, Some(Always), None, Some(Never), None, true, Some(Always)),
-            (Compose, None, never, None, None, false, None),
+            (Compose, None, never, Some(Always), None, false, None),
             (Swarm, None, changed, None, None, true, None),
             (Swarm, None, changed, None, None, false, Some(Always)),
             (

@@ -1,6 +1,7 @@
 //! The way from a loaded project to the request that deploys it: checks first, then builds and pulls.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, Problem, ProjectNode, PullPolicy};
 use model::Level;
@@ -114,7 +115,6 @@ pub async fn prepare<F: Frontend>(
         strict: project.options().strict,
         stack: converted.stack,
     };
-    let stored: Vec<&ServiceSpec> = stored.iter().map(|spec| &**spec).collect();
     deploy.with_images(&converted.images, &stored).await.map(Some)
 }
 
@@ -167,7 +167,7 @@ impl<F: Frontend> Deploy<'_, F> {
     async fn with_images(
         mut self,
         images: &[deploy::ServiceImage],
-        stored: &[&ServiceSpec],
+        stored: &[Arc<ServiceSpec>],
     ) -> Result<DeployStackRequest, F::Error> {
         let jobs = self.resolve(images, stored).await?;
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
@@ -196,7 +196,7 @@ impl<F: Frontend> Deploy<'_, F> {
     async fn resolve<'i>(
         &mut self,
         images: &'i [deploy::ServiceImage],
-        stored: &[&ServiceSpec],
+        stored: &[Arc<ServiceSpec>],
     ) -> Result<Vec<BuildJob<'i>>, F::Error> {
         let (options, reading) = (&self.options.images, self.stack.reading);
         let services = &self.stack.services;
@@ -211,7 +211,7 @@ impl<F: Frontend> Deploy<'_, F> {
             .collect();
         let asked = (0..keys.len()).filter(|n| !certain.contains(&keys[*n]));
         let asked = asked.map(|n| (n, &services[n], &images[n]));
-        let mut found = look_up(self.client, self.frontend, asked, stored, (options, reading)).await?;
+        let mut found = look_up(self.client, self.frontend, asked, stored, (options, &self.stack)).await?;
         let wanted = (0..keys.len()).filter(|n| match when(*n) {
             BuildWhen::Always => true,
             BuildWhen::Missing => found.get(n).is_some_and(|(_, image)| !image.is_found),

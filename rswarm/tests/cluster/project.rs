@@ -9,6 +9,7 @@ use std::process::Command;
 use libtest_mimic::Failed;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until};
+use crate::registry::Registry;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -136,6 +137,56 @@ pub(crate) fn goes_up_and_down(bed: &Bed) -> Outcome {
     )
 }
 
+/// A private image reaches another host without a stored login. Its tag moves, and the project follows only with `--pull always`.
+pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
+    let Some(registry) = Registry::start(bed)? else {
+        return fail("docker-registry is not installed: `bash tests/run` installs it");
+    };
+    registry.trusted(bed)?;
+    bed.form(1, 1)?;
+    registry.until_it_answers(bed)?;
+    let (folder, image) = (
+        bed.hosts.dir().join("private"),
+        format!("{}/app:1", registry.address),
+    );
+    fs::create_dir_all(&folder)?;
+    let deploy = "{update_config: {monitor: 1ms}, placement: {constraints: [node.hostname==h2]}}";
+    fs::write(
+        folder.join("compose.yaml"),
+        format!("services: {{app: {{image: '{image}', deploy: {deploy}}}}}"),
+    )?;
+    let ok = |line: &str| registry.ok(bed, line, &[]);
+    let push = |version: &str| -> Outcome {
+        fs::write(
+            folder.join("Dockerfile"),
+            format!("FROM web:v1\nENV V={version}\n"),
+        )?;
+        ok(&format!("build -q --push -t {image} {}", folder.display()))?;
+        ok(&format!("rmi {image}")).map(drop)
+    };
+    let up = format!("up --timeout 1m -f {}/compose.yaml", folder.display());
+    let version_after = |options: &str| {
+        ok(&format!("{up} {options}"))?;
+        bed.ok(1, "exec private_app.1 sh -c 'echo $V'")
+    };
+
+    ok(&format!("login -u user -p secret {}", registry.address))?;
+    push("1")?;
+    bed.refused(1, &up, "cannot be had")?;
+    equal("the first version", version_after("")?.trim(), "1")?;
+    equal("stored logins", bed.ok(1, "secret ls -q")?.as_str(), "")?;
+    push("2")?;
+    equal("the version after a second up", version_after("")?.trim(), "1")?;
+    ok("down -p private")?;
+    equal("the version after down and up", version_after("")?.trim(), "1")?;
+    equal(
+        "the version after a pull",
+        version_after("--pull always")?.trim(),
+        "2",
+    )?;
+    equal("the version after that", version_after("")?.trim(), "2")
+}
+
 /// The project of `examples/notes` runs on three hosts. A new title rolls only the web servers, and a rollback brings the old one back.
 pub(crate) fn notes_outlive_changes(bed: &Bed) -> Outcome {
     let (notes, image) = (bed.hosts.dir().join("notes"), bed.hosts.dir().join("postgres"));
@@ -171,7 +222,7 @@ pub(crate) fn notes_outlive_changes(bed: &Bed) -> Outcome {
 
     let before = (tasks("notes_db")?, tasks("notes_migrate")?, tasks("notes_web")?);
     contains(&run("up", 0)?, "Nothing has changed")?;
-    run("up --dry-run", 0)?;
+    run("up --dry-run --no-build", 0)?;
     equal("tasks of web after a second up", &tasks("notes_web")?, &before.2)?;
 
     fs::write(notes.join("title.txt"), "Your notes\n")?;

@@ -145,7 +145,7 @@ pub(crate) struct ChangeArgs {
     /// Store your logins for the images' registries in the cluster, so that its nodes can pull the images
     #[arg(long)]
     with_registry_auth: bool,
-    /// Remove services of the stack that are no longer in its files
+    /// Remove services of the stack that are no longer in its files, and such networks, secrets and configs once they are unused
     #[arg(long, visible_alias = "remove-orphans")]
     prune: bool,
     /// Treat warnings about the files and their images as errors
