@@ -361,7 +361,7 @@ fn limits(host: Host) -> Result<(), Failed> {
 fn secrets(host: Host) -> Result<(), Failed> {
     let mut config = host.sh(
         "a",
-        "cat /run/secrets/key; stat -c '%u %g %a' /run/secrets/key; grep ' /run/secrets/key ' /proc/mounts; cat /deep/er/conf; /deep/er/run; echo x > /run/secrets/key",
+        "cat /run/secrets/key; stat -c '%u %g %a' /run/secrets/key; grep -e ' /run/secrets/key ' -e ' /deep ' /proc/mounts; cat /deep/er/conf; /deep/er/run; echo x > /run/secrets/key",
     );
     let file = |target: &str, content: &str, mode| FileMount {
         target: target.into(),
@@ -376,7 +376,13 @@ fn secrets(host: Host) -> Result<(), Failed> {
         file("/deep/er/conf", "conf\n", 0o644),
         file("/deep/er/run", "#!/bin/sh\necho it ran\n", 0o755),
     ];
+    config.mounts = vec![MountConfig {
+        source: MountSource::Tmpfs(TmpfsOptions::default()),
+        target: "/deep".into(),
+        read_only: true,
+    }];
     let (code, text) = host.run(config)?;
+    contains(&text, " /deep tmpfs ro")?;
     contains(&text, "s3cret-canary\n1000 2000 440\n")?;
     contains(&text, " /run/secrets/key tmpfs ro")?;
     contains(&text, "conf\nit ran\n")?;
