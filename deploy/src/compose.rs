@@ -3,42 +3,49 @@
 //! Fields have the names of their keys. An absent value is `None`, empty or the default of its type. `at` is the position
 //! for messages.
 
+mod build;
 mod check;
 mod deploy;
+mod keyed;
 mod lookup;
 mod mount;
 mod objects;
+mod options;
+mod resources;
 mod service;
 
+pub(crate) use build::ComposeBuild;
 pub(crate) use check::{ComposeCheck, ComposeProbe};
-pub(crate) use deploy::{
-    ComposeAutoscale, ComposeDeploy, ComposeMode, ComposePlacement, ComposeSchedule, ComposeUpdate,
-};
+pub(crate) use deploy::{ComposeAutoscale, ComposeDeploy, ComposeMode, ComposeSchedule, ComposeUpdate};
+pub(crate) use keyed::Keyed;
 pub(crate) use mount::{ComposeMount, ComposeMountKind, ComposeVolumeOptions};
 pub(crate) use objects::{ComposeData, ComposeNetwork, ComposeObject, ComposeVolume, DataSource};
-pub(crate) use service::{ComposeDependency, ComposeFileRef, ComposeHook, ComposeService, ComposeVariable};
+pub(crate) use resources::{ComposeDeviceRequest, DeviceCount};
+pub(crate) use service::{
+    ComposeDependency, ComposeFileRef, ComposeHook, ComposeService, ComposeVariable, NetworkMode,
+};
 
 use crate::node::YamlNode;
 
 /// The merged files.
 #[derive(Debug)]
 pub(crate) struct ComposeFile {
-    pub services: Vec<ComposeService>,
-    pub networks: Vec<ComposeNetwork>,
-    pub volumes: Vec<ComposeVolume>,
-    pub secrets: Vec<ComposeData>,
-    pub configs: Vec<ComposeData>,
+    pub services: Keyed<ComposeService>,
+    pub networks: Keyed<ComposeNetwork>,
+    pub volumes: Keyed<ComposeVolume>,
+    pub secrets: Keyed<ComposeData>,
+    pub configs: Keyed<ComposeData>,
 }
 
 impl ComposeFile {
     /// Reads the long form of the merged files. It must have passed the schema.
     pub(crate) fn read(tree: &YamlNode) -> Self {
         Self {
-            services: lookup::entries(tree, "services", ComposeService::read),
-            networks: lookup::entries(tree, "networks", ComposeNetwork::read),
-            volumes: lookup::entries(tree, "volumes", ComposeVolume::read),
-            secrets: lookup::entries(tree, "secrets", ComposeData::read),
-            configs: lookup::entries(tree, "configs", ComposeData::read),
+            services: Keyed::read(tree, "services", ComposeService::read),
+            networks: Keyed::read(tree, "networks", ComposeNetwork::read),
+            volumes: Keyed::read(tree, "volumes", ComposeVolume::read),
+            secrets: Keyed::read(tree, "secrets", ComposeData::read),
+            configs: Keyed::read(tree, "configs", ComposeData::read),
         }
     }
 }

@@ -1,75 +1,97 @@
-//! Converts the merged files to the specs of the manager. All rules are those of `docker stack deploy` unless a comment
-//! says otherwise.
+//! Converts the merged files to the specs of the manager. Swarm's reading has the rules of `docker stack deploy`, and
+//! Compose's reading those of `docker compose up`, unless a comment says otherwise.
 
+mod aliases;
+mod build;
 mod check;
 mod container;
 mod context;
 mod data;
 mod dependencies;
 mod job;
+mod literal;
 mod mount;
+mod mounted;
 mod network;
 mod placement;
+mod ports;
+mod project_paths;
+mod resources;
 mod service;
+mod travel;
 mod update;
+mod validate;
 mod variables;
 
-pub use context::{Read, StackEnvironment};
+pub use build::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
+pub use context::{ProjectNode, StackEnvironment};
 pub use dependencies::parse_dependency;
 pub use service::IMAGE_LABEL;
 
-pub(crate) use context::absolute;
+pub(crate) use validate::validate;
 
-use model::spec::{CONFIG_MAX, ConfigSpec, SECRET_MAX, SecretSpec, StackSpec};
+use model::spec::{Reading, StackSpec};
 
 use crate::compose::ComposeFile;
 use crate::problem::Report;
 use context::StackContext;
-use data::NewData;
+
+/// The result of a conversion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Converted {
+    /// The specs for the manager.
+    pub stack: StackSpec,
+    /// How a deploy gets the image of each service, in the order of the services.
+    pub images: Vec<ServiceImage>,
+}
 
 pub(crate) fn convert(
     file: &ComposeFile,
     namespace: &str,
     environment: &StackEnvironment<'_>,
     report: &mut Report,
-) -> StackSpec {
+) -> Converted {
+    let reading = report.reading;
+    let borrowed = file.services.iter().flat_map(|service| &service.volumes_from);
     let mut stack = StackContext {
         file,
         namespace,
         environment,
+        lenders: borrowed
+            .map(|entry| mounted::source_and_mode(&entry.value).0)
+            .collect(),
         report,
     };
     // The order of these steps is the order of their messages.
-    let services: Vec<_> = (file.services.iter())
-        .map(|service| service::service(service, &mut stack))
-        .collect();
+    let (mut services, images): (Vec<_>, _) = (file.services.iter())
+        .map(|service| {
+            (
+                service::service(service, &mut stack),
+                build::service_image(service, &mut stack),
+            )
+        })
+        .unzip();
+    job::let_end(&file.services, &mut services, stack.report);
     dependencies::check(&file.services, &services, stack.report);
     let (networks, external_networks) = network::networks(&mut stack);
-    let (secrets, external_secrets) = data::objects("secret", &file.secrets, SECRET_MAX, &mut stack);
-    let (configs, external_configs) = data::objects("config", &file.configs, CONFIG_MAX, &mut stack);
-    let secret = |new: NewData| SecretSpec {
-        name: new.name,
-        labels: new.labels,
-        data: new.data,
-        is_template: new.is_template,
-        driver: None,
-    };
-    let config = |new: NewData| ConfigSpec {
-        name: new.name,
-        labels: new.labels,
-        data: new.data,
-        is_template: new.is_template,
-        driver: None,
-    };
-    StackSpec {
+    let (secrets, external_secrets) = data::objects(&mut stack);
+    let (configs, external_configs) = data::objects(&mut stack);
+    let mut spec = StackSpec {
         namespace: namespace.to_owned(),
+        reading,
         services,
         networks,
-        secrets: secrets.into_iter().map(secret).collect(),
-        configs: configs.into_iter().map(config).collect(),
+        secrets,
+        configs,
         external_networks,
         external_secrets,
         external_configs,
-        reading: model::spec::Reading::Swarm,
+    };
+    if reading == Reading::Compose {
+        aliases::add(&mut spec.services, &mut stack);
+        data::replace_empty_secrets(&mut spec, &stack);
+        project_paths::settle(&mut spec, &mut stack);
+        (spec.services.iter_mut()).for_each(|service| literal::protect(&mut service.task.container));
     }
+    Converted { stack: spec, images }
 }

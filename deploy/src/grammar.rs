@@ -1,6 +1,10 @@
 //! Short forms that files and flags share: ports, mounts, secrets, networks, environment files, restart policies and
 //! others.
 
+mod security;
+
+pub use security::{parse_seccomp_profile, set_security_opt};
+
 use std::collections::BTreeMap;
 
 use model::spec::{
@@ -10,6 +14,8 @@ use model::spec::{
 };
 use model::units::parse_duration;
 use model::{Bytes, ConfigId, NetworkId, SecretId};
+
+pub use crate::env_file::parse_env_file;
 
 /// Most ports in one range.
 const RANGE_MAX: usize = 4_096;
@@ -152,22 +158,6 @@ pub fn parse_host(text: &str) -> Result<(String, String), String> {
         return Err(format!("{text}: {address} is not an IP address"));
     }
     Ok((name.to_owned(), address.to_owned()))
-}
-
-/// Parses `no-new-privileges`, `no-new-privileges:true` or `…=false`: whether set-user-id programs give no additional
-/// privileges.
-///
-/// # Errors
-/// One sentence. Docker's other security options (seccomp, apparmor, label) are not supported.
-pub fn parse_security_opt(text: &str) -> Result<bool, String> {
-    let (key, value) = text.split_once([':', '=']).unwrap_or((text, "true"));
-    if key == "no-new-privileges" {
-        yes(key, value)
-    } else {
-        Err(format!(
-            "{text} is not supported: the only security option is no-new-privileges:true"
-        ))
-    }
 }
 
 fn range(text: &str) -> Option<Vec<u16>> {
@@ -531,33 +521,6 @@ pub fn parse_ulimit(text: &str) -> Result<Ulimit, String> {
         soft: soft.parse().map_err(|_| wrong())?,
         hard: hard.parse().map_err(|_| wrong())?,
     })
-}
-
-/// Parses lines `NAME=VALUE`. `#` begins a comment, and a name without a value gets it from `vars`.
-///
-/// # Errors
-/// The first wrong line.
-pub fn parse_env_file(text: &str, vars: &dyn Fn(&str) -> Option<String>) -> Result<Vec<String>, String> {
-    let mut all = Vec::new();
-    for (number, line) in text.lines().enumerate() {
-        let line = line.trim_start();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let name = line.split('=').next().unwrap_or_default();
-        if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(format!(
-                "line {}: \"{name}\" is not the name of a variable",
-                number + 1
-            ));
-        }
-        if line.contains('=') {
-            all.push(line.to_owned());
-        } else if let Some(value) = vars(line) {
-            all.push(format!("{line}={value}"));
-        }
-    }
-    Ok(all)
 }
 
 #[cfg(test)]

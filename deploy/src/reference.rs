@@ -2,18 +2,24 @@
 //!
 //! `UPDATE=1 cargo test -p deploy --lib reference` writes the page anew.
 
+mod examples;
+
 use std::path::Path;
 
-use crate::schema::{self, KeyRule, SchemaKey, Shape};
+use crate::schema::{self, KeyRule, SchemaKey, Shape, SwarmRule};
 
 const PAGE: &str = "../docs/reference/stack-files.md";
 
 const BEGIN: &str = "# Keys of stack files
 
-This page lists every known key of a compose file, and what `rswarm stack deploy` does with it. It is generated from the program: do not edit
-it. Unknown keys are errors, but for those that begin with `x-`. [Stacks](../services/stacks.md) explains how files are used.
+This page lists every known key of a compose file. It is generated from the program: do not edit it. Unknown keys are errors, but for those
+that begin with `x-`. [Stacks](../services/stacks.md) explains how files are used.
 
-A key that is *ignored* gives a warning. A key that is *refused* stops the deployment, with the reason and the place in the file.
+A file has two readings. The column *value* describes Compose's reading, which `rswarm up` uses. Swarm's reading, which `rswarm stack deploy`
+uses, is the same unless the last column says otherwise. [Compose projects](../services/compose.md) has the differences beyond single keys.
+
+A key that is *ignored* gives a warning. A key that is *refused* stops the deployment, with the reason and the place in the file. A key that is
+*not needed* is checked, and gives no warning.
 ";
 
 /// The type of a value in words, and the keys of the mapping that it may be.
@@ -31,6 +37,7 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
         }
         Shape::Bool => text("`true` or `false`"),
         Shape::Int(least, most) => text(&format!("number from {least} to {most}")),
+        Shape::Id => text("number of a user or group"),
         Shape::Share => text("number from 0 to 1"),
         Shape::Duration => text("duration, such as `1m30s`"),
         Shape::Size => text("bytes, such as `64m`"),
@@ -41,6 +48,20 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
         Shape::Object(keys) => ("mapping".into(), keys),
         Shape::Named(shape) => (format!("names, each with a {}", value(shape).0), value(shape).1),
         Shape::List(shape) => (format!("list; each entry: {}", value(shape).0), value(shape).1),
+        Shape::OneOrList(shape) => (
+            format!("one entry or a list; each: {}", value(shape).0),
+            value(shape).1,
+        ),
+        Shape::Short(key, shape) => (format!("its `{key}` alone, or a mapping"), keys(shape)),
+        Shape::Or(words, shape) => (
+            format!("{}, or {}", value(&Shape::Word(words)).0, value(shape).0),
+            value(shape).1,
+        ),
+        Shape::Only(words, _) => text(&format!("only {}", value(&Shape::Word(words)).0)),
+        Shape::Devices => (
+            "list of `PATH[:PATH][:rwm]` or mappings".into(),
+            keys(&schema::DEVICE),
+        ),
         Shape::Texts => text("list of texts"),
         Shape::TextOrTexts => text("text, or list of texts"),
         Shape::Command => text("list of words, or one text"),
@@ -76,20 +97,40 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
     }
 }
 
+fn shape_of(key: &SchemaKey) -> Option<&Shape> {
+    match &key.rule {
+        KeyRule::Used(shape) | KeyRule::Unneeded(shape, _) | KeyRule::Ignored(shape, _) => Some(shape),
+        KeyRule::Refused(_) => None,
+    }
+}
+
 /// Adds a table for a mapping, and after it those of the mappings in it.
 fn describe(path: &str, keys: &[SchemaKey], page: &mut String) {
     let title = if path.is_empty() { "Top level" } else { path };
-    page.push_str(&format!("\n## {title}\n\n| key | value |\n|---|---|\n"));
+    page.push_str(&format!(
+        "\n## {title}\n\n| key | value | in Swarm's reading |\n|---|---|---|\n"
+    ));
     for key in keys {
         let text = match &key.rule {
             KeyRule::Used(shape) => value(shape).0,
-            KeyRule::Ignored(why) => format!("*{why}*"),
+            KeyRule::Unneeded(shape, why) => format!("{}; *not needed: {why}*", value(shape).0),
+            KeyRule::Ignored(shape, why) => format!("{}; *{why}*", value(shape).0),
             KeyRule::Refused(why) => format!("*refused: {}*", why.trim_start_matches("refused: ")),
         };
-        page.push_str(&format!("| `{}` | {} |\n", key.name, text.replace('|', "\\|")));
+        let swarm = match key.swarm {
+            SwarmRule::Same => "",
+            SwarmRule::Dropped(_) if matches!(key.rule, KeyRule::Ignored(..)) => "",
+            SwarmRule::Dropped(_) => "*ignored*",
+            SwarmRule::Lenient => "a wrong value is *ignored*",
+        };
+        page.push_str(&format!(
+            "| `{}` | {} | {swarm} |\n",
+            key.name,
+            text.replace('|', "\\|")
+        ));
     }
     for key in keys {
-        if let KeyRule::Used(shape) = &key.rule
+        if let Some(shape) = shape_of(key)
             && !value(shape).1.is_empty()
         {
             let path = if path.is_empty() {

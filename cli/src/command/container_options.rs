@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use deploy::grammar;
 use model::Bytes;
-use model::spec::{ContainerOptions, ContainerSpec, Device, DiskLimits, Seccomp, SharedNamespace};
+use model::spec::{ContainerOptions, ContainerSpec, Device, DiskLimits, SharedNamespace};
 
 use crate::caller::Caller;
 use crate::client::Fail;
@@ -213,35 +213,10 @@ fn of_disk<N: FromStr>(text: &str) -> Result<(String, N), String> {
 }
 
 fn security_opt(text: &str, c: &mut ContainerSpec, caller: &Caller<'_>) -> Result<(), Fail> {
-    match text.split_once(['=', ':']) {
-        Some(("seccomp", "unconfined")) => c.options.seccomp = Seccomp::Unconfined,
-        Some(("seccomp", "builtin")) => c.options.seccomp = Seccomp::Default,
-        Some(("seccomp", path)) => {
-            let profile = (caller.file)(path)?;
-            if let Err(e) = serde_json::from_str::<serde::de::IgnoredAny>(&profile) {
-                return Err(Fail::new(format!(
-                    "--security-opt {text}: {path} is not JSON: {e}"
-                )));
-            }
-            c.options.seccomp = Seccomp::Profile(profile);
-        }
-        Some(("systempaths", how @ ("unconfined" | "builtin"))) => c.options.unmasked = how == "unconfined",
-        Some(("apparmor", profile)) => c.options.apparmor = profile.into(),
-        // No container has a label of SELinux.
-        Some(("label", "disable")) => {}
-        Some(("label", _)) => {
-            return Err(Fail::new(format!(
-                "--security-opt {text}: rswarm does not support SELinux: leave this option out"
-            )));
-        }
-        _ if text.starts_with("no-new-privileges") => {
-            c.no_new_privileges = grammar::parse_security_opt(text)?
-        }
-        _ => {
-            return Err(Fail::new(format!(
-                "--security-opt {text} is not supported: use no-new-privileges, seccomp, apparmor or systempaths"
-            )));
-        }
+    let wrong = |why| Fail::new(format!("--security-opt {why}"));
+    if let Some(path) = grammar::set_security_opt(text, c).map_err(wrong)? {
+        let profile = grammar::parse_seccomp_profile(path, (caller.file)(path)?);
+        c.options.seccomp = profile.map_err(|why| wrong(format!("{text}: {why}")))?;
     }
     Ok(())
 }

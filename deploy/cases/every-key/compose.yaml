@@ -76,7 +76,6 @@ services:
     deploy:
       mode: replicated
       replicas: 3
-      endpoint_mode: dnsrr
       labels: {tier: front}
       placement:
         constraints: [node.role==worker]
@@ -96,7 +95,7 @@ services:
   everywhere:
     <<: *common
     image: img
-    deploy: {mode: global, on_disconnect: keep}
+    deploy: {mode: global, on_disconnect: keep, endpoint_mode: dnsrr}
     healthcheck: {disable: true}
     readiness: {test: ["CMD", "ask"]}
     restart: on-failure:4

@@ -21,7 +21,7 @@ services:
     cgroupns_mode: host
     isolation: default
     credential_spec: {file: x}
-    networks: {n: {ipv4_address: 10.0.0.5}}
+    networks: {n: {ipv4_address: 10.9.0.5}}
     secrets: [{source: s, mode: 440}]
   db: {image: b}
 networks: {n: {ipam: {driver: default, config: [{subnet: 10.9.0.0/24, gateway: 10.9.0.1}]}}}

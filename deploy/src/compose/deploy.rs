@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use model::spec::{
-    Amounts, Concurrency, EndpointMode, FailureAction, Labels, OnDisconnect, PlacementStrategy, Rebalance,
+    Concurrency, EndpointMode, FailureAction, Labels, OnDisconnect, PlacementStrategy, Rebalance,
     RestartCondition, UpdateOrder,
 };
-use model::{Bytes, NanoCpus};
 
 use super::lookup::{duration, items, pairs, parsed, positioned, text, texts, word};
+use super::resources::ComposeResources;
 use crate::node::{Position, Positioned, YamlNode};
 
 /// The key `deploy`.
@@ -138,74 +138,6 @@ impl ComposeUpdate {
     }
 }
 
-/// The key `resources`.
-#[derive(Debug, Default)]
-pub(crate) struct ComposeResources {
-    pub limits: ComposeLimits,
-    pub reservations: ComposeReservations,
-}
-
-/// The `limits` of a service.
-#[derive(Debug, Default)]
-pub(crate) struct ComposeLimits {
-    pub cpus: Option<NanoCpus>,
-    pub memory: Option<Bytes>,
-    /// Number of processes; -1: no limit.
-    pub pids: Option<i64>,
-}
-
-/// The `reservations` of a service.
-#[derive(Debug, Default)]
-pub(crate) struct ComposeReservations {
-    pub cpus: Option<NanoCpus>,
-    pub memory: Option<Bytes>,
-    pub generic_resources: Amounts,
-}
-
-impl ComposeResources {
-    fn read(node: &YamlNode) -> Self {
-        let limits = |node: &YamlNode| ComposeLimits {
-            cpus: parsed(node, "cpus"),
-            memory: parsed(node, "memory"),
-            pids: parsed(node, "pids"),
-        };
-        let reservations = |node: &YamlNode| ComposeReservations {
-            cpus: parsed(node, "cpus"),
-            memory: parsed(node, "memory"),
-            generic_resources: {
-                let mut all = Amounts::new();
-                let given = items(node, "generic_resources", amount).into_iter().flatten();
-                for (kind, number) in given.chain(items(node, "devices", devices)) {
-                    let sum = all.entry(kind).or_default();
-                    *sum = u64::saturating_add(*sum, number);
-                }
-                all
-            },
-        };
-        Self {
-            limits: node.get("limits").map(limits).unwrap_or_default(),
-            reservations: node.get("reservations").map(reservations).unwrap_or_default(),
-        }
-    }
-}
-
-/// Reads `discrete_resource_spec: {kind, value}`.
-fn amount(item: &YamlNode) -> Option<(String, u64)> {
-    let spec = item.get("discrete_resource_spec")?;
-    Some((text(spec, "kind"), parsed(spec, "value")?))
-}
-
-/// Reads `{capabilities: [gpu], count: 2}`, which means two generic resources of the kind `gpu`.
-fn devices(item: &YamlNode) -> (String, u64) {
-    const GPU: &str = "gpu";
-    let capabilities = texts(item, "capabilities");
-    let first = capabilities
-        .first()
-        .filter(|_| !capabilities.iter().any(|c| c == GPU));
-    let kind = first.map_or(GPU, String::as_str);
-    (kind.to_owned(), parsed(item, "count").unwrap_or(1))
-}
-
 /// The key `restart_policy`.
 #[derive(Debug)]
 pub(crate) struct ComposeRestart {
@@ -223,6 +155,10 @@ impl ComposeRestart {
             ("none", RestartCondition::None),
             ("on-failure", RestartCondition::OnFailure),
             ("any", RestartCondition::Any),
+            // Compose also takes the words of `restart`.
+            ("no", RestartCondition::None),
+            ("always", RestartCondition::Any),
+            ("unless-stopped", RestartCondition::Any),
         ];
         Self {
             condition: word(node, "condition", &conditions),

@@ -24,7 +24,9 @@ pub(crate) enum ComposeMountKind {
     Bind {
         /// One of the words of the schema; empty: the default.
         propagation: String,
-        create_host_path: bool,
+        create_host_path: Option<bool>,
+        /// Whether the container does not see other mounts below the source.
+        non_recursive: bool,
     },
     Tmpfs {
         size: Option<Bytes>,
@@ -62,7 +64,8 @@ impl ComposeMountKind {
         match kind.as_str() {
             "bind" => Self::Bind {
                 propagation: text(options, "propagation"),
-                create_host_path: flag(options, "create_host_path"),
+                create_host_path: parsed(options, "create_host_path"),
+                non_recursive: text(options, "recursive") == "disabled",
             },
             "tmpfs" => Self::Tmpfs {
                 size: parsed(options, "size"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::spec::Labels;
 
-use super::lookup::{flag, items, pairs, parsed, positioned, text};
+use super::lookup::{entries, flag, items, pairs, parsed, positioned, text};
 use crate::node::{Position, Positioned, YamlEntry, YamlNode, YamlValue};
 
 /// The identity of a network, volume, secret or config.
@@ -40,8 +40,10 @@ impl ComposeObject {
 #[derive(Debug)]
 pub(crate) struct ComposeNetwork {
     pub object: ComposeObject,
-    pub driver: String,
+    pub driver: Option<Positioned<String>>,
     pub driver_opts: BTreeMap<String, String>,
+    /// Position of each key of `driver_opts`.
+    pub option_positions: BTreeMap<String, Position>,
     pub internal: bool,
     pub attachable: bool,
     pub enable_ipv6: bool,
@@ -56,8 +58,11 @@ impl ComposeNetwork {
         let subnet = |pool: &YamlNode| positioned(pool, "subnet");
         Self {
             object: ComposeObject::read(entry),
-            driver: text(node, "driver"),
+            driver: positioned(node, "driver"),
             driver_opts: pairs(node, "driver_opts"),
+            option_positions: entries(node, "driver_opts", |e| (e.key.clone(), e.at))
+                .into_iter()
+                .collect(),
             internal: flag(node, "internal"),
             attachable: flag(node, "attachable"),
             enable_ipv6: flag(node, "enable_ipv6"),
@@ -107,6 +112,9 @@ pub(crate) struct ComposeData {
     pub sources: Vec<DataSource>,
     /// Whether each task fills in the data as a template.
     pub is_template: bool,
+    /// The program that gives each task its value; empty: none.
+    pub driver: String,
+    pub driver_opts: Labels,
 }
 
 /// The source of the data of a secret or config.
@@ -136,6 +144,8 @@ impl ComposeData {
             labels: pairs(&entry.node, "labels"),
             sources: sources.into_iter().flatten().collect(),
             is_template: entry.node.get("template_driver").is_some(),
+            driver: text(&entry.node, "driver"),
+            driver_opts: pairs(&entry.node, "driver_opts"),
         }
     }
 }

@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use model::Bytes;
 use model::spec::{
-    DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode, RestartPolicy, Ulimit,
+    ContainerOptions, DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode, RestartPolicy,
+    Ulimit,
 };
 
+use super::build::ComposeImage;
 use super::check::ComposeCheck;
 use super::deploy::ComposeDeploy;
 use super::lookup::{
-    duration, entries, flag, items, octal, pairs, parsed, positioned_texts, text, texts, word,
+    duration, entries, flag, items, octal, pairs, parsed, positioned, positioned_texts, text, texts, word,
 };
 use super::mount::ComposeMount;
+use super::options;
+use super::resources::ComposeOwnResources;
 use crate::grammar::parse_restart;
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
 
@@ -24,11 +28,14 @@ pub(crate) struct ComposeService {
     pub key: String,
     pub at: Position,
     pub image: String,
+    pub source: ComposeImage,
+    pub platform: Option<Positioned<String>>,
     pub command: Vec<String>,
     pub entrypoint: Vec<String>,
+    /// Position of an `entrypoint` that is empty.
+    pub no_entrypoint: Option<Position>,
     pub environment: Vec<ComposeVariable>,
-    /// Paths of the files.
-    pub env_file: Vec<Positioned<String>>,
+    pub env_file: Vec<ComposeEnvFile>,
     pub hostname: String,
     /// Names and addresses.
     pub extra_hosts: Vec<(String, String)>,
@@ -38,10 +45,17 @@ pub(crate) struct ComposeService {
     pub healthcheck: Option<ComposeCheck>,
     pub readiness: Option<ComposeCheck>,
     pub labels: Labels,
+    pub label_file: Vec<Positioned<String>>,
     pub logging: Option<Positioned<LogDriver>>,
     pub networks: Vec<ComposeAttachment>,
-    pub ports: Vec<PortSpec>,
+    pub network_mode: Option<Positioned<NetworkMode>>,
+    pub container_name: Option<Positioned<String>>,
+    /// Each is `SERVICE[:ALIAS]`.
+    pub links: Vec<Positioned<String>>,
+    pub ports: Vec<Positioned<PortSpec>>,
     pub volumes: Vec<ComposeMount>,
+    /// Each is `SERVICE[:ro]`.
+    pub volumes_from: Vec<Positioned<String>>,
     /// Mounts in the form `PATH[:OPTIONS]`.
     pub tmpfs: Vec<Positioned<String>>,
     pub secrets: Vec<ComposeFileRef>,
@@ -62,6 +76,13 @@ pub(crate) struct ComposeService {
     pub ulimits: Vec<Ulimit>,
     pub oom_score_adj: Option<i32>,
     pub restart: Option<RestartPolicy>,
+    /// Privileges, devices, namespaces and shares.
+    pub options: ContainerOptions,
+    pub resources: ComposeOwnResources,
+    pub scale: Option<Positioned<u32>>,
+    /// Whether the key `deploy` is written.
+    pub has_deploy: bool,
+    /// `scale` takes the place of a missing `replicas`.
     pub deploy: ComposeDeploy,
     pub depends_on: Vec<ComposeDependency>,
     /// The `size` of `storage_opt`.
@@ -79,26 +100,45 @@ impl ComposeService {
             text.split_once(':')
                 .map(|(name, address)| (name.to_owned(), address.to_owned()))
         };
+        let scale = positioned(node, "scale");
+        let mut deploy = node.get("deploy").map(ComposeDeploy::read).unwrap_or_default();
+        deploy.replicas = deploy.replicas.or(scale);
+        let is_empty = |words: &&YamlNode| words.items().iter().all(|word| word.scalar() == Some(""));
+        let filled = |key| positioned::<String>(node, key).filter(|text| !text.value.is_empty());
+        let filled_texts = |key| {
+            texts(node, key)
+                .into_iter()
+                .filter(|text| !text.is_empty())
+                .collect()
+        };
         Self {
             key: entry.key.clone(),
             at: entry.at,
             image: text(node, "image"),
+            source: ComposeImage::read(node),
+            platform: filled("platform"),
             command: texts(node, "command"),
             entrypoint: texts(node, "entrypoint"),
+            no_entrypoint: node.get("entrypoint").filter(is_empty).map(|words| words.at),
             environment: entries(node, "environment", ComposeVariable::read),
-            env_file: positioned_texts(node, "env_file"),
+            env_file: items(node, "env_file", ComposeEnvFile::read),
             hostname: text(node, "hostname"),
             extra_hosts: texts(node, "extra_hosts").iter().filter_map(host).collect(),
-            dns: texts(node, "dns"),
-            dns_search: texts(node, "dns_search"),
-            dns_opt: texts(node, "dns_opt"),
+            dns: filled_texts("dns"),
+            dns_search: filled_texts("dns_search"),
+            dns_opt: filled_texts("dns_opt"),
             healthcheck: node.get("healthcheck").map(ComposeCheck::read),
             readiness: node.get("readiness").map(ComposeCheck::read),
             labels: pairs(node, "labels"),
+            label_file: positioned_texts(node, "label_file"),
             logging: node.get("logging").map(logging),
             networks: entries(node, "networks", ComposeAttachment::read),
+            network_mode: positioned(node, "network_mode"),
+            container_name: filled("container_name"),
+            links: positioned_texts(node, "links"),
             ports: items(node, "ports", port),
             volumes: items(node, "volumes", ComposeMount::read),
+            volumes_from: positioned_texts(node, "volumes_from"),
             tmpfs: positioned_texts(node, "tmpfs"),
             secrets: items(node, "secrets", ComposeFileRef::read),
             configs: items(node, "configs", ComposeFileRef::read),
@@ -118,7 +158,11 @@ impl ComposeService {
             ulimits: entries(node, "ulimits", ulimit),
             oom_score_adj: parsed(node, "oom_score_adj"),
             restart: parse_restart(&text(node, "restart")),
-            deploy: node.get("deploy").map(ComposeDeploy::read).unwrap_or_default(),
+            options: options::read(node),
+            resources: ComposeOwnResources::read(node),
+            scale,
+            has_deploy: node.get("deploy").is_some(),
+            deploy,
             depends_on: entries(node, "depends_on", ComposeDependency::read),
             storage_size: (node.get("storage_opt")).and_then(|options| parsed(options, "size")),
             pre_start: items(node, "pre_start", ComposeHook::read),
@@ -138,14 +182,14 @@ fn logging(node: &YamlNode) -> Positioned<LogDriver> {
     }
 }
 
-fn port(node: &YamlNode) -> PortSpec {
+fn port(node: &YamlNode) -> Positioned<PortSpec> {
     let protocols = [
         ("tcp", Protocol::Tcp),
         ("udp", Protocol::Udp),
         ("sctp", Protocol::Sctp),
     ];
     let modes = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
-    PortSpec {
+    let value = PortSpec {
         name: text(node, "name"),
         protocol: word(node, "protocol", &protocols).unwrap_or_default(),
         target: parsed(node, "target").unwrap_or(0),
@@ -154,7 +198,8 @@ fn port(node: &YamlNode) -> PortSpec {
         host_ip: text(node, "host_ip"),
         // The schema knows only one version of the protocol.
         proxy: node.get("proxy_protocol").is_some(),
-    }
+    };
+    Positioned { at: node.at, value }
 }
 
 fn ulimit(entry: &YamlEntry) -> Ulimit {
@@ -162,6 +207,52 @@ fn ulimit(entry: &YamlEntry) -> Ulimit {
         name: entry.key.clone(),
         soft: parsed(&entry.node, "soft").unwrap_or(0),
         hard: parsed(&entry.node, "hard").unwrap_or(0),
+    }
+}
+
+/// The `network_mode` of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NetworkMode {
+    /// The network of the node.
+    Host,
+    /// Only the loopback interface.
+    None,
+    /// No network of the stack, but the way out and published ports.
+    Bridge,
+}
+
+impl std::str::FromStr for NetworkMode {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match text {
+            "host" => Ok(Self::Host),
+            "none" => Ok(Self::None),
+            "bridge" | "default" => Ok(Self::Bridge),
+            _ => Err(()),
+        }
+    }
+}
+
+/// An entry of `env_file`.
+#[derive(Debug)]
+pub(crate) struct ComposeEnvFile {
+    pub at: Position,
+    pub path: String,
+    /// Whether the file must exist.
+    pub required: bool,
+    /// Whether quotes and comments are part of the values.
+    pub is_raw: bool,
+}
+
+impl ComposeEnvFile {
+    fn read(node: &YamlNode) -> Self {
+        Self {
+            at: node.at,
+            path: text(node, "path"),
+            required: parsed(node, "required").unwrap_or(true),
+            is_raw: text(node, "format") == "raw",
+        }
     }
 }
 
@@ -195,6 +286,8 @@ pub(crate) struct ComposeAttachment {
     pub aliases: Vec<String>,
     pub ipv4_address: String,
     pub ipv6_address: String,
+    /// `gw_priority` and `priority`. The network with the highest rank comes first, and has the default route.
+    pub rank: (i64, i64),
 }
 
 impl ComposeAttachment {
@@ -206,6 +299,9 @@ impl ComposeAttachment {
             aliases: texts(&entry.node, "aliases"),
             ipv4_address: text(&entry.node, "ipv4_address"),
             ipv6_address: text(&entry.node, "ipv6_address"),
+            rank: ["gw_priority", "priority"]
+                .map(|key| parsed(&entry.node, key).unwrap_or(0))
+                .into(),
         }
     }
 }
@@ -265,6 +361,7 @@ impl ComposeDependency {
 #[derive(Debug)]
 pub(crate) struct ComposeHook {
     pub at: Position,
+    pub image: Option<Positioned<String>>,
     pub command: Vec<String>,
     pub user: String,
     pub working_dir: String,
@@ -275,6 +372,7 @@ impl ComposeHook {
     fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
+            image: positioned(node, "image"),
             command: texts(node, "command"),
             user: text(node, "user"),
             working_dir: text(node, "working_dir"),

@@ -1,16 +1,19 @@
 //! The data that all steps of a conversion share, and the names of objects in the cluster.
 
-use model::spec::{Labels, Mount, STACK_LABEL, check_name, check_volume_name};
+use std::collections::BTreeSet;
 
+use model::NodeId;
+use model::spec::{Labels, Mount, NAME_MAX, Reading, STACK_LABEL, check_name, check_volume_name};
+
+use crate::Files;
 use crate::compose::{ComposeFile, ComposeObject};
 use crate::interpolate::Vars;
 use crate::node::Position;
+use crate::paths::absolute;
 use crate::problem::Report;
 
-/// Reads a file of at most this many bytes.
-pub type Read<'a> = &'a dyn Fn(&str, usize) -> Result<Vec<u8>, String>;
-
 /// The environment of a stack on the user's machine.
+#[derive(Clone, Copy)]
 pub struct StackEnvironment<'a> {
     /// Absolute folder of the first file. Relative paths begin there.
     pub folder: &'a str,
@@ -18,30 +21,23 @@ pub struct StackEnvironment<'a> {
     pub home: &'a str,
     /// Variables of the environment.
     pub vars: Vars<'a>,
-    /// Reads a file of at most this many bytes. The error names the file and the cause.
-    pub read: Read<'a>,
+    /// The files of the user's machine.
+    pub files: &'a dyn Files,
     /// Mounts of the services that the stack has already. Their volumes may keep unsupported driver options.
     pub stored: &'a [Mount],
+    /// The node that has the files of the user's machine.
+    pub node: ProjectNode,
 }
 
-/// Makes a path on the user's machine absolute, without `.` and `..`.
-pub(crate) fn absolute(path: &str, folder: &str, home: &str) -> String {
-    let full = match path.strip_prefix('~') {
-        Some(rest) if rest.is_empty() || rest.starts_with('/') => format!("{home}{rest}"),
-        _ if path.starts_with('/') => path.to_owned(),
-        _ => format!("{folder}/{path}"),
-    };
-    let mut parts: Vec<&str> = Vec::new();
-    for part in full.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => {
-                parts.pop();
-            }
-            part => parts.push(part),
-        }
-    }
-    format!("/{}", parts.join("/"))
+/// The node that has the paths of a project.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProjectNode {
+    /// The client calls the local socket of this node.
+    Local(NodeId),
+    /// No node was asked. All paths are accepted, and services get no constraint for them.
+    Unknown,
+    /// The client is on another machine.
+    Remote,
 }
 
 /// The stack during its conversion.
@@ -50,6 +46,8 @@ pub(super) struct StackContext<'a> {
     /// Name of the stack.
     pub namespace: &'a str,
     pub environment: &'a StackEnvironment<'a>,
+    /// Keys of the services whose mounts others take with `volumes_from`.
+    pub lenders: BTreeSet<&'a str>,
     pub report: &'a mut Report,
 }
 
@@ -60,13 +58,39 @@ impl StackContext<'_> {
         match &object.name {
             Some(name) => name.clone(),
             None if object.external => object.key.clone(),
-            None => self.scoped(&object.key),
+            None => self.prefixed(&object.key),
         }
     }
 
-    /// A key with the prefix of the stack.
-    pub(super) fn scoped(&self, key: &str) -> String {
+    fn prefixed(&self, key: &str) -> String {
         format!("{}_{key}", self.namespace)
+    }
+
+    /// The key of a service with the prefix of the stack. Compose has no limit for names, so its reading shortens long ones.
+    /// Other services still reach the service by its key.
+    pub(super) fn scoped(&self, key: &str) -> String {
+        let name = self.prefixed(key);
+        if name.len() > NAME_MAX && self.report.reading == Reading::Compose {
+            return self.derived_name(key);
+        }
+        name
+    }
+
+    /// A valid name for an object that the file does not name. The same text always gives the same name.
+    pub(super) fn derived_name(&self, text: &str) -> String {
+        let whole = self.prefixed(text);
+        // FNV-1a, whose values no new version of a library can change.
+        let hash = (whole.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+        let end = format!("-{:012x}", hash & 0xffff_ffff_ffff);
+        let words = whole.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+        let mut name = words
+            .filter(|word| !word.is_empty())
+            .collect::<Vec<_>>()
+            .join("-");
+        name.truncate(NAME_MAX - end.len());
+        name + &end
     }
 
     /// Reports a name that an object of this kind cannot have.

@@ -1,57 +1,117 @@
 //! Converts secrets and configs: the objects of the stack, and the files of a service.
 
-use model::spec::{ConfigRef, FileTarget, Labels, SecretRef};
+use std::collections::BTreeSet;
+
+use model::spec::{
+    CONFIG_MAX, ConfigRef, FileSpec, FileTarget, Reading, SECRET_MAX, SecretDriver, SecretRef, StackSpec,
+};
 use model::{ConfigId, SecretId};
 
-use super::context::StackContext;
-use crate::compose::{ComposeData, ComposeFileRef, ComposeService, DataSource};
+use super::context::{ProjectNode, StackContext};
+use crate::compose::{ComposeData, ComposeFileRef, ComposeService, DataSource, Keyed};
+use crate::{EntryKind, FolderEntry};
 
-/// A new secret or config.
-pub(super) struct NewData {
-    pub name: String,
-    pub labels: Labels,
-    pub data: Vec<u8>,
-    pub is_template: bool,
-}
-
-/// The new secrets or configs, and the names of the external ones.
-pub(super) fn objects(
-    kind: &'static str,
-    declared: &[ComposeData],
-    max: usize,
+/// The new secrets or configs, and the names of the external ones. Compose's reading leaves out those that no service has.
+pub(super) fn objects<const IS_SECRET: bool>(
     stack: &mut StackContext<'_>,
-) -> (Vec<NewData>, Vec<String>) {
+) -> (Vec<FileSpec<IS_SECRET>>, Vec<String>) {
+    let file = stack.file;
+    let (kind, declared, max) = if IS_SECRET {
+        ("secret", &file.secrets, SECRET_MAX)
+    } else {
+        ("config", &file.configs, CONFIG_MAX)
+    };
+    let refs = (file.services.iter()).flat_map(|s| if IS_SECRET { &s.secrets } else { &s.configs });
+    let used: BTreeSet<&str> = refs.map(|file| file.source.as_str()).collect();
     let (mut new, mut external) = (Vec::new(), Vec::new());
     for item in declared {
+        if stack.report.reading == Reading::Compose && !used.contains(item.object.key.as_str()) {
+            continue;
+        }
         let name = stack.name(&item.object);
         stack.check_name(kind, &item.object.key, item.object.at, &name);
         if item.object.external {
             external.push(name);
             continue;
         }
-        let path = format!("{kind}s.{}", item.object.key);
-        let data = read(kind, &item.sources, max, stack).unwrap_or_else(|why| {
-            stack.report.problem(item.object.at, &path, why);
+        let data = match (item.driver.as_str(), item.sources.as_slice()) {
+            ("", _) if !item.driver_opts.is_empty() => {
+                Err("has driver_opts, but no driver: name it".to_owned())
+            }
+            ("", sources) => read(kind, sources, max, stack),
+            (_, []) => Ok(Vec::new()),
+            (_, _) => Err("a driver gives the value: remove file and environment, or the driver".to_owned()),
+        };
+        let data = data.unwrap_or_else(|why| {
+            stack
+                .report
+                .problem(item.object.at, &format!("{kind}s.{}", item.object.key), why);
             Vec::new()
         });
-        let labels = stack.labels(&item.labels);
-        new.push(NewData {
+        new.push(FileSpec {
             name,
-            labels,
+            labels: stack.labels(&item.labels),
             data,
             is_template: item.is_template,
+            driver: (!item.driver.is_empty()).then(|| SecretDriver {
+                name: item.driver.clone(),
+                options: item.driver_opts.clone(),
+            }),
         });
     }
     (new, external)
 }
 
+/// Turns empty secrets into configs. Compose gives a container an empty file, and a cluster stores no empty secret.
+pub(super) fn replace_empty_secrets(spec: &mut StackSpec, stack: &StackContext<'_>) {
+    let config_name = |secret: &str| stack.derived_name(&format!("empty secret {secret}"));
+    let mut empty = BTreeSet::new();
+    for secret in spec
+        .secrets
+        .extract_if(.., |s| s.data.is_empty() && s.driver.is_none())
+    {
+        spec.configs.push(FileSpec {
+            name: config_name(&secret.name),
+            labels: secret.labels,
+            ..FileSpec::default()
+        });
+        empty.insert(secret.name);
+    }
+    for container in spec
+        .services
+        .iter_mut()
+        .map(|service| &mut service.task.container)
+    {
+        for SecretRef { name, mut target, .. } in
+            container.secrets.extract_if(.., |s| empty.contains(&s.name))
+        {
+            if !target.name.starts_with('/') {
+                target.name.insert_str(0, "/run/secrets/");
+            }
+            container.configs.push(ConfigRef {
+                id: ConfigId::NIL,
+                name: config_name(&name),
+                target,
+            });
+        }
+    }
+}
+
 /// The data of a secret or config of at most `max` bytes.
-fn read(kind: &str, sources: &[DataSource], max: usize, stack: &StackContext<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn read(
+    kind: &str,
+    sources: &[DataSource],
+    max: usize,
+    stack: &StackContext<'_>,
+) -> Result<Vec<u8>, String> {
     let [source] = sources else {
         return Err("needs exactly one of file, environment, content (configs only) or external".to_owned());
     };
     let data = match source {
-        DataSource::File(path) => (stack.environment.read)(&stack.path(path), max)?,
+        DataSource::File(path) => {
+            let path = stack.path(path);
+            (stack.environment.files.read(&path, max)).map_err(|why| format!("read {path}: {why}"))?
+        }
         DataSource::Environment(name) => (stack.environment.vars)(name)
             .ok_or_else(|| format!("the variable {name} is not set"))?
             .into_bytes(),
@@ -94,30 +154,46 @@ pub(super) fn config_refs(service: &ComposeService, stack: &mut StackContext<'_>
 fn file_refs(
     kind: &str,
     refs: &[ComposeFileRef],
-    declared: &[ComposeData],
+    declared: &Keyed<ComposeData>,
     service: &str,
     stack: &mut StackContext<'_>,
 ) -> Vec<(String, FileTarget)> {
     let mut all = Vec::new();
     for (i, file) in refs.iter().enumerate() {
         let source = &file.source;
-        let Some(data) = declared.iter().find(|data| data.object.key == *source) else {
+        let Some(data) = declared.by_key(source) else {
             let path = format!("services.{service}.{kind}s[{i}]");
             let message = format!("undefined {kind} \"{source}\"");
             stack.report.problem(file.at, &path, message);
             continue;
         };
+        let is_plain = (file.uid, file.gid, file.mode) == (None, None, None);
+        let original = is_plain.then(|| original(data, stack)).flatten();
+        let (uid, gid, mode) = original.map_or((0, 0, 0o444), |file| (file.uid, file.gid, file.mode));
         let target = FileTarget {
             name: match file.target.as_str() {
                 "" if kind == "config" => format!("/{source}"),
                 "" => source.clone(),
                 target => target.to_owned(),
             },
-            uid: file.uid.unwrap_or(0),
-            gid: file.gid.unwrap_or(0),
-            mode: file.mode.unwrap_or(0o444),
+            uid: file.uid.unwrap_or(uid),
+            gid: file.gid.unwrap_or(gid),
+            mode: file.mode.unwrap_or(mode),
         };
         all.push((stack.name(&data.object), target));
     }
     all
+}
+
+/// The file whose owner and mode a container sees, because Compose mounts it. Owners of other machines mean nothing on a node.
+fn original(data: &ComposeData, stack: &StackContext<'_>) -> Option<FolderEntry> {
+    let [DataSource::File(path)] = data.sources.as_slice() else {
+        return None;
+    };
+    if stack.report.reading == Reading::Swarm || stack.environment.node == ProjectNode::Remote {
+        return None;
+    }
+    // The step that reads the content reports a file that is missing or unreadable.
+    let entry = stack.environment.files.entry(&stack.path(path)).ok();
+    entry.filter(|entry| entry.kind == EntryKind::File)
 }

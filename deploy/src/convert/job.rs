@@ -1,10 +1,12 @@
 //! Converts `deploy.mode`, the schedule of a job, and the restart policy.
 
+use std::collections::BTreeMap;
+
 use model::spec::{
     DependencyCondition, HISTORY_DEFAULT, Reading, RestartCondition, RestartPolicy, Schedule, ServiceMode,
+    ServiceSpec,
 };
 
-use super::context::StackContext;
 use crate::compose::{ComposeDeploy, ComposeMode, ComposeSchedule, ComposeService};
 use crate::node::Position;
 use crate::problem::Report;
@@ -70,45 +72,39 @@ pub(super) fn schedule(schedule: &ComposeSchedule) -> Schedule {
     }
 }
 
-/// The restart policy of a service.
+/// In Compose's reading, lets the services end that the file shows to be meant to. The specs have the order of the services.
 ///
-/// Compose restarts nothing by default, but a cluster must replace the tasks of a lost node. So the default stays `any`,
-/// except where the file shows that the service is meant to end.
-pub(super) fn restart(
-    service: &ComposeService,
-    mode: &ServiceMode,
-    stack: &mut StackContext<'_>,
-) -> RestartPolicy {
-    let mut policy = written_policy(service, mode);
-    if stack.report.reading == Reading::Swarm || policy.condition != RestartCondition::Any || mode.is_job() {
-        return policy;
+/// Compose restarts nothing by default, but a cluster must replace the tasks of a lost node. So the others keep `any`.
+pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], report: &mut Report) {
+    if report.reading == Reading::Swarm {
+        return;
     }
-    let all = &stack.file.services;
-    let awaits = |other: &&ComposeService| {
-        let mut entries = other.depends_on.iter();
-        entries.any(|d| d.condition == DependencyCondition::Completed && d.service == service.key)
-    };
-    let condition = service.deploy.restart_policy.as_ref().and_then(|p| p.condition);
-    let is_written = service.restart.is_some() || condition.is_some();
-    if let Some(other) = all.iter().find(awaits) {
-        if is_written {
-            let message = format!(
-                "is restarted only after a failure, because \"{}\" waits for its end",
-                other.key
-            );
-            stack
-                .report
-                .warn(service.at, &format!("services.{}", service.key), message);
+    let awaited = services.iter().flat_map(|service| {
+        let entries = service.depends_on.iter();
+        let ends = entries.filter(|d| d.condition == DependencyCondition::Completed);
+        ends.map(|d| (&d.service, &service.key))
+    });
+    let awaited: BTreeMap<&String, &String> = awaited.collect();
+    let has_restart = services.iter().any(|service| service.restart.is_some());
+    for (service, spec) in services.iter().zip(specs) {
+        if spec.task.restart.condition != RestartCondition::Any || spec.mode.is_job() {
+            continue;
         }
-        policy.condition = RestartCondition::OnFailure;
-    } else if !is_written && !service.has_deploy && all.iter().any(|other| other.restart.is_some()) {
-        policy.condition = RestartCondition::OnFailure;
+        let condition = service.deploy.restart_policy.as_ref().and_then(|p| p.condition);
+        let is_written = service.restart.is_some() || condition.is_some();
+        let waiter = awaited.get(&service.key);
+        if let Some(other) = waiter.filter(|_| is_written) {
+            let message = format!("is restarted only after a failure, because \"{other}\" waits for its end");
+            report.warn(service.at, &format!("services.{}", service.key), message);
+        }
+        if waiter.is_some() || (has_restart && !is_written && !service.has_deploy) {
+            spec.task.restart.condition = RestartCondition::OnFailure;
+        }
     }
-    policy
 }
 
 /// The restart policy as written: `deploy.restart_policy`, otherwise `restart`. The default of a job is on-failure.
-fn written_policy(service: &ComposeService, mode: &ServiceMode) -> RestartPolicy {
+pub(super) fn restart_policy(service: &ComposeService, mode: &ServiceMode) -> RestartPolicy {
     let default = RestartPolicy {
         condition: if mode.is_job() {
             RestartCondition::OnFailure

@@ -3,29 +3,29 @@
 use std::collections::BTreeMap;
 
 use model::spec::{
-    Mount, MountKind, TmpfsMount, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, is_local_driver,
-    volume_mount,
+    Mount, MountKind, Reading, TmpfsMount, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope,
+    is_local_driver, volume_mount,
 };
 
 use super::context::StackContext;
-use crate::compose::{ComposeMount, ComposeMountKind, ComposeService, ComposeVolume, ComposeVolumeOptions};
+use super::mounted::{self, Mounted};
+use crate::compose::{ComposeMode, ComposeMountKind, ComposeService, ComposeVolume, ComposeVolumeOptions};
 
-pub(super) fn mounts(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<Mount> {
+pub(super) fn mounts<'a>(service: &'a ComposeService, stack: &mut StackContext<'a>) -> Vec<Mount> {
     let mut all = Vec::new();
-    for (i, mount) in service.volumes.iter().enumerate() {
+    for entry in mounted::of_service(service, stack) {
+        let mount = entry.mount;
         let kind = match &mount.kind {
-            ComposeMountKind::Volume(options) => {
-                let path = format!("services.{}.volumes[{i}]", service.key);
-                volume(mount, options, &path, stack)
-            }
+            ComposeMountKind::Volume(options) => volume(service, entry, options, stack),
             ComposeMountKind::Bind {
                 propagation,
                 create_host_path,
+                non_recursive,
             } => MountKind::Bind {
                 source: stack.path(&mount.source),
                 propagation: propagation.clone(),
-                non_recursive: false,
-                create_source: *create_host_path,
+                non_recursive: *non_recursive,
+                create_source: create_host_path.unwrap_or(false),
             },
             ComposeMountKind::Tmpfs { size, mode } => MountKind::Tmpfs(TmpfsMount {
                 size: *size,
@@ -36,7 +36,7 @@ pub(super) fn mounts(service: &ComposeService, stack: &mut StackContext<'_>) -> 
         all.push(Mount {
             kind,
             target: mount.target.clone(),
-            read_only: mount.read_only,
+            read_only: entry.read_only,
         });
     }
     for (i, tmpfs) in service.tmpfs.iter().enumerate() {
@@ -53,26 +53,21 @@ pub(super) fn mounts(service: &ComposeService, stack: &mut StackContext<'_>) -> 
 
 /// A mount of a volume. A volume of the stack gets its driver and its labels from the top-level key `volumes`.
 fn volume(
-    mount: &ComposeMount,
+    service: &ComposeService,
+    entry: Mounted<'_>,
     own: &ComposeVolumeOptions,
-    path: &str,
     stack: &mut StackContext<'_>,
 ) -> MountKind {
-    let source = &mount.source;
-    let declared = stack.file.volumes.iter().find(|v| v.object.key == *source);
+    let source = &entry.mount.source;
+    let declared = stack.file.volumes.by_key(source);
     let mut labels = own.labels.clone();
     let (mut name, mut driver, mut options) = (String::new(), String::new(), BTreeMap::new());
     if let Some(volume) = declared {
         name = stack.name(&volume.object);
         if !volume.object.external {
             stack.check_name("volume", source, volume.object.at, &name);
-            check_options(volume, &name, stack);
             driver.clone_from(&volume.driver);
-            options = volume
-                .driver_opts
-                .as_ref()
-                .map(|o| o.value.clone())
-                .unwrap_or_default();
+            options = driver_options(volume, &name, stack);
             labels.extend(volume.labels.clone());
             labels = stack.labels(&labels);
         }
@@ -91,7 +86,10 @@ fn volume(
         }
     } else if !source.is_empty() {
         let message = format!("undefined volume \"{source}\"");
-        stack.report.problem(mount.at, path, message);
+        stack.report.problem(entry.mount.at, &entry.path(), message);
+    } else if stack.report.reading == Reading::Compose || stack.lenders.contains(entry.owner.key.as_str()) {
+        name = anonymous_name(service, entry, stack);
+        labels = stack.labels(&labels);
     }
     MountKind::Volume {
         name,
@@ -103,25 +101,66 @@ fn volume(
     }
 }
 
-/// Reports unsupported options of the local driver: as a problem for a new volume, and as a warning for an existing one.
-fn check_options(volume: &ComposeVolume, name: &str, stack: &mut StackContext<'_>) {
-    let Some(options) = volume
-        .driver_opts
-        .as_ref()
+/// The name of a volume without one. With it, a slot keeps its data from one task to the next, as a container does in Compose.
+fn anonymous_name(service: &ComposeService, entry: Mounted<'_>, stack: &StackContext<'_>) -> String {
+    let owner = entry.owner;
+    let slot = match owner.deploy.mode {
+        _ if owner.key == service.key => "{{.Task.Slot}}",
+        // `volumes_from` means the first task of the other service, or its task on the same node.
+        ComposeMode::Replicated | ComposeMode::ReplicatedJob => "1",
+        ComposeMode::Global | ComposeMode::GlobalJob => "{{.Node.ID}}",
+    };
+    let target = entry.mount.target.trim_matches('/');
+    format!(
+        "{}-{slot}",
+        stack.derived_name(&format!("{}/{target}", owner.key))
+    )
+}
+
+/// The path in the project that a volume with the option `o: bind` shows.
+pub(super) fn project_device(volume: &ComposeVolume) -> Option<&str> {
+    let options = &volume.driver_opts.as_ref()?.value;
+    let is_bind = options
+        .get("o")?
+        .split(',')
+        .any(|word| matches!(word.trim(), "bind" | "rbind"));
+    let device = options
+        .get("device")
+        .filter(|path| !path.is_empty() && !path.starts_with('/'))?;
+    (is_bind && is_local_driver(&volume.driver)).then_some(device)
+}
+
+/// The options of a volume's driver. Unsupported options of the local driver are a problem for a new volume, and a warning
+/// for an existing one.
+fn driver_options(
+    volume: &ComposeVolume,
+    name: &str,
+    stack: &mut StackContext<'_>,
+) -> BTreeMap<String, String> {
+    let Some(given) = &volume.driver_opts else {
+        return BTreeMap::new();
+    };
+    let mut options = given.value.clone();
+    if let Some(device) = project_device(volume).filter(|_| stack.report.reading == Reading::Compose) {
+        options.insert("device".to_owned(), stack.path(device));
+    }
+    let Some(why) = volume_mount(&options)
+        .err()
         .filter(|_| is_local_driver(&volume.driver))
     else {
-        return;
-    };
-    let Err(why) = volume_mount(&options.value) else {
-        return;
+        return options;
     };
     let path = format!("volumes.{}.driver_opts", volume.object.key);
-    let is_same = |m: &Mount| matches!(&m.kind, MountKind::Volume { name: n, options: o, .. } if n == name && *o == options.value);
+    let is_same = |m: &Mount| matches!(&m.kind, MountKind::Volume { name: n, options: o, .. } if n == name && *o == options);
     if stack.environment.stored.iter().any(is_same) {
-        stack.report.warn(options.at, &path, why);
+        stack.report.warn(given.at, &path, why);
+    } else if options.values().all(String::is_empty) {
+        // Projects offer such options through variables, and most users set none.
+        options.clear();
     } else {
-        stack.report.problem(options.at, &path, why);
+        stack.report.problem(given.at, &path, why);
     }
+    options
 }
 
 /// Parses `PATH[:size=64m,mode=1777,…]`.

@@ -1,10 +1,11 @@
 //! Converts networks, and the membership of services in them.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use model::NetworkId;
-use model::spec::{Labels, NetworkAttachment, NetworkSpec};
+use model::spec::{ENCRYPTED, Labels, NetworkAttachment, NetworkSpec, Reading, without_effect};
 
 use super::context::StackContext;
 use crate::compose::{ComposeNetwork, ComposeService};
@@ -13,9 +14,31 @@ use crate::node::Position;
 /// Key of the network for services that list no networks.
 const DEFAULT_NETWORK: &str = "default";
 
+/// The keys of the networks that a service joins. In Docker, `networks: []` also means the default network.
+pub(super) fn joined_keys(service: &ComposeService) -> impl Iterator<Item = &str> {
+    let has_default = service.networks.is_empty() && service.network_mode.is_none();
+    let listed = service.networks.iter().map(|joined| joined.network.as_str());
+    listed.chain(has_default.then_some(DEFAULT_NETWORK))
+}
+
 /// The networks that a service joins.
 pub(super) fn attachments(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<NetworkAttachment> {
     let path = format!("services.{}.networks", service.key);
+    if let Some(mode) = service.network_mode {
+        if !service.networks.is_empty() {
+            let path = format!("services.{}.network_mode", service.key);
+            stack.report.problem(
+                mode.at,
+                &path,
+                "cannot be combined with networks: remove one of them",
+            );
+        }
+        return Vec::new();
+    }
+    if service.networks.is_empty() {
+        let name = name(DEFAULT_NETWORK, stack);
+        return Vec::from_iter(name.map(|name| attachment(name, vec![service.key.clone()])));
+    }
     let mut all = Vec::new();
     for joined in &service.networks {
         let key = &joined.network;
@@ -28,7 +51,7 @@ pub(super) fn attachments(service: &ComposeService, stack: &mut StackContext<'_>
         aliases.insert(0, service.key.clone());
         let at = joined.addresses_at;
         let path = format!("{path}.{key}");
-        all.push(NetworkAttachment {
+        let attachment = NetworkAttachment {
             address: address(
                 &joined.ipv4_address,
                 at,
@@ -44,21 +67,16 @@ pub(super) fn attachments(service: &ComposeService, stack: &mut StackContext<'_>
                 stack,
             ),
             ..attachment(name, aliases)
-        });
+        };
+        all.push((Reverse(joined.rank), attachment));
     }
-    // The same applies to `networks: []`, because in Docker a service always has a network.
-    if service.networks.is_empty() {
-        let name = name(DEFAULT_NETWORK, stack);
-        all.extend(name.map(|name| attachment(name, vec![service.key.clone()])));
-    }
-    all.sort_by(|a, b| a.name.cmp(&b.name));
-    all
+    all.sort_by(|a, b| (a.0, &a.1.name).cmp(&(b.0, &b.1.name)));
+    all.into_iter().map(|(_, attachment)| attachment).collect()
 }
 
 /// The name of a network in the cluster. The default network needs no declaration.
 fn name(key: &str, stack: &StackContext<'_>) -> Option<String> {
-    let declared = stack.file.networks.iter().find(|n| n.object.key == key);
-    match declared {
+    match stack.file.networks.by_key(key) {
         Some(network) => Some(stack.name(&network.object)),
         None => (key == DEFAULT_NETWORK).then(|| stack.scoped(key)),
     }
@@ -90,6 +108,9 @@ fn address<A: FromStr>(
     if address.is_err() {
         let message = format!("\"{text}\" is not an {family} address");
         stack.report.problem(at, path, message);
+    } else if stack.report.reading == Reading::Compose {
+        let message = "other services reach the service at this address, but its container has another one: let it listen on all addresses";
+        stack.report.warn(at, path, message);
     }
     address.ok()
 }
@@ -97,13 +118,7 @@ fn address<A: FromStr>(
 /// The networks that services use: new ones, and the names of external ones.
 pub(super) fn networks(stack: &mut StackContext<'_>) -> (Vec<NetworkSpec>, Vec<String>) {
     let file = stack.file;
-    let mut used: BTreeSet<&str> = BTreeSet::new();
-    for service in &file.services {
-        used.extend(service.networks.iter().map(|joined| joined.network.as_str()));
-        if service.networks.is_empty() {
-            used.insert(DEFAULT_NETWORK);
-        }
-    }
+    let mut used: BTreeSet<&str> = file.services.iter().flat_map(joined_keys).collect();
     let (mut new, mut external) = (Vec::new(), Vec::new());
     for network in &file.networks {
         let object = &network.object;
@@ -147,8 +162,8 @@ fn spec(network: &ComposeNetwork, name: String, stack: &mut StackContext<'_>) ->
     NetworkSpec {
         name,
         labels: stack.labels(&network.labels),
-        driver: network.driver.clone(),
-        options: network.driver_opts.clone(),
+        driver: driver(network, stack),
+        options: options(network),
         internal: network.internal,
         attachable: network.attachable,
         ingress: false,
@@ -156,4 +171,61 @@ fn spec(network: &ComposeNetwork, name: String, stack: &mut StackContext<'_>) ->
         subnets,
         ..NetworkSpec::default()
     }
+}
+
+/// The options of a new network. An unknown one without a value is not set.
+fn options(network: &ComposeNetwork) -> BTreeMap<String, String> {
+    let mut all = network.driver_opts.clone();
+    all.retain(|option, value| !value.is_empty() || option == ENCRYPTED || without_effect(option).is_some());
+    if let Some(value) = all.get_mut(ENCRYPTED)
+        && matches!(value.to_lowercase().as_str(), "true" | "yes" | "y" | "on")
+    {
+        "true".clone_into(value);
+    }
+    all
+}
+
+/// The driver of a new network. A bridge becomes an ordinary network of the stack.
+fn driver(network: &ComposeNetwork, stack: &mut StackContext<'_>) -> String {
+    let path = format!("networks.{}", network.object.key);
+    let given = network.driver.as_ref();
+    let is_bridge = match given.map(|driver| (driver.at, driver.value.as_str())) {
+        Some((_, "overlay")) => return "overlay".to_owned(),
+        Some((_, "bridge" | "default")) => true,
+        None | Some((_, "")) => stack.report.reading == Reading::Compose,
+        Some((at, other)) => {
+            let message = format!(
+                "a network of a cluster cannot have the driver {other}: use bridge or overlay, or give the service network_mode: host"
+            );
+            stack.report.problem(at, &format!("{path}.driver"), message);
+            false
+        }
+    };
+    for (option, value) in network.driver_opts.iter().filter(|_| is_bridge) {
+        let alone = NetworkSpec {
+            options: [(option.clone(), value.clone())].into(),
+            ..NetworkSpec::default()
+        };
+        // Without these options, the services would be more open than their owner believes.
+        let way_out = if !alone.host_binding().is_empty() {
+            "write the address into ports, as in 127.0.0.1:8080:80"
+        } else if alone.isolates_containers() {
+            "give services that must not reach each other networks of their own"
+        } else if alone.keeps_source_addresses() {
+            "remove it, or close the way out with internal: true"
+        } else {
+            continue;
+        };
+        let at = network
+            .option_positions
+            .get(option)
+            .copied()
+            .unwrap_or(network.object.at);
+        stack.report.problem(
+            at,
+            &format!("{path}.driver_opts.{option}"),
+            format!("is not supported: {way_out}"),
+        );
+    }
+    String::new()
 }

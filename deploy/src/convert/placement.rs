@@ -1,11 +1,12 @@
-//! Converts the placement rules of a service, and the resources that it needs.
+//! Converts the placement rules of a service.
 
-use model::spec::{Limits, Placement, Reservations, Resources};
+use model::spec::{Placement, Platform};
 
 use super::context::StackContext;
-use crate::compose::{ComposePlacement, ComposeService};
+use crate::compose::ComposeService;
 
-pub(super) fn placement(rules: &ComposePlacement, stack: &StackContext<'_>) -> Placement {
+pub(super) fn placement(service: &ComposeService, stack: &mut StackContext<'_>) -> Placement {
+    let rules = &service.deploy.placement;
     Placement {
         constraints: rules.constraints.clone(),
         spread: (rules.preferences.iter())
@@ -13,7 +14,7 @@ pub(super) fn placement(rules: &ComposePlacement, stack: &StackContext<'_>) -> P
             .cloned()
             .collect(),
         max_replicas_per_node: rules.max_replicas_per_node.unwrap_or(0),
-        platforms: Vec::new(),
+        platforms: platform(service, stack).into_iter().collect(),
         strategy: rules.strategy.unwrap_or_default(),
         affinity: rules.affinity.iter().map(|rule| affinity(rule, stack)).collect(),
     }
@@ -21,7 +22,7 @@ pub(super) fn placement(rules: &ComposePlacement, stack: &StackContext<'_>) -> P
 
 /// An affinity rule. The name of a service of this file gets the prefix of the stack.
 fn affinity(rule: &str, stack: &StackContext<'_>) -> String {
-    let is_own = |name: &str| stack.file.services.iter().any(|s| s.key == name);
+    let is_own = |name: &str| stack.file.services.by_key(name).is_some();
     match rule.rsplit_once('=') {
         Some((operator, name)) if is_own(name.trim()) => {
             format!("{operator}={}", stack.scoped(name.trim()))
@@ -30,25 +31,32 @@ fn affinity(rule: &str, stack: &StackContext<'_>) -> String {
     }
 }
 
-pub(super) fn resources(service: &ComposeService) -> Resources {
-    let (limits, reservations) = (
-        &service.deploy.resources.limits,
-        &service.deploy.resources.reservations,
-    );
-    Resources {
-        limits: Limits {
-            cpu: limits.cpus.unwrap_or_default(),
-            memory: limits.memory.unwrap_or_default(),
-            // In Docker -1 means no limit; here it is 0.
-            pids: limits.pids.and_then(|n| u64::try_from(n).ok()).unwrap_or(0),
-            disk: service.storage_size.unwrap_or_default(),
-            swap: None,
-        },
-        reservations: Reservations {
-            cpu: reservations.cpus.unwrap_or_default(),
-            memory: reservations.memory.unwrap_or_default(),
-            generic: reservations.generic_resources.clone(),
-            named: model::spec::Names::new(),
-        },
+/// Reads `OS[/ARCHITECTURE[/VARIANT]]`, or an architecture alone. Nodes do not report variants.
+fn platform(service: &ComposeService, stack: &mut StackContext<'_>) -> Option<Platform> {
+    let given = service.platform.as_ref()?;
+    let text = given.value.to_lowercase();
+    let (os, arch) = match text.split('/').collect::<Vec<_>>()[..] {
+        [os @ ("linux" | "windows" | "darwin")] => (os, ""),
+        [arch] => ("linux", arch),
+        [os, arch] | [os, arch, _] if !arch.is_empty() => (os, arch),
+        _ => ("", ""),
+    };
+    if os != "linux" {
+        let message = format!(
+            "no node has the platform \"{}\": write one such as linux/amd64",
+            given.value
+        );
+        stack
+            .report
+            .problem(given.at, &format!("services.{}.platform", service.key), message);
     }
+    let arch = match arch {
+        "x86_64" | "x86-64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    Some(Platform {
+        os: os.to_owned(),
+        arch: arch.to_owned(),
+    })
 }

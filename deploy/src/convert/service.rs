@@ -1,45 +1,46 @@
 //! Converts a service.
 
-use model::spec::{Autoscale, EndpointSpec, LogDriver, SCALE_DOWN_AFTER, ServiceSpec, TaskSpec};
+use model::spec::{Autoscale, EndpointSpec, LogDriver, Reading, SCALE_DOWN_AFTER, ServiceSpec, TaskSpec};
 
 use super::context::StackContext;
-use super::{container, dependencies, job, network, placement, update};
-use crate::compose::{ComposeAutoscale, ComposeService};
+use super::{build, container, dependencies, job, network, placement, ports, resources, update};
+use crate::compose::{ComposeAutoscale, ComposeService, NetworkMode};
 
 /// Label with the image reference of the file.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
-pub(super) fn service(service: &ComposeService, stack: &mut StackContext<'_>) -> ServiceSpec {
+pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<'a>) -> ServiceSpec {
     let path = format!("services.{}", service.key);
     let deploy = &service.deploy;
     let name = stack.scoped(&service.key);
     stack.check_name("service", &service.key, service.at, &name);
-    if service.image.is_empty() {
-        let message = "image is missing: a service needs one, because a stack does not build images";
-        stack.report.problem(service.at, &path, message);
-    }
+    let image = build::image_name(service, stack);
     let mut labels = stack.labels(&deploy.labels);
-    labels.insert(IMAGE_LABEL.to_owned(), service.image.clone());
+    labels.insert(IMAGE_LABEL.to_owned(), image.clone());
     let mode = job::mode(deploy, &path, stack.report);
     let depends_on = dependencies::dependencies(service, stack);
+    let mut container = container::container(service, image, stack);
+    let (resources, gpus) = resources::resources(service, stack.report);
+    container.options.devices.extend(gpus);
+    let network_mode = service.network_mode.map(|mode| mode.value);
     ServiceSpec {
         name,
         labels,
         task: TaskSpec {
-            // The manager sets this if one of the networks is `host`.
-            host_network: false,
-            container: container::container(service, stack),
-            resources: placement::resources(service),
+            // The manager also sets this if one of the networks is `host`.
+            host_network: network_mode == Some(NetworkMode::Host),
+            no_network: network_mode == Some(NetworkMode::None),
+            available_at_start: stack.report.reading == Reading::Compose,
+            container,
+            resources,
             restart: job::restart_policy(service, &mode),
-            placement: placement::placement(&deploy.placement, stack),
+            placement: placement::placement(service, stack),
             networks: network::attachments(service, stack),
             log: log(service, stack),
             force_update: 0,
             priority: deploy.priority.unwrap_or(0),
             depends_on,
             on_disconnect: deploy.on_disconnect,
-            no_network: false,
-            available_at_start: false,
         },
         schedule: deploy.schedule.as_ref().map(job::schedule),
         mode,
@@ -47,7 +48,7 @@ pub(super) fn service(service: &ComposeService, stack: &mut StackContext<'_>) ->
         rollback: update::update(deploy.rollback_config.as_ref()),
         endpoint: EndpointSpec {
             mode: deploy.endpoint_mode,
-            ports: service.ports.clone(),
+            ports: ports::ports(service, stack),
         },
         autoscale: (deploy.autoscale.as_ref()).and_then(|rule| autoscale(rule, &path, stack)),
         rebalance: deploy.placement.rebalance.unwrap_or_default(),

@@ -1,0 +1,203 @@
+//! Decides what the paths of a Compose project mean on a cluster.
+//!
+//! A relative path or one with `~` is on the machine of the user. Small files that are only read travel to the nodes.
+//! For all others the service runs on the project's node.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec, volume_mount};
+
+use super::context::{ProjectNode, StackContext};
+use super::mount::project_device;
+use super::mounted::{self, Mounted};
+use super::travel::{Luggage, Parcel};
+use crate::ReadError;
+use crate::compose::{ComposeMountKind, ComposeService};
+
+/// Replaces the mounts that travel, and binds the other users of the project's paths to its node.
+pub(super) fn settle(spec: &mut StackSpec, stack: &mut StackContext<'_>) {
+    let mounts = spec
+        .services
+        .iter()
+        .flat_map(|service| &service.task.container.mounts);
+    let mut paths = ProjectPaths {
+        written: mounts
+            .filter(|mount| !mount.read_only)
+            .filter_map(node_path)
+            .collect(),
+        luggage: Luggage::default(),
+        has_named_socket: false,
+    };
+    for (service, spec) in stack.file.services.iter().zip(&mut spec.services) {
+        paths.of_service(service, spec, stack);
+    }
+    paths.luggage.store(spec, stack);
+}
+
+/// The path on the node that a mount shows.
+fn node_path(mount: &Mount) -> Option<String> {
+    match &mount.kind {
+        MountKind::Bind { source, .. } => Some(source.clone()),
+        MountKind::Volume { options, .. } => {
+            let folder = volume_mount(options).ok()?.filter(|mount| mount.is_bind())?;
+            Some(folder.device.trim_end_matches('/').to_owned())
+        }
+        MountKind::Tmpfs(_) => None,
+    }
+}
+
+struct ProjectPaths {
+    /// The paths on nodes to which services can write.
+    written: BTreeSet<String>,
+    luggage: Luggage,
+    has_named_socket: bool,
+}
+
+impl ProjectPaths {
+    fn of_service<'a>(
+        &mut self,
+        service: &'a ComposeService,
+        spec: &mut ServiceSpec,
+        stack: &mut StackContext<'a>,
+    ) {
+        let is_placed = spec.mode.is_global() || !spec.task.placement.constraints.is_empty();
+        let container = &mut spec.task.container;
+        // A device such as /dev/ttyUSB0 is one of the user's machine, too.
+        let mut stays = !container.options.devices.is_empty();
+        let targets = targets(container);
+        // The mounts of the key `tmpfs` come last, and have no entry in `volumes`.
+        let mut entries = mounted::of_service(service, stack).into_iter();
+        for mut mount in std::mem::take(&mut container.mounts) {
+            let (Some(entry), Some(source)) = (entries.next(), node_path(&mount)) else {
+                container.mounts.push(mount);
+                continue;
+            };
+            let is_of_project = match mount.kind {
+                MountKind::Bind { .. } => !entry.mount.source.starts_with('/'),
+                MountKind::Volume { .. } | MountKind::Tmpfs(_) => {
+                    (stack.file.volumes.by_key(&entry.mount.source))
+                        .is_some_and(|v| project_device(v).is_some())
+                }
+            };
+            if !is_of_project || is_placed {
+                self.check_on_each_node(&mount, entry, stack);
+                container.mounts.push(mount);
+                continue;
+            }
+            match self.travelling(&mount, &source, &targets, stack) {
+                Ok(parcel) => {
+                    let folder = parcel.unpack(&mount.target, container);
+                    container.mounts.extend(folder);
+                }
+                Err(why) => {
+                    if let (
+                        MountKind::Bind { create_source, .. },
+                        ComposeMountKind::Bind { create_host_path, .. },
+                    ) = (&mut mount.kind, &entry.mount.kind)
+                    {
+                        *create_source = create_host_path.unwrap_or(true);
+                    }
+                    check_on_project_node(&mount, &why, entry, stack);
+                    stays = true;
+                    container.mounts.push(mount);
+                }
+            }
+        }
+        if let (true, ProjectNode::Local(node)) = (stays && !is_placed, stack.environment.node) {
+            spec.task.placement.constraints.push(format!("node.id=={node}"));
+        }
+    }
+
+    /// The files that take the place of a mount. The error says why the mount must stay.
+    fn travelling(
+        &mut self,
+        mount: &Mount,
+        source: &str,
+        targets: &[String],
+        stack: &StackContext<'_>,
+    ) -> Result<&Parcel, String> {
+        let below = format!("{}/", source.trim_end_matches('/'));
+        let is_written = (Path::new(source).ancestors())
+            .any(|path| self.written.contains(path.to_string_lossy().as_ref()))
+            || (self.written.range(below.clone()..).next()).is_some_and(|path| path.starts_with(&below));
+        let target = Path::new(&mount.target);
+        let inside = targets
+            .iter()
+            .find(|other| Path::new(other) != target && Path::new(other).starts_with(target));
+        match &mount.kind {
+            _ if !mount.read_only => Err("it is not read-only".into()),
+            _ if is_written => Err("a service can write to it".into()),
+            _ if !target.is_absolute() => Err("its target is not an absolute path".into()),
+            MountKind::Bind { propagation, .. } if !propagation.is_empty() => {
+                Err("it has a propagation".into())
+            }
+            MountKind::Volume { .. } | MountKind::Tmpfs(_) => Err("it is a volume".into()),
+            MountKind::Bind { .. } => match inside {
+                Some(other) => Err(format!("{other} is mounted inside it")),
+                None => self.luggage.pack(source, stack),
+            },
+        }
+    }
+
+    /// Warns about a path that each node of the service must have. Nodes do not create it unless the file says so, because an
+    /// empty folder on another node would look like lost data.
+    fn check_on_each_node(&mut self, mount: &Mount, entry: Mounted<'_>, stack: &mut StackContext<'_>) {
+        let MountKind::Bind {
+            source,
+            create_source,
+            ..
+        } = &mount.kind
+        else {
+            return;
+        };
+        if source.ends_with("/docker.sock") {
+            if !std::mem::replace(&mut self.has_named_socket, true) {
+                let message = "docker.sock shows only the containers of the node on which the task runs";
+                stack.report.warn(entry.mount.at, &entry.path(), message);
+            }
+        } else if !create_source && is_missing(source, stack) {
+            let message = format!(
+                "{source} does not exist on this node: create it on each node that may run the service"
+            );
+            stack.report.warn(entry.mount.at, &entry.path(), message);
+        }
+    }
+}
+
+/// Reports a mount that the project's node cannot serve. `why` says why it does not travel.
+fn check_on_project_node(mount: &Mount, why: &str, entry: Mounted<'_>, stack: &mut StackContext<'_>) {
+    let message = match &mount.kind {
+        _ if stack.environment.node == ProjectNode::Remote => format!(
+            "{} is on this machine, which is no node, and cannot travel ({why}): use a named volume or an absolute path of the nodes",
+            entry.mount.source
+        ),
+        MountKind::Bind {
+            source,
+            create_source: false,
+            ..
+        } if is_missing(source, stack) => {
+            format!("{source} does not exist: create it, or remove create_host_path: false")
+        }
+        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Tmpfs(_) => return,
+    };
+    stack.report.problem(entry.mount.at, &entry.path(), message);
+}
+
+/// Whether the project's node is known to lack a path.
+fn is_missing(path: &str, stack: &StackContext<'_>) -> bool {
+    matches!(stack.environment.node, ProjectNode::Local(_))
+        && matches!(stack.environment.files.entry(path), Err(ReadError::Missing))
+}
+
+/// The paths in a container at which it has mounts, secrets and configs.
+fn targets(container: &ContainerSpec) -> Vec<String> {
+    let within = |folder: &str, name: &str| Path::new(folder).join(name).to_string_lossy().into_owned();
+    let secrets = (container.secrets.iter()).map(|secret| within("/run/secrets", &secret.target.name));
+    let configs = (container.configs.iter()).map(|config| within("/", &config.target.name));
+    let mounts = container.mounts.iter().map(|mount| mount.target.clone());
+    mounts.chain(secrets).chain(configs).collect()
+}
+
+#[cfg(test)]
+mod tests;

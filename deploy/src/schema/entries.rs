@@ -1,0 +1,124 @@
+//! The long forms of the entries in the lists of a service: ports, mounts, networks, dependencies and others.
+
+use super::{NO_MAC, OTHER_SYSTEMS, Shape, U32, ignored, of_compose, refused, used};
+
+pub(crate) const DEPENDENCY: Shape = Shape::Object(&[
+    used(
+        "condition",
+        Shape::Word(&[
+            "service_started",
+            "service_healthy",
+            "service_completed_successfully",
+        ]),
+    ),
+    used("required", Shape::Bool),
+    used("restart", Shape::Bool),
+]);
+
+pub(crate) const PORT: Shape = Shape::Object(&[
+    used("target", Shape::Int(1, 65_535)),
+    used("published", Shape::Int(0, 65_535)),
+    used("protocol", Shape::Word(&["tcp", "udp", "sctp"])),
+    used("mode", Shape::Word(&["ingress", "host"])),
+    used("name", Shape::Text),
+    used("host_ip", Shape::Text),
+    used("proxy_protocol", Shape::Word(&["v2"])),
+    ignored(
+        "app_protocol",
+        Shape::Text,
+        "ignored: ports are balanced by connection",
+    ),
+]);
+
+pub(crate) const MOUNT: Shape = Shape::Object(&[
+    used(
+        "type",
+        Shape::Word(&["volume", "bind", "tmpfs", "npipe", "cluster", "image"]),
+    ),
+    used("source", Shape::Text),
+    used("target", Shape::Text),
+    used("read_only", Shape::Bool),
+    ignored("consistency", Shape::Text, OTHER_SYSTEMS),
+    used(
+        "bind",
+        Shape::Object(&[
+            used("propagation", Shape::Word(PROPAGATION)),
+            used("create_host_path", Shape::Bool),
+            ignored(
+                "selinux",
+                Shape::Word(&["z", "Z"]),
+                "ignored: containers have no labels of SELinux",
+            ),
+            of_compose(
+                "recursive",
+                Shape::Only(
+                    &["enabled", "disabled", "readonly"],
+                    "a read-only mount is read-only throughout: mount the writable part by itself",
+                ),
+            ),
+        ]),
+    ),
+    used(
+        "volume",
+        Shape::Object(&[
+            used("nocopy", Shape::Bool),
+            used("subpath", Shape::Text),
+            used("labels", Shape::Pairs(false)),
+        ]),
+    ),
+    used(
+        "tmpfs",
+        Shape::Object(&[used("size", Shape::Size), used("mode", Shape::Mode)]),
+    ),
+    refused(
+        "image",
+        "is not supported: copy the files into the image of the service",
+    ),
+]);
+
+pub(crate) const PROPAGATION: &[&str] = &["rprivate", "private", "rshared", "shared", "rslave", "slave"];
+
+pub(crate) const FILE_REF: Shape = Shape::Object(&[
+    used("source", Shape::Text),
+    used("target", Shape::Text),
+    used("uid", Shape::Id),
+    used("gid", Shape::Id),
+    used("mode", Shape::Mode),
+]);
+
+pub(crate) const ATTACHMENT: Shape = Shape::Object(&[
+    used("aliases", Shape::Texts),
+    used("ipv4_address", Shape::Text),
+    used("ipv6_address", Shape::Text),
+    of_compose("priority", RANK),
+    of_compose("gw_priority", RANK),
+    refused(
+        "link_local_ips",
+        "is not supported: give the service an ipv4_address instead",
+    )
+    .dropped_by_swarm(),
+    refused("mac_address", NO_MAC).dropped_by_swarm(),
+    refused(
+        "driver_opts",
+        "is not supported: remove it; kernel settings belong into sysctls",
+    )
+    .dropped_by_swarm(),
+    refused(
+        "interface_name",
+        "is not supported: remove it, and order the networks with priority",
+    )
+    .dropped_by_swarm(),
+]);
+
+const RANK: Shape = Shape::Int(-U32, U32);
+
+pub(crate) const DEVICE: Shape = Shape::Object(&[
+    used("source", Shape::Text),
+    used("target", Shape::Text),
+    used("permissions", Shape::Text),
+]);
+
+pub(crate) const ULIMIT: Shape = Shape::Object(&[
+    used("soft", Shape::Int(-1, i64::MAX)),
+    used("hard", Shape::Int(-1, i64::MAX)),
+]);
