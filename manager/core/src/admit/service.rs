@@ -317,12 +317,6 @@ const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     volume::warn(state, spec, warnings);
-    if spec.update.monitor == Some(Duration::ZERO) && !spec.update.delay.is_zero() {
-        warnings.push(format!(
-            "service {}: with update monitor 0s, a rollout does not notice a task that ends just after its start",
-            spec.name
-        ));
-    }
     if let OnDisconnect::StopAfter(after) = spec.task.on_disconnect {
         let configured = state.cluster().map_or(Duration::ZERO, |c| c.heartbeat);
         let least = heartbeat_for(configured, state.node_count()) * LEADER_CHANGE;

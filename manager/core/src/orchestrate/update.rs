@@ -238,11 +238,17 @@ fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
     is_replaced && has_no_place(tasks) && old.is_some_and(|t| t.node.is_none())
 }
 
-/// Whether a task of the new spec ended before it ran, or within the time `monitor` after its start. A canary may fail
-/// at any time until it is promoted.
+/// The time after its start in which the end of a new task is a failure. It includes the delay, as in Docker: a rollout
+/// must not go on to the next group when the last one has crashed.
+fn failure_window(config: &UpdateConfig) -> std::time::Duration {
+    config.monitor_or_default() + config.delay
+}
+
+/// Whether a task of the new spec ended before it ran, or within the [`failure_window`]. A canary may fail at any time
+/// until it is promoted.
 fn failed_in_rollout(service: &Service, status: &UpdateStatus, config: &UpdateConfig, task: &Task) -> bool {
     let watched =
-        |ran| task.over_at().since(ran) <= config.monitor_or_default() || canaries(status, config).is_some();
+        |ran| task.over_at().since(ran) <= failure_window(config) || canaries(status, config).is_some();
     ended_in_rollout(service, status, task) && task.running_at.is_none_or(watched)
 }
 
@@ -343,7 +349,7 @@ fn is_given_up(
         let ran = t
             .running_at
             .filter(|_| of_rollout(service, t) && ended_by_itself(t));
-        ran.is_some_and(|ran| t.over_at().since(ran) > config.monitor_or_default())
+        ran.is_some_and(|ran| t.over_at().since(ran) > failure_window(config))
     };
     let over = deadline_of(service, status, config, tasks).is_some_and(|at| at <= now);
     over && !hands_over && (status.failed_slots.contains(&slot) || tasks.iter().any(was_good))

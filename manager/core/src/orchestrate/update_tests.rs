@@ -79,8 +79,8 @@ impl Model {
     }
 
     /// Updates the failed slots. A slot fails in three cases: its new task ends before it runs, or within `monitor`
-    /// after its start; no new task ran before the deadline; or no task of the slot runs at the deadline after two new
-    /// tasks have ended.
+    /// and `delay` after its start; no new task ran before the deadline; or no task of the slot runs at the deadline
+    /// after two new tasks have ended.
     fn hear(&mut self, sim: &Sim) {
         let mut ends: BTreeMap<SlotKey, usize> = BTreeMap::new();
         for task in sim
@@ -94,7 +94,8 @@ impl Model {
                 self.ran.insert(task.slot);
             }
             let by_itself = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-            let soon = |ran| task.status.at.since(ran) <= self.config.monitor_or_default();
+            let soon =
+                |ran| task.status.at.since(ran) <= self.config.monitor_or_default() + self.config.delay;
             if by_itself {
                 *ends.entry(task.slot).or_default() += 1;
                 let of = if task.running_at.is_none_or(soon) {
