@@ -54,6 +54,10 @@ mod options;
 mod order;
 #[path = "cluster/placement.rs"]
 mod placement;
+#[path = "cluster/preview.rs"]
+mod preview;
+#[path = "cluster/project.rs"]
+mod project;
 #[path = "cluster/recovery.rs"]
 mod recovery;
 #[path = "cluster/registry.rs"]
@@ -62,8 +66,14 @@ mod registry;
 mod rolling;
 #[path = "cluster/rollouts.rs"]
 mod rollouts;
+#[path = "cluster/run_once.rs"]
+mod run_once;
+#[path = "cluster/secret_drivers.rs"]
+mod secret_drivers;
 #[path = "cluster/silence.rs"]
 mod silence;
+#[path = "cluster/stack_history.rs"]
+mod stack_history;
 #[path = "cluster/strain.rs"]
 mod strain;
 #[path = "cluster/traefik.rs"]
@@ -169,6 +179,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "entries of the guestbook outlive updates and hosts",
         Start::Hosts(3),
         guestbook::entries_outlive_updates_and_hosts,
+    ),
+    (
+        "a project goes up on a host without a cluster, and down",
+        Start::Hosts(2),
+        project::goes_up_and_down,
+    ),
+    (
+        "a project keeps its private image until it is pulled again",
+        Start::Hosts(2),
+        project::keeps_its_private_image,
+    ),
+    (
+        "the notes of the example project outlive changes",
+        Start::Cluster(1, 2),
+        project::notes_outlive_changes,
     ),
     (
         "the leader is killed",
@@ -312,6 +337,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         rollouts::specs_are_kept,
     ),
     (
+        "a deploy does what its preview showed",
+        Start::Cluster(1, 2),
+        preview::a_deploy_does_what_its_preview_showed,
+    ),
+    (
         "rollouts are steered",
         Start::Cluster(1, 1),
         rollouts::rollouts_are_steered,
@@ -350,6 +380,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "files of a volume stay with their service",
         Start::Cluster(1, 2),
         volumes::files_stay_with_their_service,
+    ),
+    (
+        "a stack changes by content, goes back, and returns after its removal",
+        Start::Cluster(1, 0),
+        stack_history::a_stack_changes_goes_back_and_returns,
     ),
     (
         "lost files of a volume need an operator",
@@ -412,6 +447,16 @@ const ALL: &[(&str, Start, Scenario)] = &[
         order::services_start_change_and_go_in_order,
     ),
     (
+        "a setup runs once before its database is healthy",
+        Start::Cluster(1, 1),
+        run_once::a_setup_runs_once_before_its_database_is_healthy,
+    ),
+    (
+        "drivers give and renew the values of secrets",
+        Start::Hosts(1),
+        secret_drivers::values_are_given_and_renewed,
+    ),
+    (
         "jobs run to their end",
         Start::Cluster(1, 1),
         jobs::jobs_run_to_their_end,
@@ -468,6 +513,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     "a daemon dies anywhere while a cluster forms",
     // Its images take minutes to build.
     "entries of the guestbook outlive updates and hosts",
+    // It starts PostgreSQL three times, and waits for five rollouts.
+    "the notes of the example project outlive changes",
 ];
 
 fn main() -> ExitCode {

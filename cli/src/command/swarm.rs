@@ -207,7 +207,7 @@ pub(crate) struct JoinArgs {
 /// Options of `info` and `version`.
 #[derive(clap::Args)]
 pub(crate) struct InfoArgs {
-    /// Format output: json, or a Go template
+    /// Format output: json, yaml, or a Go template
     #[arg(long, short, value_name = "FORMAT")]
     format: Option<String>,
 }

@@ -57,6 +57,11 @@ fn start_sshd(bed: &Bed, folder: &Path) -> Result<Sshd, Failed> {
 
 /// The host gets the program, joins with its label and runs a task. Attempts that fail leave nothing on it.
 pub(crate) fn a_host_is_added_over_ssh(bed: &Bed) -> Outcome {
+    // The command itself connects to the host, so it must start in the network of the hosts.
+    bed.host(1).inside(|| add_from_here(bed))?
+}
+
+fn add_from_here(bed: &Bed) -> Outcome {
     bed.load_images()?;
     bed.host(2).stop();
     let folder = bed.hosts.dir().join("ssh");
