@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::spec::Reading;
 
 use crate::files::Source;
-use crate::interpolate::{Vars, interpolate, unset_warning};
+use crate::interpolate::{Vars, interpolate};
 use crate::node::{FILE_MAX, Position};
 use crate::problem::{Problem, Report};
 
@@ -69,7 +69,7 @@ pub(crate) fn add_variables(
             }
         };
         let lookup = |name: &str| vars(name).or_else(|| all.get(name).cloned());
-        let mut unset = |other: &str| report.warn(at, name, unset_warning(other));
+        let mut unset = |other: &str| report.unset(at, name, other);
         let value = match template.map(|text| interpolate(&text, &lookup, Reading::Compose, &mut unset)) {
             Some(Ok(value)) => Some(value),
             Some(Err(message)) => {

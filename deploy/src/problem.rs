@@ -2,9 +2,10 @@
 
 use model::spec::Reading;
 
+use crate::interpolate::unset_warning;
 use crate::node::Position;
 
-/// Most problems and most warnings of one load.
+/// Most problems of one load, most warnings about unset variables, and most other warnings.
 pub const PROBLEMS_MAX: usize = 100;
 
 /// A problem or warning.
@@ -43,6 +44,10 @@ pub(crate) struct Report {
     pub(crate) problems: Vec<Problem>,
     pub(crate) warnings: Vec<Problem>,
     suspects: Vec<Problem>,
+    /// How many of the warnings are about unset variables.
+    unset: usize,
+    /// The values whose variables could not be filled in.
+    unfilled: Vec<Problem>,
 }
 
 impl Report {
@@ -85,19 +90,39 @@ impl Report {
     /// Adds a problem that makes the files unusable.
     pub(crate) fn problem(&mut self, at: Position, path: &str, message: impl Into<String>) {
         let entry = self.entry(at, path, message.into());
-        push(&mut self.problems, entry);
+        let is_same = |p: &Problem| (&p.file, p.line, p.column) == (&entry.file, entry.line, entry.column);
+        if !self.unfilled.iter().any(|p| is_same(p) && p.path == entry.path) {
+            push(&mut self.problems, entry, 0);
+        }
+    }
+
+    /// Adds the problem of a value whose variables cannot be filled in. That it then has no value is no further problem.
+    pub(crate) fn unfilled(&mut self, at: Position, path: &str, message: String) {
+        let entry = self.entry(at, path, message);
+        push(&mut self.problems, entry.clone(), 0);
+        push(&mut self.unfilled, entry, 0);
     }
 
     /// Adds a warning. The same sentence is kept once for each path.
     pub(crate) fn warn(&mut self, at: Position, path: &str, message: impl Into<String>) {
         let entry = self.entry(at, path, message.into());
-        push(&mut self.warnings, entry);
+        push(&mut self.warnings, entry, self.unset);
+    }
+
+    /// Warns about a variable without a value. These warnings have a bound of their own, so that they hide no others.
+    pub(crate) fn unset(&mut self, at: Position, path: &str, name: &str) {
+        let entry = self.entry(at, path, unset_warning(name));
+        let before = self.warnings.len();
+        if self.unset <= PROBLEMS_MAX {
+            push(&mut self.warnings, entry, before.saturating_sub(self.unset));
+            self.unset += self.warnings.len() - before;
+        }
     }
 
     /// Adds a likely cause of problems. It stands before them, and is a warning if there are none.
     pub(crate) fn suspect(&mut self, at: Position, message: String) {
         let entry = self.entry(at, "", message);
-        push(&mut self.suspects, entry);
+        push(&mut self.suspects, entry, 0);
     }
 
     /// Removes the problems and warnings of some paths.
@@ -116,15 +141,17 @@ impl Report {
     }
 }
 
-fn push(all: &mut Vec<Problem>, entry: Problem) {
+/// Adds a line that the list lacks. `apart` lines of the list do not count for the bound.
+fn push(all: &mut Vec<Problem>, entry: Problem, apart: usize) {
+    let count = all.len().saturating_sub(apart);
     let same_place = |p: &Problem| !p.path.is_empty() || (&p.file, p.line) == (&entry.file, entry.line);
     let known = all
         .iter()
         .any(|p| p.path == entry.path && p.message == entry.message && same_place(p));
-    if known || all.len() > PROBLEMS_MAX {
+    if known || count > PROBLEMS_MAX {
         return;
     }
-    if all.len() == PROBLEMS_MAX {
+    if count == PROBLEMS_MAX {
         all.push(Problem {
             message: format!("more than {PROBLEMS_MAX} such lines: the others are left out"),
             path: String::new(),
@@ -153,5 +180,14 @@ mod tests {
         assert_eq!(report.problems.len(), PROBLEMS_MAX + 1);
         assert_eq!(report.problems[0].to_string(), "a.yml:2:3: services.web: 0");
         assert_eq!(report.problems[1].message, "1");
+        for i in 0..1_000 {
+            report.unset(at, "services.web", &format!("V{i}"));
+        }
+        assert_eq!(report.warnings.len(), PROBLEMS_MAX + 1);
+        for i in 0..1_000 {
+            report.warn(at, "services.web", format!("{i}"));
+        }
+        assert_eq!(report.warnings[PROBLEMS_MAX + 1].message, "0");
+        assert_eq!(report.warnings.len(), 2 * (PROBLEMS_MAX + 1));
     }
 }

@@ -18,7 +18,7 @@ pub(crate) fn validate(tree: &YamlNode, stack: &StackSpec, report: &mut Report) 
         if found.len() > PROBLEMS_MAX {
             break;
         }
-        let owner = object_key(tree, &stack.namespace, object);
+        let owner = object_key(tree, stack, object);
         let key = part_key(&owner, &stack.namespace, &problem);
         // The conversion has its own words for some rules, and goes on with empty values after a problem.
         let is_repeat = |Problem { path, message, .. }: &Problem| {
@@ -94,7 +94,7 @@ impl FoundKey<'_> {
 }
 
 /// The declaration of an object. Objects that the conversion has added, such as the default network, have none.
-fn object_key<'a>(tree: &'a YamlNode, namespace: &str, object: StackObject<'_>) -> FoundKey<'a> {
+fn object_key<'a>(tree: &'a YamlNode, stack: &StackSpec, object: StackObject<'_>) -> FoundKey<'a> {
     let (section, name) = match object {
         StackObject::Service(name) => ("services", name),
         StackObject::Network(name) => ("networks", name),
@@ -113,9 +113,13 @@ fn object_key<'a>(tree: &'a YamlNode, namespace: &str, object: StackObject<'_>) 
     let mut entries = section.node.entries().iter();
     let named = entries.rfind(|e| has_name(&e.node) || e.node.get("external").is_some_and(has_name));
     let scoped = name
-        .strip_prefix(namespace)
+        .strip_prefix(&stack.namespace)
         .and_then(|rest| rest.strip_prefix('_'));
-    let mut keys = [named.map(|e| e.key.as_str()), scoped, Some(name)]
+    // The name of a service may be shortened. The specs have the order of the file.
+    let by_place = (stack.services.iter().zip(section.node.entries()))
+        .find(|(spec, _)| matches!(object, StackObject::Service(_)) && spec.name == name)
+        .map(|(_, entry)| entry.key.as_str());
+    let mut keys = [named.map(|e| e.key.as_str()), scoped, Some(name), by_place]
         .into_iter()
         .flatten();
     keys.find_map(|key| section.child(key)).unwrap_or(section)

@@ -1,7 +1,7 @@
 //! Fills variables into the values of a tree, never into its keys.
 
 use super::ProjectLoader;
-use crate::interpolate::{Vars, interpolate, unset_warning};
+use crate::interpolate::{Vars, interpolate};
 use crate::node::{YamlNode, YamlValue};
 
 /// The way to a value. It becomes a text only for a message.
@@ -23,14 +23,14 @@ impl ProjectLoader<'_> {
     pub(super) fn fill(&mut self, node: &mut YamlNode, vars: Vars<'_>, path: Option<&ValuePath<'_>>) {
         match &mut node.value {
             YamlValue::Text(text) if text.contains('$') && self.count((0, 0)) => {
-                let mut unset = |name: &str| self.report.warn(node.at, &text_of(path), unset_warning(name));
+                let mut unset = |name: &str| self.report.unset(node.at, &text_of(path), name);
                 match interpolate(text, vars, self.project.reading, &mut unset) {
                     Ok(filled) => {
                         self.count((0, filled.len()));
                         *text = filled;
                     }
                     Err(message) => {
-                        self.report.problem(node.at, &text_of(path), message);
+                        self.report.unfilled(node.at, &text_of(path), message);
                         node.value = YamlValue::Null;
                     }
                 }
