@@ -561,6 +561,30 @@ fn a_writer_on_shared_storage_waits_for_the_task_of_a_removed_service() {
 }
 
 #[test]
+fn services_of_one_deploy_do_not_replace_each_other() {
+    let mut sim = Sim::new(1);
+    for (names, is_warned) in [
+        (["app_web", "app_worker"], false),
+        (["app_site", "app_worker"], true),
+    ] {
+        let mut services = Vec::from(names.map(|name| service(name, 1, &["data"])));
+        for spec in &mut services {
+            spec.labels.insert(model::spec::STACK_LABEL.into(), "app".into());
+        }
+        let stack = model::spec::StackSpec {
+            namespace: "app".into(),
+            services,
+            ..Default::default()
+        };
+        let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
+        let said = made.warnings.join("\n");
+        assert_eq!(said.contains("the same program"), is_warned, "{said}");
+        assert_eq!(said.contains("as service app_web"), is_warned, "{said}");
+        sim.admit(Ok(made));
+    }
+}
+
+#[test]
 fn a_spec_that_endangers_the_files_of_a_volume_gets_a_warning() {
     let mut sim = Sim::new(2);
     sim.create(service("db", 1, &["data"]));

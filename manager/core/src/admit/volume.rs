@@ -42,14 +42,18 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
 }
 
 /// Refuses services that disagree about the scope or the size of a volume, and warns about a volume that gets no home because of
-/// its users. `state` contains the result of the whole request, so that a stack can change the scope for all its services
-/// at once.
+/// its users, or on which a service outside the request runs the same program. `state` contains the result of the whole request,
+/// so that a stack can change the scope for all its services at once.
 pub(super) fn check_agreement(
     state: &State,
     services: impl IntoIterator<Item = ServiceId>,
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
+    let services: Vec<ServiceId> = services.into_iter().collect();
+    let together: BTreeSet<ServiceId> = services.iter().copied().collect();
     for service in services.into_iter().filter_map(|id| state.service(id)) {
+        let mounts = service.spec.task.container.mounts.iter();
+        warnings.extend(mounts.filter_map(|mount| twin(state, &service.spec, mount, &together)));
         for (name, mount) in volumes::shared_by(service) {
             if let Some(size) = mount.size {
                 check_size(state, service, (&name, size), warnings)?;
@@ -130,17 +134,20 @@ fn homeless(state: &State, name: &str) -> Option<String> {
     ))
 }
 
-/// Warns about settings with which several tasks write to one volume, or with which no task can reach it.
-pub(super) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
-    let service = &spec.name;
-    let is_many = match spec.mode {
+fn has_many_tasks(spec: &ServiceSpec) -> bool {
+    match spec.mode {
         ServiceMode::Replicated { replicas } => replicas > 1,
         ServiceMode::Global | ServiceMode::GlobalJob => true,
         ServiceMode::ReplicatedJob { .. } => false,
-    };
+    }
+}
+
+/// Warns about settings with which several tasks write to one volume, or with which no task can reach it.
+pub(super) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
+    let service = &spec.name;
+    let is_many = has_many_tasks(spec);
     for mount in &spec.task.container.mounts {
         warnings.extend(hidden_home(state, service, mount));
-        warnings.extend(twin(state, spec, mount).filter(|_| !is_many));
         let Some(volume) = mount.disk_volume().filter(|v| v.scope != Some(VolumeScope::Node)) else {
             continue;
         };
@@ -200,17 +207,18 @@ fn hidden_home(state: &State, service: &str, mount: &Mount) -> Option<String> {
 }
 
 /// A warning if another service runs the same program on the files of a mount, as after a service was renamed.
-fn twin(state: &State, spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+/// Services that are deployed `together` do not replace each other.
+fn twin(state: &State, spec: &ServiceSpec, mount: &Mount, together: &BTreeSet<ServiceId>) -> Option<String> {
     let volume = mount
         .disk_volume()
-        .filter(|v| !mount.read_only && !v.name.contains("{{"))?;
+        .filter(|v| !mount.read_only && !v.name.contains("{{") && !has_many_tasks(spec))?;
     let own = &spec.task.container;
     let is_twin = |other: &&Arc<Service>| {
         let container = &other.spec.task.container;
         let is_alike = |m: &Mount| {
             !m.read_only && m.target == mount.target && m.disk_volume().is_some_and(|v| v.name == volume.name)
         };
-        other.spec.name != spec.name
+        !together.contains(&other.id)
             && other.spec.mode == ServiceMode::Replicated { replicas: 1 }
             && (&container.image, &container.command, &container.args)
                 == (&own.image, &own.command, &own.args)
