@@ -374,7 +374,7 @@ fn a_service_without_tasks_says_why() {
                 s.task.container.image = "exit".into();
                 s.task.restart.condition = model::spec::RestartCondition::None;
             },
-            "ended with exit code 0; the restart condition is none",
+            "ended with exit code 0; it is done",
         ),
         (
             |s| {
