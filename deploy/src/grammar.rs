@@ -373,6 +373,8 @@ pub fn parse_autoscale(text: &str) -> Result<Option<Autoscale>, String> {
         cpu: None,
         memory: None,
         scale_down_after: SCALE_DOWN_AFTER,
+        requests: None,
+        idle_after: None,
     };
     for field in text.split(',') {
         let wrong = || format!("autoscale: {field}: write min=2,max=8,cpu=60,memory=80,scale_down_after=5m");

@@ -82,6 +82,9 @@ impl Level {
     /// Lowest level with Compose's reading of files, the history of stacks, and versions and drivers of secrets. An older
     /// manager would lose them.
     pub const PROJECTS: Self = Self(5);
+    /// Lowest level with routes, certificates, weights and judges of canaries, scaling by requests, and `allow_from`. An
+    /// older agent would serve no route, and would let every service in.
+    pub const ROUTES: Self = Self(5);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(5);
 

@@ -14,6 +14,7 @@ mod job;
 mod object;
 mod options;
 mod plain;
+mod route;
 mod spec;
 mod stack;
 mod volume;

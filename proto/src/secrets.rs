@@ -133,8 +133,8 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule }
-    types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns }
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, allow_from }
+    types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns, requests, idle_after_ns }
     types::ServiceMode { mode }
     types::ReplicatedJob { completions, max_concurrent }
     types::Schedule { cron, timezone, concurrency, history, starting_deadline_ns }
@@ -165,7 +165,7 @@ classify! {
     types::LogDriver { name, options: options }
     types::UpdateConfig {
         parallelism, delay_ns, monitor_ns, failure_action, max_failure_ratio, order, canary, progress_deadline_ns,
-        is_stop_first_explicit
+        is_stop_first_explicit, canary_weight, judges_canaries
     }
     types::RestartPolicy { condition, delay_ns, max_attempts, window_ns, max_delay_ns, reset_after_ns }
     types::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity }

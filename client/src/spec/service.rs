@@ -115,6 +115,8 @@ pub fn service(
             None => old.rebalance,
         },
         mode,
+        routes: Vec::new(),
+        allow_from: None,
     };
     keep_equal_parts(&mut spec, old);
     Ok(spec)

@@ -52,6 +52,8 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         },
         autoscale: (deploy.autoscale.as_ref()).and_then(|rule| autoscale(rule, &path, stack)),
         rebalance: deploy.placement.rebalance.unwrap_or_default(),
+        routes: Vec::new(),
+        allow_from: None,
     }
 }
 
@@ -79,5 +81,7 @@ fn autoscale(rule: &ComposeAutoscale, path: &str, stack: &mut StackContext<'_>) 
         cpu: rule.cpu,
         memory: rule.memory,
         scale_down_after: rule.scale_down_after.unwrap_or(SCALE_DOWN_AFTER),
+        requests: None,
+        idle_after: None,
     })
 }

@@ -45,6 +45,8 @@ impl Load {
             cpu: Some(50),
             memory: None,
             scale_down_after: SCALE_DOWN_AFTER,
+            requests: None,
+            idle_after: None,
         });
         sim.create(web);
         Self {

@@ -627,6 +627,8 @@ fn autoscale_survives_a_rollback_and_starts_with_the_present_replicas() {
             cpu: Some(50),
             memory: None,
             scale_down_after: Duration::from_secs(60),
+            requests: None,
+            idle_after: None,
         })
     };
     let mut sim = Sim::new(2);

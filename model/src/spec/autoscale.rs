@@ -15,6 +15,10 @@ pub struct Autoscale {
     /// Wanted average memory use of the tasks, in per cent; absent: memory use does not count. 100 per cent is the
     /// memory reservation of a task, otherwise its memory limit.
     pub memory: Option<u32>,
+    /// Wanted number of requests in flight for each task; absent: requests do not count.
+    pub requests: Option<u32>,
+    /// Time without a request after which a service whose minimum is 0 falls asleep; absent: the default.
+    pub idle_after: Option<Duration>,
     /// Time for which a lower number of replicas must have been enough before replicas are removed.
     pub scale_down_after: Duration,
 }

@@ -29,6 +29,11 @@ pub struct ServiceSpec {
     /// Events after which the cluster spreads the tasks of the service again. This setting is not part of the task
     /// spec, so a change restarts no task.
     pub rebalance: Rebalance,
+    /// The host names and paths under which every node serves the service. A change restarts no task.
+    pub routes: Vec<super::Route>,
+    /// Names of the services whose tasks may connect to this one; absent: all members of its networks. Routes and
+    /// published ports stay open. A change restarts no task.
+    pub allow_from: Option<Vec<String>>,
 }
 
 impl ServiceSpec {

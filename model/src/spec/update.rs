@@ -25,6 +25,10 @@ pub struct UpdateConfig {
     /// Number of slots that get the new spec first, as canaries. The other slots wait until an operator promotes the
     /// rollout; 0: no canaries.
     pub canary: u32,
+    /// Share of the requests and connections that the canaries get together, in per cent; absent: each task gets the same.
+    pub canary_weight: Option<u32>,
+    /// Whether the cluster promotes or aborts the canaries by their errors and their latency.
+    pub judges_canaries: bool,
     /// Time in which the new task of a slot must start to run; otherwise the slot counts as failed. Zero: no limit.
     pub progress_deadline: Duration,
 }
@@ -56,6 +60,8 @@ impl Default for UpdateConfig {
             order: UpdateOrder::StopFirst,
             is_stop_first_explicit: false,
             canary: 0,
+            canary_weight: None,
+            judges_canaries: false,
             progress_deadline: PROGRESS_DEADLINE,
         }
     }

@@ -17,7 +17,7 @@ const MONITOR_NOT_SET: u64 = 5_000_000_001;
 
 checked_messages! {
     s: m::ServiceSpec, w::ServiceSpec {
-        name, labels, task, mode, update, rollback, endpoint, autoscale, schedule;
+        name, labels, task, mode, update, rollback, endpoint, autoscale, schedule, routes, allow_from;
         rebalance: rebalance_on_join
     };
 
@@ -37,7 +37,7 @@ checked_messages! {
     x: m::Mount, w::Mount, in "mounts" { kind, target, read_only };
 
     u: m::UpdateConfig, w::UpdateConfig {
-        parallelism, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary;
+        parallelism, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, canary_weight, judges_canaries;
         delay: delay_ns
     }
     write {
@@ -76,8 +76,8 @@ checked_messages! {
 
 messages! {
     a: m::Autoscale, w::Autoscale {
-        min, max;
-        cpu: cpu_percent, memory: memory_percent, scale_down_after: scale_down_after_ns
+        min, max, requests;
+        idle_after: idle_after_ns, cpu: cpu_percent, memory: memory_percent, scale_down_after: scale_down_after_ns
     };
     l: m::Limits, w::Limits { pids; cpu: nano_cpus, memory: memory_bytes, disk: disk_bytes, swap: swap_bytes }
     write { generic: Vec::new() };

@@ -251,6 +251,8 @@ pub(crate) const OURS: &[(&str, Change)] = &[
             cpu: Some(60),
             memory: None,
             scale_down_after: S * 7,
+            requests: None,
+            idle_after: None,
         });
     }),
     ("privileges, devices, namespaces and shares", |s| {

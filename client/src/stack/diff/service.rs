@@ -6,9 +6,9 @@ use model::spec::{
     Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, FailureAction, FileSpec, FileTarget,
     Healthcheck, Hook, ImageMount, Limits, LogDriver, Mount, MountKind, NetProbe, NetworkAttachment,
     NetworkSpec, OnDisconnect, Placement, PlacementStrategy, Platform, PortSpec, Protocol, PublishMode,
-    Rebalance, Reservations, Resources, RestartCondition, RestartPolicy, Schedule, Seccomp, SecretDriver,
-    SecretRef, ServiceMode, ServiceSpec, SharedNamespace, TaskSpec, TmpfsMount, Ulimit, UpdateConfig,
-    UpdateOrder,
+    Rebalance, Reservations, Resources, RestartCondition, RestartPolicy, Route, RouteAuth, RouteProtocol,
+    RouteTls, Schedule, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace,
+    TaskSpec, TmpfsMount, Ulimit, UpdateConfig, UpdateOrder,
 };
 use model::{ConfigId, NetworkId, SecretId};
 
@@ -69,7 +69,7 @@ macro_rules! lists {
 structs! {
     ServiceSpec {
         name, labels: "deploy.labels", task: "", mode with replicas, update: "update_config", rollback: "rollback_config", endpoint: "",
-        schedule, autoscale, rebalance
+        schedule, autoscale, rebalance, routes, allow_from with allowed
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
@@ -86,7 +86,7 @@ structs! {
         apparmor, unmasked, domainname, shm_size, cpu_shares, cpuset_cpus, cpuset_mems, memory_reservation, memory_swappiness,
         oom_kill_disable, disk_weight, disks, mac_address, volumes_from, links, image_mounts
     }
-    Autoscale { min, max, cpu, memory, scale_down_after }
+    Autoscale { min, max, cpu, memory, requests, idle_after, scale_down_after }
     ConfigRef { id: "version", name with in_path, target: "" }
     Dependency { service with in_path, condition: "", optional, restart }
     Device { host, container with in_path, access }
@@ -108,13 +108,15 @@ structs! {
     Reservations { cpu: "cpus", memory, generic, named }
     Resources { limits, reservations }
     RestartPolicy { condition, delay, max_attempts, window, max_delay, reset_after }
+    Route { host with in_path, path with in_path, port, protocol, strip_path, sticky, redirect_to, timeout, allow, auth, tls }
     Schedule { cron, timezone, concurrency, history, starting_deadline }
     SecretDriver { name: "", options }
     SecretRef { id: "version", name with in_path, target: "" }
     TmpfsMount { size, mode with optional_octal, uid, gid, exec }
     Ulimit { name with in_path, soft, hard }
     UpdateConfig {
-        parallelism, delay, monitor, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, progress_deadline
+        parallelism, delay, monitor, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, progress_deadline,
+        canary_weight, judges_canaries
     }
 }
 
@@ -134,6 +136,9 @@ enums! {
     PublishMode { "ingress" = Ingress, "host" = Host }
     Rebalance { "never" = Never, "on-join" = OnJoin }
     RestartCondition { "none" = None, "on-failure" = OnFailure, "any" = Any }
+    RouteAuth { "basic" = Basic { secret }, "forward" = Forward { url, headers } }
+    RouteProtocol { "http1" = Http1, "http2" = Http2 }
+    RouteTls { "auto" = Auto, "off" = Off, "secret" = Secret(name) }
     Seccomp { "default" = Default, "unconfined" = Unconfined, "profile" = Profile(profile) }
     SharedNamespace { "private" = Own, "host" = Host, "container" = Container(container) }
     UpdateOrder { "stop-first" = StopFirst, "start-first" = StartFirst }
@@ -150,6 +155,7 @@ lists! {
     NetworkAttachment: |_, attachment| attachment.name.clone();
     Platform: |number, _| number.to_string();
     PortSpec: |_, port| format!("{}/{}", port.target, Protocol::as_str(port.protocol));
+    Route: |_, route| format!("{}{}", route.host, route.path);
     SecretRef: |_, secret| secret.name.clone();
     Ulimit: |_, limit| limit.name.clone();
 }
@@ -211,6 +217,12 @@ fn variables(entries: &[String], path: &str, into: &mut Fields) {
 
 fn addresses(hosts: &[(String, String)], path: &str, into: &mut Fields) {
     into.entries(path, hosts.iter().cloned());
+}
+
+fn allowed(services: &Option<Vec<String>>, path: &str, into: &mut Fields) {
+    if let Some(services) = services {
+        into.set(path, format!("[{}]", services.join(", ")));
+    }
 }
 
 fn octal(mode: &u32, path: &str, into: &mut Fields) {

@@ -320,6 +320,8 @@ fn with_secret(data: &str) -> StackSpec {
         cpu: None,
         memory: Some(80),
         scale_down_after: Duration::from_secs(300),
+        requests: None,
+        idle_after: None,
     });
     let mut stack = stack("shop", vec![web]);
     stack.secrets.push(SecretSpec {

@@ -1,0 +1,60 @@
+//! Converts routes and the settings for them.
+
+use model::spec as m;
+
+use crate::secrets::{Classified, classify, field};
+use crate::types as w;
+
+// A viewer sees all of these.
+classify! {
+    w::Route {
+        host, path, port, http2, strip_path, sticky, redirect_to, timeout_ns, allow, basic_auth_secret, forward_auth_url,
+        forward_auth_headers, tls_off, tls_secret
+    }
+    w::AllowFrom { services }
+    w::IngressSettings { trusted_proxies, constraints }
+}
+
+checked_messages! {
+    r: m::Route, w::Route, in "routes" {
+        host, path, port, strip_path, sticky, redirect_to, allow;
+        protocol: http2, timeout: timeout_ns
+    }
+    write {
+        basic_auth_secret: if let Some(m::RouteAuth::Basic { secret }) = &r.auth { secret.clone() } else { String::new() },
+        forward_auth_url: if let Some(m::RouteAuth::Forward { url, .. }) = &r.auth { url.clone() } else { String::new() },
+        forward_auth_headers: if let Some(m::RouteAuth::Forward { headers, .. }) = &r.auth { headers.clone() } else { Vec::new() },
+        tls_off: r.tls == m::RouteTls::Off,
+        tls_secret: if let m::RouteTls::Secret(name) = &r.tls { name.clone() } else { String::new() }
+    }
+    read { auth: auth(&r), tls: tls(&r) };
+
+    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints };
+}
+
+flags! {
+    m::RouteProtocol { false: Http1, true: Http2 }
+}
+
+values! {
+    Vec<String>, w::AllowFrom: |services| w::AllowFrom { services: services.clone() }, |allowed| allowed.services;
+}
+
+fn auth(route: &w::Route) -> Option<m::RouteAuth> {
+    if !route.basic_auth_secret.is_empty() {
+        let secret = route.basic_auth_secret.clone();
+        return Some(m::RouteAuth::Basic { secret });
+    }
+    (!route.forward_auth_url.is_empty()).then(|| m::RouteAuth::Forward {
+        url: route.forward_auth_url.clone(),
+        headers: route.forward_auth_headers.clone(),
+    })
+}
+
+fn tls(route: &w::Route) -> m::RouteTls {
+    match (route.tls_off, route.tls_secret.as_str()) {
+        (false, "") => m::RouteTls::Auto,
+        (true, "") => m::RouteTls::Off,
+        (_, name) => m::RouteTls::Secret(name.to_owned()),
+    }
+}
