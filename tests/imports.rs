@@ -18,6 +18,8 @@ const CRATES: &[&str] = &[
     "manager/server",
     "agent/core",
     "agent/worker",
+    "agent/ingress/core",
+    "agent/ingress/proxy",
     "runtime",
     "image",
     "net",

@@ -18,6 +18,8 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     ("proto", &["causes", "files", "crash", "model", "resolver"], false),
     ("manager-core", &["model"], true),
     ("agent-core", &["model"], true),
+    ("ingress-core", &[], true),
+    ("ingress-proxy", &["ingress-core"], false),
     ("overlayfs", &[], false),
     ("resolver", &[], false),
     ("runtime", &["files", "overlayfs"], false),
@@ -234,7 +236,7 @@ fn the_crates_forbid_what_they_must() {
         if !forbids && (!kernel || !denies) {
             problems.push(format!("{path}: unsafe_code is neither forbidden nor denied"));
         }
-        let decides = ["model/", "manager/core/", "agent/core/"]
+        let decides = ["model/", "manager/core/", "agent/core/", "agent/ingress/core/"]
             .iter()
             .any(|c| path.starts_with(c));
         if decides && !text.contains("#![deny(clippy::wildcard_enum_match_arm)]") {

@@ -1,0 +1,33 @@
+//! What the HTTP proxy decides: the route, the backend and the headers of a request, and the next step after a failure.
+//!
+//! The crate knows no task and no node. Time and random numbers are arguments. `docs/design/ingress.md` explains the rules.
+#![forbid(unsafe_code)]
+#![deny(clippy::wildcard_enum_match_arm)]
+
+mod choose;
+mod counters;
+mod decide;
+pub mod headers;
+mod host;
+mod path;
+#[cfg(test)]
+mod properties;
+mod retry;
+pub mod sticky;
+mod table;
+mod users;
+
+pub use choose::{BackendChoice, BackendStanding, ConnectFailures, MachineState, choose};
+pub use counters::{
+    AccessLine, AccessPage, BOUNDS_MICROS, Counters, Durations, PoolCounters, RouteCounters, SideCounters,
+    micros,
+};
+pub use decide::{RequestFacts, RouteAction, decide};
+pub use host::{find_by_name, host_name, request_authority};
+pub use path::{longest_match, normalize_path, strip_route_path};
+pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
+pub use table::{
+    PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, TableChange, TableOptions,
+    diff,
+};
+pub use users::{PasswordHash, UsersError, check_users, parse_users};

@@ -1,0 +1,328 @@
+//! Everything that the proxy serves, and the difference between two such tables.
+//!
+//! Two builds exchange these types as JSON. A reader ignores unknown fields, and gives missing fields their default.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::host::find_by_name;
+use crate::path::longest_match;
+
+/// The value of [`Pool::canary_share`] that means all requests.
+pub const SHARE_SCALE: u32 = 10_000;
+
+/// Everything that the proxy serves.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Table {
+    /// The routes of each host name, in any order. Names are in lower case. `*.` stands for exactly one label.
+    pub hosts: BTreeMap<String, Vec<ProxyRoute>>,
+    /// The pools. A key names the sticky cookie, so it must be the same on all machines.
+    pub pools: BTreeMap<String, Pool>,
+    /// Certificates by host name or wildcard. The empty name serves all other clients.
+    pub certificates: BTreeMap<String, PemCertificate>,
+    /// The key authorization for each token of an HTTP-01 challenge.
+    pub http_challenges: BTreeMap<String, String>,
+    /// The key authorization for each host name with a TLS-ALPN-01 challenge.
+    pub alpn_challenges: BTreeMap<String, String>,
+    /// Settings for all routes.
+    pub options: TableOptions,
+}
+
+/// Settings for all routes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TableOptions {
+    /// Senders whose `Forwarded` and `X-Forwarded-*` headers are kept.
+    pub trusted_proxies: Vec<IpNet>,
+    /// The port in redirects to HTTPS. The default is 443.
+    pub https_port: Option<u16>,
+}
+
+impl TableOptions {
+    /// Whether the address belongs to a trusted proxy.
+    pub fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted_proxies.iter().any(|net| net.contains(&address))
+    }
+}
+
+/// The treatment of the requests for one host name and path.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProxyRoute {
+    /// The unique name of the route in counters and in the access log.
+    pub id: String,
+    /// The first segments of the path. An empty path matches all requests.
+    pub path: String,
+    /// The key of the pool that answers.
+    pub pool: String,
+    /// A host name or URL to redirect to. If it has no path, the request keeps its path and query.
+    pub redirect_to: Option<String>,
+    /// Whether plain HTTP is redirected to HTTPS.
+    pub https_only: bool,
+    /// Whether the backend gets the path without the segments of the route.
+    pub strip_path: bool,
+    /// Whether a cookie keeps a client at one backend.
+    pub sticky: bool,
+    /// The longest silence of a request. Without it, the limits of the proxy apply.
+    pub timeout: Option<Duration>,
+    /// The subnets of the allowed clients. An empty list allows all.
+    pub allow: Vec<IpNet>,
+    /// The login that clients need.
+    pub login: Option<ProxyLogin>,
+}
+
+/// A login that the proxy checks before it forwards a request.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProxyLogin {
+    /// HTTP basic authentication.
+    Basic {
+        /// The text of an htpasswd file.
+        users: String,
+    },
+    /// Another server decides. An answer with a status of 2xx admits the request, and the client gets any other answer.
+    Forward {
+        /// The key of the pool with that server.
+        pool: String,
+        /// The `Host` header for that server.
+        authority: String,
+        /// The path and query for that server.
+        path: String,
+        /// The headers of its answer that the backend gets. Clients cannot send them.
+        copy_headers: Vec<String>,
+    },
+}
+
+impl fmt::Debug for ProxyLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Basic { .. } => f.write_str("Basic"),
+            Self::Forward {
+                pool,
+                authority,
+                path,
+                copy_headers,
+            } => {
+                write!(f, "Forward({pool}, {authority}{path}, {copy_headers:?})")
+            }
+        }
+    }
+}
+
+/// Backends that can answer the same requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pool {
+    /// The backends that get new requests.
+    pub backends: Vec<PoolBackend>,
+    /// Whether the backends speak HTTP/2 without TLS, instead of HTTP/1.1.
+    pub http2: bool,
+    /// The canaries' share of the requests, out of [`SHARE_SCALE`]. Without it, all backends are equal.
+    pub canary_share: Option<u32>,
+    /// Whether requests wait for a backend while the pool has none.
+    pub asleep: bool,
+}
+
+/// One server of a pool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolBackend {
+    /// The name of the backend in reports. Several pools may use the same name.
+    pub id: String,
+    /// The address that it listens on.
+    pub address: SocketAddr,
+    /// The machine that it runs on.
+    #[serde(default)]
+    pub machine: String,
+    /// Whether it counts for the canary's side.
+    #[serde(default)]
+    pub is_canary: bool,
+}
+
+/// A certificate with its private key.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PemCertificate {
+    /// The certificate, followed by those of its issuers.
+    pub chain: String,
+    /// The private key.
+    pub key: String,
+}
+
+impl fmt::Debug for PemCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PemCertificate")
+            .field("chain", &self.chain)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The entries in which two tables differ. `None` removes an entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[allow(
+    missing_docs,
+    reason = "each field changes the field of `Table` with the same name"
+)]
+pub struct TableChange {
+    pub hosts: BTreeMap<String, Option<Vec<ProxyRoute>>>,
+    pub pools: BTreeMap<String, Option<Pool>>,
+    pub certificates: BTreeMap<String, Option<PemCertificate>>,
+    pub http_challenges: BTreeMap<String, Option<String>>,
+    pub alpn_challenges: BTreeMap<String, Option<String>>,
+    pub options: Option<TableOptions>,
+}
+
+impl TableChange {
+    /// Whether the change leaves every table as it is.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Returns the change that turns `old` into `new`.
+pub fn diff(old: &Table, new: &Table) -> TableChange {
+    TableChange {
+        hosts: diff_map(&old.hosts, &new.hosts),
+        pools: diff_map(&old.pools, &new.pools),
+        certificates: diff_map(&old.certificates, &new.certificates),
+        http_challenges: diff_map(&old.http_challenges, &new.http_challenges),
+        alpn_challenges: diff_map(&old.alpn_challenges, &new.alpn_challenges),
+        options: (old.options != new.options).then(|| new.options.clone()),
+    }
+}
+
+/// Walks through both maps once, side by side.
+fn diff_map<T: Clone + PartialEq>(
+    old: &BTreeMap<String, T>,
+    new: &BTreeMap<String, T>,
+) -> BTreeMap<String, Option<T>> {
+    let (mut old, mut change) = (old.iter().peekable(), BTreeMap::new());
+    for (key, value) in new {
+        while let Some((removed, _)) = old.next_if(|(old_key, _)| *old_key < key) {
+            change.insert(removed.clone(), None);
+        }
+        if old
+            .next_if(|(old_key, _)| *old_key == key)
+            .is_none_or(|(_, old_value)| old_value != value)
+        {
+            change.insert(key.clone(), Some(value.clone()));
+        }
+    }
+    change.extend(old.map(|(removed, _)| (removed.clone(), None)));
+    change
+}
+
+fn apply_map<T>(map: &mut BTreeMap<String, T>, change: BTreeMap<String, Option<T>>) {
+    for (key, value) in change {
+        match value {
+            Some(value) => map.insert(key, value),
+            None => map.remove(&key),
+        };
+    }
+}
+
+impl Table {
+    /// Applies a change.
+    pub fn apply(&mut self, change: TableChange) {
+        apply_map(&mut self.hosts, change.hosts);
+        apply_map(&mut self.pools, change.pools);
+        apply_map(&mut self.certificates, change.certificates);
+        apply_map(&mut self.http_challenges, change.http_challenges);
+        apply_map(&mut self.alpn_challenges, change.alpn_challenges);
+        if let Some(options) = change.options {
+            self.options = options;
+        }
+    }
+
+    /// Finds the route for a result of [`crate::host_name`] and a result of [`crate::normalize_path`].
+    ///
+    /// A host name with routes of its own never uses the routes of a wildcard, which may belong to someone else.
+    pub fn find_route(&self, host: &str, path: &str) -> Option<&ProxyRoute> {
+        let routes = find_by_name(host, |name| self.hosts.get(name))?;
+        longest_match(routes, |route| &route.path, path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(routes: &[&str]) -> Table {
+        let mut table = Table::default();
+        for id in routes {
+            let (host, path) = id.split_at(id.find('/').unwrap_or(id.len()));
+            let route = ProxyRoute {
+                id: (*id).into(),
+                path: path.into(),
+                ..ProxyRoute::default()
+            };
+            table.hosts.entry(host.into()).or_default().push(route);
+        }
+        table
+    }
+
+    #[test]
+    fn the_exact_host_wins_and_then_the_longest_path_of_whole_segments() {
+        let table = table(&[
+            "a.test/api/v2/",
+            "a.test",
+            "a.test/api",
+            "*.a.test/",
+            "x.a.test/only",
+        ]);
+        for (host, path, wanted) in [
+            ("a.test", "/", Some("a.test")),
+            ("a.test", "/api", Some("a.test/api")),
+            ("a.test", "/api/", Some("a.test/api")),
+            ("a.test", "/apix", Some("a.test")),
+            ("a.test", "/API", Some("a.test")),
+            ("a.test", "/api%2Fv2", Some("a.test")),
+            ("a.test", "/api/v2", Some("a.test/api/v2/")),
+            ("y.a.test", "/only", Some("*.a.test/")),
+            ("x.a.test", "/only/1", Some("x.a.test/only")),
+            ("x.a.test", "/other", None),
+            ("z.y.a.test", "/", None),
+            (".a.test", "/", None),
+            ("b.test", "/", None),
+        ] {
+            assert_eq!(
+                table.find_route(host, path).map(|r| r.id.as_str()),
+                wanted,
+                "{host}{path}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_change_holds_only_the_differences_and_leads_to_the_new_table() {
+        let mut old = table(&["a", "b", "c", "e", "g"]);
+        let mut new = table(&["b", "c/x", "d", "e"]);
+        old.http_challenges.insert("token".into(), "answer".into());
+        new.alpn_challenges.insert("b".into(), "answer".into());
+        new.certificates.insert("b".into(), PemCertificate::default());
+        new.pools.insert("p".into(), Pool::default());
+        new.options.https_port = Some(8443);
+        let change = diff(&old, &new);
+        assert_eq!(change.hosts.keys().collect::<Vec<_>>(), ["a", "c", "d", "g"]);
+        old.apply(change);
+        assert_eq!(old, new);
+        assert!(diff(&old, &new).is_empty());
+    }
+
+    #[test]
+    fn debug_output_shows_no_secret() {
+        let certificate = PemCertificate {
+            chain: String::new(),
+            key: "secret".into(),
+        };
+        let login = ProxyLogin::Basic {
+            users: "secret".into(),
+        };
+        assert!(!format!("{certificate:?} {login:?}").contains("secret"));
+    }
+}

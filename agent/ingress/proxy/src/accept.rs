@@ -1,0 +1,103 @@
+//! Accepts connections, and gives each one to the worker with the fewest.
+
+use std::future::poll_fn;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use ingress_core::headers::RequestSender;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::client::ClientState;
+use crate::worker::{ProxyWorker, WorkerJob};
+use crate::{clock, connection};
+
+/// The pause while the process has no room for a connection. The kernel keeps new clients waiting.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Idle connections make room for this time after a shortage.
+const CROWDED_FOR: Duration = Duration::from_secs(2);
+
+/// The queues of all workers. The first worker accepts the connections.
+pub(crate) type WorkerQueues = Arc<[UnboundedSender<WorkerJob>]>;
+
+/// Accepts connections until the future is dropped.
+pub(crate) async fn accept(
+    listener: TcpListener,
+    is_tls: bool,
+    worker: Rc<ProxyWorker>,
+    queues: WorkerQueues,
+) {
+    let process = &worker.process;
+    loop {
+        let accepted = poll_fn(|cx| {
+            if process.admissions.connections() >= process.limits.connections {
+                return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
+            }
+            listener.poll_accept(cx)
+        });
+        match accepted.await {
+            Ok((socket, peer)) => hand_over(
+                socket,
+                RequestSender::new(peer.ip(), is_tls),
+                is_tls,
+                &worker,
+                &queues,
+            ),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(_) => {
+                make_room(&worker, &queues);
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+fn hand_over(
+    socket: TcpStream,
+    sender: RequestSender,
+    is_tls: bool,
+    worker: &Rc<ProxyWorker>,
+    queues: &WorkerQueues,
+) {
+    let is_trusted = worker.options.borrow().trusts(sender.address());
+    let limit = if is_trusted {
+        usize::MAX
+    } else {
+        worker.process.limits.per_address
+    };
+    let Some(permit) = worker.process.admissions.admit(sender.address(), limit) else {
+        return;
+    };
+    let chosen = permit.worker;
+    let start = move |worker: &Rc<ProxyWorker>, socket| {
+        tokio::task::spawn_local(connection::serve(
+            socket,
+            is_tls,
+            ClientState::new(worker.clone(), sender, permit),
+        ));
+    };
+    if chosen == 0 {
+        start(worker, socket);
+    } else if let Ok(socket) = socket.into_std() {
+        let job =
+            |worker: &Rc<ProxyWorker>| drop(TcpStream::from_std(socket).map(|socket| start(worker, socket)));
+        queues[chosen].send(Box::new(job)).ok();
+    }
+}
+
+/// Tells all workers to close their idle connections early.
+fn make_room(worker: &ProxyWorker, queues: &WorkerQueues) {
+    let now = clock::now();
+    if worker.crowded_until.get() < now + CROWDED_FOR / 2 {
+        for queue in queues.iter() {
+            let job = move |worker: &Rc<ProxyWorker>| {
+                worker.crowded_until.set(now + CROWDED_FOR);
+                clock::wake_all();
+            };
+            queue.send(Box::new(job)).ok();
+        }
+    }
+}

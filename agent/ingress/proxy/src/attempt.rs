@@ -1,0 +1,291 @@
+//! One request at one backend: waits for its answer, passes on the body, and counts the result.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+use hyper::client::conn::TrySendError;
+use ingress_core::headers::has_grpc_error;
+use ingress_core::{AttemptFailure, MachineState};
+use tokio::net::TcpStream;
+
+use crate::backend::{BackendLease, SURELY_OPEN};
+use crate::clock::{self, Alarm};
+use crate::link::{BackendLink, RequestBody, UploadProgress};
+use crate::pool::LivePool;
+use crate::worker::ProxyWorker;
+
+pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
+type Sent = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
+
+/// What all attempts of one request have in common.
+pub(crate) struct AttemptTerms {
+    pub(crate) worker: Rc<ProxyWorker>,
+    pub(crate) pool: Rc<LivePool>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) upload: Option<Rc<UploadProgress>>,
+    pub(crate) sticky_client: Option<u64>,
+    pub(crate) is_repeatable: bool,
+}
+
+impl AttemptTerms {
+    pub(crate) fn count_error(&self, backend: &BackendLease) {
+        let errors = &self.worker.process.sticky_errors;
+        if self
+            .sticky_client
+            .is_none_or(|client| errors.counts(client, clock::now()))
+        {
+            self.pool.count(backend, |side| side.errors += 1);
+        }
+    }
+
+    fn is_upload_broken(&self) -> bool {
+        self.upload.as_ref().is_some_and(|upload| upload.is_broken.get())
+    }
+}
+
+pub(crate) struct BackendAttempt {
+    pub(crate) backend: BackendLease,
+    link: Option<BackendLink>,
+    alarm: Alarm,
+    /// Whether the answer is an error. An attempt counts at most one.
+    pub(crate) has_failed: bool,
+}
+
+impl BackendAttempt {
+    pub(crate) fn new(backend: BackendLease, link: BackendLink) -> Self {
+        Self {
+            backend,
+            link: Some(link),
+            alarm: Alarm::new(),
+            has_failed: false,
+        }
+    }
+
+    /// Sends the request and waits for the head of the answer. The request is put back if none of it was sent.
+    pub(crate) async fn send(
+        &mut self,
+        request: &mut Option<Request<RequestBody>>,
+        terms: &AttemptTerms,
+        started: Duration,
+    ) -> Result<Response<Incoming>, AttemptFailure> {
+        let (was_idle, sent) = match (&mut self.link, request.take()) {
+            (Some(BackendLink::Http1(link)), Some(request)) => {
+                let was_idle = link
+                    .idle_since
+                    .is_some_and(|since| since + SURELY_OPEN <= started);
+                let answer = pin!(link.sender.try_send_request(request));
+                (was_idle, poll_fn(self.head_poller(answer, terms, started)).await)
+            }
+            (Some(BackendLink::Http2(link)), Some(request)) => {
+                let answer = pin!(link.sender.borrow_mut().try_send_request(request));
+                (false, poll_fn(self.head_poller(answer, terms, started)).await)
+            }
+            _ => return Err(AttemptFailure::NoAnswer),
+        };
+        let result = sent.and_then(|sent| {
+            sent.map_err(|mut error| {
+                *request = error.take_message();
+                match request {
+                    Some(_) => AttemptFailure::Unsent,
+                    None if terms.is_upload_broken() => AttemptFailure::ClientBody,
+                    None if was_idle => AttemptFailure::ClosedWhileIdle,
+                    None => AttemptFailure::NoAnswer,
+                }
+            })
+        });
+        self.count_head(&result, terms, started);
+        result
+    }
+
+    fn head_poller<'a>(
+        &'a mut self,
+        mut answer: Pin<&'a mut impl Future<Output = Sent>>,
+        terms: &'a AttemptTerms,
+        started: Duration,
+    ) -> impl FnMut(&mut Context<'_>) -> Poll<Result<Sent, AttemptFailure>> {
+        move |cx| {
+            self.drive(cx);
+            if let Poll::Ready(sent) = answer.as_mut().poll(cx) {
+                return Poll::Ready(Ok(sent));
+            }
+            let can_move = || {
+                terms
+                    .pool
+                    .backends
+                    .borrow()
+                    .iter()
+                    .any(|other| other.machine_state.get().is_none())
+            };
+            if self.backend.machine_state.get().is_some() && terms.is_repeatable && can_move() {
+                return Poll::Ready(Err(AttemptFailure::MachineLost));
+            }
+            self.poll_end(cx, terms, started, terms.worker.process.limits.answer)
+                .map(Err)
+        }
+    }
+
+    fn count_head(
+        &mut self,
+        result: &Result<Response<Incoming>, AttemptFailure>,
+        terms: &AttemptTerms,
+        started: Duration,
+    ) {
+        let is_error = match result {
+            Ok(answer) => answer.status().is_server_error() || has_grpc_error(answer.headers()),
+            Err(failure) if failure.blames_backend() => true,
+            Err(_) => return,
+        };
+        let is_warm = self.backend.added + terms.worker.process.limits.warm_up <= started;
+        terms.pool.count(&self.backend, |side| {
+            side.attempts += 1;
+            if is_warm && matches!(result, Ok(_) | Err(AttemptFailure::BackendTimeout)) {
+                side.latency.record(clock::now().saturating_sub(started));
+            }
+        });
+        if is_error {
+            self.fail(terms);
+        }
+    }
+
+    fn fail(&mut self, terms: &AttemptTerms) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            terms.count_error(&self.backend);
+        }
+    }
+
+    fn drive(&mut self, cx: &mut Context<'_>) {
+        if let Some(link) = &mut self.link {
+            link.drive(cx);
+        }
+    }
+
+    /// Waits for a reason to give up: the machine is down, or nothing has moved since `latest` for the timeout.
+    fn poll_end(
+        &self,
+        cx: &Context<'_>,
+        terms: &AttemptTerms,
+        latest: Duration,
+        default: Duration,
+    ) -> Poll<AttemptFailure> {
+        let latest = terms
+            .upload
+            .as_ref()
+            .map_or(latest, |upload| latest.max(upload.latest.get()));
+        if self.backend.machine_state.get() == Some(MachineState::Down) {
+            Poll::Ready(AttemptFailure::MachineLost)
+        } else if !self
+            .alarm
+            .is_due(cx, latest.saturating_add(terms.timeout.unwrap_or(default)))
+        {
+            Poll::Pending
+        } else if terms
+            .upload
+            .as_ref()
+            .is_some_and(|upload| upload.waits_for_client.get())
+        {
+            Poll::Ready(AttemptFailure::ClientTimeout)
+        } else {
+            Poll::Ready(AttemptFailure::BackendTimeout)
+        }
+    }
+}
+
+/// The body of a backend's answer.
+pub(crate) struct AnswerBody {
+    body: Incoming,
+    pub(crate) attempt: BackendAttempt,
+    terms: AttemptTerms,
+    silent_since: Option<Duration>,
+    /// Whether the body ended early because its machine is down.
+    pub(crate) is_broken: bool,
+}
+
+impl AnswerBody {
+    pub(crate) fn new(body: Incoming, attempt: BackendAttempt, terms: AttemptTerms) -> Self {
+        Self {
+            body,
+            attempt,
+            terms,
+            silent_since: None,
+            is_broken: false,
+        }
+    }
+
+    /// Returns the socket and its unread bytes after an answer with the status 101.
+    pub(crate) fn take_socket(&mut self) -> Option<(TcpStream, Bytes)> {
+        let BackendLink::Http1(mut link) = self.attempt.link.take()? else {
+            return None;
+        };
+        link.check();
+        link.remains
+    }
+
+    /// Waits for a reason to end a stream whose last data moved at `latest`.
+    pub(crate) fn poll_end(&self, cx: &Context<'_>, latest: Duration) -> Poll<AttemptFailure> {
+        self.attempt
+            .poll_end(cx, &self.terms, latest, self.terms.worker.process.limits.stream)
+    }
+}
+
+impl Body for AnswerBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = &mut *self;
+        let mut polled = Pin::new(&mut this.body).poll_frame(cx);
+        if polled.is_pending() {
+            this.attempt.drive(cx);
+            polled = Pin::new(&mut this.body).poll_frame(cx);
+        }
+        let (item, blames_backend) = match polled {
+            Poll::Ready(None) => (None, false),
+            Poll::Ready(Some(Ok(frame))) => {
+                let is_error = frame.trailers_ref().is_some_and(has_grpc_error);
+                (Some(Ok(frame)), is_error)
+            }
+            Poll::Ready(Some(Err(error))) => (Some(Err(error.into())), !this.terms.is_upload_broken()),
+            Poll::Pending => {
+                let since = *this.silent_since.get_or_insert_with(clock::roughly_now);
+                let failure = std::task::ready!(this.poll_end(cx, since));
+                this.is_broken = failure == AttemptFailure::MachineLost;
+                (
+                    Some(Err(io::Error::from(io::ErrorKind::TimedOut).into())),
+                    failure.blames_backend(),
+                )
+            }
+        };
+        this.silent_since = None;
+        if blames_backend {
+            this.attempt.fail(&this.terms);
+        }
+        Poll::Ready(item)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for AnswerBody {
+    fn drop(&mut self) {
+        if let Some(BackendLink::Http1(link)) = self.attempt.link.take() {
+            self.attempt.backend.give_back(link);
+        }
+    }
+}

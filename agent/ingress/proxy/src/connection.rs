@@ -1,0 +1,189 @@
+//! Serves one client connection: the handshake, then HTTP/1.1 or HTTP/2, and perhaps a WebSocket.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::attempt::AnswerBody;
+use crate::client::{ClientSocket, ClientState};
+use crate::link::SameThread;
+use crate::reply::{ReplyBody, RequestRecord};
+use crate::request::{self, SwitchedRequest};
+use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
+use crate::{clock, tls};
+
+/// The first bytes of HTTP/2. No request of HTTP/1.1 begins with them.
+const HTTP2_START: [u8; 4] = *b"PRI ";
+
+struct Requests {
+    client: Rc<ClientState>,
+    switched: SwitchedRequest,
+}
+
+impl hyper::service::Service<Request<Incoming>> for Requests {
+    type Response = Response<ReplyBody>;
+    type Error = Infallible;
+    // The box keeps the large state of a request out of idle connections.
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>>>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        let (record, switched) = (
+            RequestRecord::begin(self.client.clone(), &request),
+            self.switched.clone(),
+        );
+        Box::pin(async { Ok(request::answer(request, record, switched).await) })
+    }
+}
+
+/// Runs `work`, unless `is_over` says first that its time is over.
+async fn until<T>(work: impl Future<Output = T>, mut is_over: impl FnMut(&Context<'_>) -> bool) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Pending if is_over(cx) => Poll::Ready(None),
+        polled => polled.map(Some),
+    })
+    .await
+}
+
+/// Serves a connection to its end. Each phase has its own box, so that a connection holds only the memory of one.
+pub(crate) async fn serve(socket: TcpStream, is_tls: bool, client: ClientState) {
+    let client = Rc::new(client);
+    let opened = Box::pin(until(open(socket, is_tls, &client), |cx| client.is_overdue(cx))).await;
+    let Some(Ok(socket)) = opened else { return };
+    let requests = Requests {
+        client: client.clone(),
+        switched: Rc::default(),
+    };
+    if client.is_http2.get() {
+        return Box::pin(serve_http2(socket, requests, &client)).await;
+    }
+    let switched = requests.switched.clone();
+    let Some(socket) = Box::pin(serve_http1(socket, requests, &client)).await else {
+        return;
+    };
+    match switched.take() {
+        Some(mut request) => Box::pin(tunnel(socket, &mut request.0, &client)).await,
+        None => Box::pin(close(socket, &client)).await,
+    }
+}
+
+/// Makes the TLS handshake, and finds out which version of HTTP the client speaks.
+async fn open(mut socket: TcpStream, is_tls: bool, client: &Rc<ClientState>) -> io::Result<ClientSocket> {
+    socket.set_nodelay(true)?;
+    if !is_tls {
+        let mut start = [0; HTTP2_START.len()];
+        socket.read_exact(&mut start).await?;
+        client.is_http2.set(start == HTTP2_START);
+        return Ok(ClientSocket {
+            transport: Box::pin(socket),
+            unread: Bytes::copy_from_slice(&start),
+            client: client.clone(),
+        });
+    }
+    let mut socket = client.worker.process.tls.accept(socket).await?;
+    let protocol = socket.get_ref().1.alpn_protocol();
+    client.is_http2.set(protocol == Some(tls::HTTP2_PROTOCOL));
+    if protocol == Some(tls::ACME_PROTOCOL) {
+        socket.shutdown().await?;
+        return Err(io::ErrorKind::ConnectionAborted.into());
+    }
+    Ok(ClientSocket {
+        transport: Box::pin(socket),
+        unread: Bytes::new(),
+        client: client.clone(),
+    })
+}
+
+/// Returns the socket after the last answer, unless the client has used up its time.
+async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientState) -> Option<ClientSocket> {
+    let mut builder = http1::Builder::new();
+    builder
+        .header_read_timeout(None)
+        .max_header_size(MAX_HEAD as usize)
+        .max_buf_size(MAX_BUFFER);
+    let mut connection = builder.serve_connection(TokioIo::new(socket), requests);
+    let ended = until(poll_fn(|cx| connection.poll_without_shutdown(cx)), |cx| {
+        client.is_overdue(cx)
+    })
+    .await?;
+    // After a broken body, an orderly close could look like the end of the answer.
+    if ended.is_err_and(|error| !error.is_parse()) {
+        return None;
+    }
+    let parts = connection.into_parts();
+    Some(ClientSocket {
+        unread: parts.read_buf,
+        ..parts.io.into_inner()
+    })
+}
+
+async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientState) {
+    let mut builder = http2::Builder::new(SameThread);
+    builder
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_HEAD)
+        .max_send_buf_size(MAX_BUFFER);
+    builder
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(2 * STREAM_WINDOW);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), requests));
+    let (mut has_said_goodbye, mut last_chance) = (false, None);
+    poll_fn(|cx| {
+        loop {
+            if client.is_flooding() || connection.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            if client.has_requests() {
+                last_chance = None;
+            }
+            let is_overdue =
+                last_chance.map_or_else(|| client.is_overdue(cx), |deadline| client.is_past(cx, deadline));
+            if is_overdue && (has_said_goodbye || client.has_requests()) {
+                return Poll::Ready(());
+            } else if is_overdue {
+                // A request that crosses the GOAWAY is still answered.
+                last_chance = Some(clock::roughly_now() + client.worker.process.limits.brief_idle);
+            } else if has_said_goodbye || client.worker.retired_at.get().is_none() {
+                return Poll::Pending;
+            }
+            connection.as_mut().graceful_shutdown();
+            has_said_goodbye = true;
+        }
+    })
+    .await;
+}
+
+/// Copies bytes in both directions, until both ends have closed or the silence is too long.
+async fn tunnel(mut socket: ClientSocket, answer: &mut AnswerBody, client: &ClientState) {
+    let Some((mut backend, unread)) = answer.take_socket() else {
+        return;
+    };
+    let copy = async {
+        socket.write_all(&unread).await?;
+        socket.flush().await?;
+        drop(unread);
+        tokio::io::copy_bidirectional(&mut socket, &mut backend).await
+    };
+    until(copy, |cx| answer.poll_end(cx, client.latest_data()).is_ready()).await;
+}
+
+/// Closes after the client. Unread data would make the kernel send a reset, which can destroy the last answer.
+async fn close(mut socket: ClientSocket, client: &ClientState) {
+    let deadline = clock::roughly_now() + client.worker.process.limits.brief_idle;
+    let skip_rest = async {
+        socket.shutdown().await?;
+        tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+    };
+    until(skip_rest, |cx| client.is_past(cx, deadline)).await;
+}

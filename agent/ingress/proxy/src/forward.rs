@@ -1,0 +1,325 @@
+//! Brings a request to a backend of a pool: waits for a sleeping pool, chooses, connects and retries.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::uri::{Authority, Scheme};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
+use ingress_core::sticky::StickyCookie;
+use ingress_core::{
+    AfterFailure, AttemptFailure, BackendChoice, BackendStanding, MAX_ATTEMPTS, MachineState, after_failure,
+    choose, is_repeatable,
+};
+use rustix::io::Errno;
+
+use crate::attempt::{AnswerBody, AttemptTerms, BackendAttempt};
+use crate::backend::{BackendLease, LiveBackend};
+use crate::clock;
+use crate::link::{BackendLink, RequestBody};
+use crate::pool::PoolRequest;
+use crate::worker::{ProcessState, ProxyWorker};
+
+/// After this time without a connection, a backend on another machine is tried as well.
+const SECOND_CONNECTION_AFTER: Duration = Duration::from_millis(250);
+
+/// The way of one request through a pool. It counts in the load of the pool until it is dropped.
+#[derive(Default)]
+pub(crate) struct Delivery {
+    load: Option<PoolRequest>,
+    /// The backends that gave no answer.
+    tried: Vec<Rc<LiveBackend>>,
+    pub(crate) latest_backend: Option<Rc<LiveBackend>>,
+    pub(crate) attempts: u32,
+}
+
+/// Where and how a request is sent.
+pub(crate) struct Destination<'a> {
+    pub(crate) pool: &'a str,
+    pub(crate) authority: HeaderValue,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) sticky: Option<StickyCookie>,
+}
+
+type Connecting = (
+    BackendLease,
+    Pin<Box<dyn Future<Output = io::Result<BackendLink>>>>,
+);
+
+impl Delivery {
+    /// Returns the answer of a backend, or the status of the error page.
+    pub(crate) async fn send(
+        &mut self,
+        worker: &Rc<ProxyWorker>,
+        mut request: Request<RequestBody>,
+        to: Destination<'_>,
+    ) -> Result<Response<AnswerBody>, StatusCode> {
+        let (pool, mut now) = (
+            worker.pool(to.pool).ok_or(StatusCode::SERVICE_UNAVAILABLE)?,
+            clock::now(),
+        );
+        let load = self.load.insert(PoolRequest::begin(pool.clone(), now));
+        if pool.backends.borrow().is_empty() {
+            Box::pin(wait_for_backend(&worker.process, load)).await?;
+            now = clock::now();
+        }
+        let is_http2 = pool.is_http2.get() && !request.headers().contains_key(UPGRADE);
+        let upload = request.body().progress();
+        address_request(&mut request, to.authority, is_http2, upload.is_some())
+            .ok_or(StatusCode::BAD_REQUEST)?;
+        let terms = AttemptTerms {
+            worker: worker.clone(),
+            pool,
+            timeout: to.timeout,
+            is_repeatable: is_repeatable(request.method(), upload.is_some()),
+            upload,
+            sticky_client: to.sticky.map(|cookie| cookie.client),
+        };
+        let mut request = Some(request);
+        loop {
+            let backend = self
+                .choose(&terms, to.sticky, &[], now)
+                .ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+            let open_link = backend.take_link(is_http2, terms.is_repeatable, now);
+            let was_open = open_link.is_some();
+            let mut attempt = match open_link {
+                Some(link) => BackendAttempt::new(backend, link),
+                None => {
+                    let attempt = Box::pin(self.connect(backend, &terms, is_http2)).await?;
+                    now = clock::now();
+                    attempt
+                }
+            };
+            let copy = request.as_ref().filter(|_| terms.is_repeatable).map(copy_head);
+            let failure = match attempt.send(&mut request, &terms, now).await {
+                Ok(answer) => return Ok(answer.map(|body| AnswerBody::new(body, attempt, terms))),
+                Err(failure) => failure,
+            };
+            match failure {
+                // The backend may be fine, but its other idle connections are probably closed too.
+                AttemptFailure::Unsent | AttemptFailure::ClosedWhileIdle if was_open => {
+                    attempt.backend.forget_links()
+                }
+                // A shared connection may have died without a reset.
+                AttemptFailure::BackendTimeout if is_http2 => attempt.backend.forget_links(),
+                _ => self.tried.push(attempt.backend.clone()),
+            }
+            now = clock::now();
+            let budget = &mut *terms.pool.budget.borrow_mut();
+            match after_failure(failure, terms.is_repeatable, self.attempts as usize, budget, now) {
+                AfterFailure::Retry => request = request.or(copy),
+                AfterFailure::Answer(status) => return Err(status),
+            }
+        }
+    }
+
+    /// Chooses a backend on another machine than those in `connecting`, and counts the attempt.
+    fn choose(
+        &mut self,
+        terms: &AttemptTerms,
+        sticky: Option<StickyCookie>,
+        connecting: &[Connecting],
+        now: Duration,
+    ) -> Option<BackendLease> {
+        let describe = |backend: &Rc<LiveBackend>| {
+            let standing = match backend.machine_state.get() {
+                Some(MachineState::Down) => return None,
+                _ if connecting
+                    .iter()
+                    .any(|(other, _)| other.machine == backend.machine) =>
+                {
+                    return None;
+                }
+                Some(state) => BackendStanding::Unheard(state),
+                None if self.tried.iter().any(|tried| Rc::ptr_eq(tried, backend)) => BackendStanding::Tried,
+                None if backend.failures.get().exclude(now) => BackendStanding::Excluded,
+                None if self.tried.iter().any(|tried| tried.machine == backend.machine) => {
+                    BackendStanding::BesideTried
+                }
+                None => BackendStanding::Good,
+            };
+            Some(BackendChoice {
+                standing,
+                is_canary: backend.is_canary.get(),
+                in_flight: backend.in_flight.get(),
+            })
+        };
+        let backends = terms.pool.backends.borrow();
+        let own = sticky.and_then(|cookie| {
+            backends
+                .iter()
+                .position(|backend| backend.fingerprint == cookie.backend)
+        });
+        let own = own.filter(|index| {
+            describe(&backends[*index]).is_some_and(|own| own.standing == BackendStanding::Good)
+        });
+        let index = own.or_else(|| {
+            choose(&backends, describe, terms.pool.canary_share.get(), || {
+                terms.worker.random()
+            })
+        })?;
+        self.attempts += 1;
+        self.latest_backend = Some(backends[index].clone());
+        Some(terms.worker.used_backends.lease(backends[index].clone()))
+    }
+
+    /// Connects to the backend. If that fails or takes long, other backends are tried, and the first connection wins.
+    async fn connect(
+        &mut self,
+        first: BackendLease,
+        terms: &AttemptTerms,
+        is_http2: bool,
+    ) -> Result<BackendAttempt, StatusCode> {
+        let (mut next, mut connecting) = (Some(first), Vec::<Connecting>::new());
+        let (backend, link) = loop {
+            if let Some(backend) = next {
+                if let Some(link) = backend.take_link(is_http2, terms.is_repeatable, clock::now()) {
+                    break (backend, link);
+                }
+                let link = BackendLink::connect(backend.address, is_http2);
+                let link = tokio::time::timeout(terms.worker.process.limits.connect, link);
+                connecting.push((backend, Box::pin(async { link.await? })));
+            } else if connecting.is_empty() {
+                return Err(StatusCode::BAD_GATEWAY);
+            }
+            match first_result(&mut connecting).await {
+                Some((backend, Ok(link))) => {
+                    backend.connected(&link);
+                    break (backend, link);
+                }
+                // The proxy's own shortage says nothing about the backend.
+                Some((_, Err(error)))
+                    if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) =>
+                {
+                    return Err(StatusCode::SERVICE_UNAVAILABLE);
+                }
+                Some((backend, Err(_))) => {
+                    backend
+                        .failures
+                        .update(|failures| failures.and_one_at(clock::now()));
+                    terms.pool.count(&backend, |side| side.attempts += 1);
+                    terms.count_error(&backend);
+                    self.tried.push(backend.clone());
+                }
+                None => {}
+            }
+            let is_untried =
+                |backend: &Rc<LiveBackend>| !self.tried.iter().any(|tried| Rc::ptr_eq(tried, backend));
+            let may_go_on = (self.attempts as usize) < MAX_ATTEMPTS
+                && terms.pool.backends.borrow().iter().any(is_untried);
+            next = may_go_on
+                .then(|| self.choose(terms, None, &connecting, clock::now()))
+                .flatten();
+        };
+        for (loser, _) in &connecting {
+            loser
+                .failures
+                .update(|failures| failures.and_one_at(clock::now()));
+        }
+        self.latest_backend = Some(backend.clone());
+        Ok(BackendAttempt::new(backend, link))
+    }
+}
+
+/// Removes and returns the first connection that succeeds or fails. `None` means that it is time to try one more.
+async fn first_result(connecting: &mut Vec<Connecting>) -> Option<(BackendLease, io::Result<BackendLink>)> {
+    let mut patience = pin!(tokio::time::sleep(SECOND_CONNECTION_AFTER));
+    poll_fn(|cx| {
+        for index in 0..connecting.len() {
+            if let Poll::Ready(result) = connecting[index].1.as_mut().poll(cx) {
+                return Poll::Ready(Some((connecting.remove(index).0, result)));
+            }
+        }
+        patience.as_mut().poll(cx).map(|()| None)
+    })
+    .await
+}
+
+/// Puts the host and the framing where the protocol of the backend expects them.
+fn address_request(
+    request: &mut Request<RequestBody>,
+    authority: HeaderValue,
+    is_http2: bool,
+    has_body: bool,
+) -> Option<()> {
+    *request.version_mut() = if is_http2 {
+        Version::HTTP_2
+    } else {
+        Version::HTTP_11
+    };
+    if is_http2 {
+        let mut target = std::mem::take(request.uri_mut()).into_parts();
+        (target.scheme, target.authority) = (
+            Some(Scheme::HTTP),
+            Some(Authority::try_from(authority.as_bytes()).ok()?),
+        );
+        *request.uri_mut() = Uri::from_parts(target).ok()?;
+        request.headers_mut().remove(HOST);
+        return Some(());
+    }
+    request.headers_mut().insert(HOST, authority);
+    // Without this header, hyper would drop the body of a GET whose length is unknown.
+    if has_body && !request.headers().contains_key(CONTENT_LENGTH) {
+        request
+            .headers_mut()
+            .insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    Some(())
+}
+
+fn copy_head(request: &Request<RequestBody>) -> Request<RequestBody> {
+    let mut copy = Request::new(RequestBody::default());
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.version_mut() = request.version();
+    *copy.headers_mut() = request.headers().clone();
+    copy
+}
+
+/// Holds a request while its pool is asleep or waking.
+async fn wait_for_backend(process: &ProcessState, request: &mut PoolRequest) -> Result<(), StatusCode> {
+    let pool = request.pool.clone();
+    let place = (clock::now() < pool.holds_until.get()).then(|| WaitingPlace::take(process, &pool.key));
+    let _place = place.flatten().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+    request.set_waiting(true);
+    let woken = async {
+        while pool.backends.borrow().is_empty() && !pool.is_removed.get() {
+            pool.changed.notified().await;
+        }
+    };
+    let woken = tokio::time::timeout(process.limits.waiting, woken).await;
+    request.set_waiting(false);
+    woken.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// One of the places for requests that wait for a pool.
+struct WaitingPlace<'a>(&'a ProcessState, &'a str);
+
+impl<'a> WaitingPlace<'a> {
+    fn take(process: &'a ProcessState, pool: &'a str) -> Option<Self> {
+        let mut count = 0;
+        process.waiting.send_if_modified(|waiting| {
+            let places = waiting.entry(pool.to_owned()).or_default();
+            *places += 1;
+            count = *places;
+            count == 1
+        });
+        Some(Self(process, pool)).filter(|_| count <= process.limits.waiting_requests)
+    }
+}
+
+impl Drop for WaitingPlace<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.send_if_modified(|waiting| {
+            match waiting.get_mut(self.1) {
+                Some(places @ 2..) => *places -= 1,
+                _ => drop(waiting.remove(self.1)),
+            }
+            false
+        });
+    }
+}

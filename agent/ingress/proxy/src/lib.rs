@@ -1,0 +1,32 @@
+//! The HTTP proxy that faces the internet, and the daemon's end of its control socket.
+//!
+//! [`serve`] is the body of the process, and [`Control`] talks to it. `docs/design/ingress.md` explains both.
+#![forbid(unsafe_code)]
+
+mod accept;
+mod access_log;
+mod admission;
+mod attempt;
+mod backend;
+mod calls;
+mod client;
+mod clock;
+mod connection;
+mod control;
+mod forward;
+mod frames;
+mod link;
+mod login;
+mod passwords;
+mod pool;
+mod process;
+mod reply;
+mod request;
+mod settings;
+mod tls;
+mod worker;
+
+pub use calls::{Listeners, ProxyHello, Unusable};
+pub use control::{Control, ControlError};
+pub use process::serve;
+pub use settings::{ProxyLimits, ProxySettings};

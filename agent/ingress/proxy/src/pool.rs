@@ -1,0 +1,185 @@
+//! One pool as one worker sees it: its backends, its load and the results of its attempts.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::time::Duration;
+
+use ingress_core::{MachineState, Pool, PoolCounters, RetryBudget, SideCounters, micros, sticky};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::backend::LiveBackend;
+use crate::clock;
+
+/// The errors of one sticky client count once in this time, because they are not independent of each other.
+const STICKY_ERROR_PAUSE: Duration = Duration::from_secs(10);
+/// The most sticky clients whose errors are remembered. With more, no single client matters.
+const MAX_STICKY_CLIENTS: usize = 10_000;
+
+#[derive(Default)]
+pub(crate) struct LivePool {
+    pub(crate) key: String,
+    pub(crate) cookie_name: String,
+    pub(crate) backends: RefCell<Vec<Rc<LiveBackend>>>,
+    pub(crate) is_http2: Cell<bool>,
+    pub(crate) canary_share: Cell<Option<u32>>,
+    pub(crate) budget: RefCell<RetryBudget>,
+    /// Tells waiting requests that the pool has changed.
+    pub(crate) changed: Notify,
+    /// Requests that come before this time wait for a backend.
+    pub(crate) holds_until: Cell<Duration>,
+    pub(crate) is_removed: Cell<bool>,
+    counters: RefCell<PoolCounters>,
+    /// The time up to which `busy_micros` is complete.
+    counted_until: Cell<u64>,
+}
+
+impl LivePool {
+    pub(crate) fn new(key: &str) -> Self {
+        Self {
+            key: key.to_owned(),
+            cookie_name: sticky::cookie_name(key),
+            ..Self::default()
+        }
+    }
+
+    /// Takes over a new description. Backends that stay keep their connections. `waking` is the time for a first backend.
+    pub(crate) fn update(&self, spec: &Pool, machines: &BTreeMap<String, MachineState>, waking: Duration) {
+        let old = self
+            .backends
+            .take()
+            .into_iter()
+            .map(|backend| ((backend.id.clone(), backend.address), backend));
+        let mut old: HashMap<_, _> = old.collect();
+        let backends = spec.backends.iter().map(|new| {
+            let kept = old.remove(&(new.id.clone(), new.address));
+            let backend =
+                kept.unwrap_or_else(|| Rc::new(LiveBackend::new(new, machines.get(&new.machine).copied())));
+            backend.is_canary.set(new.is_canary);
+            backend
+        });
+        self.backends.replace(backends.collect());
+        old.values().for_each(|backend| backend.remove());
+        self.is_http2.set(spec.http2);
+        self.canary_share.set(spec.canary_share);
+        self.holds_until
+            .update(|until| match (spec.asleep, spec.backends.is_empty()) {
+                (true, _) => Duration::MAX,
+                (false, true) => until.min(clock::now() + waking),
+                (false, false) => Duration::ZERO,
+            });
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn remove(&self) {
+        self.is_removed.set(true);
+        self.update(&Pool::default(), &BTreeMap::new(), Duration::ZERO);
+    }
+
+    /// Changes the counters of the backend's side.
+    pub(crate) fn count(&self, backend: &LiveBackend, change: impl FnOnce(&mut SideCounters)) {
+        let counters = &mut *self.counters.borrow_mut();
+        change(if backend.is_canary.get() {
+            &mut counters.canary
+        } else {
+            &mut counters.old
+        });
+    }
+
+    /// Completes the integral of the load, and then changes the load.
+    fn change_load(&self, now: Duration, change: impl FnOnce(&mut PoolCounters)) {
+        let counters = &mut *self.counters.borrow_mut();
+        let now = micros(now).max(self.counted_until.get());
+        counters.busy_micros +=
+            (now - self.counted_until.replace(now)) * (counters.in_flight + counters.waiting);
+        change(counters);
+    }
+
+    /// Returns the counters, unless the pool never had a request.
+    pub(crate) fn counters(&self, now: Duration) -> Option<PoolCounters> {
+        self.change_load(now, |_| {});
+        let counters = self.counters.borrow();
+        (counters.requests > 0).then(|| counters.clone())
+    }
+}
+
+/// One request in the load of a pool, until it is dropped.
+pub(crate) struct PoolRequest {
+    pub(crate) pool: Rc<LivePool>,
+    is_waiting: bool,
+}
+
+impl PoolRequest {
+    pub(crate) fn begin(pool: Rc<LivePool>, now: Duration) -> Self {
+        pool.budget.borrow_mut().earn(now);
+        pool.change_load(now, |counters| {
+            counters.requests += 1;
+            counters.in_flight += 1;
+        });
+        Self {
+            pool,
+            is_waiting: false,
+        }
+    }
+
+    pub(crate) fn set_waiting(&mut self, is_waiting: bool) {
+        let (old, new) = (u64::from(self.is_waiting), u64::from(is_waiting));
+        self.is_waiting = is_waiting;
+        self.pool.change_load(clock::now(), |counters| {
+            counters.waiting = counters.waiting + new - old;
+            counters.in_flight = counters.in_flight + old - new;
+        });
+    }
+}
+
+impl Drop for PoolRequest {
+    fn drop(&mut self) {
+        self.pool.change_load(clock::now(), |counters| {
+            *(if self.is_waiting {
+                &mut counters.waiting
+            } else {
+                &mut counters.in_flight
+            }) -= 1;
+        });
+    }
+}
+
+/// The time of the last counted error of each sticky client, for all workers.
+#[derive(Default)]
+pub(crate) struct StickyErrors(Mutex<HashMap<u64, Duration>>);
+
+impl StickyErrors {
+    /// Whether an error of this client counts at this time.
+    pub(crate) fn counts(&self, client: u64, now: Duration) -> bool {
+        let mut latest = self.0.lock();
+        if latest
+            .get(&client)
+            .is_some_and(|time| now < *time + STICKY_ERROR_PAUSE)
+        {
+            return false;
+        }
+        if latest.len() >= MAX_STICKY_CLIENTS {
+            latest.clear();
+        }
+        latest.insert(client, now);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sticky_client_has_one_error_in_ten_seconds() {
+        let errors = StickyErrors::default();
+        let counts = |(client, seconds)| errors.counts(client, Duration::from_secs(seconds));
+        assert_eq!(
+            [(1, 0), (1, 9), (2, 9), (1, 10)].map(counts),
+            [true, false, true, true]
+        );
+        assert!((3..30_000).all(|client| counts((client, 10))));
+        assert!(errors.0.lock().len() <= MAX_STICKY_CLIENTS);
+    }
+}

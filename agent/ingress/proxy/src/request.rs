@@ -1,0 +1,239 @@
+//! The way of one request: host and path, challenge, route, login, backend.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::header::{CONNECTION, LOCATION, SET_COOKIE, UPGRADE};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use hyper::body::Incoming;
+use ingress_core::headers::{self, X_FORWARDED_PREFIX};
+use ingress_core::sticky::StickyCookie;
+use ingress_core::{
+    ProxyRoute, RequestFacts, RouteAction, decide, host_name, normalize_path, request_authority,
+    strip_route_path,
+};
+
+use crate::attempt::AnswerBody;
+use crate::forward::{Delivery, Destination};
+use crate::link::RequestBody;
+use crate::reply::{ReplyBody, ReplyContent, RequestRecord, plain_text, status_page};
+use crate::worker::ProxyWorker;
+use crate::{clock, login};
+
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// A request that has switched to another protocol. Its connection continues it after HTTP has ended.
+pub(crate) type SwitchedRequest = Rc<Cell<Option<Box<(AnswerBody, Box<RequestRecord>)>>>>;
+
+/// Answers one request.
+pub(crate) async fn answer(
+    request: Request<Incoming>,
+    mut record: Box<RequestRecord>,
+    switched: SwitchedRequest,
+) -> Response<ReplyBody> {
+    let response = route(request.map(RequestBody::new), &mut record)
+        .await
+        .unwrap_or_else(status_page);
+    let (mut head, content) = response.into_parts();
+    (head.version, record.status) = (Version::HTTP_11, Some(head.status));
+    let body = match content {
+        ReplyContent::Backend(body) if head.status == StatusCode::SWITCHING_PROTOCOLS => {
+            record.switched_at = Some(clock::now());
+            switched.set(Some(Box::new((body, record))));
+            ReplyBody::new(ReplyContent::Own(Bytes::new()), None)
+        }
+        content => {
+            // The client learns of the end with an answer. Closing its idle connection could cross its next request.
+            if record.client.worker.retired_at.get().is_some() && !record.client.is_http2.get() {
+                head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            ReplyBody::new(content, Some(record))
+        }
+    };
+    Response::from_parts(head, body)
+}
+
+/// Returns the answer, or the status of the error page.
+async fn route(
+    mut request: Request<RequestBody>,
+    record: &mut RequestRecord,
+) -> Result<Response<ReplyContent>, StatusCode> {
+    let (client, target) = (record.client.clone(), std::mem::take(request.uri_mut()));
+    let worker = &client.worker;
+    if request.method() == Method::CONNECT {
+        return Err(StatusCode::METHOD_NOT_ALLOWED);
+    } else if !headers::has_known_coding(request.headers()) {
+        return Err(StatusCode::BAD_REQUEST);
+    }
+    let authority = request_authority(&target, request.headers()).ok_or(StatusCode::BAD_REQUEST)?;
+    let host = authority
+        .to_str()
+        .ok()
+        .and_then(host_name)
+        .ok_or(StatusCode::BAD_REQUEST)?;
+    let path = normalize_path(target.path()).ok_or(StatusCode::BAD_REQUEST)?;
+    if let Some(token) = path.strip_prefix(CHALLENGE_PATH)
+        && let Some(key_authorization) = worker.process.http_challenges.read().get(token)
+    {
+        return Ok(plain_text(StatusCode::OK, key_authorization.clone()));
+    }
+    let may_upgrade = request.version() == Version::HTTP_11 && request.body().progress().is_none();
+    let upgrade = may_upgrade
+        .then(|| headers::wanted_upgrade(request.headers()))
+        .flatten();
+    request.extensions_mut().clear();
+    let origin = headers::prepare_request(
+        request.headers_mut(),
+        &authority,
+        &client.sender,
+        &worker.options.borrow(),
+    );
+    record.origin = origin.client;
+    let live = worker.find_route(&host, &path).ok_or(StatusCode::NOT_FOUND)?;
+    record.route = Some(live.clone());
+    if !record.is_within_limit {
+        return Err(StatusCode::TOO_MANY_REQUESTS);
+    }
+    let facts = RequestFacts {
+        client: origin.client,
+        is_https: origin.is_https,
+        host: &host,
+        path: &path,
+        query: target.query(),
+    };
+    let action = decide(&live.prepared.spec, &facts, &worker.options.borrow());
+    match action {
+        RouteAction::Forbid => return Err(StatusCode::FORBIDDEN),
+        RouteAction::Redirect(url) => return redirect(url),
+        RouteAction::Forward => {}
+    }
+    *request.uri_mut() = normal_target(&target, &facts)?;
+    if let Some(login) = &live.prepared.login
+        && let Some(refusal) = Box::pin(login::refusal(login, &client, &mut request, &authority)).await?
+    {
+        return Ok(refusal);
+    }
+    if let Some(protocol) = upgrade {
+        headers::set_upgrade(request.headers_mut(), protocol);
+    }
+    pass_on(
+        request,
+        &mut record.delivery,
+        worker,
+        &live.prepared.spec,
+        &facts,
+        &authority,
+    )
+    .await
+}
+
+/// Sends an admitted request to the pool of its route.
+async fn pass_on(
+    mut request: Request<RequestBody>,
+    delivery: &mut Delivery,
+    worker: &Rc<ProxyWorker>,
+    route: &ProxyRoute,
+    facts: &RequestFacts<'_>,
+    authority: &HeaderValue,
+) -> Result<Response<ReplyContent>, StatusCode> {
+    if route.strip_path {
+        strip_path(&mut request, route, facts)?;
+    }
+    let is_upgrade = request.headers().contains_key(UPGRADE);
+    let sticky = route
+        .sticky
+        .then(|| sticky_cookie(worker, route, &request))
+        .flatten();
+    let cookie = sticky.as_ref().map(|(_, cookie)| *cookie);
+    let to = Destination {
+        pool: &route.pool,
+        authority: authority.clone(),
+        timeout: route.timeout,
+        sticky: cookie,
+    };
+    let mut response = delivery.send(worker, request, to).await?;
+    prepare_answer(&mut response, is_upgrade, sticky, facts.is_https)?;
+    Ok(response.map(ReplyContent::Backend))
+}
+
+/// Returns the normal path with the query. Most targets already have that form, and are not parsed again.
+fn normal_target(sent: &Uri, facts: &RequestFacts<'_>) -> Result<Uri, StatusCode> {
+    match sent.path_and_query() {
+        Some(sent) if sent.path() == facts.path && sent.as_str().starts_with('/') => Ok(sent.clone().into()),
+        _ => parse_target(facts, facts.path),
+    }
+}
+
+fn redirect(url: String) -> Result<Response<ReplyContent>, StatusCode> {
+    let mut page = status_page(StatusCode::PERMANENT_REDIRECT);
+    page.headers_mut().insert(
+        LOCATION,
+        url.try_into().map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
+    );
+    Ok(page)
+}
+
+fn parse_target(facts: &RequestFacts<'_>, path: &str) -> Result<Uri, StatusCode> {
+    Uri::try_from(facts.with_query(path)).map_err(|_| StatusCode::BAD_REQUEST)
+}
+
+fn strip_path(
+    request: &mut Request<RequestBody>,
+    route: &ProxyRoute,
+    facts: &RequestFacts<'_>,
+) -> Result<(), StatusCode> {
+    let prefix = route.path.trim_end_matches('/');
+    if let Some(rest) = strip_route_path(prefix, facts.path).filter(|_| !prefix.is_empty()) {
+        *request.uri_mut() = parse_target(facts, rest)?;
+        request.headers_mut().insert(
+            X_FORWARDED_PREFIX,
+            prefix.parse().map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
+        );
+    }
+    Ok(())
+}
+
+/// Returns the name and the content of the client's cookie. A new client gets a cookie that names no backend yet.
+fn sticky_cookie(
+    worker: &ProxyWorker,
+    route: &ProxyRoute,
+    request: &Request<RequestBody>,
+) -> Option<(String, StickyCookie)> {
+    let name = worker.pool(&route.pool)?.cookie_name.clone();
+    let new = || StickyCookie {
+        backend: 0,
+        client: u64::from(worker.random()) << 32 | u64::from(worker.random()),
+    };
+    let cookie = StickyCookie::read(request.headers(), &name).unwrap_or_else(new);
+    Some((name, cookie))
+}
+
+fn prepare_answer(
+    response: &mut Response<AnswerBody>,
+    is_upgrade: bool,
+    sticky: Option<(String, StickyCookie)>,
+    is_https: bool,
+) -> Result<(), StatusCode> {
+    let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let protocol = switches.then(|| {
+        response
+            .headers()
+            .get(UPGRADE)
+            .filter(|_| is_upgrade)
+            .cloned()
+            .ok_or(StatusCode::BAD_GATEWAY)
+    });
+    headers::prepare_response(response.headers_mut());
+    if let Some(protocol) = protocol {
+        headers::set_upgrade(response.headers_mut(), protocol?);
+    }
+    let backend = response.body().attempt.backend.fingerprint;
+    if let Some((name, cookie)) = sticky.filter(|(_, cookie)| cookie.backend != backend) {
+        response.headers_mut().append(
+            SET_COOKIE,
+            StickyCookie { backend, ..cookie }.to_header(&name, is_https),
+        );
+    }
+    Ok(())
+}

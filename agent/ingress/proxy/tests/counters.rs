@@ -1,0 +1,101 @@
+//! The counters and the access log.
+
+use std::time::Duration;
+
+use ingress_proxy::ProxyLimits;
+
+use crate::setup::*;
+
+#[tokio::test]
+async fn requests_are_counted_and_logged_without_queries_and_a_client_that_hangs_up_is_no_error() {
+    let backend = TestBackend::start("a").await;
+    let mut proxy = TestProxy::start(&backend.specs()).await;
+    let size = proxy.get("/p?password=1", "").await.body.len();
+    proxy.get("/status/404", "").await;
+    proxy.get("/status/500", "").await;
+    let leaving = proxy.begin("GET /hold", "").await;
+    backend.has_requests(4).await;
+    assert_eq!(proxy.pool().await.in_flight, 1);
+    drop(leaving);
+    eventually("the request has ended", async || {
+        proxy.pool().await.in_flight == 0
+    })
+    .await;
+    proxy
+        .edit_route(|route| route.timeout = Some(Duration::from_secs(9)))
+        .await;
+
+    let counters = proxy.control.counters().await.unwrap();
+    let (route, pool) = (&counters.routes["a.test"], &counters.pools["web"]);
+    assert_eq!(
+        (route.by_class, route.errors, route.duration.count()),
+        ([0, 1, 0, 2, 1], 1, 4)
+    );
+    assert_eq!(
+        (
+            pool.requests,
+            pool.old.attempts,
+            pool.old.errors,
+            pool.old.latency.count()
+        ),
+        (4, 3, 1, 0)
+    );
+    let page = proxy.control.access_log(0).await.unwrap();
+    let lines: Vec<_> = page
+        .lines
+        .iter()
+        .map(|l| format!("{} {}{} {} {}", l.method, l.host, l.path, l.status, l.backend))
+        .collect();
+    assert_eq!(
+        lines,
+        [
+            "GET a.test/p 200 a",
+            "GET a.test/status/404 404 a",
+            "GET a.test/status/500 500 a",
+            "GET a.test/hold 499 a"
+        ]
+    );
+    assert_eq!(
+        (page.lines[0].bytes, &*page.lines[0].route),
+        (size as u64, "a.test")
+    );
+
+    proxy.get("/%", "").await;
+    let next = proxy.control.access_log(page.next).await.unwrap();
+    assert_eq!(
+        (
+            next.lines.len(),
+            next.dropped,
+            proxy.control.counters().await.unwrap().unrouted
+        ),
+        (1, 0, 1)
+    );
+}
+
+#[tokio::test]
+async fn a_sticky_client_counts_one_error_and_a_warm_backend_its_latency() {
+    let backend = TestBackend::start("a").await;
+    let mut proxy = TestProxy::with(
+        2,
+        ProxyLimits {
+            warm_up: Duration::ZERO,
+            ..Default::default()
+        },
+        &backend.specs(),
+    )
+    .await;
+    proxy.edit_route(|route| route.sticky = true).await;
+    for _client in 0..2 {
+        let first = proxy.get("/status/500", "").await.head;
+        for _ in 0..3 {
+            proxy
+                .get(
+                    "/status/500",
+                    &format!("cookie: {}\r\n", field(&first, "set-cookie").unwrap()),
+                )
+                .await;
+        }
+    }
+    let old = proxy.pool().await.old;
+    assert_eq!((old.attempts, old.errors, old.latency.count()), (8, 2, 8));
+}

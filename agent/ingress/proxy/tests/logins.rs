@@ -1,0 +1,133 @@
+//! Basic and forward logins.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use base64::Engine;
+use ingress_core::{Pool, ProxyLogin};
+
+use crate::setup::*;
+
+fn basic(user_and_password: &str) -> String {
+    format!(
+        "authorization: Basic {}\r\n",
+        base64::engine::general_purpose::STANDARD.encode(user_and_password)
+    )
+}
+
+#[tokio::test]
+async fn only_the_right_password_passes_and_a_changed_list_applies_at_once() {
+    let backend = TestBackend::start("a").await;
+    let mut proxy = TestProxy::start(&backend.specs()).await;
+    let hash = bcrypt::hash_with_salt("se:cret", 4, [7; 16])
+        .unwrap()
+        .format_for_version(bcrypt::Version::TwoY);
+    let bob = "bob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=";
+    proxy
+        .edit_route(|route| {
+            route.login = Some(ProxyLogin::Basic {
+                users: format!("ann:{hash}\n{bob}"),
+            })
+        })
+        .await;
+    for (header, status) in [
+        (String::new(), 401),
+        (basic("ann:se:cret"), 200),
+        (basic("ann:se:cret"), 200),
+        (basic("ann:password"), 401),
+        (basic("eve:se:cret"), 401),
+        (basic("bob:password"), 200),
+        (basic("bob:"), 401),
+        ("authorization: Basic !\r\n".into(), 401),
+    ] {
+        let answer = proxy.get("/", &header).await;
+        assert_eq!(
+            (answer.status, field(&answer.head, "www-authenticate").is_some()),
+            (status, status == 401),
+            "{header}"
+        );
+    }
+    proxy
+        .edit_route(|route| route.login = Some(ProxyLogin::Basic { users: bob.into() }))
+        .await;
+    assert_eq!(proxy.get("/", &basic("ann:se:cret")).await.status, 401);
+
+    let unusable = proxy
+        .edit_route(|route| {
+            route.login = Some(ProxyLogin::Basic {
+                users: "bob:plain".into(),
+            })
+        })
+        .await;
+    assert_eq!(
+        (
+            &*unusable[0].name,
+            proxy.get("/", &basic("bob:plain")).await.status
+        ),
+        ("a.test", 500)
+    );
+    assert_eq!(backend.requests.load(SeqCst), 3);
+}
+
+#[tokio::test]
+async fn a_login_server_admits_or_answers_and_only_it_sets_its_headers() {
+    let (backend, server) = (TestBackend::start("a").await, RawBackend::start("login").await);
+    let mut proxy = TestProxy::with(1, Default::default(), &backend.specs()).await;
+    let login = ProxyLogin::Forward {
+        pool: "login".into(),
+        authority: "login:9091".into(),
+        path: "/verify?a".into(),
+        copy_headers: vec!["Remote-User".into(), "Remote-Groups".into()],
+    };
+    proxy.edit_route(|route| route.login = Some(login)).await;
+    assert_eq!(proxy.get("/", "").await.status, 503);
+    let pool = Pool {
+        backends: vec![server.1.clone()],
+        ..Pool::default()
+    };
+    proxy
+        .edit(|table| drop(table.pools.insert("login".into(), pool)))
+        .await;
+
+    proxy
+        .edit(|table| table.options.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()])
+        .await;
+    let forged = "x-forwarded-host: open.test\r\nremote-user: root\r\nremote-groups: admin\r\nx-forwarded-uri: /public\r\n\
+                  cookie: s=1\r\ncontent-length: 2\r\n";
+    let mut client = proxy.begin("POST /x/../p?q", forged).await;
+    client.send("hi").await;
+    let (mut connection, question) = server.next().await;
+    assert!(question.starts_with("GET /verify?a HTTP/1.1"), "{question}");
+    let names = [
+        "host",
+        "x-forwarded-method",
+        "x-forwarded-host",
+        "x-forwarded-uri",
+        "cookie",
+        "remote-user",
+        "content-length",
+    ];
+    assert_eq!(
+        names.map(|name| field(&question, name).unwrap_or("")),
+        ["login:9091", "POST", "a.test", "/p?q", "s=1", "", ""]
+    );
+    connection
+        .send("HTTP/1.1 200 OK\r\nremote-user: ann\r\nx-other: 1\r\ncontent-length: 2\r\n\r\nok")
+        .await;
+    let seen = client.answer().await.body;
+    assert_eq!(
+        ["remote-user", "remote-groups", "x-other", "body"].map(|name| field(&seen, name)),
+        [Some("ann"), None, None, Some("hi")]
+    );
+
+    client.send(&head("GET /", "")).await;
+    connection.read_until("\r\n\r\n").await;
+    connection
+        .send("HTTP/1.1 302 Found\r\nlocation: https://login.test/\r\ncontent-length: 2\r\n\r\ngo")
+        .await;
+    let answer = client.answer().await;
+    assert_eq!(
+        (answer.status, field(&answer.head, "location"), &*answer.body),
+        (302, Some("https://login.test/"), "go")
+    );
+    assert_eq!(backend.requests.load(SeqCst), 1);
+}
