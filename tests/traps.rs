@@ -63,7 +63,7 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     (
         "D13",
         "a constraint with an unknown key never holds",
-        "manager/core/src/schedule/constraint.rs",
+        "model/src/constraint.rs",
         "an_unknown_key_is_an_error",
     ),
     (

@@ -434,7 +434,9 @@ fn mounts(host: Host) -> Result<(), Failed> {
     contains(&text, "hello\n")?;
     contains(&text, "can't create /ro/y: Read-only file system")?;
     contains(&text, "can't create /etc/new: Read-only file system")?;
-    contains(&text, "w 1\n700 7 8\n")?;
+    // Lines of standard error may come between these two.
+    contains(&text, "w 1\n")?;
+    contains(&text, "700 7 8\n")?;
     contains(&text, "/dev/shm/w: Permission denied")?;
     equal(
         fs::read_to_string(shared.join("from-inside"))?,

@@ -353,7 +353,6 @@ fn networks_secrets_and_nodes_are_refused_by_name() {
     }
     for (setting, value, want) in [
         ("Data", json!("%"), "base64"),
-        ("Driver", json!({"Name": "vault"}), "Driver"),
         ("Templating", json!({"Name": "jinja"}), "Templating with jinja"),
     ] {
         let mut json = json!({"Name": "n", "Data": ""});
@@ -362,6 +361,8 @@ fn networks_secrets_and_nodes_are_refused_by_name() {
             assert!(got.contains(want), "{setting}: {got}");
         }
     }
+    let with_driver = json!({"Name": "n", "Driver": {"Name": "vault"}});
+    assert!(error(config(&with_driver).err()).contains("Driver"));
     for (json, want) in [
         (json!({"Availability": "active"}), "Role is missing"),
         (json!({"Role": "worker"}), "Availability is missing"),

@@ -186,6 +186,20 @@ impl Log {
         result
     }
 
+    /// The managers that the leader has reached, and those that answer now. A new leader has not heard from all of them yet.
+    pub(crate) async fn answering(&self) -> BTreeSet<model::NodeId> {
+        let mut reached = self.reached().await;
+        let others = self.members().into_iter().filter(|m| !reached.contains(&m.1));
+        let asked = others.map(|(id, node, address, _)| async move {
+            let reply = self.connections.status(node, &address, false);
+            let reply = tokio::time::timeout(SECOND_COUNT_LIMIT, reply).await.ok()??;
+            (reply.raft_id == id).then_some(node)
+        });
+        let answered = futures::future::join_all(asked).await;
+        reached.extend(answered.into_iter().flatten());
+        reached
+    }
+
     /// Asks each voter now. Returns an error if those that answer are no quorum.
     async fn count_voters(&self) -> Option<ProposeError> {
         let voters: Vec<_> = self.members().into_iter().filter(|m| m.3).collect();

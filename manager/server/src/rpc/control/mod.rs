@@ -348,7 +348,7 @@ impl Control for ControlRpc {
         let request = request.into_inner();
         let spec = spec_of(request.spec)?;
         let reached = match &spec {
-            ObjectSpec::Node(_) => self.manager.reached_managers().await,
+            ObjectSpec::Node(_) => self.manager.require_cluster()?.log.answering().await,
             _ => BTreeSet::new(),
         };
         let (reference, version) = (request.reference, expected(request.version));
