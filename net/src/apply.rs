@@ -485,13 +485,14 @@ impl DataplaneWorker {
         old: Option<&Wanted>,
         done: &mut Applied,
     ) -> Result<(), NetError> {
-        let changes = match old {
+        let mut changes = match old {
             Some(old) => plan::changes_between(old, wanted, &self.elements),
             None => plan::changes(&plan::wanted_elements(wanted, &self.elements), &self.elements),
         };
+        changes.retain(|(family, _), _| self.families.contains(family));
         self.proxy.set(ProxiedPorts {
             own: wanted.overlay.own,
-            backends: wanted.proxied_backends(),
+            backends: plan::proxied_backends(wanted),
         });
         let unused = plan::unused_backends(&changes, &self.silent, wanted);
         for part in plan::transactions(changes) {

@@ -197,6 +197,12 @@ impl Dataplane {
         Uplink::of(&self.config.name).addresses(Family::V4).0
     }
 
+    /// The file of the dataplane's namespace. Programs in it reach the containers of this host, and those that other hosts
+    /// have in [`crate::Access::routed`].
+    pub fn namespace(&self) -> PathBuf {
+        self.config.dataplane_namespace()
+    }
+
     /// The host's interface through which all packets of containers go.
     pub fn host_link(&self) -> String {
         Uplink::of(&self.config.name).host_end

@@ -63,5 +63,5 @@ pub use overlay::probes::Probe;
 pub use ports::host_ports::Listener;
 pub use steering::Steering;
 pub use test_lan::{Capture, TestLan, capture};
-pub use wanted::{Endpoint, Key, Overlay, Protocol, Remote, Wanted, Zone};
+pub use wanted::{Access, Endpoint, Key, Overlay, Protocol, Remote, Wanted, Zone};
 pub use wireguard::Encryption;

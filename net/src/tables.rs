@@ -1,14 +1,16 @@
 //! The nftables tables of a host: fixed rules, and sets whose elements follow the wanted state.
 //!
-//! The rules are in `dataplane_rules` and `host_rules`. `plan` computes the elements of the sets and the changes between two
+//! The rules are in `dataplane_rules`, `policy_rules` and `host_rules`. `plan` computes the elements of the sets and the changes between two
 //! states.
 
+mod access;
 mod dataplane_rules;
 mod expressions;
 mod host_rules;
 pub(crate) mod loss_rules;
 mod name_server_rules;
 pub(crate) mod plan;
+mod policy_rules;
 pub(crate) mod sets;
 mod slots;
 

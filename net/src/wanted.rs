@@ -61,6 +61,11 @@ pub struct Wanted {
     /// Backends that have left `vips` and `ports` because their host is silent, perhaps only for a moment. Their UDP flows stay
     /// until they leave this set. A client that has no answer from them yet reaches another backend at its next attempt.
     pub silent: BTreeSet<IpAddr>,
+    /// Backends that get a fixed share of the connections, in per cent. Those of one virtual address or port share it, and its other
+    /// backends get the rest.
+    pub canaries: BTreeMap<IpAddr, u32>,
+    /// The exceptions from the rule that exactly the members of its networks reach a container.
+    pub access: Access,
     /// This host has or will have a container in an encrypted network, so other hosts may send encrypted packets at any time.
     pub encrypts: bool,
     /// TCP ports of all hosts that containers must not reach.
@@ -82,6 +87,22 @@ pub struct Wanted {
     pub subnets: BTreeSet<(IpAddr, u8)>,
 }
 
+/// Who reaches containers, besides or instead of all members of their networks.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Access {
+    /// The addresses of containers, on any host, that take connections of other containers only as `allowed` says. Forbidden
+    /// connections that are already open end with their next packet.
+    pub closed: BTreeSet<IpAddr>,
+    /// The group of each address that is closed, or that may connect to a closed one.
+    pub groups: BTreeMap<IpAddr, u128>,
+    /// Pairs of a group of clients and a closed group to which they may connect, if they share a network.
+    pub allowed: BTreeSet<(u128, u128)>,
+    /// The addresses of containers of this host to whose TCP ports programs in the dataplanes of `proxy_hosts` may connect.
+    pub routed: BTreeSet<Ipv4Addr>,
+    /// The hosts that may connect to `routed`. Programs in this dataplane may also connect to these hosts themselves.
+    pub proxy_hosts: BTreeSet<Ipv4Addr>,
+}
+
 impl Wanted {
     /// Returns this state without IPv6 addresses, for a kernel that has no IPv6. DNS names also lose their IPv6
     /// addresses, because containers could not reach them.
@@ -92,6 +113,8 @@ impl Wanted {
         self.published.retain(|(address, ..)| address.is_ipv4());
         self.open_to_host.retain(IpAddr::is_ipv4);
         self.silent.retain(IpAddr::is_ipv4);
+        self.access.closed.retain(IpAddr::is_ipv4);
+        self.access.groups.retain(|address, _| address.is_ipv4());
         self.overlay.remote.retain(|address, _| address.is_ipv4());
         self.subnets.retain(|(address, _)| address.is_ipv4());
         for backends in self.ports.values_mut() {
@@ -105,23 +128,6 @@ impl Wanted {
 
     pub(crate) fn is_proxied(&self, protocol: Protocol, port: u16) -> bool {
         protocol == Protocol::Tcp && self.proxied.contains_key(&port)
-    }
-
-    /// Returns the backends of the ports that use the PROXY protocol, for each address family of clients. Like every
-    /// other port, such a port is open for an address family only if `ports` contains a backend with an address of this
-    /// family.
-    pub(crate) fn proxied_backends(&self) -> BTreeMap<(Family, u16), Vec<SocketAddr>> {
-        let of_port = |family: Family, port: u16, to: &[(IpAddr, u16)]| {
-            let backends = self.ports.get(&(Protocol::Tcp, port))?;
-            backends_of(backends, family).next()?;
-            let to = to.iter().map(|backend| SocketAddr::from(*backend));
-            Some(((family, port), to.collect()))
-        };
-        let of_family = |family: &Family| -> Vec<_> {
-            let all = self.proxied.iter();
-            all.filter_map(|(port, to)| of_port(*family, *port, to)).collect()
-        };
-        Family::ALL.iter().flat_map(of_family).collect()
     }
 
     /// Whether the host itself has to forward IPv6: a container of this host or a backend of a port has an IPv6 address.

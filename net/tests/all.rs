@@ -5,6 +5,7 @@
     reason = "a test stops at the first unexpected result, and checks the kernel regularly"
 )]
 
+mod access;
 #[path = "hosts/bed.rs"]
 mod bed;
 #[path = "../../rswarm/tests/common/begins.rs"]

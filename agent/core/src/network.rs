@@ -8,8 +8,9 @@ use model::assignment::{AssignmentSet, EarlierPort, Peer, ServiceEndpoints};
 use model::object::{Network, Task};
 use model::spec::{EndpointMode, PortSpec, Protocol};
 use model::task_state::TaskState;
-use model::{NetworkId, NodeId, TaskId};
+use model::{NetworkId, NodeId, ServiceId, TaskId};
 
+use crate::network_access::{NetworkPolicy, canary_shares, first_ipv4, keep_policy, policy};
 use crate::task_names::{ServiceName, TaskNames, tasks_by_alias};
 
 /// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
@@ -86,6 +87,16 @@ pub struct WantedNetwork {
     pub without_key: BTreeSet<NodeId>,
     /// Addresses of tasks that get no new connections, because their host has just become silent. Their clients stay.
     pub silent: BTreeSet<IpAddr>,
+    /// Addresses of canaries → the share of the connections, in per cent, that the canaries of their service get together.
+    pub canaries: BTreeMap<IpAddr, u32>,
+    /// Which services may connect to the services that have `allow_from`.
+    pub policy: NetworkPolicy,
+    /// Addresses of this host's tasks to which the proxies of other hosts may connect.
+    pub routed: BTreeSet<Ipv4Addr>,
+    /// Addresses of all hosts, if this host knows a service with routes. Their proxies connect to tasks and to each other's hosts.
+    pub proxy_hosts: BTreeSet<Ipv4Addr>,
+    /// The other hosts to whose tasks the proxy of this host connects, each with whether the packets are encrypted.
+    pub routed_paths: BTreeSet<(Ipv4Addr, bool)>,
 }
 
 /// Properties of an address that belongs to a container of this host.
@@ -243,7 +254,73 @@ pub fn wanted_network(
         );
     }
     leave_out_ipv6(&mut net);
+    add_routed(&mut net, set, node, attached);
+    net.policy = policy(set, || owners(&net, set, attached));
+    net.canaries = canary_shares(set);
     net
+}
+
+/// Opens the tasks of this host that are behind routes to the proxies of all hosts, and notes the paths that this host's proxy uses.
+fn add_routed(net: &mut WantedNetwork, set: &AssignmentSet, node: NodeId, attached: &BTreeSet<TaskId>) {
+    let routed = || set.services.values().filter(|s| s.access.is_behind_proxy());
+    if routed().next().is_none() {
+        return;
+    }
+    net.proxy_hosts.clone_from(&net.hosts);
+    let is_routed = |t: &Task| {
+        set.services
+            .get(&t.service)
+            .is_some_and(|s| s.access.is_behind_proxy())
+    };
+    let here = set
+        .tasks
+        .values()
+        .filter(|t| attached.contains(&t.id) && is_routed(t));
+    net.routed = here.filter_map(|task| first_ipv4(&task.addresses)).collect();
+    for task in routed().filter(|_| set.ingress.is_some()).flat_map(|s| s.tasks()) {
+        let path = match first_ipv4(&task.addresses) {
+            Some(address) => net
+                .remote
+                .get(&address.into())
+                .map(|there| (there.host, there.encrypted)),
+            None => (task.node.filter(|other| *other != node))
+                .and_then(|other| host(&set.peers.get(&other)?.address))
+                .map(|host| (host, false)),
+        };
+        net.routed_paths.extend(path);
+    }
+}
+
+/// The service of each task address in the networks of this host. If two tasks have an address, a task of this host takes
+/// precedence, and then a task of a service that still exists.
+fn owners(
+    net: &WantedNetwork,
+    set: &AssignmentSet,
+    attached: &BTreeSet<TaskId>,
+) -> BTreeMap<IpAddr, ServiceId> {
+    let mut owners = BTreeMap::new();
+    let (gone, live): (Vec<_>, Vec<_>) = set.services.values().partition(|s| s.gone);
+    for service in gone.into_iter().chain(live) {
+        let addresses = service
+            .tasks()
+            .flat_map(|t| &t.addresses)
+            .map(|(_, address)| *address);
+        let near = addresses.filter(|a| net.remote.get(a).is_some_and(|there| there.network != 0));
+        owners.extend(near.map(|address| (address, service.id)));
+    }
+    let (orphaned, others): (Vec<_>, Vec<_>) = set.tasks.values().partition(|t| is_orphaned(t));
+    for task in orphaned
+        .into_iter()
+        .chain(others)
+        .filter(|t| attached.contains(&t.id))
+    {
+        let own = task
+            .addresses
+            .iter()
+            .filter(|(_, a)| net.endpoints.contains_key(a));
+        owners.extend(own.map(|(_, address)| (*address, task.service)));
+    }
+    owners
 }
 
 /// Removes the IPv6 addresses of tasks on hosts without IPv6. The cluster assigns such addresses, but these hosts do
@@ -280,6 +357,7 @@ fn leave_out_ipv6(net: &mut WantedNetwork) {
 pub fn keep_removed(old: &AssignmentSet, new: &mut AssignmentSet) {
     keep_networks(old, new);
     keep_virtual_addresses(old, new);
+    keep_policy(old, new);
 }
 
 /// Keeps the virtual addresses of removed services until the tasks that need them have ended, because clients remember
@@ -375,8 +453,8 @@ fn host(address: &str) -> Option<Ipv4Addr> {
     }
 }
 
-/// Adds the tasks on other hosts: their addresses if a network of this host or a published port needs them, and their
-/// names if this host has a task in their network.
+/// Adds the tasks on other hosts: their addresses if a network of this host, a published port or a route needs them, and
+/// their names if this host has a task in their network.
 fn add_remote(
     net: &mut WantedNetwork,
     set: &AssignmentSet,
@@ -397,7 +475,7 @@ fn add_remote(
         .values()
         .flat_map(|s| s.tasks().map(move |task| (task, s)));
     for (task, service) in tasks {
-        let published = !service.ports.is_empty();
+        let published = !service.ports.is_empty() || service.access.is_behind_proxy();
         let Some(host) = task.node.filter(|n| *n != node).and_then(|n| hosts.get(&n)) else {
             continue;
         };

@@ -7,6 +7,9 @@ use model::spec::PublishMode;
 
 use super::*;
 
+#[path = "network_access_tests.rs"]
+mod access;
+
 const NEAR: NetworkId = NetworkId(1);
 const FAR: NetworkId = NetworkId(2);
 
@@ -66,6 +69,7 @@ fn service(id: u128, network: NetworkId, ports: Vec<PortSpec>, backends: Vec<Bac
         others: Vec::new(),
         encrypted: Vec::new(),
         gone: false,
+        access: Default::default(),
     }
 }
 

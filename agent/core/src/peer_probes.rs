@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use model::Timestamp;
+use model::{NodeId, Timestamp};
 
 use crate::network::{RemoteAddress, WantedNetwork};
 
@@ -96,13 +96,24 @@ pub fn paths_to_probe(net: &WantedNetwork) -> BTreeSet<OverlayPath> {
         .remote
         .values()
         .filter(|there| net.answering.contains(&there.host));
-    asked.map(OverlayPath::to).collect()
+    asked.map(OverlayPath::to).chain(routed_paths(net)).collect()
 }
 
-/// Paths to the hosts that share a service address, port or name with another host. Only there can new connections go
-/// elsewhere, so only these paths get fast probes.
+/// Paths to the hosts to whose tasks the proxy of this host connects. Hosts that cannot answer probes are left out.
+pub fn routed_paths(net: &WantedNetwork) -> BTreeSet<OverlayPath> {
+    let asked = net
+        .routed_paths
+        .iter()
+        .filter(|(host, _)| net.answering.contains(host));
+    asked
+        .map(|&(host, encrypted)| OverlayPath { host, encrypted })
+        .collect()
+}
+
+/// Paths to the hosts that share a service address, port or name with another host, or have tasks behind routes. Only
+/// there can new connections go elsewhere, so only these paths get fast probes.
 pub fn paths_with_alternatives(net: &WantedNetwork) -> BTreeSet<OverlayPath> {
-    let mut found = BTreeSet::new();
+    let mut found = routed_paths(net);
     let mut add = |addresses: &mut dyn Iterator<Item = &IpAddr>| {
         // `None` stands for this host.
         let paths: BTreeSet<_> = addresses
@@ -138,6 +149,36 @@ impl AvoidedPaths {
     /// The paths of both sets.
     pub fn all(&self) -> BTreeSet<OverlayPath> {
         &self.silent | &self.unreached
+    }
+}
+
+/// The nodes that the proxy avoids. No node is in both sets.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AvoidedNodes {
+    /// Nodes that do not answer on a path of the proxy. Their requests go on, because they may be back soon.
+    pub silent: BTreeSet<NodeId>,
+    /// Nodes that have answered on no path for [`SILENCE_LIMIT`].
+    pub down: BTreeSet<NodeId>,
+}
+
+impl AvoidedNodes {
+    /// Finds the nodes behind avoided paths. `routed` has the paths of the proxy. A node with another path that works is not down:
+    /// an encrypted path can stop with the daemon of that node.
+    pub fn of(avoided: &AvoidedPaths, routed: &BTreeMap<OverlayPath, NodeId>) -> Self {
+        let nodes = |is: &dyn Fn(&OverlayPath) -> bool| -> BTreeSet<NodeId> {
+            routed
+                .iter()
+                .filter(|(path, _)| is(path))
+                .map(|(_, node)| *node)
+                .collect()
+        };
+        let all = avoided.all();
+        let lost = nodes(&|path| all.contains(path));
+        let down = &lost - &nodes(&|path| !avoided.unreached.contains(path));
+        Self {
+            silent: &lost - &down,
+            down,
+        }
     }
 }
 

@@ -8,13 +8,15 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::TABLE;
 use super::expressions::{
-    Refusal, TCP, UDP, after_address, comes_from, comes_over, destination, destination_port, filter_hook,
-    has_protocol, interface_name, is, is_established, is_for_udp_port, is_for_udp_port_in, is_in, is_not,
-    is_not_in, leaves_by, load, look_up, mark, meta, nat_hook, protocol, refuse, reset, source,
+    ORIGINAL, REPLY, Refusal, TCP, UDP, after_address, comes_from, comes_over, destination, destination_port,
+    filter_hook, has_protocol, interface_name, is, is_established, is_for_udp_port, is_for_udp_port_in,
+    is_in, is_not, is_not_in, leaves_by, load, look_up, mark, meta, nat_hook, protocol, refuse, reset,
+    source,
 };
+use super::policy_rules;
 use super::sets::{
-    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES,
-    SUBNETS, UNMASQUERADED, VIPS,
+    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, MEMBERS, NETS, OPEN, PORTS, PROXY_HOSTS, PUBLISHED, ROUTED,
+    SECRET, SELVES, SUBNETS, UNMASQUERADED, VIPS,
 };
 use super::slots::{SINGLE_MAX, SLOTS_MAX};
 use crate::family::{Family, octets};
@@ -29,7 +31,7 @@ const SOURCE: &str = "post";
 const FORWARDED: &str = "fwd";
 /// Chain for packets to the dataplane itself: packets of clients to the proxy.
 const TO_DATAPLANE: &str = "in";
-/// Chain for packets from the dataplane itself: packets that the proxy sends.
+/// Chain for packets from the dataplane itself: packets that the proxies send.
 const FROM_DATAPLANE: &str = "own";
 /// Chain that checks the source addresses of containers (IPv6 only).
 const OWN_ADDRESS: &str = "own-address";
@@ -49,11 +51,6 @@ const fn arrival_chain(path: OverlayPath) -> &'static str {
         OverlayPath::Encrypted => "arrive-encrypted",
     }
 }
-
-/// The direction from the client to the server, as conntrack numbers it.
-const ORIGINAL: u8 = 0;
-/// The direction from the server to the client, as conntrack numbers it.
-const REPLY: u8 = 1;
 
 /// The addresses of the dataplane itself in one family.
 #[derive(Clone, Copy)]
@@ -75,7 +72,7 @@ pub(crate) fn dataplane_rules(uplink: &str, addresses: DataplaneAddresses) -> Ba
     check_source_addresses(&mut b, family, uplink);
     b.base_chain(DESTINATION, &nat_hook(libc::NF_INET_PRE_ROUTING));
     b.base_chain(SOURCE, &nat_hook(libc::NF_INET_POST_ROUTING));
-    protect_proxy(&mut b, uplink);
+    protect_proxies(&mut b, uplink, addresses.host);
     b.base_chain(FORWARDED, &filter_hook(libc::NF_INET_FORWARD, 0));
     choose_slot(&mut b);
     balance_addresses(&mut b, family);
@@ -166,12 +163,13 @@ fn check_source_addresses(b: &mut Batch, family: Family, uplink: &str) {
     );
 }
 
-/// Protects the proxy, which is the only program that uses the dataplane's own addresses.
+/// Protects the proxies for the PROXY protocol and for routes, the only programs that use the dataplane's own addresses.
 ///
-/// Only connections that come through the host may reach the proxy: a container could otherwise reach networks of which it is
-/// no member. And the connections of the proxy lead only to containers: if a container has no route, its address is not looked
-/// for outside.
-fn protect_proxy(b: &mut Batch, uplink: &str) {
+/// Only connections that come through the host may reach a proxy: a container could otherwise reach networks of which it is
+/// no member. And the connections of a proxy lead only to containers, and to hosts for the containers in their networks: if a
+/// container has no route, its address is not looked for outside.
+fn protect_proxies(b: &mut Batch, uplink: &str, host: IpAddr) {
+    let family = Family::of(host);
     let new_connection = [&has_protocol(TCP)[..], &has_direction(ORIGINAL), &[reset()]].concat();
     b.base_chain(TO_DATAPLANE, &filter_hook(libc::NF_INET_LOCAL_IN, 0));
     let not_from_host = [
@@ -181,9 +179,14 @@ fn protect_proxy(b: &mut Batch, uplink: &str) {
     ];
     b.rule(TO_DATAPLANE, &[&not_from_host[..], &new_connection].concat());
     b.base_chain(FROM_DATAPLANE, &filter_hook(libc::NF_INET_LOCAL_OUT, 0));
+    let not_to_host = [
+        destination(family, W0),
+        is_not(W0, &octets(host)),
+        is_not_in(PROXY_HOSTS, W0),
+    ];
     b.rule(
         FROM_DATAPLANE,
-        &[&leaves_by(uplink)[..], &new_connection].concat(),
+        &[&leaves_by(uplink)[..], &not_to_host, &new_connection].concat(),
     );
 }
 
@@ -292,7 +295,7 @@ fn balance_ports(b: &mut Batch, family: Family, own: IpAddr) {
 
 /// Adds the rules that rewrite source addresses to which the receiver could not send answers.
 fn rewrite_sources(b: &mut Batch, family: Family, uplink: &str, addresses: DataplaneAddresses) {
-    // The proxy's connections to other hosts get the address of this host. The dataplane's own address is the same on every
+    // The connections of proxies to other hosts get the address of this host. The dataplane's own address is the same on every
     // host.
     for path in OverlayPath::ALL {
         b.rule(
@@ -331,6 +334,7 @@ fn rewrite_sources(b: &mut Batch, family: Family, uplink: &str, addresses: Datap
 /// Adds the rules that decide which packets of containers are forwarded. The order of the rules matters.
 fn filter_forwarded(b: &mut Batch, family: Family, uplink: &str, addresses: DataplaneAddresses) {
     check_arrivals(b, family);
+    policy_rules::refuse_forbidden(b, FORWARDED, family);
     let stays_inside = [
         meta(libc::NFT_META_OIFNAME, R1),
         is_not(R1, &interface_name(uplink)),
@@ -359,6 +363,7 @@ fn filter_forwarded(b: &mut Batch, family: Family, uplink: &str, addresses: Data
     );
     accept_from_host(b, family, uplink, addresses);
     filter_way_out(b, family, uplink, addresses.host);
+    policy_rules::drop_untracked(b, FORWARDED, family);
     filter_between_containers(b, family);
 }
 
@@ -592,8 +597,8 @@ fn protect_link_local(b: &mut Batch, uplink: &str, host: IpAddr) {
     b.rule(FORWARDED, &[&to[..], &is_link_local].concat());
 }
 
-/// Accepts new connections between containers of the same network, and from clients that other hosts send to published ports.
-/// All others are refused.
+/// Accepts new connections between containers of the same network, from clients that other hosts send to published ports, and
+/// from the proxies of other hosts. All others are refused.
 fn filter_between_containers(b: &mut Batch, family: Family) {
     let same_network = [destination(family, W1), is_in(MEMBERS, W0), Expression::Accept];
     b.rule(
@@ -609,23 +614,32 @@ fn filter_between_containers(b: &mut Batch, family: Family) {
         .concat(),
     );
     let after_address = after_address(family, W0);
-    for path in OverlayPath::ALL {
-        let is_published = [
-            destination(family, W0),
-            protocol(after_address),
-            destination_port(after_address + 1),
-            is_in(PUBLISHED, W0),
-        ];
-        b.rule(
-            FORWARDED,
-            &[
-                &comes_over(path)[..],
-                &is_published,
-                &remember_host(),
-                &[Expression::Accept],
-            ]
-            .concat(),
-        );
+    let is_published = vec![
+        destination(family, W0),
+        protocol(after_address),
+        destination_port(after_address + 1),
+        is_in(PUBLISHED, W0),
+    ];
+    let mut is_routed = vec![
+        destination(family, W0),
+        is_in(ROUTED, W0),
+        source(family, W0),
+        is_in(PROXY_HOSTS, W0),
+    ];
+    is_routed.extend(has_protocol(TCP));
+    for is_open in [is_published, is_routed] {
+        for path in OverlayPath::ALL {
+            b.rule(
+                FORWARDED,
+                &[
+                    &comes_over(path)[..],
+                    &is_open,
+                    &remember_host(),
+                    &[Expression::Accept],
+                ]
+                .concat(),
+            );
+        }
     }
     b.rule(FORWARDED, &[refuse(family, Refusal::Prohibited)]);
 }

@@ -10,6 +10,11 @@ use crate::sys::nft::{Expression, Hook, R1, W0};
 pub(super) const TCP: u8 = 6;
 pub(super) const UDP: u8 = 17;
 
+/// The direction from the client to the server, as conntrack numbers it.
+pub(super) const ORIGINAL: u8 = 0;
+/// The direction from the server to the client, as conntrack numbers it.
+pub(super) const REPLY: u8 = 1;
+
 /// Loads the source address of the packet.
 pub(super) fn source(family: Family, to: u32) -> Expression {
     let offset = match family {
@@ -165,7 +170,16 @@ pub(super) fn comes_over(path: OverlayPath) -> [Expression; 2] {
 /// The rule continues only if the packet belongs to a connection that was answered, or is about one, such as an ICMP error.
 pub(super) fn is_established() -> [Expression; 3] {
     // The states "established" and "related".
-    const STATES: u32 = 2 | 4;
+    has_state(2 | 4)
+}
+
+/// The rule continues only if the packet belongs to no connection, and begins none.
+pub(super) fn is_untracked() -> [Expression; 3] {
+    // The states "invalid" and "untracked".
+    has_state(1 | 64)
+}
+
+fn has_state(states: u32) -> [Expression; 3] {
     [
         Expression::Connection {
             key: libc::NFT_CT_STATE,
@@ -173,7 +187,7 @@ pub(super) fn is_established() -> [Expression; 3] {
         },
         Expression::Mask {
             register: W0,
-            mask: STATES.to_ne_bytes(),
+            mask: states.to_ne_bytes(),
         },
         is_not(W0, &[0; 4]),
     ]

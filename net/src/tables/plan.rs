@@ -3,14 +3,14 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::sets::{
     CHOSEN_PORT, ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS,
     INTERNAL, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements,
     UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of, port_word, ranges, word,
 };
-use super::slots;
+use super::{access, slots};
 use crate::family::{Family, octets};
 use crate::sys::nft::Element;
 use crate::wanted::{Overlay, Protocol, PublishedPort, Wanted, Zone, backends_of};
@@ -56,8 +56,8 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
     for (vip, (_, backends)) in &wanted.vips {
         let (family, key) = (Family::of(*vip), octets(*vip));
         let same = backends.iter().filter(|b| Family::of(**b) == family);
-        let values: Vec<Vec<u8>> = same.map(|b| octets(*b)).collect();
-        let slots = assign_slots(&key, &values, current((family, ENDPOINTS)));
+        let values = same.map(|b| (*b, octets(*b)));
+        let slots = assign_slots(&key, values, &wanted.canaries, current((family, ENDPOINTS)));
         put((family, VIPS), key, Some(word(slots.len()).to_vec()));
         for (key, value) in slots {
             put((family, ENDPOINTS), key, Some(value));
@@ -82,6 +82,7 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
         let key = octets(Family::V4.unspecified());
         put((Family::V4, FACE), key, Some(own.octets().to_vec()));
     }
+    access::put_elements(&wanted.access, &mut put);
     put_ports(wanted, now, put);
     all
 }
@@ -95,11 +96,10 @@ fn put_ports(wanted: &Wanted, now: &Elements, mut put: impl FnMut(Set, Vec<u8>, 
         ports.filter(|((protocol, port), _)| !wanted.is_proxied(*protocol, *port))
     {
         for family in Family::ALL {
-            let values: Vec<Vec<u8>> = backends_of(backends, *family)
-                .map(|(ip, port)| [octets(*ip), port_word(*port).to_vec()].concat())
-                .collect();
+            let values = backends_of(backends, *family)
+                .map(|(ip, port)| (*ip, [octets(*ip), port_word(*port).to_vec()].concat()));
             let prefix = port_key(*protocol, *port);
-            let slots = assign_slots(&prefix, &values, current((*family, PORTS)));
+            let slots = assign_slots(&prefix, values, &wanted.canaries, current((*family, PORTS)));
             if !slots.is_empty() {
                 put((*family, OPEN), prefix, Some(word(slots.len()).to_vec()));
             }
@@ -110,14 +110,38 @@ fn put_ports(wanted: &Wanted, now: &Elements, mut put: impl FnMut(Set, Vec<u8>, 
     }
 }
 
-/// Assigns backends to the slots of a virtual address or a published port. Returns the key and the value for each slot.
-fn assign_slots(prefix: &[u8], backends: &[Vec<u8>], now: &SetElements) -> Vec<(Vec<u8>, Vec<u8>)> {
+/// Assigns backends, each with its value, to the slots of a virtual address or a published port. Returns the key and the value
+/// for each slot.
+fn assign_slots(
+    prefix: &[u8],
+    backends: impl Iterator<Item = (IpAddr, Vec<u8>)>,
+    canaries: &BTreeMap<IpAddr, u32>,
+    now: &SetElements,
+) -> Vec<(Vec<u8>, Vec<u8>)> {
     let key = |slot: usize| [prefix, &word(slot)].concat();
-    let current: Vec<Option<Vec<u8>>> = (0..slots::count(backends.len()))
+    let backends = slots::Backends::of(backends, canaries);
+    let current: Vec<Option<Vec<u8>>> = (0..backends.slots())
         .map(|slot| now.get(&key(slot)).cloned().flatten())
         .collect();
-    let next = slots::assign(&current, backends).into_iter().enumerate();
+    let next = backends.assign(&current).into_iter().enumerate();
     next.map(|(slot, value)| (key(slot), value)).collect()
+}
+
+/// Returns the backends of the ports that use the PROXY protocol, for each address family of clients, in the order of their
+/// turns. Like every other port, such a port is open for an address family only if `ports` contains a backend with an address of
+/// this family.
+pub(crate) fn proxied_backends(wanted: &Wanted) -> BTreeMap<(Family, u16), Vec<SocketAddr>> {
+    let of_port = |family: Family, port: u16, to: &[(IpAddr, u16)]| {
+        let backends = wanted.ports.get(&(Protocol::Tcp, port))?;
+        backends_of(backends, family).next()?;
+        let to = to.iter().map(|backend| (backend.0, SocketAddr::from(*backend)));
+        Some(((family, port), slots::Backends::of(to, &wanted.canaries).turns()))
+    };
+    let of_family = |family: &Family| -> Vec<_> {
+        let all = wanted.proxied.iter();
+        all.filter_map(|(port, to)| of_port(*family, *port, to)).collect()
+    };
+    Family::ALL.iter().flat_map(of_family).collect()
 }
 
 /// Returns the elements that the host's nftables sets must have for a wanted state.
@@ -235,11 +259,20 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
                 .copied(),
         )
         .collect();
-    let vips: BTreeSet<IpAddr> = differing_keys(&old.vips, &new.vips).collect();
+    let mut vips: BTreeSet<IpAddr> = differing_keys(&old.vips, &new.vips).collect();
     let proxied = differing_keys(&old.proxied, &new.proxied);
-    let ports: BTreeSet<PublishedPort> = differing_keys(&old.ports, &new.ports)
+    let mut ports: BTreeSet<PublishedPort> = differing_keys(&old.ports, &new.ports)
         .chain(proxied.map(|port| (Protocol::Tcp, port)))
         .collect();
+    let reweighted: BTreeSet<IpAddr> = differing_keys(&old.canaries, &new.canaries).collect();
+    if !reweighted.is_empty() {
+        let of_vips =
+            (new.vips.iter()).filter(|(_, (_, behind))| behind.iter().any(|b| reweighted.contains(b)));
+        vips.extend(of_vips.map(|(vip, _)| *vip));
+        let of_ports =
+            (new.ports.iter()).filter(|(_, behind)| behind.iter().any(|(b, _)| reweighted.contains(b)));
+        ports.extend(of_ports.map(|(port, _)| *port));
+    }
     let part = |of: &Wanted, other: &Wanted| Wanted {
         endpoints: select(&of.endpoints, &addresses),
         vips: select(&of.vips, &vips),
@@ -250,6 +283,8 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
         inner_ports: BTreeMap::new(),
         only_ipv4: BTreeSet::new(),
         silent: BTreeSet::new(),
+        canaries: of.canaries.clone(),
+        access: access::missing_in(&other.access, &of.access),
         encrypts: false,
         guarded: BTreeSet::new(),
         open_to_host: BTreeSet::new(),
@@ -411,7 +446,7 @@ pub(crate) fn unused_backends(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::{Ipv6Addr, SocketAddr};
+    use std::net::Ipv6Addr;
 
     use super::super::sets::{bytes, elements_to_keep, shapes};
     use crate::wanted::{Endpoint, Remote};
@@ -539,7 +574,7 @@ mod tests {
             wanted.proxied.insert(80, four.to_vec());
             let led = four.map(SocketAddr::from).to_vec();
             let want = open.iter().map(|place| (*place, led.clone())).collect();
-            assert_eq!(wanted.proxied_backends(), want);
+            assert_eq!(proxied_backends(&wanted), want);
         }
     }
 
@@ -611,7 +646,27 @@ mod tests {
             encrypted: false,
         };
         type Edit = fn(&mut Wanted, &dyn Fn(u8) -> IpAddr);
-        let edits: [(&str, Edit); 18] = [
+        let edits: [(&str, Edit); 23] = [
+            ("a backend is a canary", |w, ip| w.canaries.extend([(ip(3), 10)])),
+            ("canaries get another share", |w, ip| {
+                w.ports
+                    .entry((Protocol::Tcp, 80))
+                    .or_default()
+                    .push((ip(3), 8080));
+                w.canaries.insert(ip(3), 50);
+            }),
+            ("a container is closed", |w, ip| {
+                w.access.closed.extend([ip(2), six(2)]);
+                w.access.groups.extend([(ip(2), 1), (six(2), 1), (ip(3), 2)]);
+                w.access.allowed.insert((2, 1));
+            }),
+            ("an address has another group", |w, ip| {
+                w.access.groups.extend([(ip(3), 3)])
+            }),
+            ("a container is routed", |w, _| {
+                w.access.routed.insert(Ipv4Addr::new(10, 0, 0, 2));
+                w.access.proxy_hosts.insert(THERE.host);
+            }),
             ("nothing", |_, _| {}),
             ("a network comes", |w, ip| w.subnets.extend([(ip(0), 24)])),
             ("a network that touches it comes", |w, _| {

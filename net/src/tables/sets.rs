@@ -45,10 +45,24 @@ pub(crate) const FACE: &str = "face";
 pub(crate) const SELVES: &str = "selves";
 /// The backends on this host that may get clients of published ports from other hosts.
 pub(crate) const PUBLISHED: &str = "published";
+/// The addresses of containers that only the groups in [`ALLOWED`] may reach. A large change takes several transactions, in
+/// the order of the names of the sets, so this name must come before [`MEMBERS`].
+pub(crate) const CLOSED: &str = "closed";
+/// The group of each address that is closed, or may connect to a closed one.
+pub(crate) const GROUPS: &str = "groups";
+/// Pairs of a group of clients and a closed group to which they may connect.
+pub(crate) const ALLOWED: &str = "allowed";
+/// The containers of this host to which the proxies of other hosts may connect.
+pub(crate) const ROUTED: &str = "routed";
+/// The addresses of the hosts of the cluster, while it has routes.
+pub(crate) const PROXY_HOSTS: &str = "hosts";
 /// The UDP port of the plain networks, if it is not the default one. The host's IPv4 table has this set too.
 pub(crate) const CHOSEN_PORT: &str = "vxlan";
 /// The subnets of the networks on this host. Only this set contains address ranges.
 pub(crate) const SUBNETS: &str = "subnets";
+
+/// The size of the number of a group.
+pub(super) const GROUP_BYTES: u32 = u128::BITS / 8;
 
 /// The sets of the dataplane's tables: the name, the layout of a key, and in a map the layout of a value.
 ///
@@ -67,6 +81,11 @@ pub(crate) const SETS: &[(&str, Layout, Option<Layout>)] = &[
     (FACE, (1, 0), Some((1, 0))),
     (SELVES, (2, 0), None),
     (PUBLISHED, (1, 8), None),
+    (CLOSED, (1, 0), None),
+    (GROUPS, (1, 0), Some((0, GROUP_BYTES))),
+    (ALLOWED, (0, 2 * GROUP_BYTES), None),
+    (ROUTED, (1, 0), None),
+    (PROXY_HOSTS, (1, 0), None),
     (CHOSEN_PORT, (0, 4), None),
     // The start of a range has no value, and its end has an empty one.
     (SUBNETS, (1, 0), None),

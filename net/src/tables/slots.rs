@@ -1,16 +1,19 @@
 //! Load balancing: each virtual address and published port has slots, and each slot contains one backend. For each new
 //! connection, an nftables rule chooses a random slot.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 /// Up to this number of backends, each backend has exactly one slot. With more backends, there are [`SLOTS_MAX`] slots.
 /// The nftables tables have one rule for each possible number of slots.
 pub(crate) const SINGLE_MAX: usize = 64;
 
-/// Number of slots if there are more than [`SINGLE_MAX`] backends. The numbers of slots of two backends then differ by
-/// one at most. If there are more backends than slots, some backends get no connections.
+/// Number of slots if there are more than [`SINGLE_MAX`] backends, or canaries. The numbers of slots of two equal backends then
+/// differ by one at most. If there are more backends than slots, some backends get no connections.
 pub(crate) const SLOTS_MAX: usize = 1024;
 
 /// Returns the number of slots for this number of backends.
-pub(crate) const fn count(backends: usize) -> usize {
+const fn count(backends: usize) -> usize {
     if backends <= SINGLE_MAX {
         backends
     } else {
@@ -18,10 +21,81 @@ pub(crate) const fn count(backends: usize) -> usize {
     }
 }
 
+/// The backends of a virtual address or a published port.
+pub(crate) struct Backends<T> {
+    canaries: Vec<T>,
+    others: Vec<T>,
+    /// The number of slots that the canaries get together.
+    canary_slots: usize,
+}
+
+impl<T: Clone + Ord> Backends<T> {
+    /// Sorts backends by their addresses. `shares` has the share of the canaries, in per cent. It counts only while there are
+    /// backends of both kinds, so that no connection is refused for its sake.
+    pub(crate) fn of(all: impl Iterator<Item = (IpAddr, T)>, shares: &BTreeMap<IpAddr, u32>) -> Self {
+        let (mut canaries, mut others, mut percent) = (Vec::new(), Vec::new(), 0);
+        for (address, backend) in all {
+            match shares.get(&address) {
+                Some(share) => {
+                    percent = usize::try_from(*share).map_or(100, |share| share.min(100));
+                    canaries.push(backend);
+                }
+                None => others.push(backend),
+            }
+        }
+        if others.is_empty() {
+            others = std::mem::take(&mut canaries);
+        }
+        Self {
+            canaries,
+            others,
+            canary_slots: (SLOTS_MAX * percent + 50) / 100,
+        }
+    }
+
+    /// The highest number of slots that these backends need.
+    pub(crate) fn slots(&self) -> usize {
+        if self.canaries.is_empty() {
+            count(self.others.len())
+        } else {
+            SLOTS_MAX
+        }
+    }
+
+    /// Gives the first slots to the canaries, and the rest to the others. As many slots as possible keep their backend from `now`.
+    pub(crate) fn assign(&self, now: &[Option<T>]) -> Vec<T> {
+        if self.canaries.is_empty() {
+            return assign(now, &self.others);
+        }
+        let (first, rest) = now.split_at(self.canary_slots.min(now.len()));
+        let mut slots = spread(first, &self.canaries, |_| self.canary_slots);
+        slots.extend(spread(rest, &self.others, |_| SLOTS_MAX - self.canary_slots));
+        slots
+    }
+
+    /// The order in which a program that takes turns must use the backends.
+    pub(crate) fn turns(self) -> Vec<T> {
+        /// Has no common divisor with [`SLOTS_MAX`], so steps of this size visit each slot once, and neighbours are far apart.
+        const STEP: usize = 633;
+        if self.canaries.is_empty() {
+            return self.others;
+        }
+        let slots = self.assign(&[]);
+        (0..SLOTS_MAX)
+            .map(|turn| slots[turn * STEP % SLOTS_MAX].clone())
+            .collect()
+    }
+}
+
 /// Distributes the slots evenly over the backends. As many slots as possible keep their backend from `now`.
 ///
 /// The result has [`count`] slots, and none is empty. Applied to its own result, the function changes nothing.
-pub(crate) fn assign<T: Clone + Ord>(now: &[Option<T>], backends: &[T]) -> Vec<T> {
+fn assign<T: Clone + Ord>(now: &[Option<T>], backends: &[T]) -> Vec<T> {
+    spread(now, backends, count)
+}
+
+/// Like [`assign`], but `count` returns the number of slots for a number of different backends.
+fn spread<T: Clone + Ord>(now: &[Option<T>], backends: &[T], count: impl Fn(usize) -> usize) -> Vec<T> {
     let mut wanted: Vec<T> = backends.to_vec();
     wanted.sort();
     wanted.dedup();
@@ -91,6 +165,39 @@ mod tests {
                 assert!(*min > 0 && max - min <= 1, "{backends:?}: {min}..{max}");
             }
             slots = led;
+        }
+    }
+
+    #[test]
+    fn canaries_get_their_share_while_there_are_other_backends() {
+        let address = |n: u8| IpAddr::from([10, 0, 0, n]);
+        // Backends, canaries, their share, and the slots of each backend.
+        for (all, canaries, percent, want) in [
+            (&[1, 2, 3][..], &[3][..], 10, &[461, 461, 102][..]),
+            (&[1, 2, 3], &[2, 3], 50, &[512, 256, 256]),
+            (&[1, 2], &[2], 1, &[1014, 10]),
+            (&[1, 2], &[2], 0, &[1024, 0]),
+            (&[1, 2], &[2], 100, &[0, 1024]),
+            (&[1, 2], &[2], 999, &[0, 1024]),
+            (&[1, 2], &[3], 10, &[1, 1]),
+            (&[1, 2], &[1, 2], 0, &[1, 1]),
+        ] {
+            let shares = canaries.iter().map(|n| (address(*n), percent)).collect();
+            let backends = Backends::of(all.iter().map(|n| (address(*n), *n)), &shares);
+            let slots = backends.assign(&[]);
+            let now: Vec<Option<u8>> = slots.iter().copied().map(Some).collect();
+            assert_eq!(backends.assign(&now), slots, "{canaries:?} at {percent}: again");
+            assert_eq!(slots.len(), backends.slots());
+            for list in [slots, backends.turns()] {
+                let counts = all
+                    .iter()
+                    .map(|n| list.iter().filter(|slot| *slot == n).map(|_| 1).sum::<u32>());
+                assert_eq!(
+                    counts.collect::<Vec<_>>(),
+                    want,
+                    "{canaries:?} of {all:?} at {percent}"
+                );
+            }
         }
     }
 

@@ -11,7 +11,8 @@ use agent_core::network::{
     WantedNetwork, has_name_server, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
 };
 use agent_core::peer_probes::{
-    AvoidedPaths, OverlayPath, leave_out_avoided, paths_to_probe, paths_with_alternatives,
+    AvoidedNodes, AvoidedPaths, OverlayPath, leave_out_avoided, paths_to_probe, paths_with_alternatives,
+    routed_paths,
 };
 use ipnet::IpNet;
 use model::assignment::AssignmentSet;
@@ -57,6 +58,8 @@ pub(crate) struct TaskNetwork {
     paths: Mutex<BTreeMap<OverlayPath, NodeId>>,
     /// Network paths to hosts whose tasks have an alternative on another host.
     balanced_paths: watch::Sender<BTreeSet<OverlayPath>>,
+    /// The nodes with tasks behind routes that do not answer.
+    avoided_nodes: watch::Sender<AvoidedNodes>,
     log: ProblemLog,
 }
 
@@ -129,6 +132,7 @@ impl TaskNetwork {
             retry: Notify::new(),
             paths: Mutex::default(),
             balanced_paths: watch::Sender::default(),
+            avoided_nodes: watch::Sender::default(),
             log: ProblemLog::default(),
         }
     }
@@ -179,6 +183,11 @@ impl TaskNetwork {
     /// Network paths to hosts whose tasks have an alternative on another host.
     pub(super) fn balanced_paths(&self) -> watch::Receiver<BTreeSet<OverlayPath>> {
         self.balanced_paths.subscribe()
+    }
+
+    /// The nodes with tasks behind routes that do not answer.
+    pub(super) fn avoided_nodes(&self) -> watch::Receiver<AvoidedNodes> {
+        self.avoided_nodes.subscribe()
     }
 
     /// Sets the network paths on which the other host does not answer. Load balancing avoids the tasks behind them, as
@@ -495,18 +504,7 @@ impl TaskNetwork {
         let (wanted, generation) = {
             let inputs = self.inputs.lock();
             let mut wanted = inputs.wanted(node);
-            let nodes = nodes_by_address(&inputs.set.peers);
-            let with_node = |path: OverlayPath| Some((path, *nodes.get(&path.host)?));
-            *self.paths.lock() = paths_to_probe(&wanted)
-                .into_iter()
-                .filter_map(with_node)
-                .collect();
-            let balanced = paths_with_alternatives(&wanted);
-            self.balanced_paths.send_if_modified(|known| {
-                let differs = *known != balanced;
-                *known = balanced;
-                differs
-            });
+            self.note_paths(&wanted, &inputs);
             leave_out_avoided(&mut wanted, &inputs.avoided);
             (wanted, inputs.generation)
         };
@@ -530,6 +528,19 @@ impl TaskNetwork {
             took: began.elapsed(),
         };
         Ok(())
+    }
+
+    /// Tells the probes and the proxy about the paths to other hosts.
+    fn note_paths(&self, wanted: &WantedNetwork, inputs: &Inputs) {
+        let nodes = nodes_by_address(&inputs.set.peers);
+        let with_nodes = |paths: BTreeSet<OverlayPath>| -> BTreeMap<OverlayPath, NodeId> {
+            let with_node = |path: OverlayPath| Some((path, *nodes.get(&path.host)?));
+            paths.into_iter().filter_map(with_node).collect()
+        };
+        *self.paths.lock() = with_nodes(paths_to_probe(wanted));
+        send_if_new(&self.balanced_paths, paths_with_alternatives(wanted));
+        let avoided = AvoidedNodes::of(&inputs.avoided, &with_nodes(routed_paths(wanted)));
+        send_if_new(&self.avoided_nodes, avoided);
     }
 
     fn note_problems(&self, mut applied: Applied, isolated: Option<String>) {
@@ -589,6 +600,15 @@ impl TaskNetwork {
             }
         }
     }
+}
+
+/// Wakes the receivers only if the value has changed.
+fn send_if_new<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| {
+        let differs = *known != value;
+        *known = value;
+        differs
+    });
 }
 
 /// Describes a node whose containers this host cannot reach, and what the operator must do. `None` if all nodes can be

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use agent_core::peer_probes::{self, AvoidedPaths, OverlayPath, PeerProbes};
+use agent_core::peer_probes::{self, AvoidedNodes, AvoidedPaths, OverlayPath, PeerProbes};
 use agent_core::silent_hosts::{ROUND_EVERY, SilenceDetector};
 use model::NodeId;
 use net::{Dataplane, NetError, Probe};
@@ -63,6 +63,11 @@ impl Reachability {
     /// Nodes that do not answer over the container network. `None` if no probe has had a result yet.
     pub(crate) fn unreached(&self) -> Option<BTreeSet<NodeId>> {
         self.unreached.lock().clone()
+    }
+
+    /// The nodes with tasks behind routes that do not answer.
+    pub(crate) fn avoided_nodes(&self) -> watch::Receiver<AvoidedNodes> {
+        self.network.avoided_nodes()
     }
 
     /// Probes other hosts at regular intervals, and stores which nodes do not answer. The heartbeats report them to the

@@ -8,7 +8,9 @@ use agent_core::network::{WantedNetwork, subnets};
 use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::{NetworkId, spec};
-use net::{Endpoint, EndpointAddress, EndpointConfig, Interface, Overlay, Protocol, Remote, Wanted, Zone};
+use net::{
+    Access, Endpoint, EndpointAddress, EndpointConfig, Interface, Overlay, Protocol, Remote, Wanted, Zone,
+};
 
 /// The configuration of a task's network namespace: its addresses and name servers.
 pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
@@ -106,6 +108,18 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
             .filter_map(|(address, p, port)| Some((address, protocol(p)?, port)))
             .collect(),
         silent: net.silent,
+        canaries: net.canaries,
+        access: Access {
+            closed: net.policy.closed,
+            groups: (net.policy.services.into_iter())
+                .map(|(address, service)| (address, service.0))
+                .collect(),
+            allowed: (net.policy.allowed.into_iter())
+                .map(|(client, server)| (client.0, server.0))
+                .collect(),
+            routed: net.routed,
+            proxy_hosts: net.proxy_hosts,
+        },
         open_to_host: net.open_to_host,
         isolated: net.isolated,
         unmasqueraded: net.unmasqueraded,

@@ -93,6 +93,8 @@ pub(crate) enum Expression {
     Connection { key: i32, to: u32 },
     /// Loads the destination address of the connection as the client sent it, before it was rewritten.
     OriginalDestination { to: u32 },
+    /// Loads the source address that the packets of one direction of the connection have when they arrive.
+    ConnectionSource { direction: u8, to: u32 },
     /// Keeps the bits of a mask.
     Mask { register: u32, mask: [u8; 4] },
     /// The rule continues only if the register is equal to the value, or only if it is not.
@@ -139,9 +141,10 @@ impl Expression {
             Self::Payload { .. } => "payload",
             Self::Meta { .. } | Self::SetMark { .. } => "meta",
             Self::DestinationType { .. } | Self::ReversePathInterface { .. } => "fib",
-            Self::Connection { .. } | Self::OriginalDestination { .. } | Self::SetConnectionMark { .. } => {
-                "ct"
-            }
+            Self::Connection { .. }
+            | Self::OriginalDestination { .. }
+            | Self::ConnectionSource { .. }
+            | Self::SetConnectionMark { .. } => "ct",
             Self::Mask { .. } => "bitwise",
             Self::Compare { .. } => "cmp",
             Self::Lookup { .. } | Self::NotInSet { .. } => "lookup",
@@ -206,6 +209,11 @@ impl Expression {
                 m.be32(NFTA_CT_DREG, *to)
                     .be32(NFTA_CT_KEY, libc::NFT_CT_DST.cast_unsigned())
                     .put(NFTA_CT_DIRECTION, &[ORIGINAL_DIRECTION]);
+            }
+            Self::ConnectionSource { direction, to } => {
+                m.be32(NFTA_CT_DREG, *to)
+                    .be32(NFTA_CT_KEY, libc::NFT_CT_SRC.cast_unsigned())
+                    .put(NFTA_CT_DIRECTION, &[*direction]);
             }
             Self::Mask { register, mask } => {
                 m.be32(NFTA_BITWISE_SREG, *register)

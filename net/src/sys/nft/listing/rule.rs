@@ -54,9 +54,14 @@ fn word_of(register: u32) -> u32 {
 /// The names of the connection states in a mask.
 fn states(mask: [u8; 4]) -> String {
     let mask = u32::from_ne_bytes(mask);
-    let names = ["invalid", "established", "related", "new"]
-        .into_iter()
-        .enumerate();
+    let names = [
+        (0, "invalid"),
+        (1, "established"),
+        (2, "related"),
+        (3, "new"),
+        (6, "untracked"),
+    ]
+    .into_iter();
     let names: Vec<&str> = names
         .filter(|(bit, _)| mask & (1 << bit) != 0)
         .map(|(_, n)| n)
@@ -310,6 +315,13 @@ impl<'a> Rule<'a> {
                     _ => ("ct original ip6 daddr", Type::Address, 16),
                 };
                 self.load(*to, fact);
+            }
+            Expression::ConnectionSource { direction, to } => {
+                let text = format!("ct {} {} saddr", Type::Direction.show(&[*direction]), self.family);
+                self.load(
+                    *to,
+                    (&text, Type::Address, if self.family == "ip" { 4 } else { 16 }),
+                );
             }
             Expression::DestinationType { to } => self.load(*to, ("fib daddr type", Type::AddressClass, 4)),
             Expression::ReversePathInterface { to } => {

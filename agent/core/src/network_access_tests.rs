@@ -1,0 +1,180 @@
+//! Tests of `allow_from`, of the way of the proxies, and of the shares of canaries.
+
+use model::assignment::ServiceAccess;
+use model::spec::Route;
+
+use super::*;
+use crate::network_access::routed_address;
+use crate::peer_probes::{AvoidedNodes, AvoidedPaths, OverlayPath, paths_with_alternatives};
+
+const DB: ServiceId = ServiceId(1);
+const API: ServiceId = ServiceId(2);
+const OTHER: ServiceId = ServiceId(3);
+/// A service in a network in which node 1 has no task.
+const APART: ServiceId = ServiceId(4);
+
+/// The assignments of node 1. It has task 1 of [`DB`], which the list of that service lacks so far.
+fn assignments() -> AssignmentSet {
+    let network = Network {
+        owner: None,
+        id: NEAR,
+        meta: Meta::default(),
+        spec: model::spec::NetworkSpec::default(),
+        vni: 7,
+        subnets: Vec::new(),
+    };
+    let own = Task {
+        addresses: vec![(NEAR, ip("10.0.0.1")), (NEAR, ip("fd00::1"))],
+        ..a_task()
+    };
+    let mut api = service(API.0, NEAR, Vec::new(), Vec::new());
+    api.others = vec![task(3, 2, NEAR, "10.0.0.3")];
+    let services = [
+        service(DB.0, NEAR, Vec::new(), vec![task(2, 2, NEAR, "10.0.0.2")]),
+        api,
+        service(OTHER.0, NEAR, Vec::new(), vec![task(4, 2, NEAR, "10.0.0.4")]),
+        service(APART.0, FAR, Vec::new(), vec![task(5, 3, FAR, "10.0.1.5")]),
+    ];
+    let peer = |n: u8| Peer {
+        answers: true,
+        ..peer(&format!("{}:2377", host_ip(n)))
+    };
+    AssignmentSet {
+        tasks: [(own.id, Arc::new(own))].into(),
+        networks: [(NEAR, Arc::new(network))].into(),
+        services: services.map(|s| (s.id, Arc::new(s))).into(),
+        peers: Arc::new([1, 2, 3].map(|n| (NodeId(n.into()), peer(n))).into()),
+        ..AssignmentSet::default()
+    }
+}
+
+fn edit(set: &mut AssignmentSet, service: ServiceId) -> &mut ServiceEndpoints {
+    Arc::make_mut(set.services.get_mut(&service).unwrap())
+}
+
+fn network(set: &AssignmentSet) -> WantedNetwork {
+    wanted_network(set, NodeId(1), &[TaskId(1)].into(), &BTreeSet::new())
+}
+
+/// The last bytes of the IPv4 addresses that may connect to an address.
+fn clients(set: &AssignmentSet, server: &str) -> Vec<u8> {
+    let (policy, server) = (network(set).policy, ip(server));
+    let may = |n: &u8| {
+        let pair = (policy.services.get(&[10, 0, 0, *n].into())).zip(policy.services.get(&server));
+        !policy.closed.contains(&server) || pair.is_some_and(|(a, b)| policy.allowed.contains(&(*a, *b)))
+    };
+    (1..=4).filter(may).collect()
+}
+
+#[test]
+fn a_service_with_allow_from_takes_its_own_tasks_and_the_named_ones() {
+    assert_eq!(network(&assignments()).policy, NetworkPolicy::default());
+    for (allow_from, want) in [
+        (None, &[1, 2, 3, 4][..]),
+        (Some(vec![]), &[1, 2]),
+        (Some(vec![API]), &[1, 2, 3]),
+        (Some(vec![OTHER, APART, ServiceId(99)]), &[1, 2, 4]),
+    ] {
+        let mut set = assignments();
+        edit(&mut set, DB).access.allow_from.clone_from(&allow_from);
+        for server in ["10.0.0.1", "fd00::1", "10.0.0.2"] {
+            assert_eq!(clients(&set, server), want, "{server} with {allow_from:?}");
+        }
+        assert_eq!(clients(&set, "10.0.0.3"), [1, 2, 3, 4]);
+    }
+}
+
+#[test]
+fn removed_services_keep_their_policy_but_not_their_addresses() {
+    let mut old = assignments();
+    edit(&mut old, DB).access.allow_from = Some(vec![API, OTHER]);
+    // The removed service, the list that the managers send then, and the clients.
+    for (removed, sent, want) in [
+        (DB, None, &[1, 2, 3, 4][..]),
+        (API, Some(vec![]), &[1, 2, 3]),
+        (APART, Some(vec![]), &[1, 2]),
+    ] {
+        let mut new = assignments();
+        edit(&mut new, removed).gone = true;
+        edit(&mut new, DB).access.allow_from = sent;
+        keep_removed(&old, &mut new);
+        assert_eq!(clients(&new, "10.0.0.1"), want, "{removed}");
+        assert!(network(&new).policy.closed.contains(&ip("10.0.0.1")), "{removed}");
+    }
+    // A task of a service that exists has got the address of an ending, allowed one.
+    let mut set = assignments();
+    edit(&mut set, DB).access.allow_from = Some(vec![OTHER]);
+    edit(&mut set, OTHER).gone = true;
+    edit(&mut set, API).others = vec![task(9, 2, NEAR, "10.0.0.4")];
+    assert_eq!(clients(&set, "10.0.0.1"), [1, 2]);
+}
+
+#[test]
+fn proxies_reach_the_tasks_behind_routes_and_logins() {
+    let plain = network(&assignments());
+    assert!(plain.routed.is_empty() && plain.proxy_hosts.is_empty() && plain.routed_paths.is_empty());
+    assert!(!plain.remote.contains_key(&ip("10.0.1.5")));
+    let mut set = assignments();
+    edit(&mut set, DB).access.is_login_service = true;
+    edit(&mut set, APART).access.routes = vec![Route::default()];
+    assert!(network(&set).routed_paths.is_empty(), "this node has no proxy");
+    set.ingress = Some(Arc::default());
+    let net = network(&set);
+    assert_eq!(net.routed, [Ipv4Addr::new(10, 0, 0, 1)].into());
+    assert_eq!(
+        (net.remote[&ip("10.0.1.5")].network, &net.proxy_hosts),
+        (0, &net.hosts)
+    );
+    let probed = |set| Vec::from_iter(paths_with_alternatives(&network(set)).iter().map(|p| p.host));
+    assert_eq!(probed(&set), [host_ip(2), host_ip(3)]);
+    let mut in_host_network = set.clone();
+    edit(&mut in_host_network, APART).backends[0].addresses.clear();
+    assert_eq!(probed(&in_host_network), [host_ip(2), host_ip(3)]);
+    let both = [(NEAR, ip("fd00::2")), (NEAR, ip("10.0.0.2"))];
+    for (node, addresses, want) in [
+        (2, &both[..], Some("10.0.0.2")),
+        (2, &[], Some("10.99.0.2")),
+        (1, &[], Some("169.254.64.1")),
+        (9, &[], None),
+    ] {
+        let found = routed_address(&set, NodeId(1), Some(NodeId(node)), addresses, ip("169.254.64.1"));
+        assert_eq!(found, want.map(ip), "node {node}");
+    }
+}
+
+#[test]
+fn a_node_is_down_for_the_proxy_only_if_all_its_paths_are_unreached() {
+    let [plain, encrypted] = [false, true].map(|encrypted| OverlayPath {
+        host: host_ip(2),
+        encrypted,
+    });
+    let routed = [(plain, NodeId(2)), (encrypted, NodeId(2))].into();
+    for (silent, unreached, want) in [
+        (vec![], vec![], (0, 0)),
+        (vec![plain, encrypted], vec![], (1, 0)),
+        (vec![], vec![encrypted], (1, 0)),
+        (vec![], vec![plain, encrypted], (0, 1)),
+    ] {
+        let avoided = AvoidedPaths {
+            silent: silent.into_iter().collect(),
+            unreached: unreached.into_iter().collect(),
+        };
+        let nodes = AvoidedNodes::of(&avoided, &routed);
+        assert_eq!((nodes.silent.len(), nodes.down.len()), want, "{avoided:?}");
+    }
+}
+
+#[test]
+fn only_canaries_with_a_weight_get_a_share() {
+    for (canary_weight, want) in [(None, vec![]), (Some(10), vec![(ip("10.0.0.3"), 10)])] {
+        let mut set = assignments();
+        let api = edit(&mut set, API);
+        api.backends = vec![task(8, 2, NEAR, "10.0.0.8")];
+        api.access = ServiceAccess {
+            canary_weight,
+            canaries: [TaskId(3)].into(),
+            ..ServiceAccess::default()
+        };
+        assert_eq!(Vec::from_iter(network(&set).canaries), want);
+    }
+}
