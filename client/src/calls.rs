@@ -303,14 +303,17 @@ impl<E: CallError> Client<E> {
         }
     }
 
-    /// Refuses options of a service while a manager runs a release that would drop them without a word.
-    pub async fn check_managers_know(&self, options: &model::spec::ContainerOptions) -> Result<(), E> {
-        let Some(&(flag, _)) = options.given().first() else {
-            return Ok(());
+    /// Refuses settings of a service while a manager runs a release that would drop them without a word.
+    pub async fn check_managers_know(&self, spec: &model::spec::ServiceSpec) -> Result<(), E> {
+        let options = spec.task.container.options.given();
+        let (flag, level) = match (spec.setting_of_routes(), options.first()) {
+            (Some(setting), _) => (setting, model::Level::ROUTES),
+            (None, Some(&(flag, _))) => (flag, model::Level::CONTAINER_OPTIONS),
+            (None, None) => return Ok(()),
         };
         let managers = self.nodes(&["role=manager".into()]).await?;
         let mut builds = managers.iter().map(|(node, _)| &node.description);
-        match builds.find(|build| build.level < model::Level::CONTAINER_OPTIONS) {
+        match builds.find(|build| build.level < level) {
             Some(old) => Err(Status::invalid_argument(format!(
                 "E_LEVEL: the rswarm on {} does not know {flag} for services: upgrade all hosts, and raise the level with rswarm swarm update --level newest",
                 old.hostname

@@ -35,10 +35,12 @@ pub fn with<'a>(mut object: Value, fields: impl IntoIterator<Item = (&'a str, Va
 
 /// Fields that only rswarm has, and that show null if they have no value. An update with null removes the value, and an update without
 /// the field keeps it.
-const NULL_IF_EMPTY: [&str; 7] = [
+const NULL_IF_EMPTY: [&str; 9] = [
     "Address",
     "Address6",
+    "AllowFrom",
     "Autoscale",
+    "CanaryWeight",
     "Probe",
     "Readiness",
     "Schedule",
@@ -112,6 +114,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
         "Scaled": s.scaled.as_ref().map(|s| json!({
             "At": s.at.rfc3339(), "From": s.from, "To": s.to, "Why": s.why,
         })),
+        "Asleep": s.is_asleep.then_some(true),
         "JobStatus": s.job.as_ref().map(job),
         "Endpoint": {
             "Spec": endpoint::shown(&s.spec.endpoint),

@@ -18,6 +18,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod resources;
 pub(crate) mod rollout;
+mod route;
 pub(crate) mod service;
 pub mod swarm;
 pub(crate) mod task;

@@ -12,6 +12,7 @@ mod mount;
 mod objects;
 mod options;
 mod resources;
+mod route;
 mod service;
 
 pub(crate) use build::ComposeBuild;
@@ -21,6 +22,7 @@ pub(crate) use keyed::Keyed;
 pub(crate) use mount::{ComposeMount, ComposeMountKind, ComposeVolumeOptions};
 pub(crate) use objects::{ComposeData, ComposeNetwork, ComposeObject, ComposeVolume, DataSource};
 pub(crate) use resources::{ComposeDeviceRequest, DeviceCount};
+pub(crate) use route::read_route;
 pub(crate) use service::{
     ComposeDependency, ComposeFileRef, ComposeHook, ComposeService, ComposeVariable, NetworkMode,
 };

@@ -16,7 +16,9 @@ mod network;
 mod placement;
 mod ports;
 mod project_paths;
+mod project_volumes;
 mod resources;
+mod routes;
 mod service;
 mod travel;
 mod update;
@@ -26,6 +28,7 @@ mod variables;
 pub use build::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
 pub use context::{ProjectNode, StackEnvironment};
 pub use dependencies::parse_dependency;
+pub use project_volumes::{ImageMounts, ProjectVolumes};
 pub use service::IMAGE_LABEL;
 
 pub(crate) use validate::validate;
@@ -43,6 +46,8 @@ pub struct Converted {
     pub stack: StackSpec,
     /// How a deploy gets the image of each service, in the order of the services.
     pub images: Vec<ServiceImage>,
+    /// How each service keeps the volumes of its image, in the same order. Empty in Swarm's reading.
+    pub image_mounts: Vec<ImageMounts>,
 }
 
 pub(crate) fn convert(
@@ -87,11 +92,18 @@ pub(crate) fn convert(
         external_secrets,
         external_configs,
     };
+    let mut image_mounts = Vec::new();
     if reading == Reading::Compose {
+        let services = file.services.iter().zip(&spec.services);
+        image_mounts.extend(services.map(|(service, spec)| ImageMounts::new(namespace, &service.key, spec)));
         aliases::add(&mut spec.services, &mut stack);
         data::replace_empty_secrets(&mut spec, &stack);
         project_paths::settle(&mut spec, &mut stack);
         (spec.services.iter_mut()).for_each(|service| literal::protect(&mut service.task.container));
     }
-    Converted { stack: spec, images }
+    Converted {
+        stack: spec,
+        images,
+        image_mounts,
+    }
 }

@@ -1,8 +1,11 @@
 //! Short forms that files and flags share: ports, mounts, secrets, networks, environment files, restart policies and
 //! others.
 
+mod route;
 mod security;
 
+pub use route::{ROUTE_PROTOCOLS, parse_canary_weight, parse_route, parse_subnet, route_fields};
+pub(crate) use route::{route_at, split_route};
 pub use security::{parse_seccomp_profile, set_security_opt};
 
 use std::collections::BTreeMap;
@@ -358,7 +361,7 @@ pub fn parse_secret(text: &str) -> Result<SecretRef, String> {
     })
 }
 
-/// Parses `min=2,max=8,cpu=60,memory=80,scale_down_after=5m`, or `none`.
+/// Parses `min=2,max=8,cpu=60,memory=80,requests=20,scale_down_after=5m,idle_after=15m`, or `none`.
 ///
 /// # Errors
 /// One sentence about the part that is wrong.
@@ -377,17 +380,22 @@ pub fn parse_autoscale(text: &str) -> Result<Option<Autoscale>, String> {
         idle_after: None,
     };
     for field in text.split(',') {
-        let wrong = || format!("autoscale: {field}: write min=2,max=8,cpu=60,memory=80,scale_down_after=5m");
+        let wrong = || {
+            format!(
+                "autoscale: {field}: write min=2,max=8,cpu=60,memory=80,requests=20,scale_down_after=5m,idle_after=15m"
+            )
+        };
         let (key, value) = field.split_once('=').ok_or_else(wrong)?;
         let number = || value.trim_end_matches('%').parse::<u32>().map_err(|_| wrong());
+        let time = || parse_duration(value).map_err(|e| format!("autoscale: {e}"));
         match key {
             "min" => min = Some(number()?),
             "max" => max = Some(number()?),
             "cpu" => rule.cpu = Some(number()?),
             "memory" => rule.memory = Some(number()?),
-            "scale_down_after" => {
-                rule.scale_down_after = parse_duration(value).map_err(|e| format!("autoscale: {e}"))?;
-            }
+            "requests" => rule.requests = Some(value.parse().map_err(|_| wrong())?),
+            "scale_down_after" => rule.scale_down_after = time()?,
+            "idle_after" => rule.idle_after = Some(time()?),
             _ => return Err(wrong()),
         }
     }

@@ -38,11 +38,15 @@ mod merge;
 // Step 5: the merged files as plain structs.
 mod compose;
 
+// On request: the labels of Traefik as routes.
+mod traefik;
+
 // Step 6: specs, or a file again.
 mod convert;
 mod print;
 pub use convert::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
 pub use convert::{Converted, IMAGE_LABEL, ProjectNode, StackEnvironment, parse_dependency};
+pub use convert::{ImageMounts, ProjectVolumes};
 pub use print::to_yaml;
 
 // The other direction: specs of a Swarm as stack files.

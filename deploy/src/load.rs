@@ -64,6 +64,8 @@ pub struct Compose {
     filled: bool,
     /// See [`ProjectLoader::data_variables`].
     data_variables: BTreeMap<String, String>,
+    /// Keys of the secrets that [`Compose::replace_traefik`] has added. Their files do not exist yet.
+    new_secrets: Vec<String>,
     warnings: Vec<Problem>,
 }
 
@@ -131,6 +133,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         files: loader.report.files.clone(),
         filled: project.interpolate,
         data_variables: loader.data_variables,
+        new_secrets: Vec::new(),
         warnings: loader.report.finish()?,
     })
 }
@@ -291,12 +294,32 @@ impl Compose {
             .iter()
             .map(|volume| &volume.object)
             .filter(|object| object.external);
-        external.map(|object| object.name.as_ref().unwrap_or(&object.key).clone()).collect()
+        external
+            .map(|object| object.name.as_ref().unwrap_or(&object.key).clone())
+            .collect()
+    }
+
+    /// The volumes that these files give to the stack `namespace`.
+    pub fn own_volumes(&self, namespace: &str) -> crate::ProjectVolumes {
+        crate::ProjectVolumes::of(&ComposeFile::read(&self.tree), namespace)
     }
 
     /// Warnings for the user, for example about ignored keys and unset variables.
     pub fn warnings(&self) -> &[Problem] {
         &self.warnings
+    }
+
+    /// Turns the labels of Traefik into routes, and removes them and Traefik. What is left to do is added to [`Compose::warnings`].
+    ///
+    /// # Errors
+    /// All labels that a route cannot express. The files are unchanged then.
+    pub fn replace_traefik(&mut self) -> Result<(), Vec<Problem>> {
+        let mut report = Report::new(self.files.clone(), self.reading);
+        let (tree, new_secrets) = crate::traefik::rewrite(&self.tree, self.filled, &mut report);
+        (report.problems).sort_by_key(|problem| (problem.file.clone(), problem.line));
+        self.warnings.extend(report.finish()?);
+        (self.tree, self.new_secrets) = (tree, new_secrets);
+        Ok(())
     }
 
     /// Makes paths absolute, so that the output of [`Compose::to_yaml`] is valid in any folder.
@@ -325,7 +348,13 @@ impl Compose {
         };
         let from = StackEnvironment { vars: &vars, ..*from };
         let mut report = Report::new(self.files.clone(), self.reading);
-        let stack = convert(&ComposeFile::read(&self.tree), namespace, &from, &mut report);
+        let mut file = ComposeFile::read(&self.tree);
+        for secret in &self.new_secrets {
+            if let Some(secret) = file.secrets.by_key_mut(secret) {
+                secret.object.external = true;
+            }
+        }
+        let stack = convert(&file, namespace, &from, &mut report);
         validate(&self.tree, &stack.stack, &mut report);
         self.warnings.append(&mut report.warnings);
         report.finish().map(|_| stack)

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
 
+use crate::compose::read_route;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 
 /// How two values of a key are merged.
@@ -34,6 +35,7 @@ fn rule(path: &[&str], reading: Reading) -> MergeRule {
         | (["services", _, "networks" | "depends_on", _], Reading::Swarm) => MergeRule::Replace,
         (["services", _, "logging"], _) => MergeRule::Logging,
         (["services", _, "volumes"], _) => MergeRule::By(|n| key(n, "target")),
+        (["services", _, "routes"], _) => MergeRule::By(|n| Some(read_route(n).value.name())),
         (["services", _, "env_file"], _) => MergeRule::By(|n| key(n, "path")),
         (["services", _, "ports"], Reading::Swarm) => MergeRule::PublishedPorts,
         (["services", _, "ports"], Reading::Compose) => MergeRule::By(whole_port),

@@ -4,6 +4,7 @@ mod collections;
 mod commands;
 mod mounts;
 mod ports;
+mod routes;
 mod scalars;
 mod trail;
 
@@ -13,7 +14,8 @@ use crate::healthcheck;
 use crate::node::{Position, YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::schema::{
-    EXTERNAL, FILE_REF, HTTP, KeyRule, ON_DISCONNECT, SCHEDULE, SchemaKey, Shape, SwarmRule, ULIMIT,
+    EXTERNAL, FILE_REF, HTTP, KeyRule, ON_DISCONNECT, ROUTE_TLS, SCHEDULE, SchemaKey, Shape, SwarmRule,
+    ULIMIT,
 };
 use trail::KeyTrail;
 
@@ -85,6 +87,10 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         Shape::External => checked(scalars::boolean(node)),
         Shape::OnDisconnect if is_map => long_form(node, &ON_DISCONNECT, path, report),
         Shape::OnDisconnect => checked(scalars::word(node, &["keep"])),
+        Shape::Routes => list(node, path, report, routes::route),
+        Shape::RouteTls if is_map => long_form(node, &ROUTE_TLS, path, report),
+        Shape::RouteTls => checked(scalars::word(node, &["auto", "off"])),
+        Shape::Subnet => checked(scalars::subnet(node)),
         Shape::Http => http(node, path, report),
         Shape::Schedule => schedule(node, path, report),
     }

@@ -88,6 +88,9 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
         Shape::External => ("`true`, or a mapping".into(), keys(&schema::EXTERNAL)),
         Shape::OnDisconnect => ("`keep`, or a mapping".into(), keys(&schema::ON_DISCONNECT)),
         Shape::Http => ("`PORT[/PATH]`, or a mapping".into(), keys(&schema::HTTP)),
+        Shape::Routes => ("list of `HOST[/PATH]` or mappings".into(), keys(&schema::ROUTE)),
+        Shape::RouteTls => ("`auto`, `off`, or a mapping".into(), keys(&schema::ROUTE_TLS)),
+        Shape::Subnet => text("IP address, or subnet such as `10.0.0.0/8`"),
         Shape::Statuses => text("HTTP status, or a range such as `200-299`"),
         Shape::Schedule => ("text as in cron(8), or a mapping".into(), keys(&schema::SCHEDULE)),
         Shape::DependsOn => (

@@ -11,7 +11,9 @@ mod objects;
 mod service;
 
 pub(crate) use deploy::{ON_DISCONNECT, SCHEDULE};
-pub(crate) use entries::{ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, MOUNT, PORT, PROPAGATION, ULIMIT};
+pub(crate) use entries::{
+    ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,
+};
 pub(crate) use objects::{EXTERNAL, FILE};
 pub(crate) use service::HTTP;
 
@@ -92,6 +94,12 @@ pub(crate) enum Shape {
     Schedule,
     /// A list of service names, or a mapping from names to conditions.
     DependsOn,
+    /// Routes as `HOST[/PATH]` or in long form.
+    Routes,
+    /// `auto`, `off`, or a mapping with a secret.
+    RouteTls,
+    /// An IP address or a subnet.
+    Subnet,
 }
 
 /// One key of a mapping.

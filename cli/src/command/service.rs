@@ -178,7 +178,7 @@ pub(crate) async fn create(
     spec: &ServiceSpec,
     no_resolve_image: bool,
 ) -> Result<String, Fail> {
-    client.check_managers_know(&spec.task.container.options).await?;
+    client.check_managers_know(spec).await?;
     let request = CreateRequest {
         spec: Some(Spec {
             spec: Some(spec::Spec::Service(spec.into())),
@@ -215,7 +215,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 return roll_back(client, &args.service, None, &args.spec.wait).await;
             }
             let mut new = from_update(&args, &old.spec)?;
-            client.check_managers_know(&new.task.container.options).await?;
+            client.check_managers_know(&new).await?;
             let resolve = !args.spec.no_resolve_image;
             registry::prepare(
                 client,

@@ -11,6 +11,7 @@ use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::given::set;
 use crate::command::network::pairs;
+use crate::command::service_access::AccessChanges;
 use crate::command::service_flags::{FORMATS, Ports, SpecArgs, add_networks, amounts, parse_all, preference};
 use crate::render;
 
@@ -65,6 +66,8 @@ pub(crate) struct UpdateArgs {
     /// Remove a published port by its target port, or only one of several with PUBLISHED:TARGET (repeatable)
     #[arg(long, value_name = "[PUBLISHED:]TARGET[/PROTOCOL]", value_parser = removed_port)]
     publish_rm: Vec<RemovedPort>,
+    #[command(flatten)]
+    access: AccessChanges,
     /// Add or update a mount, as --mount of `rswarm service create` (repeatable)
     #[arg(long, value_name = "type=TYPE,source=SOURCE,target=PATH")]
     mount_add: Vec<String>,
@@ -362,6 +365,7 @@ pub(super) fn from_update(args: &UpdateArgs, old: &ServiceSpec) -> Result<Servic
             s.endpoint.ports.push(new.clone());
         }
     }
+    args.access.apply(&mut s)?;
     s.task.force_update += u64::from(args.force);
     args.spec.apply(&mut s)?;
     Ok(s)

@@ -18,6 +18,7 @@ use crate::command::container_options::{OptionFlags, ShareFlags};
 use crate::command::given::set;
 use crate::command::job::JobArgs;
 use crate::command::network::pairs;
+use crate::command::service_access::AccessArgs;
 use crate::render;
 
 /// Text below the help of a command that explains the formats of values.
@@ -31,6 +32,8 @@ pub(super) type Ports = Vec<PortSpec>;
 type MonitorTime = Option<Duration>;
 /// Absent if the number of replicas is fixed.
 type AutoscaleRule = Option<Autoscale>;
+/// Absent if each task gets the same share of the traffic.
+type CanaryWeight = Option<u32>;
 
 const MODE: &[(&str, ServiceMode)] = &[
     ("replicated", ServiceMode::Replicated { replicas: 1 }),
@@ -63,6 +66,7 @@ const ORDER: &[(&str, UpdateOrder)] = &[
     ("stop-first", UpdateOrder::StopFirst),
     ("start-first", UpdateOrder::StartFirst),
 ];
+const JUDGE: &[(&str, bool)] = &[("manual", false), ("auto", true)];
 const ENDPOINT: &[(&str, EndpointMode)] = &[("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];
 const STRATEGY: &[(&str, PlacementStrategy)] = &[
     ("spread", PlacementStrategy::Spread),
@@ -195,6 +199,12 @@ pub(crate) struct SpecArgs {
     /// Update only this number of tasks, then wait for `rswarm service promote` or `rswarm service abort`; 0: update all [default: 0]
     #[arg(long, value_name = "NUMBER")]
     update_canary: Option<u32>,
+    /// Share of the requests and connections that the canary tasks get together, such as 10%; none: each task gets the same [default: none]
+    #[arg(long, value_name = "PERCENT", value_parser = grammar::parse_canary_weight)]
+    update_canary_weight: Option<CanaryWeight>,
+    /// Who promotes or aborts canary tasks: auto (the cluster, by the errors and the latency of their routes) or manual [default: manual]
+    #[arg(long, value_name = "JUDGE", value_parser = choice(JUDGE), hide_possible_values = true)]
+    update_canary_judge: Option<bool>,
     /// Time within which an updated task must run, or else it counts as failed; 0: no limit [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     update_deadline: Option<Duration>,
@@ -222,7 +232,8 @@ pub(crate) struct SpecArgs {
     rollback_deadline: Option<Duration>,
     /// Let the cluster choose the number of replicas by a rule such as min=2,max=8,cpu=60,memory=80,scale_down_after=5m; none: turn
     /// this off. cpu and memory are the average usage to aim for, in percent of what each task reserves (or else of its limit, or of
-    /// one CPU)
+    /// one CPU). requests=NUMBER is the number of requests in flight to aim for, for each task of a service with routes. With min=0,
+    /// such a service sleeps after idle_after=DURATION without a request, and the next request wakes it
     #[arg(long, value_name = "RULE", value_parser = grammar::parse_autoscale)]
     autoscale: Option<AutoscaleRule>,
     #[command(flatten)]
@@ -292,6 +303,8 @@ pub(crate) struct CreateArgs {
     /// task), host_ip=IP, name=NAME and proxy_protocol=v2 (tasks receive the client's address in a PROXY protocol header)
     #[arg(long, short, value_name = "[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]", value_parser = grammar::parse_ports)]
     publish: Vec<Ports>,
+    #[command(flatten)]
+    access: AccessArgs,
     /// Attach a volume, a folder of the node or a memory file system to the containers (repeatable): type=volume|bind|tmpfs [default:
     /// volume], source=NAME|PATH, target=PATH, readonly, and options such as volume-driver=NAME or tmpfs-size=BYTES
     #[arg(long, value_name = "type=TYPE,source=SOURCE,target=PATH")]
@@ -442,6 +455,8 @@ impl SpecArgs {
             update.is_stop_first_explicit = order == UpdateOrder::StopFirst;
         }
         set(&self.update_canary, &mut update.canary);
+        set(&self.update_canary_weight, &mut update.canary_weight);
+        set(&self.update_canary_judge, &mut update.judges_canaries);
         set(&self.update_deadline, &mut update.progress_deadline);
         let rollback = &mut s.rollback;
         set(&self.rollback_parallelism, &mut rollback.parallelism);
@@ -528,6 +543,7 @@ pub(super) fn from_create(args: &CreateArgs) -> Result<ServiceSpec, Fail> {
     s.task.resources.reservations.generic = amounts(&args.generic_resource)?;
     s.task.depends_on = parse_all(&args.depends_on, deploy::parse_dependency)?;
     s.endpoint.ports = args.publish.concat();
+    args.access.apply(&mut s);
     args.spec.apply(&mut s)?;
     Ok(s)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use client::docker;
 use client::time;
 use model::object::{Activity, Object, SlotKey};
-use model::spec::{ImageRef, PublishMode, ServiceMode};
+use model::spec::{ImageRef, PublishMode, Route, ServiceMode};
 use model::task_state::TaskState;
 use model::{NodeId, ServiceId};
 use proto::types::{JobTally, Kind, ServiceStatus};
@@ -46,10 +46,12 @@ pub(crate) async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
             let (last, next) = job::times(s);
             // Ports with `mode=host` are open only on nodes with a task, so the list of tasks shows them.
             let ingress = s.endpoint.ports.iter().filter(|p| p.mode == PublishMode::Ingress);
+            let routes: Vec<String> = s.spec.effective_routes().iter().map(Route::name).collect();
+            let asleep = if s.is_asleep { " (asleep)" } else { "" };
             json!({
                 "ID": id, "Shown": render::short(&id, args.no_trunc), "Name": s.spec.name, "Mode": mode(&s.spec.mode),
-                "Replicas": replicas(*status, *tally), "Image": ImageRef::shown(&s.spec.task.container.image),
-                "Ports": docker::ports(ingress), "LastRun": last, "NextRun": next,
+                "Replicas": replicas(*status, *tally) + asleep, "Image": ImageRef::shown(&s.spec.task.container.image),
+                "Ports": docker::ports(ingress), "LastRun": last, "NextRun": next, "Routes": routes.join(", "),
             })
         })
         .collect();
@@ -61,7 +63,10 @@ pub(crate) async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
         ("IMAGE", "Image"),
         ("PORTS", "Ports"),
     ];
-    // Docker has no scheduled jobs, so these columns appear only if there are any.
+    // Docker has no routes and no scheduled jobs, so these columns appear only if there are any.
+    if services.iter().any(|(s, ..)| s.spec.has_routes()) {
+        columns.push(("ROUTES", "Routes"));
+    }
     if services.iter().any(|(s, ..)| s.spec.schedule.is_some()) {
         columns.extend([("LAST RUN", "LastRun"), ("NEXT RUN", "NextRun")]);
     }

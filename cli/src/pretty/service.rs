@@ -83,7 +83,18 @@ fn mode(sheet: &mut Sheet, s: &Service) {
         for (heading, percent) in [("  Target CPU", rule.cpu), ("  Target Memory", rule.memory)] {
             sheet.line_if_set(heading, percent.map_or(String::new(), |p| format!("{p}%")));
         }
+        sheet.line_if_set(
+            "  Target Requests",
+            rule.requests.map_or(String::new(), |n| n.to_string()),
+        );
         sheet.line("  Scale Down After", format_duration(rule.scale_down_after));
+        sheet.line_if_set(
+            "  Idle After",
+            rule.idle_after.map_or(String::new(), format_duration),
+        );
+    }
+    if s.is_asleep {
+        sheet.line(" Asleep", "the next request wakes the service");
     }
     if let Some(last) = &s.scaled {
         let change = format!("{} to {}", last.from, last.to);
@@ -156,6 +167,12 @@ fn rollout(sheet: &mut Sheet, kind: &str, config: &UpdateConfig) {
     sheet.line(&format!(" {kind} order"), docker::order(config.order));
     if config.canary > 0 {
         sheet.line(" Canary tasks", config.canary);
+    }
+    if let Some(weight) = config.canary_weight {
+        sheet.line(" Canary weight", format!("{weight}%"));
+    }
+    if config.judges_canaries {
+        sheet.line(" Canary judge", "auto");
     }
     if !config.progress_deadline.is_zero() {
         sheet.line(" Deadline", format_duration(config.progress_deadline));
@@ -325,6 +342,16 @@ fn check(sheet: &mut Sheet, heading: &str, check: Option<&Healthcheck>) {
 /// Adds the fields that Docker does not have.
 fn additional_fields(sheet: &mut Sheet, s: &Service) {
     let (task, c) = (&s.spec.task, &s.spec.task.container);
+    if s.spec.has_routes() {
+        sheet.head("Routes");
+    }
+    for route in s.spec.effective_routes().iter() {
+        sheet.line(" Route", route.name());
+        sheet.line_if_set("  Settings", deploy::grammar::route_fields(route).join(","));
+    }
+    if let Some(allowed) = &s.spec.allow_from {
+        sheet.line("Allow From", format!("[{}]", allowed.join(" ")));
+    }
     check(sheet, "Readiness Check", c.readiness.as_ref());
     let hooks: [(&str, &[Hook]); 3] = [
         (" Before Start", &c.pre_start),

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::SpecError;
 use super::choice::{choice, word};
-use super::decode::Kept;
+use super::decode::{Extension, Kept};
 use super::form::{Form, forms, nanoseconds};
 
 const ACTIONS: [(&str, FailureAction); 3] = [
@@ -30,6 +30,8 @@ forms! {
         max_failure_ratio: f64 => max_failure_ratio,
         order: String,
         canary: Kept<u32> => canary,
+        canary_weight: Extension<u32>,
+        judges_canaries: Kept<bool> => judges_canaries,
         stop_first_is_explicit: Option<bool>,
         progress_deadline: Kept<u64> => progress_deadline,
     }
@@ -52,6 +54,7 @@ pub(super) fn shown(config: &UpdateConfig) -> UpdateConfigJson {
         monitor_is_default: config.monitor.is_none().then_some(true),
         order: order(config.order).into(),
         stop_first_is_explicit: Some(config.is_stop_first_explicit),
+        canary_weight: config.canary_weight.into(),
         ..Form::of(config)
     }
 }
@@ -78,12 +81,15 @@ pub(super) fn update(
 ) -> Result<UpdateConfig, SpecError> {
     let mut config = UpdateConfig {
         canary: old.canary,
+        canary_weight: old.canary_weight,
+        judges_canaries: old.judges_canaries,
         progress_deadline: old.progress_deadline,
         ..UpdateConfig::default()
     };
-    let Some(json) = json else {
+    let Some(mut json) = json else {
         return Ok(config);
     };
+    config.canary_weight = std::mem::take(&mut json.canary_weight).or(old.canary_weight, Ok)?;
     config.monitor = match json.monitor.map(Duration::from_nanos) {
         Some(MONITOR) if json.monitor_is_default == Some(true) => None,
         Some(time) => Some(time),

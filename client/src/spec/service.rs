@@ -8,6 +8,7 @@ use super::endpoint::{self, EndpointSpecJson};
 use super::form::{Form, forms, to_json};
 use super::job::{self, ScheduleJson};
 use super::rollout::{self, UpdateConfigJson};
+use super::route::{self, RouteJson};
 use super::task::{self, NetworkAttachmentConfigJson, TaskSpecJson};
 use super::{Names, SpecError};
 
@@ -25,6 +26,8 @@ forms! {
         autoscale: Extension<AutoscaleJson>,
         rebalance: Option<String>,
         schedule: Extension<ScheduleJson>,
+        routes: Option<Vec<RouteJson>>,
+        allow_from: Extension<Vec<String>>,
     }
 
     struct ServiceModeJson {
@@ -51,6 +54,8 @@ forms! {
         cpu as "CPU": Option<u32> => cpu,
         memory: Option<u32> => memory,
         scale_down_after: Kept<u64> => scale_down_after,
+        requests: Option<u32> => requests,
+        idle_after: Option<u64> => idle_after,
     }
 }
 
@@ -67,6 +72,8 @@ pub(crate) fn shown(spec: &ServiceSpec) -> ServiceSpecJson {
         autoscale: spec.autoscale.as_ref().map(AutoscaleJson::of).into(),
         rebalance: Some(spec.rebalance.as_str().into()),
         schedule: spec.schedule.as_ref().map(job::shown).into(),
+        routes: Some(spec.routes.iter().map(route::shown).collect()),
+        allow_from: spec.allow_from.clone().into(),
     }
 }
 
@@ -115,8 +122,11 @@ pub fn service(
             None => old.rebalance,
         },
         mode,
-        routes: Vec::new(),
-        allow_from: None,
+        routes: match body.routes {
+            Some(routes) => routes.iter().map(route::route).collect::<Result<_, _>>()?,
+            None => old.routes.clone(),
+        },
+        allow_from: body.allow_from.or(old.allow_from.clone(), Ok)?,
     };
     keep_equal_parts(&mut spec, old);
     Ok(spec)

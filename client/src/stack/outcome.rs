@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use model::object::Task;
-use model::spec::{PortSpec, Protocol, PublishMode};
+use model::spec::{PortSpec, Protocol, PublishMode, Route, RouteTls};
 use proto::host::LogsRequest;
 
 use crate::calls::{CallError, Client};
@@ -44,7 +44,16 @@ fn address(host: IpAddr, port: &PortSpec) -> String {
     }
 }
 
-/// Returns the published ports of a stack: at the node of `client`, or at the node of a task if only that one has the port.
+fn route_address(route: &Route) -> String {
+    let scheme = if route.tls == RouteTls::Off {
+        "http"
+    } else {
+        "https"
+    };
+    format!("{scheme}://{}", route.name())
+}
+
+/// Returns the routes of a stack, and its published ports: at the node of `client`, or at the node of a task if only that one has the port.
 ///
 /// # Errors
 /// The manager does not answer.
@@ -63,6 +72,16 @@ pub async fn addresses<E: CallError>(client: &Client<E>, stack: &str) -> Result<
     let here = ip_of(&info.node_id);
     let mut all = Vec::new();
     for (service, ..) in &services {
+        all.extend(
+            service
+                .spec
+                .effective_routes()
+                .iter()
+                .map(|route| ServiceAddress {
+                    service: service.spec.name.clone(),
+                    address: route_address(route),
+                }),
+        );
         let shared = service
             .endpoint
             .ports

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use deploy::{BuildWhen, Converted, Problem, ProjectNode, PullPolicy};
+use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
 use model::Level;
 use model::spec::{ImageRef, Mount, Reading, ServiceSpec, StackSpec};
 use proto::control::plan_stack_request::Subject;
@@ -12,7 +12,9 @@ use proto::host::PullImageRequest;
 
 use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
+use super::image_volumes::ImageVolumes;
 use super::images::{ImageOptions, look_up};
+use super::node_volumes::check_external;
 use super::project::LoadedProject;
 use crate::calls::Client;
 use crate::images;
@@ -24,6 +26,8 @@ pub struct DeployOptions {
     pub images: ImageOptions,
     /// Whether services that the files no longer have are removed.
     pub prune: bool,
+    /// Whether all services of a Compose project get new tasks, also those that do not change.
+    pub force_recreate: bool,
     /// Whether the stack may get another reading than that of its last deploy.
     pub change_reading: bool,
     /// The index of the plan that the user has seen.
@@ -81,6 +85,10 @@ pub async fn prepare<F: Frontend>(
 ) -> Result<Option<DeployStackRequest>, F::Error> {
     project.check_name()?;
     let reading = project.options().reading;
+    if options.force_recreate && reading == Reading::Swarm {
+        let text = "--force-recreate is for Compose projects: `rswarm service update --force SERVICE` replaces the tasks of a service";
+        return Err(StackError::Refused(text.into()).into());
+    }
     let info = client.info().await;
     let existing = super::services_on_manager(client, &project.name).await;
     let stored: Vec<_> = existing
@@ -108,7 +116,13 @@ pub async fn prepare<F: Frontend>(
         existing?;
     }
     check_level(&info, &converted.stack, options)?;
+    if reading == Reading::Compose {
+        let services = &mut converted.stack.services;
+        check_external(client, frontend, services, &project.compose.external_volumes()).await?;
+        (services.iter_mut()).for_each(|spec| spec.task.force_update = options.force_recreate.into());
+    }
     let deploy = Deploy {
+        image_mounts: &converted.image_mounts,
         client,
         frontend,
         options,
@@ -135,16 +149,19 @@ async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result
 
 /// Refuses what a leader of an older release would drop without a word.
 fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
-    let what = if stack.reading == Reading::Compose {
-        "a Compose project"
+    let (what, needed) = if let Some(setting) = stack.services.iter().find_map(ServiceSpec::setting_of_routes)
+    {
+        (setting, Level::ROUTES)
+    } else if stack.reading == Reading::Compose {
+        ("a Compose project", Level::PROJECTS)
     } else if stack.secrets.iter().any(|secret| secret.driver.is_some()) {
-        "a secret with a driver"
+        ("a secret with a driver", Level::PROJECTS)
     } else if options.check_index.is_some() {
-        "--check-index"
+        ("--check-index", Level::PROJECTS)
     } else {
         return Ok(());
     };
-    let needed = Level::PROJECTS.number();
+    let needed = needed.number();
     if info.level >= needed {
         return Ok(());
     }
@@ -160,6 +177,7 @@ struct Deploy<'a, F: Frontend> {
     frontend: &'a F,
     options: &'a DeployOptions,
     strict: bool,
+    image_mounts: &'a [ImageMounts],
     stack: StackSpec,
 }
 
@@ -172,6 +190,7 @@ impl<F: Frontend> Deploy<'_, F> {
         let jobs = self.resolve(images, stored).await?;
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
+            self.keep_image_volumes(stored, &built).await?;
             return Ok(self.request(&built));
         }
         if !jobs.is_empty() {
@@ -189,7 +208,30 @@ impl<F: Frontend> Deploy<'_, F> {
                 *image = ImageRef::parse(image).pinned(id);
             }
         }
+        self.keep_image_volumes(stored, &BTreeSet::new()).await?;
         Ok(self.request(&built))
+    }
+
+    /// Gives the services of a Compose project a mount for each volume of their images.
+    async fn keep_image_volumes(
+        &mut self,
+        stored: &[Arc<ServiceSpec>],
+        unbuilt: &BTreeSet<usize>,
+    ) -> Result<(), F::Error> {
+        let volumes = ImageVolumes {
+            mounts: self.image_mounts,
+            stored,
+            unbuilt,
+            asks_registry: self.options.images.resolve != Some(ResolveImage::Never),
+        };
+        let warnings = volumes
+            .add(self.client, self.frontend, &mut self.stack.services)
+            .await?;
+        if self.strict && !warnings.is_empty() {
+            return Err(StackError::Refused(warnings.join("\n")).into());
+        }
+        warnings.iter().for_each(|text| self.frontend.warn(text));
+        Ok(())
     }
 
     /// Gives the services the images that exist, and returns the builds for the others.
@@ -327,5 +369,27 @@ impl<F: Frontend> Deploy<'_, F> {
                 .collect(),
             ..DeployStackRequest::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_that_would_drop_allow_from_gets_no_stack_with_it() {
+        let mut stack = StackSpec::default();
+        stack.services.push(ServiceSpec::default());
+        let is_sent = |stack: &StackSpec, level| {
+            let info = Info {
+                level,
+                ..Info::default()
+            };
+            check_level(&info, stack, &DeployOptions::default()).is_ok()
+        };
+        let needed = Level::ROUTES.number();
+        assert!(is_sent(&stack, needed - 1));
+        stack.services[0].allow_from = Some(Vec::new());
+        assert!(!is_sent(&stack, needed - 1) && is_sent(&stack, needed));
     }
 }

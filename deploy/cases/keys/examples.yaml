@@ -383,7 +383,7 @@ services:
   a:
     image: x
     deploy:
-      update_config: {canary: 1, progress_deadline: 5m}
+      update_config: {canary: 1, canary_weight: 10%, canary_judge: manual, progress_deadline: 5m}
       rollback_config: {progress_deadline: 5m}
       restart_policy: {max_delay: 1m, reset_after: 1m}
       placement: {strategy: spread, rebalance: never, affinity: [service!=b]}
@@ -419,12 +419,12 @@ services:
   c:
     deploy:
       schedule: {cron: [a], timezone: [a], concurrency: some, history: 0, starting_deadline: soon}
-      update_config: {parallelism: all, delay: 1, monitor: 1, failure_action: stop, max_failure_ratio: 2, order: any, canary: one, progress_deadline: 1}
+      update_config: {parallelism: all, delay: 1, monitor: 1, failure_action: stop, max_failure_ratio: 2, order: any, canary: one, canary_weight: 0, canary_judge: me, progress_deadline: 1}
       rollback_config: {parallelism: all, delay: 1, monitor: 1, failure_action: stop, max_failure_ratio: 2, order: any, progress_deadline: 1}
       restart_policy: {condition: often, delay: 1, max_attempts: -1, window: 1, max_delay: 1, reset_after: 1}
       placement: {constraints: a, preferences: a, max_replicas_per_node: one, strategy: random, rebalance: often, affinity: a}
       on_disconnect: {stop_after: soon}
-      autoscale: {min: 0, max: 0, cpu: 0, memory: much, scale_down_after: 1}
+      autoscale: {min: -1, max: 0, requests: 0, idle_after: 1, cpu: 0, memory: much, scale_down_after: 1}
       resources: {limits: small, reservations: small}
   d:
     deploy:
@@ -477,6 +477,35 @@ networks:
   older: {external: {name: proxy}}
 --- # right: rswarm's own key of a port
 services: {a: {image: x, ports: [{target: 80, published: 80, proxy_protocol: v2}]}}
+--- # right: rswarm's own keys for routes
+services:
+  a:
+    image: x
+    routes:
+      - {host: a.test, path: /api, port: 80, protocol: http2, strip_path: true, sticky: true, timeout: 5m, allow: 10.0.0.0/8}
+      - {host: b.test, auth: {basic: s}, tls: {secret: s}}
+      - {host: c.test, auth: {forward: "http://b/check", headers: [X-User]}, tls: off}
+      - {host: d.test, redirect_to: a.test}
+    allow_from: []
+    deploy: {autoscale: {min: 0, max: 3, requests: 20, idle_after: 15m}}
+  b: {image: x}
+secrets: {s: {external: true}}
+--- # wrong: routes
+services:
+  a: {routes: a.test, allow_from: b}
+  b:
+    routes:
+      - {host: [a], path: [a], port: 0, protocol: grpc, strip_path: 2, sticky: 2, redirect_to: [a], timeout: 1, allow: [office], auth: a, tls: on}
+      - {host: a.test, auth: {basic: [a], forward: [a], headers: a}, tls: {secret: [a]}}
+--- # wrong: a route whose protection is empty
+services:
+  a:
+    routes:
+      - {host: a.test, auth: null, allow: [], tls: {}}
+      - {host: b.test, auth: {forward: ""}, allow: null}
+      - {host: c.test, auth: {basic: s, forward: "http://b"}}
+      - {host: d.test, auth: {basic: s, headers: [X-User]}}
+      - /api
 --- # wrong: networks
 services:
   a:

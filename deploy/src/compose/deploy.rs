@@ -110,6 +110,9 @@ pub(crate) struct ComposeUpdate {
     pub max_failure_ratio: Option<f64>,
     pub order: Option<UpdateOrder>,
     pub canary: Option<u32>,
+    /// In per cent.
+    pub canary_weight: Option<u32>,
+    pub judges_canaries: bool,
     pub progress_deadline: Option<Duration>,
 }
 
@@ -133,6 +136,8 @@ impl ComposeUpdate {
             max_failure_ratio: parsed(node, "max_failure_ratio"),
             order: word(node, "order", &orders),
             canary: parsed(node, "canary"),
+            canary_weight: parsed(node, "canary_weight"),
+            judges_canaries: text(node, "canary_judge") == "auto",
             progress_deadline: duration(node, "progress_deadline"),
         }
     }
@@ -206,7 +211,9 @@ pub(crate) struct ComposeAutoscale {
     pub cpu: Option<u32>,
     /// Wanted memory use, in per cent.
     pub memory: Option<u32>,
+    pub requests: Option<u32>,
     pub scale_down_after: Option<Duration>,
+    pub idle_after: Option<Duration>,
 }
 
 impl ComposeAutoscale {
@@ -217,7 +224,9 @@ impl ComposeAutoscale {
             max: parsed(node, "max"),
             cpu: parsed(node, "cpu"),
             memory: parsed(node, "memory"),
+            requests: parsed(node, "requests"),
             scale_down_after: duration(node, "scale_down_after"),
+            idle_after: duration(node, "idle_after"),
         }
     }
 }

@@ -31,6 +31,12 @@ impl<T> Keyed<T> {
     pub(crate) fn by_key(&self, key: &str) -> Option<&T> {
         self.items.get(self.place(key)?)
     }
+
+    /// The item with this key, for a change.
+    pub(crate) fn by_key_mut(&mut self, key: &str) -> Option<&mut T> {
+        let place = self.place(key)?;
+        self.items.get_mut(place)
+    }
 }
 
 impl<T> Deref for Keyed<T> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::Bytes;
 use model::spec::{
     ContainerOptions, DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode, RestartPolicy,
-    Ulimit,
+    Route, Ulimit,
 };
 
 use super::build::ComposeImage;
@@ -18,6 +18,7 @@ use super::lookup::{
 use super::mount::ComposeMount;
 use super::options;
 use super::resources::ComposeOwnResources;
+use super::route::read_route;
 use crate::grammar::parse_restart;
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
 
@@ -53,6 +54,9 @@ pub(crate) struct ComposeService {
     /// Each is `SERVICE[:ALIAS]`.
     pub links: Vec<Positioned<String>>,
     pub ports: Vec<Positioned<PortSpec>>,
+    /// They name secrets and services by their keys.
+    pub routes: Vec<Positioned<Route>>,
+    pub allow_from: Option<Vec<Positioned<String>>>,
     pub volumes: Vec<ComposeMount>,
     /// Each is `SERVICE[:ro]`.
     pub volumes_from: Vec<Positioned<String>>,
@@ -137,6 +141,8 @@ impl ComposeService {
             container_name: filled("container_name"),
             links: positioned_texts(node, "links"),
             ports: items(node, "ports", port),
+            routes: items(node, "routes", read_route),
+            allow_from: (node.get("allow_from")).map(|_| positioned_texts(node, "allow_from")),
             volumes: items(node, "volumes", ComposeMount::read),
             volumes_from: positioned_texts(node, "volumes_from"),
             tmpfs: positioned_texts(node, "tmpfs"),

@@ -22,7 +22,11 @@ pub(super) fn objects<const IS_SECRET: bool>(
         ("config", &file.configs, CONFIG_MAX)
     };
     let refs = (file.services.iter()).flat_map(|s| if IS_SECRET { &s.secrets } else { &s.configs });
-    let used: BTreeSet<&str> = refs.map(|file| file.source.as_str()).collect();
+    let mut used: BTreeSet<&str> = refs.map(|file| file.source.as_str()).collect();
+    if IS_SECRET {
+        let routes = file.services.iter().flat_map(|service| &service.routes);
+        used.extend(routes.flat_map(|route| route.value.secrets()));
+    }
     let (mut new, mut external) = (Vec::new(), Vec::new());
     for item in declared {
         if stack.report.reading == Reading::Compose && !used.contains(item.object.key.as_str()) {

@@ -3,7 +3,7 @@
 use model::spec::{Autoscale, EndpointSpec, LogDriver, Reading, SCALE_DOWN_AFTER, ServiceSpec, TaskSpec};
 
 use super::context::StackContext;
-use super::{build, container, dependencies, job, network, placement, ports, resources, update};
+use super::{build, container, dependencies, job, network, placement, ports, resources, routes, update};
 use crate::compose::{ComposeAutoscale, ComposeService, NetworkMode};
 
 /// Label with the image reference of the file.
@@ -52,8 +52,8 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         },
         autoscale: (deploy.autoscale.as_ref()).and_then(|rule| autoscale(rule, &path, stack)),
         rebalance: deploy.placement.rebalance.unwrap_or_default(),
-        routes: Vec::new(),
-        allow_from: None,
+        routes: routes::routes(service, stack),
+        allow_from: routes::allow_from(service, stack),
     }
 }
 
@@ -81,7 +81,7 @@ fn autoscale(rule: &ComposeAutoscale, path: &str, stack: &mut StackContext<'_>) 
         cpu: rule.cpu,
         memory: rule.memory,
         scale_down_after: rule.scale_down_after.unwrap_or(SCALE_DOWN_AFTER),
-        requests: None,
-        idle_after: None,
+        requests: rule.requests,
+        idle_after: rule.idle_after,
     })
 }

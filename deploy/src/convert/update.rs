@@ -19,7 +19,7 @@ pub(super) fn update(config: Option<&ComposeUpdate>) -> UpdateConfig {
         is_stop_first_explicit: config.order == Some(UpdateOrder::StopFirst),
         canary: config.canary.unwrap_or(default.canary),
         progress_deadline: config.progress_deadline.unwrap_or(default.progress_deadline),
-        canary_weight: None,
-        judges_canaries: false,
+        canary_weight: config.canary_weight,
+        judges_canaries: config.judges_canaries,
     }
 }

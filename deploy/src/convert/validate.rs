@@ -3,6 +3,7 @@
 use model::check::{self, SpecPart, SpecProblem, StackObject};
 use model::spec::StackSpec;
 
+use crate::compose::read_route;
 use crate::node::{Position, YamlNode};
 use crate::problem::{PROBLEMS_MAX, Problem, Report};
 
@@ -78,7 +79,8 @@ impl FoundKey<'_> {
     /// The entry of a map or a list that a problem names. Of two equal entries, the later one is the mistake.
     fn entry(&self, name: &str) -> Option<Self> {
         let items = self.node.items();
-        let is_named = |node: &YamlNode| node.scalar() == Some(name);
+        let is_route = |node: &YamlNode| node.get("host").is_some() && read_route(node).value.name() == name;
+        let is_named = |node: &YamlNode| node.scalar() == Some(name) || is_route(node);
         let with_key = |key| items.iter().rposition(|item| item.get(key).is_some_and(is_named));
         let Some(i) =
             (items.iter().rposition(is_named)).or_else(|| ENTRY_KEYS.into_iter().find_map(with_key))
@@ -157,6 +159,8 @@ const fn paths(part: SpecPart) -> &'static [&'static str] {
         SpecPart::Priority => &["deploy.priority"],
         SpecPart::Dependencies => &["depends_on", "links", "volumes_from"],
         SpecPart::Ports => &["ports"],
+        SpecPart::Routes => &["routes"],
+        SpecPart::AllowFrom => &["allow_from"],
         SpecPart::Networks => &["networks", "network_mode"],
         SpecPart::Log => &["logging"],
         SpecPart::Limits => &[

@@ -31,6 +31,11 @@ pub(super) fn select(tree: &mut YamlNode, active: &[String], bases: &BTreeSet<St
         for service in enabled.iter_mut() {
             service.node.take("profiles");
             check_dependencies(service, &disabled, report);
+            service.node.edit(&["allow_from"], &mut |allowed| {
+                if let YamlValue::List(names) = &mut allowed.value {
+                    names.retain(|name| name.scalar().is_none_or(|name| !disabled.contains_key(name)));
+                }
+            });
         }
         if enabled.is_empty() && !disabled.is_empty() {
             let all: BTreeSet<_> = disabled.values().flat_map(|service| profiles(service)).collect();
@@ -115,6 +120,10 @@ fn used<'a>(services: &'a [YamlEntry], kind: &str) -> BTreeSet<&'a str> {
     for service in services.iter().map(|service| &service.node) {
         if kind == "networks" && service.entries_of(kind).is_empty() {
             all.insert("default");
+        }
+        for route in service.items_of("routes").iter().filter(|_| kind == "secrets") {
+            let secrets = [("auth", "basic"), ("tls", "secret")].into_iter();
+            all.extend(secrets.filter_map(|(outer, key)| route.get(outer)?.text_of(key)));
         }
         for user in [Some(service), service.get("build")].into_iter().flatten() {
             all.extend(user.entries_of(kind).iter().map(|entry| entry.key.as_str()));

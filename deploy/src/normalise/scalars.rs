@@ -107,6 +107,11 @@ pub(super) fn statuses(node: &YamlNode) -> Checked {
     Ok(YamlValue::Text(t.to_owned()))
 }
 
+pub(super) fn subnet(node: &YamlNode) -> Checked {
+    let t = written(node, "a subnet such as 10.0.0.0/8")?;
+    Ok(YamlValue::Text(grammar::parse_subnet(t)?.to_string()))
+}
+
 fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" => Some(true),

@@ -92,11 +92,13 @@ pub(super) const DEPLOY: Shape = Shape::Object(&[
     used(
         "autoscale",
         Shape::Object(&[
-            used("min", Shape::Int(1, model::spec::REPLICAS_MAX as i64)),
+            used("min", Shape::Int(0, model::spec::REPLICAS_MAX as i64)),
             used("max", Shape::Int(1, model::spec::REPLICAS_MAX as i64)),
             used("cpu", Shape::Percent),
             used("memory", Shape::Percent),
+            used("requests", Shape::Int(1, U32)),
             used("scale_down_after", Shape::Duration),
+            used("idle_after", Shape::Duration),
         ]),
     ),
     used("priority", Shape::Int(0, PRIORITY)),
@@ -118,6 +120,8 @@ const UPDATE: Shape = Shape::Object(&[
     used("max_failure_ratio", Shape::Share),
     used("order", Shape::Word(&["stop-first", "start-first"])),
     used("canary", Shape::Int(0, U32)),
+    used("canary_weight", Shape::Percent),
+    used("canary_judge", Shape::Word(&["auto", "manual"])),
     used("progress_deadline", Shape::Duration),
 ]);
 

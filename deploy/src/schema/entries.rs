@@ -122,3 +122,26 @@ pub(crate) const ULIMIT: Shape = Shape::Object(&[
     used("soft", Shape::Int(-1, i64::MAX)),
     used("hard", Shape::Int(-1, i64::MAX)),
 ]);
+
+pub(crate) const ROUTE: Shape = Shape::Object(&[
+    used("host", Shape::Text),
+    used("path", Shape::Text),
+    used("port", Shape::Int(1, 65_535)),
+    used("protocol", Shape::Word(&["http1", "http2"])),
+    used("strip_path", Shape::Bool),
+    used("sticky", Shape::Bool),
+    used("redirect_to", Shape::Text),
+    used("timeout", Shape::Duration),
+    used("allow", Shape::OneOrList(&Shape::Subnet)),
+    used(
+        "auth",
+        Shape::Object(&[
+            used("basic", Shape::Text),
+            used("forward", Shape::Text),
+            used("headers", Shape::Texts),
+        ]),
+    ),
+    used("tls", Shape::RouteTls),
+]);
+
+pub(crate) const ROUTE_TLS: Shape = Shape::Object(&[used("secret", Shape::Text)]);

@@ -30,6 +30,8 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
     used("logging", LOGGING),
     used("networks", Shape::Networks),
     used("ports", Shape::Ports),
+    used("routes", Shape::Routes),
+    used("allow_from", Shape::Texts),
     used("volumes", Shape::Mounts),
     used("volumes_from", Shape::Texts),
     used("tmpfs", Shape::TextOrTexts),

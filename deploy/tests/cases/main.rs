@@ -8,6 +8,8 @@
 //! A file `examples.yaml` has many small files instead. Each begins with a line `--- # KIND: TITLE`. Compose's reading must
 //! accept the kind `right`, and refuse `wrong` and `refused`. The last is valid for Compose. Only messages are recorded.
 //!
+//! In folders whose name begins with `traefik`, the labels become routes first.
+//!
 //! `UPDATE=1 cargo test -p deploy` writes the present results.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -28,6 +30,9 @@ const FOLDER: &str = "/src";
 fn result(case: &Case, reading: Reading, wrong: &mut Vec<String>) -> String {
     let mut out = String::new();
     let converted = case.load(reading, FOLDER).and_then(|mut compose| {
+        if case.name.starts_with("traefik") {
+            compose.replace_traefik()?;
+        }
         let yaml = compose.to_yaml();
         let again = case
             .with_text(&yaml)

@@ -20,6 +20,9 @@ pub(crate) struct ConfigArgs {
     /// Do not replace variables by their values. Only the form of the files is checked then, and not what they refer to
     #[arg(long)]
     skip_interpolation: bool,
+    /// Turn the labels of Traefik into routes, and leave Traefik out. Fails at a label that a route cannot express
+    #[arg(long)]
+    from_traefik: bool,
     /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
@@ -39,6 +42,11 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Fail> {
     }
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
+    if args.from_traefik
+        && let Err(problems) = project.compose.replace_traefik()
+    {
+        project.judge(problems, &[], &out)?;
+    }
     if args.skip_interpolation {
         project.judge(Vec::new(), &[], &out)?;
     } else {

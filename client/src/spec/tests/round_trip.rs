@@ -13,17 +13,20 @@ use crate::spec::{network, node, service};
 /// Reads a spec as a client in Go does: without defaults, the fields that only rswarm has, and null.
 fn through_docker(json: &mut Value) {
     docker::leave_out_defaults(json);
-    const OURS: [&str; 25] = [
+    const OURS: [&str; 29] = [
         "Address",
         "Address6",
         "Affinity",
+        "AllowFrom",
         "Autoscale",
         "AvailableAtStart",
         "Canary",
+        "CanaryWeight",
         "DependsOn",
         "DiskBytes",
         "HostConfig",
         "HostIP",
+        "JudgesCanaries",
         "MaxDelay",
         "OnDisconnect",
         "PostStart",
@@ -36,6 +39,7 @@ fn through_docker(json: &mut Value) {
         "Readiness",
         "Rebalance",
         "ResetAfter",
+        "Routes",
         "Schedule",
         "StopFirstIsExplicit",
         "Strategy",
@@ -128,6 +132,23 @@ fn a_request_can_remove_what_only_we_have() {
     assert_eq!((got.autoscale, got.schedule), (None, None));
     assert_eq!(got.task.container.readiness, None);
     assert!(got.task.container.pre_stop.is_empty() && !got.task.container.pre_start.is_empty());
+}
+
+#[test]
+fn a_route_whose_protection_is_incomplete_is_refused() {
+    let cluster = Cluster::new();
+    for (key, value) in [
+        ("Auth", json!({})),
+        ("Auth", json!({"Forward": ""})),
+        ("Auth", json!({"Basic": "users", "Forward": "http://sso"})),
+        ("Allow", json!(["office"])),
+        ("TLS", json!("secret")),
+    ] {
+        let mut json = docker::spec(&base());
+        json["Routes"] = json!([{"Host": "a.test", key: value}]);
+        let error = service(&json, None, &cluster.names()).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("Routes.{key}")), "{error}");
+    }
 }
 
 #[test]

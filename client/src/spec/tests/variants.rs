@@ -251,9 +251,24 @@ pub(crate) const OURS: &[(&str, Change)] = &[
             cpu: Some(60),
             memory: None,
             scale_down_after: S * 7,
-            requests: None,
-            idle_after: None,
+            requests: Some(20),
+            idle_after: Some(S * 900),
         });
+    }),
+    ("routes", |s| {
+        let routes = [
+            "a.test",
+            "a.test/api,port=9000,protocol=http2,strip_path,sticky,timeout=9s,allow=10.0.0.0/8,basic_auth=users,tls=off",
+            "b.test,redirect_to=a.test,forward_auth=http://sso:80/check,forward_header=X-User,tls_secret=pem",
+        ];
+        s.routes = routes
+            .map(|text| deploy::grammar::parse_route(text).unwrap())
+            .into();
+    }),
+    ("no service is allowed", |s| s.allow_from = Some(Vec::new())),
+    ("one service is allowed", |s| s.allow_from = Some(words(&["api"]))),
+    ("judged canaries", |s| {
+        (s.update.canary_weight, s.update.judges_canaries) = (Some(10), true);
     }),
     ("privileges, devices, namespaces and shares", |s| {
         let o = &mut s.task.container.options;

@@ -1,0 +1,136 @@
+//! The options of `service create` and `service update` that say who reaches a service: its routes, and `allow_from`.
+
+use deploy::grammar;
+use model::spec::{Route, ServiceSpec};
+
+use crate::client::Fail;
+
+/// The value of `--allow-from` that stands for no service.
+const NOBODY: &str = "none";
+
+/// Options of `service create`.
+#[derive(clap::Args)]
+#[command(next_display_order = None)]
+pub(super) struct AccessArgs {
+    /// Serve the service over HTTPS under a host name, on every node (repeatable). Optional fields follow after commas: port=PORT
+    /// [default: the only port that the image exposes], protocol=http1|http2, strip_path, sticky, redirect_to=HOST|URL,
+    /// timeout=DURATION, allow=SUBNET, basic_auth=SECRET, forward_auth=URL, forward_header=NAME, tls=auto|off and tls_secret=SECRET
+    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = grammar::parse_route)]
+    route: Vec<Route>,
+    /// Let only the tasks of this service connect over the networks (repeatable); none: no service. Routes and published ports stay
+    /// open [default: all members of the networks]
+    #[arg(long, value_name = "SERVICE")]
+    allow_from: Vec<String>,
+}
+
+impl AccessArgs {
+    pub(super) fn apply(&self, spec: &mut ServiceSpec) {
+        spec.routes.clone_from(&self.route);
+        allow(&self.allow_from, spec);
+    }
+}
+
+/// Options of `service update`.
+#[derive(clap::Args, Default)]
+#[command(next_display_order = None)]
+pub(super) struct AccessChanges {
+    /// Add a route, as --route of `rswarm service create`; it replaces a route with the same host and path (repeatable)
+    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = grammar::parse_route)]
+    route_add: Vec<Route>,
+    /// Remove a route (repeatable)
+    #[arg(long, value_name = "HOST[/PATH]", value_parser = grammar::parse_route)]
+    route_rm: Vec<Route>,
+    /// Let the tasks of this service connect; the first such service shuts out all others; none: start with no service (repeatable)
+    #[arg(long, value_name = "SERVICE")]
+    allow_from_add: Vec<String>,
+    /// Stop the tasks of this service from connecting; after the last one, no service can connect (repeatable)
+    #[arg(long, value_name = "SERVICE")]
+    allow_from_rm: Vec<String>,
+    /// Let all members of the networks connect again
+    #[arg(long, conflicts_with_all = ["allow_from_add", "allow_from_rm"])]
+    allow_from_all: bool,
+}
+
+impl AccessChanges {
+    /// A removal that finds nothing is an error: the user believes that a way in is closed.
+    pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Fail> {
+        let place = |routes: &[Route], of: &Route| routes.iter().position(|route| route.name() == of.name());
+        for gone in &self.route_rm {
+            let Some(found) = place(&spec.routes, gone) else {
+                return Err(Fail::new(format!(
+                    "--route-rm {}: the service has no such route: `rswarm route ls` shows the routes",
+                    gone.name()
+                )));
+            };
+            spec.routes.remove(found);
+        }
+        for new in &self.route_add {
+            match place(&spec.routes, new) {
+                Some(found) => spec.routes[found] = new.clone(),
+                None => spec.routes.push(new.clone()),
+            }
+        }
+        for gone in &self.allow_from_rm {
+            let why = match &mut spec.allow_from {
+                Some(allowed) if allowed.contains(gone) => {
+                    allowed.retain(|name| name != gone);
+                    continue;
+                }
+                Some(allowed) => format!("the service allows only [{}]", allowed.join(", ")),
+                None => "the service allows all: name those that may connect with --allow-from-add".into(),
+            };
+            return Err(Fail::new(format!("--allow-from-rm {gone}: {why}")));
+        }
+        allow(&self.allow_from_add, spec);
+        if self.allow_from_all {
+            spec.allow_from = None;
+        }
+        Ok(())
+    }
+}
+
+fn allow(services: &[String], spec: &mut ServiceSpec) {
+    for name in services {
+        let allowed = spec.allow_from.get_or_insert_default();
+        if name != NOBODY && !allowed.contains(name) {
+            allowed.push(name.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn each_update_changes_only_what_it_names() {
+        let mut spec = ServiceSpec::default();
+        for (flags, wanted) in [
+            ("--allow-from-rm a", None),
+            (
+                "--route-add a.test --route-add a.test/x",
+                Some("a.test:0 a.test/x:0 None"),
+            ),
+            ("--route-add A.test/,port=1", Some("a.test:1 a.test/x:0 None")),
+            ("--route-rm a.test/y", None),
+            (
+                "--route-rm a.test --allow-from-add a",
+                Some("a.test/x:0 Some([\"a\"])"),
+            ),
+            ("--allow-from-rm b", None),
+            ("--route-rm a.test/x --allow-from-rm a", Some(" Some([])")),
+            ("--allow-from-all", Some(" None")),
+            ("--allow-from-add none", Some(" Some([])")),
+        ] {
+            let command = AccessChanges::augment_args(clap::Command::new("update").no_binary_name(true));
+            let changes = AccessChanges::from_arg_matches(&command.get_matches_from(flags.split(' ')));
+            let got = changes.unwrap().apply(&mut spec).ok().map(|()| {
+                let routes = spec.routes.iter().map(|r| format!("{}:{}", r.name(), r.port));
+                format!("{} {:?}", Vec::from_iter(routes).join(" "), spec.allow_from)
+            });
+            assert_eq!(got.as_deref(), wanted, "{flags}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Routes of a service, which Docker does not have.
+
+use deploy::grammar::{ROUTE_PROTOCOLS, parse_subnet};
+use model::spec::{Route, RouteAuth, RouteTls};
+
+use super::SpecError;
+use super::choice::{choice, word};
+use super::form::{Form, forms};
+
+forms! {
+    struct RouteJson for Route {
+        host: String => host,
+        path: String => path,
+        port: u16 => port,
+        protocol: String,
+        strip_path: bool => strip_path,
+        sticky: bool => sticky,
+        redirect_to: String => redirect_to,
+        timeout: Option<u64> => timeout,
+        allow: Vec<String>,
+        auth: Option<RouteAuthJson>,
+        tls as "TLS": String,
+        tls_secret as "TLSSecret": Option<String>,
+    }
+
+    struct RouteAuthJson {
+        basic: Option<String>,
+        forward: Option<String>,
+        headers: Option<Vec<String>>,
+    }
+}
+
+pub(super) fn shown(route: &Route) -> RouteJson {
+    let (tls, tls_secret) = match &route.tls {
+        RouteTls::Auto => ("auto", None),
+        RouteTls::Off => ("off", None),
+        RouteTls::Secret(name) => ("secret", Some(name.clone())),
+    };
+    let auth = route.auth.clone().map(|auth| match auth {
+        RouteAuth::Basic { secret } => RouteAuthJson {
+            basic: Some(secret),
+            ..RouteAuthJson::default()
+        },
+        RouteAuth::Forward { url, headers } => RouteAuthJson {
+            basic: None,
+            forward: Some(url),
+            headers: Some(headers),
+        },
+    });
+    RouteJson {
+        protocol: word(route.protocol, &ROUTE_PROTOCOLS).into(),
+        allow: route.allow.iter().map(ToString::to_string).collect(),
+        auth,
+        tls: tls.into(),
+        tls_secret,
+        ..Form::of(route)
+    }
+}
+
+pub(super) fn route(json: &RouteJson) -> Result<Route, SpecError> {
+    let invalid = |why: &str| SpecError::Invalid(format!("Routes.{why}"));
+    let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    let auth = json.auth.as_ref().map(|auth| {
+        let headers = auth.headers.clone().unwrap_or_default();
+        match (filled(&auth.basic), filled(&auth.forward)) {
+            (Some(secret), None) if headers.is_empty() => Ok(RouteAuth::Basic { secret }),
+            (None, Some(url)) => Ok(RouteAuth::Forward { url, headers }),
+            _ => Err(invalid("Auth needs either Basic, or Forward with its Headers")),
+        }
+    });
+    let tls = match (json.tls.as_str(), filled(&json.tls_secret)) {
+        ("" | "auto", None) => RouteTls::Auto,
+        ("off", None) => RouteTls::Off,
+        ("" | "secret", Some(name)) => RouteTls::Secret(name),
+        _ => {
+            return Err(invalid(
+                "TLS is not valid: use auto, off, or secret with TLSSecret",
+            ));
+        }
+    };
+    let allow = json.allow.iter().map(|text| parse_subnet(text));
+    Ok(json.onto(Route {
+        protocol: choice("Routes.Protocol", &json.protocol, &ROUTE_PROTOCOLS)?,
+        allow: (allow.collect::<Result<_, _>>()).map_err(|why| invalid(&format!("Allow: {why}")))?,
+        auth: auth.transpose()?,
+        tls,
+        ..Route::default()
+    }))
+}

@@ -1,0 +1,204 @@
+//! The short forms of routes, and of the settings for canaries.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
+use model::units::parse_duration;
+
+use super::{fields, yes};
+
+/// The words for the protocols of tasks.
+pub const ROUTE_PROTOCOLS: [(&str, RouteProtocol); 2] =
+    [("http1", RouteProtocol::Http1), ("http2", RouteProtocol::Http2)];
+
+/// Splits `HOST[/PATH]`. A URL stays whole, so that the check of the host can name its scheme.
+pub(crate) fn split_route(text: &str) -> (&str, &str) {
+    match text.find('/') {
+        Some(slash) if !text.contains("://") => text.split_at(slash),
+        Some(_) | None => (text, ""),
+    }
+}
+
+/// A route with default settings. Host and path get their one spelling.
+pub(crate) fn route_at(host: &str, path: &str) -> Route {
+    let mut route = Route {
+        host: host.to_owned(),
+        path: path.to_owned(),
+        ..Route::default()
+    };
+    route.normalize();
+    route
+}
+
+/// Parses a subnet, or an address that stands for itself alone.
+///
+/// # Errors
+/// One sentence about the form.
+pub fn parse_subnet(text: &str) -> Result<IpNet, String> {
+    let subnet = text.parse::<IpNet>().map(|subnet| subnet.trunc());
+    (subnet.or_else(|_| text.parse::<IpAddr>().map(IpNet::from)))
+        .map_err(|_| format!("\"{text}\" is neither an IP address nor a subnet such as 10.0.0.0/8"))
+}
+
+/// Parses `HOST[/PATH]`, with further fields after commas, such as `port=8080,sticky`.
+///
+/// # Errors
+/// One sentence about the part that is wrong.
+pub fn parse_route(text: &str) -> Result<Route, String> {
+    let mut all = fields(text);
+    let has_short_form = !text.split(',').next().unwrap_or_default().contains('=');
+    let first = if has_short_form {
+        all.remove(0).0
+    } else {
+        String::new()
+    };
+    let (mut host, mut path) = split_route(&first);
+    let (mut route, mut headers) = (Route::default(), Vec::new());
+    for (key, value) in &all {
+        let filled = || match value.as_str() {
+            "" => Err(format!("{key} has no value")),
+            _ => Ok(value.clone()),
+        };
+        match (key.as_str(), value.as_str()) {
+            ("host", _) if host.is_empty() => host = value,
+            ("path", _) if path.is_empty() => path = value,
+            ("host" | "path", _) => return Err(format!("{key} is given twice")),
+            ("port", _) => {
+                let port = value.parse().ok().filter(|port| *port != 0);
+                route.port = port.ok_or_else(|| format!("port={value} is not a port"))?;
+            }
+            ("protocol", _) => {
+                let found = ROUTE_PROTOCOLS.iter().find(|(word, _)| word == value);
+                route.protocol = (found.map(|(_, protocol)| *protocol))
+                    .ok_or_else(|| format!("protocol={value}: write http1 or http2"))?;
+            }
+            ("strip_path", _) => route.strip_path = yes(key, value)?,
+            ("sticky", _) => route.sticky = yes(key, value)?,
+            ("redirect_to", _) => route.redirect_to = filled()?,
+            ("timeout", _) => route.timeout = Some(parse_duration(value).map_err(|e| e.to_string())?),
+            ("allow", _) => route.allow.push(parse_subnet(value)?),
+            ("basic_auth" | "forward_auth", _) if route.auth.is_some() => {
+                return Err("a route has one login: give either basic_auth or forward_auth, once".into());
+            }
+            ("basic_auth", _) => route.auth = Some(RouteAuth::Basic { secret: filled()? }),
+            ("forward_auth", _) => {
+                let (url, headers) = (filled()?, Vec::new());
+                route.auth = Some(RouteAuth::Forward { url, headers });
+            }
+            ("forward_header", _) => headers.push(filled()?),
+            ("tls" | "tls_secret", _) if route.tls != RouteTls::Auto => {
+                return Err("give either tls or tls_secret, once".into());
+            }
+            ("tls", "auto") => {}
+            ("tls", "off") => route.tls = RouteTls::Off,
+            ("tls", _) => {
+                return Err(format!(
+                    "tls={value}: write tls=auto, tls=off or tls_secret=SECRET"
+                ));
+            }
+            ("tls_secret", _) => route.tls = RouteTls::Secret(filled()?),
+            _ => {
+                return Err(format!(
+                    "there is no field {key}; each host needs a route of its own"
+                ));
+            }
+        }
+    }
+    match &mut route.auth {
+        Some(RouteAuth::Forward { headers: own, .. }) => *own = headers,
+        Some(RouteAuth::Basic { .. }) | None if headers.is_empty() => {}
+        Some(RouteAuth::Basic { .. }) | None => return Err("forward_header needs forward_auth".into()),
+    }
+    if host.is_empty() {
+        return Err("the host is missing: write HOST[/PATH], such as shop.example.com".into());
+    }
+    let Route { host, path, .. } = route_at(host, path);
+    Ok(Route { host, path, ..route })
+}
+
+/// The fields of a route that do not have their default, as [`parse_route`] reads them.
+pub fn route_fields(route: &Route) -> Vec<String> {
+    let mut all = Vec::new();
+    all.extend((route.port != 0).then(|| format!("port={}", route.port)));
+    all.extend((route.protocol == RouteProtocol::Http2).then(|| "protocol=http2".to_owned()));
+    all.extend(route.strip_path.then(|| "strip_path".to_owned()));
+    all.extend(route.sticky.then(|| "sticky".to_owned()));
+    all.extend((!route.redirect_to.is_empty()).then(|| format!("redirect_to={}", route.redirect_to)));
+    all.extend((route.timeout).map(|time| format!("timeout={}", model::units::format_duration(time))));
+    all.extend(route.allow.iter().map(|subnet| format!("allow={subnet}")));
+    match &route.auth {
+        None => {}
+        Some(RouteAuth::Basic { secret }) => all.push(format!("basic_auth={secret}")),
+        Some(RouteAuth::Forward { url, headers }) => {
+            all.push(format!("forward_auth={url}"));
+            all.extend(headers.iter().map(|name| format!("forward_header={name}")));
+        }
+    }
+    match &route.tls {
+        RouteTls::Auto => {}
+        RouteTls::Off => all.push("tls=off".to_owned()),
+        RouteTls::Secret(name) => all.push(format!("tls_secret={name}")),
+    }
+    all
+}
+
+/// Parses the weight of canaries: per cent such as `10` or `10%`, or `none`.
+///
+/// # Errors
+/// One sentence about the form.
+pub fn parse_canary_weight(text: &str) -> Result<Option<u32>, String> {
+    let weight = (text != "none").then(|| text.trim_end_matches('%').parse());
+    (weight.transpose()).map_err(|_| "write a percentage such as 10%, or none".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_is_printed_as_it_is_read() {
+        let login = "a.test,forward_auth=http://sso:80/check?a=b,forward_header=X-User,forward_header=X-Mail";
+        let all = "a.test/api,port=9000,protocol=http2,strip_path,sticky,timeout=30s,allow=10.0.0.0/8,basic_auth=users,tls_secret=pem";
+        for (text, wanted) in [
+            ("Shop.Example.com/", "shop.example.com"),
+            ("a.test/API/,sticky=false,tls=auto", "a.test/API"),
+            ("path=/api,host=*.a.test,tls=off", "*.a.test/api,tls=off"),
+            (
+                "a.test,allow=10.1.2.3/8,allow=::1",
+                "a.test,allow=10.0.0.0/8,allow=::1/128",
+            ),
+            (
+                "a.test,redirect_to=https://b.test/x",
+                "a.test,redirect_to=https://b.test/x",
+            ),
+            (login, login),
+            (all, all),
+        ] {
+            let route = parse_route(text).unwrap();
+            let address = vec![route.name()];
+            assert_eq!([address, route_fields(&route)].concat().join(","), wanted);
+        }
+        assert_eq!(parse_route("https://a.test/x").unwrap().host, "https://a.test/x");
+    }
+
+    #[test]
+    fn a_field_without_effect_is_refused() {
+        for (text, why) in [
+            ("", "the host is missing"),
+            ("port=80", "the host is missing"),
+            ("a.test,b.test", "there is no field b.test"),
+            ("a.test,host=b.test", "twice"),
+            ("a.test,port=0", "not a port"),
+            ("a.test,allow=", "neither an IP address"),
+            ("a.test,basic_auth=", "has no value"),
+            ("a.test,forward_auth=", "has no value"),
+            ("a.test,basic_auth=a,forward_auth=http://b:1", "one login"),
+            ("a.test,basic_auth=a,forward_header=X", "needs forward_auth"),
+            ("a.test,tls=off,tls_secret=a", "either tls or tls_secret"),
+        ] {
+            let error = parse_route(text).unwrap_err();
+            assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+}
