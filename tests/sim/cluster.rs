@@ -11,12 +11,12 @@ use model::object::{Availability, Key, Node, NodeDescription, NodeSpec, NodeStat
 use model::spec::{GenericResources, Platform};
 use model::{Bytes, Level, NanoCpus, NodeId, ServiceId, TaskId, Timestamp};
 
-use super::Plant;
 use super::host::Host;
 use super::log::Source;
 use super::manager::Managers;
 use super::rng::Rng;
 use super::session::Flight;
+use super::{Plant, Report};
 use crate::invariants;
 
 /// Number of events whose description is stored, to explain a failure.
@@ -71,6 +71,8 @@ pub struct Cluster {
     pub start_first: BTreeSet<ServiceId>,
     /// Slots that have ever had two tasks because of a move: the old task stops only when the new one is running.
     pub moved: BTreeSet<(ServiceId, SlotKey)>,
+    /// Services whose routes get requests on all nodes → time of the first of these requests.
+    pub busy_since: BTreeMap<ServiceId, Timestamp>,
     /// Kind of event → number of these events.
     pub counts: BTreeMap<&'static str, u64>,
     /// A hash of all events.
@@ -117,6 +119,7 @@ impl Cluster {
             healthy_moves: BTreeSet::new(),
             start_first: BTreeSet::new(),
             moved: BTreeSet::new(),
+            busy_since: BTreeMap::new(),
             counts: BTreeMap::new(),
             trace: 0xcbf2_9ce4_8422_2325,
             last: VecDeque::new(),
@@ -130,6 +133,16 @@ impl Cluster {
             told: 0,
             back_on_at: None,
             untouched: BTreeSet::new(),
+        }
+    }
+
+    /// The result of a run that has ended with `outcome`.
+    pub(super) fn into_report(self, outcome: Result<(), String>) -> Report {
+        Report {
+            problem: outcome.err(),
+            trace: self.trace,
+            last: self.last.into(),
+            counts: self.counts,
         }
     }
 
@@ -264,7 +277,7 @@ impl Cluster {
     }
 
     /// Advances the simulated time. Then all managers and hosts do the work that is due.
-    fn tick(&mut self, time: Duration) -> Result<(), String> {
+    pub(super) fn tick(&mut self, time: Duration) -> Result<(), String> {
         self.now = self.now + time;
         self.power_on();
         self.manage()?;

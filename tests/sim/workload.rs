@@ -12,8 +12,8 @@ use model::object::{Availability, Drain, Node, NodeState, Object, Service, Stack
 use model::spec::{
     Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget, Healthcheck, Mount, MountKind,
     NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, Placement, PlacementStrategy, PortSpec,
-    PublishMode, Rebalance, RestartCondition, STACK_LABEL, Schedule, SecretRef, SecretSpec, ServiceMode,
-    ServiceSpec, StackSpec, UpdateOrder,
+    PublishMode, Rebalance, RestartCondition, Route, RouteTls, STACK_LABEL, Schedule, SecretRef, SecretSpec,
+    ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
 };
 use model::task_state::DesiredState;
 use model::{NetworkId, SecretId};
@@ -98,8 +98,26 @@ impl Cluster {
             (21..=24, Some(s)) if s.is_between_specs() => self.steer(&s),
             (21, Some(s)) => self.rebalance(&s),
             (22, _) => self.reset_volume(),
+            (23, Some(s)) if !s.spec.mode.is_job() => self.change_routes(&s),
             _ => Ok(()),
         }
+    }
+
+    /// Gives a service a route or takes it away. Services compete for two hosts, and those of the stack name its secret.
+    fn change_routes(&mut self, service: &Service) -> Result<(), String> {
+        let now = self.managers.log_now(self.now);
+        let mut spec = (*service.spec).clone();
+        if spec.routes.pop().is_none() {
+            let secret = spec.task.container.secrets.first();
+            spec.routes.push(Route {
+                host: format!("h{}.test", service.id.0 % 2),
+                port: 80,
+                tls: secret.map_or(RouteTls::Off, |secret| RouteTls::Secret(secret.name.clone())),
+                ..Route::default()
+            });
+        }
+        let made = admit::update_service(&self.state, &service.spec.name, None, spec, now);
+        self.ask("routes changed", made)
     }
 
     /// Returns the stack to its previous revision, or to any other one. The stack may be a removed one.
@@ -154,7 +172,11 @@ impl Cluster {
         self.ask(kind, made)
     }
 
-    fn ask(&mut self, kind: &'static str, answer: Result<Admitted, Refusal>) -> Result<(), String> {
+    pub(super) fn ask(
+        &mut self,
+        kind: &'static str,
+        answer: Result<Admitted, Refusal>,
+    ) -> Result<(), String> {
         match answer {
             Ok(admitted) => {
                 self.note(kind, kind.into());
@@ -662,7 +684,9 @@ impl Cluster {
                 spec.task.restart.condition = RestartCondition::OnFailure;
                 spec.schedule = None;
             } else {
-                spec.update.canary = 0;
+                spec.autoscale = None;
+                (spec.update.canary, spec.update.canary_weight) = (0, None);
+                spec.update.judges_canaries = false;
                 spec.update.progress_deadline = Duration::ZERO;
             }
             // The cluster would wait for missing nodes.
@@ -703,7 +727,7 @@ impl Cluster {
     }
 }
 
-fn base(name: &str, image: &str) -> ServiceSpec {
+pub(super) fn base(name: &str, image: &str) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: name.into(),
         ..ServiceSpec::default()

@@ -4,6 +4,7 @@ mod announcements;
 mod certificate;
 mod heartbeat;
 mod reports;
+mod traffic;
 mod usage;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use crate::blocking::blocking;
 use crate::clock::boottime;
 use crate::hardware;
 use crate::images::Images;
+use crate::ingress::Ingress;
 use crate::manager_contact::ManagerContact;
 use crate::manager_session::ManagerSession;
 use crate::network::HostNetwork;
@@ -122,6 +124,7 @@ struct ManagerSearch {
 
 /// Holds sessions with managers, one after the other, until `stop` is set.
 pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut stop: watch::Receiver<bool>) {
+    let ingress = tasks.ingress.clone();
     let mut tasks = Tasks::resume(tasks).await;
     let mut parts = HeldParts::default();
     let mut search = ManagerSearch {
@@ -143,7 +146,7 @@ pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut s
             return;
         };
         let ended = tokio::select! {
-            result = serve(context, &mut tasks, &mut parts, &mut search, &manager) => result,
+            result = serve(context, &ingress, &mut tasks, &mut parts, &mut search, &manager) => result,
             leader = next_leader(&context.keychain, &mut announced, Some(manager.0)) => {
                 next = Some(leader);
                 "another manager has become the leader".into()
@@ -277,6 +280,7 @@ impl SessionContext {
 /// Connects to a manager, registers this node, and holds the session until it ends.
 async fn serve(
     context: &SessionContext,
+    ingress: &Ingress,
     tasks: &mut Tasks,
     parts: &mut HeldParts,
     search: &mut ManagerSearch,
@@ -350,11 +354,13 @@ async fn serve(
     let period_ns = first.heartbeat_ns;
     let certificate = watch::Sender::new(WantedCertificate::default());
     context.take(&certificate, first);
-    let applied = watch::Sender::new(0);
+    let (applied, canaries) = (watch::Sender::new(0), watch::Sender::default());
     tokio::select! {
         status = heartbeat::run(context, manager, session.clone(), period_ns, ports_in_use) => status.into(),
         status = reports::run(&context.statuses, session.clone()) => status.into(),
-        ended = take_assignments(session.clone(), tasks, parts, &applied) => ended,
+        ended = take_assignments(session.clone(), tasks, parts, &applied, &canaries) => ended,
+        () = traffic::report(ingress, session.clone(), canaries.subscribe()) => "the reports about the traffic ended".into(),
+        () = traffic::wake_services(ingress, session.clone()) => "the calls that wake services ended".into(),
         () = context.usage.report_tasks(session.clone()) => "the reports about the resource use of tasks ended".into(),
         () = context.usage.measure_node() => "the measurement of this node's resource use ended".into(),
         () = acknowledge(session.clone(), applied.subscribe()) => "the acknowledgements of assignments ended".into(),
@@ -378,12 +384,13 @@ async fn serve(
 }
 
 /// Receives assignments and passes them to the tasks. `applied` gets the number of the last message whose assignments
-/// are in effect in the kernel.
+/// are in effect in the kernel, and `canaries` the canaries in them.
 async fn take_assignments(
     mut manager: ManagerSession,
     tasks: &mut Tasks,
     parts: &mut HeldParts,
     applied: &watch::Sender<u64>,
+    canaries: &watch::Sender<traffic::KnownCanaries>,
 ) -> SessionEnd {
     let request = parts.request(manager.session);
     let mut stream = match manager.client.assignments(request).await {
@@ -407,6 +414,7 @@ async fn take_assignments(
             set = next;
             crash::point("agent.before_assign");
             let is_applied = tasks.assign(&set).await;
+            canaries.send_replace(traffic::canaries_in(&set));
             if is_applied && number != 0 {
                 applied.send_replace(number);
             }

@@ -73,6 +73,8 @@ pub(super) struct Display<'a> {
     is_brief: bool,
     /// Whether the beginning of a rollback was shown.
     has_told_rollback: bool,
+    /// The last printed line about the trial of the canaries.
+    told_trial: String,
     /// The last printed numbers of running and wanted tasks, and the reasons printed since then.
     printed: (Option<(usize, usize)>, BTreeSet<String>),
     /// The bar of the whole service.
@@ -85,6 +87,7 @@ impl<'a> Display<'a> {
         Self {
             is_brief,
             has_told_rollback: false,
+            told_trial: String::new(),
             output,
             label,
             printed: (None, BTreeSet::new()),
@@ -114,6 +117,14 @@ impl<'a> Display<'a> {
     pub(super) fn rollback(&mut self, cause: &str) {
         if !std::mem::replace(&mut self.has_told_rollback, true) {
             self.message(&format!("rollback: {cause}"));
+        }
+    }
+
+    /// Shows the state of the trial of the canaries. It gets a line only if it has changed.
+    pub(super) fn trial(&mut self, text: &str) {
+        if self.told_trial != text || matches!(self.output, ProgressOutput::Bars(..)) {
+            text.clone_into(&mut self.told_trial);
+            self.step(text);
         }
     }
 

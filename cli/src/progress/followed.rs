@@ -82,7 +82,10 @@ impl Followed {
 
     pub(super) fn put_service(&mut self, mut service: Service, target: &Target<'_>) {
         let state = service.update.as_ref().map(|u| u.state);
-        self.follows |= state.is_some_and(UpdateState::is_active) || last_rollout(&service) != target.known;
+        let is_on_trial = state == Some(UpdateState::Canary) && service.is_judged();
+        self.follows |= state.is_some_and(UpdateState::is_active)
+            || is_on_trial
+            || last_rollout(&service) != target.known;
         self.any_spec = !self.follows && state == Some(UpdateState::Canary);
         // A paused rollout needs the user's attention, even if an earlier command started it.
         if !self.follows && !matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
@@ -143,6 +146,15 @@ impl Followed {
         reason(self.service.update.as_ref(), &self.tasks)
     }
 
+    /// The counts of the trial of the canaries, or the verdict that promoted them.
+    pub(super) fn trial(&self) -> Option<&str> {
+        let update = self.service.update.as_ref()?;
+        match update.state {
+            UpdateState::Canary if self.service.is_judged() => Some(&update.message),
+            _ => Some(&*update.verdict).filter(|verdict| update.promoted && !verdict.is_empty()),
+        }
+    }
+
     /// The task whose log explains a failure: the newest one that ran and failed, else the newest one that runs.
     pub(super) fn task_to_blame(&self) -> Option<TaskId> {
         let ran = self.tasks.values().filter(|t| t.status.container.is_some());
@@ -179,6 +191,7 @@ impl Followed {
                     let code = if update.timed_out { TIMED_OUT } else { PAUSED };
                     return ended(code, format!("service {name}: {}", update.message));
                 }
+                UpdateState::Canary if service.is_judged() => return Standing::Busy,
                 UpdateState::Canary => {
                     let next = format!("`rswarm service promote {name}` or `rswarm service abort {name}`");
                     return ended(0, format!("{}: {next}", update.message));
@@ -228,6 +241,11 @@ impl Followed {
         let name = self.name();
         let (code, text) = if self.was_rolled_back() {
             (ROLLED_BACK, format!("rollback: Service {name} was rolled back"))
+        } else if self.service.is_asleep {
+            (
+                0,
+                format!("verify: Service {name} is asleep: the next request wakes it"),
+            )
         } else if self.is_done() {
             (
                 0,

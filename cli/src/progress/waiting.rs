@@ -166,6 +166,9 @@ impl<'a> Waiting<'a> {
             entry.display.rollback(cause);
         }
         (entry.display).progress(followed.count(), &followed.service, &followed.tasks);
+        if let Some(text) = followed.trial() {
+            entry.display.trial(text);
+        }
         match standing {
             Standing::Busy => entry.stable_at = None,
             Standing::Running if entry.stable_at.is_some() => {}
@@ -200,12 +203,19 @@ impl<'a> Waiting<'a> {
         // A revision without an author comes from the cluster, after a failure.
         if end.code == ROLLED_BACK && service.origin.as_ref().is_none_or(|origin| origin.by.is_empty()) {
             let name = &service.spec.name;
-            let cause = rollback
-                .as_ref()
-                .map(|cause| format!(" ({cause})"))
-                .unwrap_or_default();
-            self.output.warn(&format!(
-                "service {name} was rolled back and runs its earlier spec{cause}: `rswarm service ps {name}` shows the failed tasks"
+            let verdict = service.update.as_ref().map_or("", |u| &u.verdict);
+            let rest = match (verdict, rollback) {
+                ("", cause) => {
+                    let cause = cause
+                        .as_ref()
+                        .map(|cause| format!(" ({cause})"))
+                        .unwrap_or_default();
+                    format!("{cause}: `rswarm service ps {name}` shows the failed tasks")
+                }
+                (verdict, _) => format!(" ({verdict}): `rswarm service logs {name}` may show the cause"),
+            };
+            (self.output).warn(&format!(
+                "service {name} was rolled back and runs its earlier spec{rest}"
             ));
         }
         entry.display.end();

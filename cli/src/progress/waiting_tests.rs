@@ -191,3 +191,34 @@ fn a_service_that_has_converged_can_still_fail_while_others_wait_for_its_end() {
         assert_eq!(got, Some((FAILED, "db".to_owned())), "{condition:?}");
     }
 }
+
+#[test]
+fn the_wait_for_judged_canaries_ends_with_their_verdict() {
+    use model::object::{UpdateState, UpdateStatus};
+    for (state, is_judged, want) in [
+        (UpdateState::Canary, false, Some(0)),
+        (UpdateState::Canary, true, None),
+        (
+            UpdateState::Paused,
+            true,
+            Some(crate::progress::exit_code::PAUSED),
+        ),
+        (UpdateState::RollbackCompleted, true, Some(ROLLED_BACK)),
+    ] {
+        let mut service = services((Any, 0), None).remove(0);
+        let update = &mut Arc::make_mut(&mut service.spec).update;
+        (update.canary, update.judges_canaries) = (1, is_judged);
+        service.update = Some(UpdateStatus::begun(state, Timestamp(1), ""));
+        let target = Target {
+            service: "db",
+            label: "",
+            known: None,
+            by_hand: false,
+        };
+        let output = ProgressOutput::Quiet;
+        let mut waiting = Waiting::new([(service.id, &target)].into(), &output, OnCrashes::KeepWaiting);
+        let objects = vec![task(&service, 0, Running, 0), Object::Service(Arc::new(service))];
+        assert!(waiting.apply(true, objects, &[]).is_ok());
+        assert_eq!(waiting.result().map(|waited| waited.code), want, "{state:?}");
+    }
+}

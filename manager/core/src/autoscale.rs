@@ -1,4 +1,4 @@
-//! Autoscaling: computes the number of replicas of a service from the resources that its tasks use.
+//! Autoscaling: computes the number of replicas of a service from the resources that its tasks use, and from its requests.
 //!
 //! The rule is that of Kubernetes: replicas × use ÷ target, rounded up. If the use is within a tenth of the target,
 //! nothing changes. Replicas are added at once, and removed only after the lower number was enough for some time.
@@ -16,6 +16,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, NanoCpus, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::state::State;
+use crate::traffic::Traffic;
 use crate::txn::{Action, Txn};
 
 /// Time between two reports of a node about the resources that its tasks use, and between two checks of all services.
@@ -50,9 +51,15 @@ struct NeededReplicas {
     needed: VecDeque<(Timestamp, u32)>,
 }
 
-/// Whether any service has an autoscale rule, so that nodes must measure their tasks.
+/// Whether any service scales by CPU or memory, so that nodes must measure their tasks.
 pub fn measures(state: &State) -> bool {
-    state.services().any(|s| s.spec.autoscale.is_some())
+    state
+        .services()
+        .any(|s| s.spec.autoscale.as_ref().is_some_and(counts_resources))
+}
+
+fn counts_resources(rule: &Autoscale) -> bool {
+    rule.cpu.is_some() || rule.memory.is_some()
 }
 
 impl Scaler {
@@ -73,10 +80,14 @@ impl Scaler {
 
     /// Checks all services with an autoscale rule. Returns one transaction for those that need another number of
     /// replicas. `now` is monotonic time, `at` is the time of the log.
-    pub fn review(&mut self, state: &State, now: Timestamp, at: Timestamp) -> Txn {
+    pub fn review(&mut self, state: &State, traffic: &Traffic, now: Timestamp, at: Timestamp) -> Txn {
         self.used
             .retain(|id, (heard, _)| now.since(*heard) <= FRESH && state.task(*id).is_some());
-        let scales = |s: &ServiceId| state.service(*s).is_some_and(|s| s.spec.autoscale.is_some());
+        let scales = |s: &ServiceId| {
+            state
+                .service(*s)
+                .is_some_and(|s| s.spec.autoscale.is_some() && !s.is_asleep)
+        };
         self.seen.retain(|id, _| scales(id));
         let mut txn = Txn::default();
         for service in state.services() {
@@ -85,11 +96,11 @@ impl Scaler {
             else {
                 continue;
             };
-            // An operator stopped the service, so its load does not matter.
-            if *replicas == 0 {
+            // An operator stopped the service or it sleeps, so it has no load.
+            if *replicas == 0 || service.is_asleep {
                 continue;
             }
-            let Some((to, why)) = self.decide(state, service, rule, *replicas, now) else {
+            let Some((to, why)) = self.decide(state, traffic, service, rule, *replicas, now) else {
                 continue;
             };
             txn.expect.push((Key::Service(service.id), service.meta.version));
@@ -113,6 +124,7 @@ impl Scaler {
     fn decide(
         &mut self,
         state: &State,
+        traffic: &Traffic,
         service: &Service,
         rule: &Autoscale,
         replicas: u32,
@@ -125,7 +137,22 @@ impl Scaler {
                 format!("the autoscale rule allows {} to {} replicas", rule.min, rule.max),
             ));
         }
-        let (needed, why) = self.needed(state, service, rule, replicas, now)?;
+        let by_resources = self.needed(state, service, rule, replicas, now);
+        // Tasks that were not measured may be busy.
+        let least = if counts_resources(rule) && by_resources.is_none() {
+            replicas
+        } else {
+            1
+        };
+        let by_requests = (rule.requests)
+            .map(|target| for_requests(traffic.in_flight_milli(service.id, now), target, replicas));
+        let (needed, why) = by_resources
+            .into_iter()
+            .chain(by_requests)
+            .max_by_key(|(needed, _)| *needed)?;
+        // Grow step by step: the new replicas show first whether they help.
+        let most = replicas.saturating_mul(2).max(replicas.saturating_add(4));
+        let needed = needed.clamp(least, most).clamp(rule.min, rule.max);
         let seen = self.seen.entry(service.id).or_insert_with(|| NeededReplicas {
             since: now,
             needed: VecDeque::new(),
@@ -143,10 +170,11 @@ impl Scaler {
         }
         let most = seen.needed.iter().map(|(_, n)| *n).max().unwrap_or(needed);
         let watched = now.since(seen.since) >= rule.scale_down_after;
-        (watched && most < replicas).then_some((most, why))
+        // The judge needs canaries and old tasks.
+        (watched && most < replicas && !service.is_judged()).then_some((most, why))
     }
 
-    /// The number of replicas that a service needs now, with the reason; `None` if none of its tasks was measured.
+    /// The number of replicas that the CPU and memory use of a service needs, with the reason; `None` if none of its tasks was measured.
     fn needed(
         &self,
         state: &State,
@@ -199,19 +227,27 @@ impl Scaler {
                 ),
             ))
         };
-        let (needed, why) = metrics
+        metrics
             .into_iter()
             .filter_map(of)
-            .max_by_key(|(needed, _)| *needed)?;
-        // Grow step by step: the new replicas show first whether they help.
-        let most = replicas.saturating_mul(2).max(replicas.saturating_add(4));
-        Some((needed.min(most).clamp(rule.min, rule.max), why))
+            .max_by_key(|(needed, _)| *needed)
     }
 
     fn measured(&self, task: &Task, now: Timestamp) -> Option<TaskUsage> {
         let (heard, usage) = self.used.get(&task.id)?;
         (now.since(*heard) <= FRESH).then_some(*usage)
     }
+}
+
+/// The number of replicas that the requests in flight need, with the reason. `milli` counts thousandths of a request.
+fn for_requests(milli: u128, target: u32, replicas: u32) -> (u32, String) {
+    let tenths = milli / 100 / u128::from(replicas);
+    let why = format!(
+        "{}.{} requests in flight for each task, target {target}",
+        tenths / 10,
+        tenths % 10
+    );
+    (needed(milli, u128::from(target.max(1)) * 1_000, 0, replicas), why)
 }
 
 /// The CPUs of one task of a service: its reservation, otherwise its limit, otherwise one CPU.

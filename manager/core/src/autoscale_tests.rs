@@ -79,7 +79,9 @@ impl Load {
                 self.scaler
                     .say(&self.sim.state, node.expect("runs"), [(*id, usage)], self.now);
             }
-            let txn = self.scaler.review(&self.sim.state, self.now, self.sim.now);
+            let txn = self
+                .scaler
+                .review(&self.sim.state, &Traffic::default(), self.now, self.sim.now);
             if !txn.is_empty() {
                 self.sim.commit(txn);
             }
@@ -131,7 +133,11 @@ fn without_measurements_nothing_changes() {
     // No task is measured.
     load.now = load.now + Duration::from_secs(10_000);
     let at = load.sim.now;
-    assert!(load.scaler.review(&load.sim.state, load.now, at).is_empty());
+    assert!(
+        load.scaler
+            .review(&load.sim.state, &Traffic::default(), load.now, at)
+            .is_empty()
+    );
     // Reports about tasks of other nodes are ignored.
     let task = load.sim.running()[0].clone();
     let busy = TaskUsage {
@@ -140,13 +146,21 @@ fn without_measurements_nothing_changes() {
     };
     load.scaler
         .say(&load.sim.state, NodeId(77), [(task.id, busy)], load.now);
-    assert!(load.scaler.review(&load.sim.state, load.now, at).is_empty());
+    assert!(
+        load.scaler
+            .review(&load.sim.state, &Traffic::default(), load.now, at)
+            .is_empty()
+    );
     // Old reports do not count any more.
     let node = task.node.expect("runs");
     load.scaler
         .say(&load.sim.state, node, [(task.id, busy)], load.now);
     let later = load.now + Duration::from_secs(17);
-    assert!(load.scaler.review(&load.sim.state, later, at).is_empty());
+    assert!(
+        load.scaler
+            .review(&load.sim.state, &Traffic::default(), later, at)
+            .is_empty()
+    );
 }
 
 #[test]

@@ -12,6 +12,7 @@ pub(crate) mod rebalance_on_join;
 mod restart;
 pub(crate) mod revision;
 pub mod shortfall;
+pub(crate) mod sleep;
 mod slots;
 mod update;
 
@@ -41,6 +42,7 @@ pub(crate) fn reconcile(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Option<Timestamp> {
+    sleep::enforce(scratch, id, now);
     let Some(service) = scratch.service(id).cloned() else {
         remove_all(scratch, id);
         return None;
@@ -49,6 +51,7 @@ pub(crate) fn reconcile(
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);
     if service.spec.mode.is_job() {
         job::drive(scratch, id, now, ids, &mut wake);
+        sleep::wake_dependencies(scratch, &service, now);
         finish_unplaced(scratch, id, now);
         reap::history(scratch, id);
         return wake.at;
@@ -75,6 +78,7 @@ pub(crate) fn reconcile(
     moves::drive(scratch, &service, &handing_over, now, ids, &mut wake);
     let slots = by_slot(scratch, id);
     start_prepared(scratch, &service, slots, &leaving, now, &mut wake);
+    sleep::wake_dependencies(scratch, &service, now);
     finish_unplaced(scratch, id, now);
     reap::history(scratch, id);
     wake.at
@@ -108,10 +112,21 @@ pub(crate) fn by_slot(state: &State, id: ServiceId) -> BTreeMap<SlotKey, SlotTas
     slots
 }
 
+/// The present canaries of a service that have not ended, also those that are not ready.
+pub fn canaries(state: &State, service: &Service) -> BTreeSet<TaskId> {
+    if service.canary_split().is_none() {
+        return BTreeSet::new();
+    }
+    let tasks = state.tasks_of_service(service.id);
+    let canaries = tasks.filter(|t| !t.status.state.is_terminal() && service.is_canary(t));
+    canaries.map(|t| t.id).collect()
+}
+
 fn wanted_slots(scratch: &Scratch, service: &Service) -> Vec<SlotKey> {
     match service.spec.mode {
         // Jobs fill their slots run by run.
         ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => Vec::new(),
+        ServiceMode::Replicated { .. } if service.is_asleep => Vec::new(),
         ServiceMode::Replicated { replicas } => {
             let slots = by_slot(scratch, service.id);
             let open: Vec<u32> = slots

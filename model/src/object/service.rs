@@ -41,6 +41,9 @@ pub struct Service {
     pub update: Option<UpdateStatus>,
     /// The last change of the number of replicas by autoscaling; absent: there was none.
     pub scaled: Option<Scaled>,
+    /// Whether autoscaling has removed the last task, so that the next request to a route wakes the service. The spec has the
+    /// number of replicas with which it wakes.
+    pub is_asleep: bool,
     /// The published ports and virtual addresses that the cluster assigned to the service.
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
@@ -104,6 +107,7 @@ impl Service {
             update: None,
             job: None,
             scaled: None,
+            is_asleep: false,
             endpoint: Endpoint::default(),
         }
     }
@@ -189,6 +193,7 @@ impl Service {
             }
         }
         match self.spec.mode {
+            ServiceMode::Replicated { .. } if self.is_asleep => (running, 0),
             ServiceMode::Replicated { replicas } => (running, replicas as usize),
             ServiceMode::Global | ServiceMode::GlobalJob => (running, slots.len()),
             ServiceMode::ReplicatedJob { .. } => {
@@ -222,6 +227,47 @@ impl Service {
             }
             ServiceMode::Replicated { .. } | ServiceMode::Global => None,
         }
+    }
+}
+
+/// The traffic of a service is split between its canaries and its old tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CanarySplit {
+    /// Share of the canaries, in per cent; absent: each task gets the same.
+    pub weight: Option<u32>,
+    /// Whether the cluster has aborted the canaries, and the rollback has not ended.
+    pub is_aborted: bool,
+}
+
+impl Service {
+    /// How the traffic is split; `None` if no rollout has canaries at present.
+    pub fn canary_split(&self) -> Option<CanarySplit> {
+        let (update, config) = (self.update.as_ref()?, &self.spec.update);
+        match update.state {
+            UpdateState::Updating | UpdateState::Paused | UpdateState::Canary => {
+                (config.canary > 0 && !update.promoted).then_some(CanarySplit {
+                    weight: config.canary_weight,
+                    is_aborted: false,
+                })
+            }
+            // Without a weight, bad canaries would get more requests than during their trial.
+            UpdateState::RollbackStarted | UpdateState::RollbackPaused => (!update.verdict.is_empty())
+                .then_some(CanarySplit {
+                    weight: Some(0),
+                    is_aborted: true,
+                }),
+            UpdateState::Completed | UpdateState::RollbackCompleted => None,
+        }
+    }
+
+    /// Whether a task of this service is one of its present canaries.
+    pub fn is_canary(&self, task: &Task) -> bool {
+        (self.canary_split()).is_some_and(|split| self.is_current(task) != split.is_aborted)
+    }
+
+    /// Whether the rollout has canaries that the cluster judges, and has neither promoted nor aborted them.
+    pub fn is_judged(&self) -> bool {
+        self.spec.update.judges_canaries && self.canary_split().is_some_and(|split| !split.is_aborted)
     }
 }
 
@@ -276,6 +322,8 @@ pub struct UpdateStatus {
     /// Whether the rollout has not begun yet because it waits for a dependency of the service. Managers set this field
     /// only in responses to clients, and never store it.
     pub waiting: bool,
+    /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
+    pub verdict: String,
 }
 
 impl UpdateStatus {
@@ -292,6 +340,7 @@ impl UpdateStatus {
             promoted: false,
             timed_out: false,
             waiting: false,
+            verdict: String::new(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The rule by which the cluster chooses the number of replicas of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Autoscale {
-    /// Minimum number of replicas, at least 1.
+    /// Minimum number of replicas. With 0, an idle service falls asleep.
     pub min: u32,
     /// Maximum number of replicas.
     pub max: u32,
@@ -25,3 +25,6 @@ pub struct Autoscale {
 
 /// Default of [`Autoscale::scale_down_after`], as in Kubernetes.
 pub const SCALE_DOWN_AFTER: Duration = Duration::from_secs(300);
+
+/// Default of [`Autoscale::idle_after`].
+pub const IDLE_AFTER: Duration = Duration::from_secs(900);

@@ -1,4 +1,4 @@
-//! Requests of operators that change the course of a rollout: roll back, pause, resume, promote, abort.
+//! Requests of operators, and verdicts of the judge, that change the course of a rollout: roll back, pause, resume, promote, abort.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use model::{Level, Timestamp};
 use super::service::{named, resolve};
 use super::{Admitted, Refusal, dependencies, level};
 use crate::allocate;
+use crate::judge::{Ruling, Verdict, judged_rollout};
 use crate::orchestrate::{drop_prepared, revision};
 use crate::state::{Scratch, State};
 
@@ -47,21 +48,26 @@ pub fn rollback_service(
     to: Option<u64>,
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
+    let service = named(state, reference, expected)?;
+    super::route::check_rollback(state, service, to)?;
     go_back(
         state,
-        named(state, reference, expected)?,
+        service,
         to,
         now,
         ("manually requested rollback", "rollback"),
+        |_| {},
     )
 }
 
+/// Starts a rollback. `then` changes the service further.
 fn go_back(
     state: &State,
     service: &Arc<Service>,
     to: Option<u64>,
     now: Timestamp,
     (message, cause): (&str, &str),
+    then: impl FnOnce(&mut Service),
 ) -> Result<Admitted, Refusal> {
     let name = &service.spec.name;
     if service.spec.mode.is_job() {
@@ -91,6 +97,7 @@ fn go_back(
     resolve(&scratch, &mut (**earlier).clone())?;
     allocate::endpoint(&scratch, earlier, service.id, &service.endpoint)?;
     revision::roll_back(&mut scratch, service.id, to, now, message, cause);
+    scratch.edit_service(service.id, then);
     dependencies::check_circular(&scratch, service.id)?;
     let mut warnings = Vec::new();
     dependencies::restart_dependents(state, &mut scratch, [service.id], now, &mut warnings)?;
@@ -135,6 +142,7 @@ pub fn steer_rollout(
                 None,
                 now,
                 ("aborted by an operator", "abort: back"),
+                |_| {},
             );
         }
         (Steer::Pause, UpdateState::Updating) => paused(status, UpdateState::Paused),
@@ -142,6 +150,7 @@ pub fn steer_rollout(
         (Steer::Pause, _) => return no("the rollout is paused already"),
         (Steer::Resume, UpdateState::Paused) => UpdateStatus {
             promoted: status.promoted,
+            // Undecided canaries get a new trial.
             ..UpdateStatus::begun(UpdateState::Updating, now, "update resumed")
         },
         (Steer::Resume, UpdateState::RollbackPaused) => {
@@ -157,6 +166,12 @@ pub fn steer_rollout(
             promoted: true,
             ..status.clone()
         },
+        (Steer::Promote, UpdateState::Paused) if service.is_judged() && !status.verdict.is_empty() => {
+            UpdateStatus {
+                promoted: true,
+                ..UpdateStatus::begun(UpdateState::Updating, now, "update promoted")
+            }
+        }
         (Steer::Promote, UpdateState::Updating) if service.spec.update.canary > 0 && !status.promoted => {
             UpdateStatus {
                 promoted: true,
@@ -171,6 +186,60 @@ pub fn steer_rollout(
     }
     scratch.edit_service(service.id, |s| s.update = Some(changed));
     Ok(Admitted::new(scratch, vec![Key::Service(service.id)]))
+}
+
+/// Carries out a verdict about canaries. Changes nothing if the rollout has changed since it was judged.
+pub fn follow_ruling(state: &State, ruling: &Ruling, now: Timestamp) -> Admitted {
+    let service = state.service(ruling.service);
+    let Some(service) = service.filter(|s| judged_rollout(s) == Some(ruling.rollout)) else {
+        return Admitted::default();
+    };
+    let (name, sentence) = (&service.spec.name, &ruling.sentence);
+    let (next, message) = match ruling.verdict {
+        Verdict::Open => (UpdateState::Canary, sentence.clone()),
+        Verdict::Promote => (UpdateState::Updating, sentence.clone()),
+        Verdict::Undecided => (
+            UpdateState::Paused,
+            format!(
+                "{sentence}; decide with `rswarm service promote {name}` or `rswarm service abort {name}`"
+            ),
+        ),
+        Verdict::Abort => {
+            let keep_verdict = |s: &mut Service| {
+                // A later rollback must not return to the spec that has just failed.
+                s.previous_spec = None;
+                s.update.iter_mut().for_each(|u| u.verdict.clone_from(sentence));
+            };
+            match go_back(
+                state,
+                service,
+                None,
+                now,
+                (sentence, "canary aborted: back"),
+                keep_verdict,
+            ) {
+                Ok(admitted) => return admitted,
+                Err(refusal) => (
+                    UpdateState::Paused,
+                    format!("{sentence}; the rollout is paused, because it cannot go back: {refusal}"),
+                ),
+            }
+        }
+    };
+    let mut scratch = Scratch::new(state);
+    if next == UpdateState::Paused {
+        drop_prepared(&mut scratch, service);
+    }
+    scratch.edit_service(service.id, |s| {
+        if let Some(u) = &mut s.update {
+            (u.state, u.message) = (next, message);
+            u.promoted = ruling.verdict == Verdict::Promote;
+            if ruling.verdict != Verdict::Open {
+                u.verdict.clone_from(sentence);
+            }
+        }
+    });
+    Admitted::new(scratch, vec![Key::Service(service.id)])
 }
 
 fn paused(status: &UpdateStatus, state: UpdateState) -> UpdateStatus {

@@ -6,8 +6,8 @@ use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{STACK_LABEL, ServiceSpec};
 use model::{Level, ServiceId, Timestamp};
 
-use crate::allocate;
 use crate::state::{Scratch, State};
+use crate::{allocate, routes};
 
 /// Whether the cluster stores who made each spec of a service. Builds below [`Level::ROLLOUTS`] would lose this
 /// information.
@@ -48,6 +48,16 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
     });
 }
 
+/// Makes a revision of a spec that needs no other tasks. A rollback returns to the spec before it. No rollout may be
+/// incomplete, because a rollout knows its tasks by the number of the revision.
+pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
+    scratch.edit_service(id, |s| {
+        let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
+        supersede(s, spec, Some(made("update", now)), true);
+        (s.update, s.is_asleep) = (None, is_asleep);
+    });
+}
+
 /// Replaces the spec of a service. If `goes_back` is true, a later rollback returns to the old spec.
 fn supersede(s: &mut Service, spec: ServiceSpec, made: Option<RevisionOrigin>, goes_back: bool) {
     let number = s.spec_version;
@@ -62,6 +72,8 @@ fn supersede(s: &mut Service, spec: ServiceSpec, made: Option<RevisionOrigin>, g
     }
     s.spec = Arc::new(spec);
     s.spec_version += 1;
+    // A task must show that the new spec works, before a client waits for it.
+    s.is_asleep = false;
 }
 
 /// Makes an earlier spec of the service the current one: the revision `to`, or by default the target of a rollback. The
@@ -96,6 +108,12 @@ pub(crate) fn roll_back(
         Some(stack) => spec.labels.insert(STACK_LABEL.to_owned(), stack.clone()),
         None => spec.labels.remove(STACK_LABEL),
     };
+    // An abort or an automatic rollback cannot be refused.
+    let mut message = message.to_owned();
+    if let Err(why) = routes::check_restored(scratch, &service, &spec) {
+        routes::keep(&mut spec, &service.spec);
+        message = format!("{message}; the routes and ports stay as they are ({why})");
+    }
     scratch.edit_service(id, |s| {
         supersede(
             s,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::job::RunState;
 use model::object::{NodeState, Service, Task};
 use model::spec::{RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
@@ -19,6 +20,9 @@ pub fn reasons(state: &State, service: &Service) -> Vec<(String, String)> {
     let whole = |why: &str| vec![(service.spec.name.clone(), why.to_owned())];
     match service.spec.mode {
         ServiceMode::Replicated { replicas: 0 } => return whole("the service is scaled to 0 replicas"),
+        ServiceMode::Replicated { .. } if service.is_asleep => {
+            return whole("the service is asleep: the next request to one of its routes starts a task");
+        }
         ServiceMode::Global | ServiceMode::GlobalJob if node::eligible(state, service).is_empty() => {
             return whole(
                 "no node is ready and active, and satisfies the constraints and platforms of the service",
@@ -32,6 +36,22 @@ pub fn reasons(state: &State, service: &Service) -> Vec<(String, String)> {
     let slots = by_slot(state, service.id).into_values();
     let explained = slots.filter_map(|tasks| Some((tasks.last()?.name(), of_slot(state, service, &tasks)?)));
     explained.take(TASKS_MAX).collect()
+}
+
+/// Whether a task of the current spec or the last run of a job has failed, and nothing will try again.
+pub(crate) fn has_failed_for_good(state: &State, service: &Service) -> bool {
+    if let Some(job) = &service.job {
+        return service.spec.schedule.is_none()
+            && job.runs.last().is_some_and(|run| run.state == RunState::Failed);
+    }
+    by_slot(state, service.id).into_values().any(|tasks| {
+        let has_failed = |last: &Arc<Task>| {
+            matches!(last.status.state, TaskState::Failed | TaskState::Rejected) && service.is_current(last)
+        };
+        tasks.last().is_some_and(has_failed)
+            && !tasks.iter().any(|t| t.is_live())
+            && matches!(restart_after(service, &tasks), Restart::Never)
+    })
 }
 
 /// The reason why a slot has no ready task; `None` if it has one, needs none, or waits for a node.

@@ -147,8 +147,13 @@ fn canaries_are_waiting(
 }
 
 fn wait_for_promotion(scratch: &mut Scratch, id: ServiceId, status: &UpdateStatus, config: &UpdateConfig) {
+    let next = if config.judges_canaries {
+        "their requests decide about the rest"
+    } else {
+        "promote or abort the rest"
+    };
     let message = format!(
-        "{} of {} slots have the new spec as canaries: promote or abort the rest",
+        "{} of {} slots have the new spec as canaries: {next}",
         config.canary, status.total_slots
     );
     scratch.edit_service(id, |s| {
@@ -634,6 +639,9 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now
     let failed = status.failed_slots.len();
     if failed > 0 {
         message = format!("{message}; {failed} of {} slots failed", status.total_slots);
+    }
+    if !status.verdict.is_empty() {
+        message = format!("{message}; {}", status.verdict);
     }
     // If the rollout gave up on a new task, the old task continues.
     drop_prepared(scratch, service);

@@ -9,23 +9,25 @@ use model::object::Object;
 use model::{NodeId, TaskId};
 use parking_lot::Mutex;
 
-use super::{Sessions, while_leading};
+use super::{Sessions, TrafficReports, while_leading};
 use crate::raft::Log;
 
 /// CPU and memory use of the tasks of services with autoscaling.
 pub(crate) struct TaskUsageReports {
     log: Arc<Log>,
     sessions: Arc<Sessions>,
+    traffic: Arc<TrafficReports>,
     scaler: Mutex<Scaler>,
     /// Whether any service needs these reports for autoscaling.
     is_needed: AtomicBool,
 }
 
 impl TaskUsageReports {
-    pub(super) fn new(log: Arc<Log>, sessions: Arc<Sessions>) -> Self {
+    pub(super) fn new(log: Arc<Log>, sessions: Arc<Sessions>, traffic: Arc<TrafficReports>) -> Self {
         Self {
             log,
             sessions,
+            traffic,
             scaler: Mutex::default(),
             is_needed: AtomicBool::new(false),
         }
@@ -45,7 +47,8 @@ impl TaskUsageReports {
                 // This looks at every service, so it is not done for each of a hundred heartbeats per second.
                 self.is_needed.store(measures(&state), Ordering::Relaxed);
                 let (now, log_time) = (self.sessions.uptime(), self.log.now());
-                self.scaler.lock().review(&state, now, log_time)
+                let traffic = self.traffic.traffic.lock();
+                self.scaler.lock().review(&state, &traffic, now, log_time)
             };
             if txn.is_empty() {
                 continue;

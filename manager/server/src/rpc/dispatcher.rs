@@ -101,6 +101,32 @@ impl Dispatcher for DispatcherRpc {
         Ok(Response::new(wire::ReportUsageReply {}))
     }
 
+    async fn report_traffic(
+        &self,
+        request: Request<wire::ReportTrafficRequest>,
+    ) -> RpcResult<wire::ReportTrafficReply> {
+        let node = calling_node(&request)?;
+        let request = request.into_inner();
+        let dispatcher = &self.manager.require_cluster()?.dispatcher;
+        dispatcher.sessions.check(node, &request.session)?;
+        dispatcher.traffic.report(request);
+        Ok(Response::new(wire::ReportTrafficReply {}))
+    }
+
+    async fn wake(&self, request: Request<wire::WakeRequest>) -> RpcResult<wire::WakeReply> {
+        let node = calling_node(&request)?;
+        let request = request.into_inner();
+        let cluster = self.manager.require_cluster()?;
+        cluster.dispatcher.sessions.check(node, &request.session)?;
+        let wrong =
+            |e: model::IdError| Status::invalid_argument(format!("the id of the service is not valid: {e}"));
+        let service = request.service.parse().map_err(wrong)?;
+        let decide =
+            move |state: &State, now, _: &mut RandomIds| Ok(admit::wake_service(state, service, now));
+        cluster.writer.write(decide).await?;
+        Ok(Response::new(wire::WakeReply {}))
+    }
+
     async fn assignments(
         &self,
         request: Request<wire::AssignmentsRequest>,
