@@ -112,6 +112,10 @@ ids! {
     VolumeId,
     /// Identifies the record of a stack. It follows from the name of the stack.
     StackId,
+    /// Identifies the certificate of a host name. It follows from the name.
+    CertificateId,
+    /// Identifies the authorities that issue the certificates of routes.
+    IssuersId,
 }
 
 impl TaskId {

@@ -1,5 +1,6 @@
 //! The objects that the cluster stores. Each object has a spec, a status and a version.
 
+mod certificate;
 mod cluster;
 mod kind;
 mod node;
@@ -8,6 +9,7 @@ mod stack;
 mod task;
 mod volume;
 
+pub use certificate::*;
 pub use cluster::*;
 pub use kind::*;
 pub use node::*;

@@ -138,7 +138,11 @@ async fn describe(client: &Client, object: Object) -> Result<Inspected, Fail> {
         Object::Network(n) => network::with_members(client, &n).await?.into(),
         Object::Secret(s) => Inspected::new(docker::secret(&s), pretty::secret(&s)),
         Object::Config(c) => Inspected::new(docker::config(&c), pretty::config(&c)),
-        Object::Cluster(_) | Object::Volume(_) | Object::Stack(_) => {
+        Object::Cluster(_)
+        | Object::Volume(_)
+        | Object::Stack(_)
+        | Object::Certificate(_)
+        | Object::Issuers(_) => {
             return Err(Fail::new("the daemon answered another kind of object"));
         }
     })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{Availability, Node, NodeRole, NodeState, Object, Service};
+use model::object::{AcmeFailure, Availability, Certificate, Node, NodeRole, NodeState, Object, Service};
 use model::spec::{ATTACHMENT_LABEL, ServiceMode};
 
 use crate::state::{Kind, State};
@@ -11,7 +11,7 @@ use crate::txn::{Change, Changes};
 /// An event of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// Kind of the object: service, node, network, secret or config.
+    /// Kind of the object: service, node, network, secret, config, certificate or issuer.
     pub kind: &'static str,
     /// What happened: create, update or remove.
     pub action: &'static str,
@@ -32,7 +32,13 @@ fn service_facts(service: &Service) -> Facts {
             "updatestate",
             update.map(|u| u.state.as_str().to_owned()).unwrap_or_default(),
         ),
+        ("asleep", service.is_asleep.to_string()),
     ];
+    facts.extend(
+        update
+            .filter(|u| !u.verdict.is_empty())
+            .map(|u| ("verdict", u.verdict.clone())),
+    );
     if let ServiceMode::Replicated { replicas } = service.spec.mode {
         facts.push(("replicas", replicas.to_string()));
     }
@@ -59,9 +65,26 @@ fn node_facts(node: &Node) -> Facts {
         .into()
 }
 
-/// Whether Docker has events about objects of a kind.
+fn failure_facts(failure: Option<&AcmeFailure>) -> Facts {
+    let (message, count) = failure.map(|f| (f.message.clone(), f.count)).unwrap_or_default();
+    vec![("error", message), ("failures", count.to_string())]
+}
+
+fn certificate_facts(certificate: &Certificate) -> Facts {
+    let mut facts = failure_facts(certificate.failure.as_ref());
+    if let Some(issued) = &certificate.issued {
+        facts.push((
+            "issuer",
+            issued.directory.as_deref().unwrap_or("cluster").to_owned(),
+        ));
+        facts.push(("expires", issued.expires_at.rfc3339()));
+    }
+    facts
+}
+
+/// Whether objects of a kind have events: those that have them in Docker, and the certificates of routes.
 fn has_events(kind: Kind) -> bool {
-    kind == Kind::Node || kind.is_named()
+    [Kind::Node, Kind::Certificate, Kind::Issuers].contains(&kind) || kind.is_named()
 }
 
 /// The facts of an object. `None` if users do not see the object.
@@ -70,6 +93,10 @@ fn describe(object: &Object) -> Option<Facts> {
         (!service.spec.labels.contains_key(ATTACHMENT_LABEL)).then(|| service_facts(service))
     } else if let Object::Node(node) = object {
         Some(node_facts(node))
+    } else if let Object::Certificate(certificate) = object {
+        Some(certificate_facts(certificate))
+    } else if let Object::Issuers(issuers) = object {
+        Some(failure_facts(issuers.failure.as_ref()))
     } else {
         Some(Facts::new())
     }
@@ -185,6 +212,7 @@ mod tests {
             history: Vec::new(),
             update: None,
             scaled: None,
+            is_asleep: false,
             endpoint: Endpoint::default(),
             job: None,
         }))

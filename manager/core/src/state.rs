@@ -1,6 +1,7 @@
 //! The replicated state: tables of objects, and their indexes. Only the module `apply` changes the state.
 
 mod apply;
+mod certificates;
 mod dependencies;
 mod find;
 mod node_loads;
@@ -16,11 +17,12 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use model::object::{
-    Cluster, Config, Key, Network, Node, NodeRole, NodeVolumes, Object, Secret, Service, SlotKey, Stack,
-    Task, Volume, VolumeContent, VolumeRole,
+    Certificate, Cluster, Config, Issuers, Key, Network, Node, NodeRole, NodeVolumes, Object, Secret,
+    Service, SlotKey, Stack, Task, Volume, VolumeContent, VolumeRole,
 };
 use model::{
-    Bytes, ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId, Timestamp, VolumeId,
+    Bytes, CertificateId, ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId,
+    Timestamp, VolumeId,
 };
 use sha2::{Digest, Sha256};
 
@@ -31,7 +33,7 @@ pub use model::object::Kind;
 pub use node_loads::NodeReservations;
 pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
-pub(crate) use users::{references, user_of_object};
+pub(crate) use users::{references, refers_to, user_of, user_of_object};
 
 /// All objects that the cluster stores. A clone is cheap, and does not change with the original.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +41,7 @@ pub struct State {
     index: u64,
     time: Timestamp,
     nodes_changed: u64,
+    certificates_changed: u64,
     cluster: Option<Arc<Cluster>>,
     nodes: OrdMap<NodeId, Arc<Node>>,
     services: OrdMap<ServiceId, Arc<Service>>,
@@ -48,6 +51,8 @@ pub struct State {
     configs: OrdMap<ConfigId, Arc<Config>>,
     volumes: OrdMap<VolumeId, Arc<Volume>>,
     stacks: OrdMap<StackId, Arc<Stack>>,
+    certificates: OrdMap<CertificateId, Arc<Certificate>>,
+    issuers: Option<Arc<Issuers>>,
     // Indexes: functions of the tables above, updated by `put` and `delete` only.
     // Each write copies one leaf of every map that it touches. So keys in random order must not hold values that are
     // reference-counted.
@@ -201,6 +206,8 @@ impl State {
             Kind::Config => Box::new(self.configs.values().cloned().map(Object::Config)),
             Kind::Volume => Box::new(self.volumes.values().cloned().map(Object::Volume)),
             Kind::Stack => Box::new(self.stacks.values().cloned().map(Object::Stack)),
+            Kind::Certificate => Box::new(self.certificates().cloned().map(Object::Certificate)),
+            Kind::Issuers => Box::new(self.issuers.iter().cloned().map(Object::Issuers)),
         }
     }
 
@@ -479,6 +486,8 @@ impl State {
             Key::Config(id) => self.configs.get(&id).map(|o| o.meta.version),
             Key::Volume(id) => self.volumes.get(&id).map(|o| o.meta.version),
             Key::Stack(id) => self.stacks.get(&id).map(|o| o.meta.version),
+            Key::Certificate(id) => self.certificates.get(&id).map(|o| o.meta.version),
+            Key::Issuers(_) => self.issuers.as_ref().map(|o| o.meta.version),
         };
         version.unwrap_or(0)
     }
@@ -495,6 +504,8 @@ impl State {
             Key::Config(id) => self.configs.get(&id).cloned().map(Object::Config),
             Key::Volume(id) => self.volumes.get(&id).cloned().map(Object::Volume),
             Key::Stack(id) => self.stacks.get(&id).cloned().map(Object::Stack),
+            Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
+            Key::Issuers(_) => self.issuers.clone().map(Object::Issuers),
         }
     }
 
@@ -536,6 +547,8 @@ impl State {
             Object::Secret(o) => drop(self.secrets.insert(o.id, o)),
             Object::Config(o) => drop(self.configs.insert(o.id, o)),
             Object::Stack(o) => drop(self.stacks.insert(o.id, o)),
+            Object::Certificate(o) => self.put_certificate(&o),
+            Object::Issuers(o) => self.issuers = Some(o),
             Object::Volume(o) => {
                 let entry = home_entry(&o);
                 let old = self.volumes.insert(o.id, o);
@@ -645,6 +658,8 @@ impl State {
             Key::Secret(id) => drop(self.secrets.remove(&id)),
             Key::Config(id) => drop(self.configs.remove(&id)),
             Key::Stack(id) => drop(self.stacks.remove(&id)),
+            Key::Certificate(id) => self.delete_certificate(id),
+            Key::Issuers(_) => self.issuers = None,
             Key::Volume(id) => {
                 let old = self.volumes.remove(&id);
                 self.unindex_home(old);

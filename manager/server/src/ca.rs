@@ -83,18 +83,25 @@ fn authority_error(e: impl ToString) -> CaError {
     CaError::Authority(e.to_string())
 }
 
-fn date(at: Timestamp) -> OffsetDateTime {
+/// The date of a time, for a certificate.
+pub(crate) fn date(at: Timestamp) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp(i64::try_from(at.0 / 1000).unwrap_or(i64::MAX))
         .unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
-fn authority_params(now: Timestamp) -> CertificateParams {
+/// The beginning of the validity of a certificate that is signed at `now`.
+pub(crate) fn backdated(now: Timestamp) -> OffsetDateTime {
+    date(Timestamp(now.0.saturating_sub(BACKDATE_MS)))
+}
+
+/// The content of the certificate of a new authority.
+pub(crate) fn authority_params(now: Timestamp) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, "rswarm-ca");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.not_before = date(Timestamp(now.0.saturating_sub(BACKDATE_MS)));
+    params.not_before = backdated(now);
     params.not_after = params.not_before + time::Duration::days(AUTHORITY_YEARS * 365);
     params
 }
@@ -165,7 +172,8 @@ fn der(pem: &str) -> Result<Vec<u8>, CaError> {
     Ok(der.as_ref().to_vec())
 }
 
-fn issuer(authority: &Authority) -> Result<Issuer<'static, KeyPair>, CaError> {
+/// Reads an authority, so that it can sign.
+pub(crate) fn issuer(authority: &Authority) -> Result<Issuer<'static, KeyPair>, CaError> {
     let key = KeyPair::from_pem(&authority.key).map_err(authority_error)?;
     Issuer::from_ca_cert_pem(&authority.certificate, key).map_err(authority_error)
 }
@@ -226,7 +234,7 @@ pub(crate) fn sign(
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
-    params.not_before = date(Timestamp(now.0.saturating_sub(BACKDATE_MS)));
+    params.not_before = backdated(now);
     params.not_after = date(expires_at);
     let certificate = params
         .signed_by(&request.public_key, &issuer(authority)?)

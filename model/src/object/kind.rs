@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Cluster, Config, Meta, Network, Node, Secret, Service, Stack, Task, Volume};
+use super::{
+    Certificate, Cluster, Config, Issuers, Meta, Network, Node, Secret, Service, Stack, Task, Volume,
+};
 use crate::spec::{Labels, STACK_LABEL};
-use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId, VolumeId};
+use crate::{
+    CertificateId, ConfigId, IssuersId, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId, VolumeId,
+};
 
 /// A kind of object. Code that finds, lists, labels or removes objects uses this trait or [`Object`], and names no kind.
 pub trait ObjectKind: Sized {
@@ -127,6 +131,8 @@ kinds! {
     Config(ConfigId) "config" named by spec,
     Volume(VolumeId) "volume",
     Stack(StackId) "stack",
+    Certificate(CertificateId) "certificate",
+    Issuers(IssuersId) "issuer",
 }
 
 /// What all objects have that users create under a name.
@@ -150,6 +156,10 @@ impl Object {
             &volume.name
         } else if let Self::Stack(stack) = self {
             &stack.name
+        } else if let Self::Certificate(certificate) = self {
+            &certificate.name
+        } else if let Self::Issuers(issuers) = self {
+            &issuers.acme.directory
         } else {
             self.heading().map_or("", |heading| heading.name)
         }

@@ -1,6 +1,10 @@
 //! Work of the leader: it handles write requests one after another, plans the changes that must follow, and changes the
 //! members of the Raft log.
 
+pub(crate) mod acme;
+mod certificate_pem;
+pub(crate) mod certificates;
 pub(crate) mod control_loop;
 pub(crate) mod member_changes;
+pub(crate) mod traffic_loop;
 pub(crate) mod write_queue;

@@ -84,12 +84,12 @@ fn is_attachment(object: &Object) -> bool {
 
 fn keys(kind: types::Kind) -> &'static [&'static str] {
     match kind {
-        types::Kind::Cluster => &[],
+        types::Kind::Cluster | types::Kind::Issuers => &[],
         types::Kind::Node => &["id", "name", "label", "node.label", "role", "membership"],
         types::Kind::Service => &["id", "name", "label", "mode"],
         types::Kind::Task => &["id", "name", "label", "service", "node", "desired-state"],
         types::Kind::Network => &["id", "name", "label", "driver", "scope", "type", "dangling"],
-        types::Kind::Volume | types::Kind::Stack => &["name"],
+        types::Kind::Volume | types::Kind::Stack | types::Kind::Certificate => &["name"],
         types::Kind::Secret | types::Kind::Config => &["id", "name", "label", "versions"],
     }
 }

@@ -37,8 +37,9 @@ impl WatchSelection {
             Object::Task(task) => self.services.contains(&task.service),
             _ => false,
         };
-        // Older clients, which ask for all kinds, cannot read the record of a stack.
-        let of_all = self.kinds.is_empty() && kind != types::Kind::Stack;
+        // Older clients, which ask for all kinds, cannot read these kinds.
+        let is_new = [types::Kind::Stack, types::Kind::Certificate, types::Kind::Issuers].contains(&kind);
+        let of_all = self.kinds.is_empty() && !is_new;
         of_service && !object.is_earlier() && (of_all || self.kinds.contains(&kind))
     }
 

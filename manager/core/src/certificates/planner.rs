@@ -1,0 +1,208 @@
+//! Chooses the steps of all certificates that begin now, so that many names flood neither the log nor the authority.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::object::{AcmeAccount, Certificate, Issuers};
+use model::spec::RouteTls;
+use model::{Level, Timestamp};
+
+use super::outcome::{CertificateOutcome, current};
+use super::step::{AcmeCall, AcmeStep, LeaderClocks, LeaderFacts, back_off, next};
+use crate::state::State;
+
+/// Maximum number of calls of the authority at the same time, and of orders in progress.
+pub(super) const CALLS_MAX: usize = 8;
+/// Maximum number of orders and questions about renewals that begin within [`PACE_WINDOW`].
+pub(super) const PACE_MAX: usize = 60;
+const PACE_WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of steps in a plan that need no ACME authority. They fit into one entry of the log.
+pub(super) const LOCAL_STEPS_MAX: usize = 200;
+/// Time between two questions about a renewal if the authority names none (RFC 9773).
+const ASK_EVERY: Duration = Duration::from_secs(6 * 3600);
+/// Shortest time between two such questions, and between a new certificate and the first one. So an authority that always
+/// wants a renewal gets one order an hour.
+const ASK_EVERY_MIN: Duration = Duration::from_secs(3600);
+/// Longest time between two such questions.
+const ASK_EVERY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Whether the ACME authority lacks the account or its address.
+pub fn needs_registration(issuers: &Issuers) -> bool {
+    let acme = &issuers.acme;
+    let fits = |account: &AcmeAccount| account.directory == acme.directory && account.email == acme.email;
+    !acme.directory.is_empty() && !issuers.account.as_ref().is_some_and(fits)
+}
+
+/// The work that begins now.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CertificatePlan {
+    /// Whether the authority of the cluster must be created. Nothing is signed before.
+    pub needs_authority: bool,
+    /// Whether the account must be registered. The caller reports the end with [`CertificatePlanner::registered`].
+    pub registers: bool,
+    /// The steps by host name, without waits. The caller reports the end of each with [`CertificatePlanner::finished`].
+    pub steps: Vec<(String, AcmeStep)>,
+    /// Time of the next plan by the wall clock, unless something happens earlier.
+    pub wake: Option<Timestamp>,
+}
+
+impl CertificatePlan {
+    fn wake_at(&mut self, at: Timestamp) {
+        self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
+    }
+}
+
+/// The memory of one leader about certificates. A new leader begins with an empty one.
+#[derive(Debug)]
+pub struct CertificatePlanner {
+    since: Timestamp,
+    wanted: BTreeSet<String>,
+    /// The names whose calls have not ended.
+    calling: BTreeSet<String>,
+    is_registering: bool,
+    ask_at: BTreeMap<String, Timestamp>,
+    /// The times at which recent calls began that count for [`PACE_MAX`].
+    begun: Vec<Timestamp>,
+}
+
+impl CertificatePlanner {
+    /// Creates the planner of a leader that begins at `now`, by the wall clock.
+    pub fn new(state: &State, now: Timestamp) -> Self {
+        let mut planner = Self {
+            since: now,
+            wanted: BTreeSet::new(),
+            calling: BTreeSet::new(),
+            is_registering: false,
+            ask_at: BTreeMap::new(),
+            begun: Vec::new(),
+        };
+        planner.read_routes(state);
+        planner
+    }
+
+    /// Collects the names that need a certificate. Call this after the routes or the level have changed.
+    pub fn read_routes(&mut self, state: &State) {
+        self.wanted.clear();
+        for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
+            let routes = service.spec.effective_routes();
+            let automatic = routes.iter().filter(|route| route.tls == RouteTls::Auto);
+            self.wanted.extend(automatic.map(|route| route.host.clone()));
+        }
+    }
+
+    /// Plans the work that begins now. `is_confirmed` tells whether the nodes have the challenge with a token.
+    pub fn plan(
+        &mut self,
+        state: &State,
+        is_confirmed: &dyn Fn(&str) -> bool,
+        clocks: LeaderClocks,
+    ) -> CertificatePlan {
+        let mut plan = CertificatePlan::default();
+        self.plan_account(state, clocks.wall, &mut plan);
+        let (mut calls, mut missing) = (
+            Vec::new(),
+            self.wanted.iter().map(String::as_str).collect::<BTreeSet<_>>(),
+        );
+        for certificate in state.certificates() {
+            let facts = LeaderFacts {
+                is_wanted: missing.remove(certificate.name.as_str()),
+                is_confirmed: certificate.challenge().is_some_and(|c| is_confirmed(&c.token)),
+                leads_since: self.since,
+                ask_at: self.ask_at.get(&certificate.name).copied().unwrap_or_default(),
+            };
+            if self.calling.contains(&certificate.name) {
+                continue;
+            }
+            match next(state, certificate, facts, clocks) {
+                AcmeStep::Wait(at) => plan.wake_at(at),
+                AcmeStep::Call(call) => calls.push((&**certificate, call)),
+                step @ (AcmeStep::Sign | AcmeStep::Record(_)) => {
+                    plan.steps.push((certificate.name.clone(), step))
+                }
+            }
+        }
+        plan.steps
+            .extend(missing.into_iter().map(|name| (name.to_owned(), AcmeStep::Sign)));
+        plan.steps.truncate(LOCAL_STEPS_MAX);
+        if state.issuers().is_none_or(|issuers| issuers.authority.is_none()) {
+            plan.needs_authority = plan.steps.iter().any(|(_, step)| *step == AcmeStep::Sign);
+            plan.steps.retain(|(_, step)| *step != AcmeStep::Sign);
+        }
+        self.begin_calls(state, calls, clocks.wall, &mut plan);
+        plan
+    }
+
+    fn plan_account(&mut self, state: &State, now: Timestamp, plan: &mut CertificatePlan) {
+        let Some(issuers) = state.issuers() else { return };
+        if self.is_registering || !needs_registration(issuers) {
+            return;
+        }
+        let failure = current(state, issuers.failure.as_ref());
+        match failure.filter(|failure| failure.retry_at > now) {
+            Some(failure) => plan.wake_at(failure.retry_at),
+            None => (self.is_registering, plan.registers) = (true, true),
+        }
+    }
+
+    fn begin_calls(
+        &mut self,
+        state: &State,
+        mut calls: Vec<(&Certificate, AcmeCall)>,
+        now: Timestamp,
+        plan: &mut CertificatePlan,
+    ) {
+        self.begun.retain(|at| *at <= now && now < *at + PACE_WINDOW);
+        // Names that always fail must not keep the others waiting, and new names must not let a certificate expire.
+        calls.sort_by_key(|(certificate, call)| {
+            let failures = current(state, certificate.failure.as_ref()).map_or(0, |failure| failure.count);
+            let is_new = certificate
+                .issued
+                .as_ref()
+                .is_none_or(|issued| issued.directory.is_none());
+            (
+                certificate.order.is_none(),
+                *call == AcmeCall::AskRenewal,
+                is_new,
+                failures,
+            )
+        });
+        let is_open = |c: &Certificate| c.order.is_some() && back_off(state, c, now).is_none();
+        let mut open = state
+            .certificates()
+            .filter(|c| is_open(c) || self.calling.contains(&c.name))
+            .count();
+        for (certificate, call) in calls {
+            // Questions about renewals leave half of the room to orders.
+            let share = if call == AcmeCall::AskRenewal { 2 } else { 1 };
+            let is_first = certificate.order.is_none();
+            if self.calling.len() >= CALLS_MAX || (is_first && open >= CALLS_MAX / share) {
+                return;
+            }
+            if is_first && self.begun.len() >= PACE_MAX / share {
+                return plan.wake_at(self.begun[0] + PACE_WINDOW);
+            }
+            self.begun.extend(is_first.then_some(now));
+            open += usize::from(is_first);
+            self.calling.insert(certificate.name.clone());
+            plan.steps.push((certificate.name.clone(), AcmeStep::Call(call)));
+        }
+    }
+
+    /// Takes note that a step has ended. The next plan must see the state with its outcome.
+    pub fn finished(&mut self, name: &str, outcome: &CertificateOutcome, now: Timestamp) {
+        self.calling.remove(name);
+        if let CertificateOutcome::RenewalWindow { ask_after, .. } = outcome {
+            let wait = ask_after.unwrap_or(ASK_EVERY).clamp(ASK_EVERY_MIN, ASK_EVERY_MAX);
+            self.ask_at.insert(name.to_owned(), now + wait);
+        } else if matches!(outcome, CertificateOutcome::Issued { .. }) {
+            self.ask_at.insert(name.to_owned(), now + ASK_EVERY_MIN);
+        } else if *outcome == CertificateOutcome::Removed {
+            self.ask_at.remove(name);
+        }
+    }
+
+    /// Takes note that the registration has ended. The next plan must see the state with its outcome.
+    pub fn registered(&mut self) {
+        self.is_registering = false;
+    }
+}

@@ -1,0 +1,164 @@
+//! Handles the requests of operators: other settings for ACME, and a renewal at once.
+
+use model::object::{AcmeSettings, Confidential, Kind, ObjectKind};
+use model::{Level, Timestamp};
+
+use super::outcome::{admitted, edit_issuers};
+use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::state::{Scratch, State};
+
+/// Maximum length of a URL, an address, a key id or a key, in bytes.
+const TEXT_MAX: usize = 1024;
+/// Maximum size of the root certificates, in bytes. A bundle of all public roots fits.
+const ROOTS_MAX: usize = 512 * 1024;
+
+/// Changes of the [`AcmeSettings`]. An absent field stays as it is, and an empty text removes the setting.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AcmeChanges {
+    /// URL of the directory.
+    pub directory: Option<String>,
+    /// Address to which the authority may write.
+    pub email: Option<String>,
+    /// Root certificates of the directory.
+    pub roots: Option<String>,
+    /// Key id of an external account.
+    pub eab_kid: Option<String>,
+    /// Key of the external account.
+    pub eab_key: Option<Confidential>,
+    /// Name or id of the service for DNS-01.
+    pub dns_job: Option<String>,
+    /// Whether only names with an address are ordered.
+    pub checks_dns: Option<bool>,
+}
+
+/// The first problem of the settings, as a sentence.
+fn problem(acme: &AcmeSettings) -> Option<String> {
+    let AcmeSettings {
+        directory,
+        email,
+        eab_kid,
+        eab_key,
+        ..
+    } = acme;
+    let texts = [
+        ("directory", directory),
+        ("email address", email),
+        ("key id", eab_kid),
+        ("key", &eab_key.0),
+    ];
+    let is_odd = |text: &str| text.len() > TEXT_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic());
+    let host = directory
+        .strip_prefix("https://")
+        .and_then(|rest| rest.split('/').next());
+    let mailbox = email
+        .split_once('@')
+        .filter(|(user, domain)| !user.is_empty() && domain.contains('.'));
+    if let Some((what, _)) = texts.into_iter().find(|(_, text)| is_odd(text)) {
+        Some(format!(
+            "the {what} for ACME is invalid: write at most {TEXT_MAX} ASCII characters, without spaces"
+        ))
+    } else if !directory.is_empty() && host.is_none_or(|host| host.is_empty() || host.contains('@')) {
+        Some("the ACME directory is invalid: write letsencrypt, letsencrypt-staging, off, or https://HOST/PATH".into())
+    } else if !email.is_empty() && (mailbox.is_none() || email.contains([',', ':', '?'])) {
+        Some(format!(
+            "\"{email}\" is not an email address: write one such as ops@example.com"
+        ))
+    } else if eab_kid.is_empty() != eab_key.0.is_empty() {
+        Some(
+            "an external account needs a key id and a key: give both --acme-eab-kid and --acme-eab-key"
+                .into(),
+        )
+    } else if acme.roots.len() > ROOTS_MAX {
+        Some(format!(
+            "the roots of the ACME directory have more than {ROOTS_MAX} bytes: give only the one that it needs"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Changes the settings for ACME. Any change ends the back-off of all names.
+///
+/// # Errors
+/// [`Refusal`] if a setting is invalid, the service for DNS-01 does not exist, or the level of the cluster is too low.
+pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Refusal> {
+    level::require(state, Level::ROUTES, "certificates by ACME", "lose the settings")?;
+    let old = state
+        .issuers()
+        .map(|issuers| issuers.acme.clone())
+        .unwrap_or_default();
+    let (changes, kept) = (changes.clone(), old.clone());
+    let acme = AcmeSettings {
+        directory: changes.directory.clone().unwrap_or(kept.directory),
+        email: changes.email.unwrap_or(kept.email),
+        roots: changes.roots.unwrap_or(kept.roots),
+        eab_kid: changes.eab_kid.unwrap_or(kept.eab_kid),
+        eab_key: changes.eab_key.unwrap_or(kept.eab_key),
+        dns_job: match changes.dns_job.as_deref() {
+            None => kept.dns_job,
+            Some("") => None,
+            Some(reference) => {
+                (state.object(state.refer(Kind::Service, reference)?)).map(|job| job.name().to_owned())
+            }
+        },
+        skips_dns_check: changes.checks_dns.map_or(kept.skips_dns_check, |checks| !checks),
+    };
+    if let Some(problem) = problem(&acme) {
+        return Err(Refusal::new(RefusalKind::Invalid, problem));
+    }
+    let mut warnings = Vec::new();
+    if acme.directory.is_empty() && changes.directory.is_none() {
+        warnings.push(
+            "the settings have no effect until the cluster has a directory: choose one with --acme".into(),
+        );
+    }
+    let mut scratch = Scratch::new(state);
+    edit_issuers(&mut scratch, |issuers| {
+        // The same settings again are a way to repeat a failed registration.
+        if acme != old || issuers.failure.is_some() {
+            issuers.generation += 1;
+            (issuers.acme, issuers.failure, issuers.paused_until) = (acme, None, None);
+        }
+    });
+    let mut stuck = scratch
+        .certificates()
+        .filter(|c| c.unused_since.is_none() && !scratch.can_issue(&c.name));
+    warnings.extend(stuck.next().map(|wildcard| {
+        format!(
+            "{} gets no certificate by ACME, because a wildcard needs DNS-01: set --acme-dns-job",
+            wildcard.name
+        )
+    }));
+    drop(stuck);
+    Ok(admitted(scratch, warnings))
+}
+
+/// Asks for a new certificate for a host name at once, also during a back-off. An open order is continued.
+///
+/// # Errors
+/// [`Refusal`] if no route with `tls: auto` has the name.
+pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
+    let found = state.certificate(&name.to_ascii_lowercase());
+    let Some(found) = found.filter(|certificate| certificate.unused_since.is_none()) else {
+        let message = format!(
+            "the cluster has no certificate for {name:.253}: give the host of a route with tls: auto, as rswarm route ls shows it"
+        );
+        return Err(Refusal::new(RefusalKind::NotFound, message));
+    };
+    let mut certificate = (**found).clone();
+    certificate.is_renewal_requested = true;
+    certificate
+        .failure
+        .iter_mut()
+        .for_each(|failure| failure.retry_at = Timestamp(0));
+    let mut scratch = Scratch::new(state);
+    scratch.put(certificate.into_object());
+    edit_issuers(&mut scratch, |issuers| {
+        issuers.paused_until = None;
+        issuers
+            .failure
+            .iter_mut()
+            .for_each(|failure| failure.retry_at = Timestamp(0));
+    });
+    Ok(admitted(scratch, Vec::new()))
+}

@@ -1,0 +1,49 @@
+//! Describes a certificate for operators, without its key.
+
+use model::Timestamp;
+
+use super::outcome::current;
+use super::step::account;
+use crate::state::State;
+
+/// What operators may know of a certificate. Its times are those of the wall clock.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CertificateStatus {
+    /// The URL of the ACME directory that issued the certificate, or `cluster`.
+    pub issuer: String,
+    /// Whether the cluster has signed, although the ACME authority should.
+    pub is_stand_in: bool,
+    /// End of the validity.
+    pub expires_at: Option<Timestamp>,
+    /// Time at which the renewal begins.
+    pub renew_at: Option<Timestamp>,
+    /// Why the last attempt failed; empty: it did not.
+    pub error: String,
+    /// Number of failed attempts in a row.
+    pub failures: u32,
+    /// Time of the next attempt after a failure.
+    pub retry_at: Option<Timestamp>,
+    /// Whether an order is open.
+    pub is_ordering: bool,
+}
+
+/// Describes the certificate for a host name, as its routes write it; `None` if it has none yet.
+pub fn status(state: &State, name: &str) -> Option<CertificateStatus> {
+    let certificate = state.certificate(name)?;
+    let issued = certificate.issued.as_deref();
+    let directory = issued.and_then(|issued| issued.directory.clone());
+    let is_ordered = state.acme().is_some_and(|acme| acme.signs(name));
+    let issuers = state.issuers().filter(|_| is_ordered && account(state).is_none());
+    let failure = current(state, issuers.and_then(|issuers| issuers.failure.as_ref()))
+        .or(current(state, certificate.failure.as_ref()));
+    Some(CertificateStatus {
+        is_stand_in: is_ordered && directory.is_none(),
+        issuer: directory.unwrap_or_else(|| "cluster".into()),
+        expires_at: issued.map(|issued| issued.expires_at),
+        renew_at: issued.map(|issued| issued.renew_at),
+        error: failure.map(|failure| failure.message.clone()).unwrap_or_default(),
+        failures: failure.map_or(0, |failure| failure.count),
+        retry_at: failure.map(|failure| failure.retry_at),
+        is_ordering: certificate.order.is_some(),
+    })
+}

@@ -1,0 +1,144 @@
+//! The HTTP client for an ACME authority. It remembers the last answer, because `instant_acme` drops its status and its
+//! `Retry-After` from errors.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use model::object::AcmeSettings;
+use parking_lot::Mutex;
+use rustls::RootCertStore;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+
+/// Longest time for one request with its answer.
+const REQUEST_LIMIT: Duration = Duration::from_secs(30);
+/// Maximum size of an answer, in bytes. A chain has a few thousand, and goes into the log and to every node.
+pub(super) const ANSWER_MAX: usize = 64 * 1024;
+
+/// What the head of an answer said.
+#[derive(Debug, Clone)]
+pub(super) struct AnswerHead {
+    pub(super) status: StatusCode,
+    pub(super) content_type: String,
+    pub(super) retry_after: Option<Duration>,
+}
+
+/// A client for the requests of one step.
+#[derive(Clone)]
+pub(super) struct AcmeTransport {
+    client: reqwest::Client,
+    last: Arc<Mutex<Option<AnswerHead>>>,
+}
+
+/// Reads the root certificates that an operator has given.
+///
+/// # Errors
+/// A sentence for the operator.
+pub(crate) fn given_roots(pem: &str) -> Result<RootCertStore, String> {
+    let wrong = |why: &dyn std::fmt::Display| {
+        format!("the file of --acme-ca-cert cannot be used: {why}: give root certificates in PEM format")
+    };
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        roots.add(root.map_err(|e| wrong(&e))?).map_err(|e| wrong(&e))?;
+    }
+    if roots.is_empty() && !pem.is_empty() {
+        return Err(wrong(&"it contains no certificate"));
+    }
+    Ok(roots)
+}
+
+impl AcmeTransport {
+    /// Creates a client that trusts the roots of the host and those of the settings.
+    pub(super) async fn new(settings: &AcmeSettings) -> Result<Self, String> {
+        let mut roots = given_roots(&settings.roots)?;
+        let of_host = tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs);
+        roots.add_parsable_certificates(of_host.await.map_err(causes::chain)?);
+        let tls = rustls::ClientConfig::builder_with_provider(proto::identity::provider())
+            .with_safe_default_protocol_versions()
+            .map_err(causes::chain)?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let client = resolver::http_client()
+            .tls_backend_preconfigured(tls)
+            .https_only(settings.directory.starts_with("https:"))
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(REQUEST_LIMIT);
+        Ok(Self {
+            client: client.build().map_err(causes::chain)?,
+            last: Arc::default(),
+        })
+    }
+
+    /// The head of the answer to the last request; `None` if no complete answer came.
+    pub(super) fn last(&self) -> Option<AnswerHead> {
+        self.last.lock().clone()
+    }
+
+    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Error> {
+        let failed = |error: reqwest::Error| Error::Other(error.into());
+        *self.last.lock() = None;
+        let (head, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let request = Request::from_parts(head, body.to_bytes())
+            .try_into()
+            .map_err(failed)?;
+        let (parts, body) = Response::from(self.client.execute(request).await.map_err(failed)?).into_parts();
+        let body = Limited::new(body, ANSWER_MAX)
+            .collect()
+            .await
+            .map_err(Error::Other)?;
+        *self.last.lock() = Some(AnswerHead {
+            status: parts.status,
+            content_type: text(&parts.headers, &CONTENT_TYPE)
+                .unwrap_or("no content type")
+                .to_owned(),
+            retry_after: text(&parts.headers, &RETRY_AFTER).and_then(delay),
+        });
+        let body = Box::new(body.to_bytes());
+        Ok(BytesResponse {
+            parts: without_retry_overflow(parts),
+            body,
+        })
+    }
+}
+
+/// `instant_acme` adds `Retry-After` to the present time, and panics if the sum overflows.
+fn without_retry_overflow(mut parts: http::response::Parts) -> http::response::Parts {
+    if let Some(delay) = text(&parts.headers, &RETRY_AFTER).and_then(delay) {
+        parts
+            .headers
+            .insert(RETRY_AFTER, delay.as_secs().min(u32::MAX.into()).into());
+    }
+    parts
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> Option<&'a str> {
+    Some(headers.get(name)?.to_str().ok()?.trim())
+}
+
+/// Reads a `Retry-After`: seconds, or a date.
+fn delay(text: &str) -> Option<Duration> {
+    let until = || {
+        httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(SystemTime::now())
+            .ok()
+    };
+    text.parse().ok().map(Duration::from_secs).or_else(until)
+}
+
+impl HttpClient for AcmeTransport {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        Box::pin(self.clone().send(request))
+    }
+}
