@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "roles",
         "stacks",
         "stack_plan",
+        "routes",
         "control",
         "dispatch",
         "host",

@@ -23,5 +23,6 @@ pub mod build_requests;
 pub mod images;
 pub mod logs;
 pub mod process_table;
+pub mod routes;
 pub mod stack;
 pub mod wait;

@@ -2,6 +2,7 @@
 
 mod load;
 mod nodes;
+mod route;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -14,9 +15,12 @@ use proto::host::host_client::HostClient;
 use tokio::process::{Child, Command};
 
 use load::Load;
+use route::RouteDemo;
 
 /// Published port of the demo application.
 const PORT: u16 = 18_080;
+/// Ports of the proxy for HTTP and HTTPS. Other programs of this machine may have 80 and 443.
+const ROUTE_PORTS: [u16; 2] = [18_081, 18_443];
 /// Time limit of each step. Five hosts need half a minute to build their images with a debug build on a slow CPU.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// The files of `examples/shop`. They are part of the binary, so that the demo needs no other files.
@@ -55,6 +59,8 @@ impl<E: std::error::Error> From<E> for DemoError {
 With --nodes, each host is a network namespace on this machine with its own daemon. Clients send requests to the published port of every \
 host during the whole demonstration, also while the leader is killed and a new version is rolled out. Requests that fail while one host is \
 disconnected are counted separately.
+
+At the end, the application gets a route, and the cluster aborts the canary of a version that fails requests.
 
 The exit code is 0 only if no other request failed, no acknowledged write was lost, the change of the leader restarted no task, and nothing \
 is left on this machine.")]
@@ -163,6 +169,9 @@ pub async fn run(args: Args) -> Result<u8, DemoError> {
         .arg(&socket)
         .args(["daemon", "--dataplane", "demo", "--data-dir"])
         .arg(dir.path().join("data"))
+        .args(["--ingress-address", "127.0.0.1"])
+        .arg(format!("--ingress-http-port={}", ROUTE_PORTS[0]))
+        .arg(format!("--ingress-https-port={}", ROUTE_PORTS[1]))
         .stderr(log)
         // Ctrl-C must not reach the daemon: the clean-up needs it.
         .process_group(0)
@@ -175,7 +184,9 @@ pub async fn run(args: Args) -> Result<u8, DemoError> {
     };
     if let (Ok(_), false) = (&outcome, args.once) {
         line(format!(
-            "# The application is running: try `curl http://127.0.0.1:{PORT}/` and `rswarm --socket {} service ls`. Press Ctrl-C to end the demo.",
+            "# The application is running: try `curl http://127.0.0.1:{PORT}/`, `curl -k https://{}:{}/` and `rswarm --socket {} service ls`. Press Ctrl-C to end the demo.",
+            route::HOST,
+            ROUTE_PORTS[1],
             demo.socket.display()
         ));
         if let Err(e) = tokio::signal::ctrl_c().await {
@@ -227,6 +238,17 @@ async fn run_steps(demo: &Demo, dir: &Path, args: &Args) -> Result<u64, DemoErro
     let result = change_under_load(demo).await;
     let load::Requests { sent, failed, .. } = load.end();
     let (scale, update, replace) = result?;
+    let (exe, socket) = (demo.exe.clone(), demo.socket.clone());
+    let route = RouteDemo {
+        prompt: "$",
+        command: move |words: &[&str]| {
+            let mut command = std::process::Command::new(&exe);
+            command.arg("--socket").arg(&socket).args(words);
+            command
+        },
+        address: SocketAddr::from(([127, 0, 0, 1], ROUTE_PORTS[1])),
+    };
+    tokio::task::spawn_blocking(move || route.run()).await??;
     line(format!(
         "\n# {sent} requests, {failed} failed; deploy {deploy:.2} s, scale {scale:.2} s, update {update:.2} s, replace {replace:.3} s"
     ));

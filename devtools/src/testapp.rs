@@ -1,15 +1,33 @@
 //! The test application: a small HTTP server that reports its version and host name, and can simulate failures.
 
-use std::io::{BufRead, BufReader, Read, Write};
+mod answers;
+mod web_socket;
+
+use std::convert::Infallible;
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use http::{HeaderValue, StatusCode, Version, header};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use tokio::signal::unix::{SignalKind, signal};
+
 use crate::proxy::{Proxy, ProxyArgs};
+
+/// Time for the requests in progress to complete after SIGTERM.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Largest size of the headers of an HTTP/2 request, in bytes. The ingress proxy lets half as much pass.
+const HEADERS_MAX: u32 = 128 << 10;
 
 /// Options of the test application.
 #[derive(clap::Args, Clone)]
+#[command(after_help = "\
+The application speaks HTTP/1.1, HTTP/2 without TLS and WebSocket on one port. It describes each request in JSON; the query may have \
+delay_ms=NUMBER and status=CODE. A WebSocket and the gRPC method testapp.Echo/Say send each message back. /login accepts a cookie \
+user=NAME, and names the user in X-User. /file?path=FILE sends a file, and /healthz the health.")]
 pub struct Args {
     /// Check the health of the application that runs on this port, and exit with 0 (healthy) or 1
     #[arg(long)]
@@ -23,6 +41,12 @@ pub struct Args {
     /// Report to be unhealthy
     #[arg(long)]
     unhealthy: bool,
+    /// Wait this number of milliseconds before each answer
+    #[arg(long, value_name = "MILLISECONDS", env = "DELAY_MS", default_value_t = 0)]
+    delay_ms: u16,
+    /// Answer this share of the requests with status 500; health checks still pass
+    #[arg(long, value_name = "PERCENT", env = "ERROR_PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100))]
+    error_percent: u8,
     /// Keep a CPU busy
     #[arg(long)]
     burn_cpu: bool,
@@ -57,44 +81,99 @@ pub fn run(args: &Args) -> u8 {
         }
     };
     println!("version {} listens on port {}", args.version, args.port);
-    let (stopping, busy) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let signals = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    if let (Ok(signals), false) = (signals, args.ignore_term) {
-        let (stopping, busy) = (stopping.clone(), busy.clone());
-        std::thread::spawn(move || {
-            signals.block_on(async {
-                if let Ok(mut term) =
-                    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
-                {
-                    term.recv().await;
+    let application = Arc::new(Application {
+        args: args.clone(),
+        is_stopping: AtomicBool::new(false),
+        busy: AtomicUsize::new(0),
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.and_then(|runtime| runtime.block_on(application.serve(listener))) {
+        Ok(()) => 0,
+        Err(e) => {
+            eprintln!("serve port {}: {e}", args.port);
+            1
+        }
+    }
+}
+
+struct Application {
+    args: Args,
+    is_stopping: AtomicBool,
+    /// Number of requests in progress.
+    busy: AtomicUsize,
+}
+
+/// Counts a request as in progress, also if its client hangs up.
+struct Busy<'a>(&'a AtomicUsize);
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Application {
+    /// Serves until SIGTERM.
+    async fn serve(self: Arc<Self>, listener: TcpListener) -> std::io::Result<()> {
+        if let Some(proxy) = Proxy::start(&self.args.proxy) {
+            std::thread::spawn(move || {
+                for stream in listener.incoming().flatten() {
+                    let proxy = proxy.clone();
+                    std::thread::spawn(move || proxy.serve(stream));
                 }
             });
-            stopping.store(true, Ordering::SeqCst);
-            // Requests in progress get up to 5 s to complete.
-            let until = Instant::now() + Duration::from_secs(5);
-            std::thread::sleep(Duration::from_millis(20));
-            while busy.load(Ordering::SeqCst) > 0 && Instant::now() < until {
-                std::thread::sleep(Duration::from_millis(5));
+        } else {
+            listener.set_nonblocking(true)?;
+            tokio::spawn(self.clone().accept(tokio::net::TcpListener::from_std(listener)?));
+        }
+        if self.args.ignore_term {
+            // No handler is needed: the kernel ignores SIGTERM for process 1 of a container without a handler.
+            println!("ignores SIGTERM");
+            return std::future::pending().await;
+        }
+        signal(SignalKind::terminate())?.recv().await;
+        self.is_stopping.store(true, Ordering::SeqCst);
+        let until = Instant::now() + STOP_TIMEOUT;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        while self.busy.load(Ordering::SeqCst) > 0 && Instant::now() < until {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        println!("stopped by SIGTERM");
+        Ok(())
+    }
+
+    async fn accept(self: Arc<Self>, listener: tokio::net::TcpListener) {
+        loop {
+            if let Ok((stream, client)) = listener.accept().await {
+                tokio::spawn(self.clone().serve_connection(stream, client));
             }
-            println!("stopped by SIGTERM");
-            std::process::exit(0);
-        });
-    } else if args.ignore_term {
-        // No handler is needed: the kernel ignores SIGTERM for process 1 of a container without a handler.
-        println!("ignores SIGTERM");
+        }
     }
-    let proxy = Proxy::start(&args.proxy);
-    for stream in listener.incoming().flatten() {
-        let (args, stopping, busy) = (args.clone(), stopping.clone(), busy.clone());
-        let proxy = proxy.clone();
-        std::thread::spawn(move || {
-            let _ = match proxy {
-                Some(proxy) => proxy.serve(stream),
-                None => serve(stream, &args, &stopping, &busy),
-            };
+
+    async fn serve_connection(self: Arc<Self>, stream: tokio::net::TcpStream, client: SocketAddr) {
+        let _ = stream.set_nodelay(true);
+        let service = hyper::service::service_fn(|request| {
+            let this = self.clone();
+            async move {
+                this.busy.fetch_add(1, Ordering::SeqCst);
+                let _busy = Busy(&this.busy);
+                let can_close = request.version() == Version::HTTP_11;
+                let mut answer = answers::respond(request, client.ip(), &this.args).await;
+                let is_upgrade = answer.status() == StatusCode::SWITCHING_PROTOCOLS;
+                if can_close && !is_upgrade && this.is_stopping.load(Ordering::SeqCst) {
+                    (answer.headers_mut()).insert(header::CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(answer)
+            }
         });
+        let mut server = Builder::new(TokioExecutor::new());
+        server.http1().half_close(true);
+        server.http2().max_header_list_size(HEADERS_MAX);
+        // An error means that the client has gone.
+        let _ = server
+            .serve_connection_with_upgrades(TokioIo::new(stream), service)
+            .await;
     }
-    0
 }
 
 fn simulate_failures(args: &Args) {
@@ -138,61 +217,4 @@ fn is_healthy(port: u16) -> bool {
         Ok(text)
     };
     request().is_ok_and(|t| t.starts_with("HTTP/1.1 200"))
-}
-
-fn serve(stream: TcpStream, args: &Args, stopping: &AtomicBool, busy: &AtomicUsize) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-    stream.set_nodelay(true)?;
-    let client = stream.peer_addr()?.ip().to_string();
-    let mut reader = BufReader::new(stream.try_clone()?);
-    let mut writer = stream;
-    loop {
-        let mut first = String::new();
-        if reader.by_ref().take(8192).read_line(&mut first)? == 0 {
-            return Ok(());
-        }
-        busy.fetch_add(1, Ordering::SeqCst);
-        let mut close = stopping.load(Ordering::SeqCst);
-        loop {
-            let mut header = String::new();
-            reader.by_ref().take(8192).read_line(&mut header)?;
-            if header.trim().is_empty() {
-                break;
-            }
-            close |= header.to_ascii_lowercase().starts_with("connection: close");
-        }
-        let path = first.split_whitespace().nth(1).unwrap_or("/").to_owned();
-        let (status, body) = respond(&path, &client, args);
-        let connection = if close { "close" } else { "keep-alive" };
-        let reply = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: {connection}\r\n\r\n{body}",
-            body.len()
-        );
-        let sent = writer.write_all(reply.as_bytes());
-        busy.fetch_sub(1, Ordering::SeqCst);
-        sent?;
-        if close {
-            return Ok(());
-        }
-    }
-}
-
-/// Returns the status and body of the response to a request for `path`.
-fn respond(path: &str, client: &str, args: &Args) -> (&'static str, String) {
-    if path == "/healthz" {
-        return if args.unhealthy {
-            ("503 Service Unavailable", "unhealthy".into())
-        } else {
-            ("200 OK", "ok".into())
-        };
-    }
-    if let Some(file) = path.strip_prefix("/file?path=") {
-        return match std::fs::read_to_string(file) {
-            Ok(text) => ("200 OK", text),
-            Err(e) => ("404 Not Found", format!("{file}: {e}")),
-        };
-    }
-    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let body = serde_json::json!({"version": args.version, "hostname": hostname, "client": client});
-    ("200 OK", body.to_string())
 }

@@ -24,3 +24,58 @@ tests:
               summary: Service shop is down
               description: "No task is ready. Run: rswarm service why shop"
       - {eval_time: 3m, alertname: NoLeader, exp_alerts: []}
+  - name: the errors of all nodes count together, and a quiet route is left alone
+    interval: 1m
+    input_series:
+      - {series: 'rswarm_route_requests_total{instance="h1", route="shop.test", class="2xx"}', values: 0+540x12}
+      - {series: 'rswarm_route_requests_total{instance="h2", route="shop.test", class="5xx"}', values: 0+60x12}
+      - {series: 'rswarm_route_errors_total{instance="h2", route="shop.test"}', values: 0+60x12}
+      - {series: 'rswarm_route_requests_total{instance="h1", route="good.test", class="2xx"}', values: 0+594x12}
+      - {series: 'rswarm_route_requests_total{instance="h2", route="good.test", class="5xx"}', values: 0+6x12}
+      - {series: 'rswarm_route_errors_total{instance="h2", route="good.test"}', values: 0+6x12}
+      - {series: 'rswarm_route_requests_total{instance="h1", route="quiet.test", class="5xx"}', values: 0+1x12}
+      - {series: 'rswarm_route_errors_total{instance="h1", route="quiet.test"}', values: 0+1x12}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: RouteFailsRequests
+        exp_alerts:
+          - exp_labels: {route: shop.test, severity: critical}
+            exp_annotations:
+              summary: More than 5 % of the requests of shop.test fail
+              description: "Run: rswarm route logs shop.test"
+  - name: a proxy that is missing for a moment is no alert
+    interval: 1m
+    input_series:
+      - {series: 'rswarm_proxy_up{instance="h1"}', values: 1 1 1 0 1}
+      - {series: 'rswarm_proxy_up{instance="h2"}', values: 1 0x3}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: ProxyDown
+        exp_alerts:
+          - exp_labels: {instance: h2, severity: critical}
+            exp_annotations:
+              summary: The node at h2 serves no routes
+              description: "Run on that host: rswarm doctor"
+  - name: certificates that end soon or fail again and again
+    interval: 1m
+    input_series:
+      # The tests begin in 1970, so these certificates have 6 and 8 days left.
+      - {series: 'rswarm_certificate_expiry_timestamp_seconds{instance="h1", host="old.test"}', values: 518400x12}
+      - {series: 'rswarm_certificate_expiry_timestamp_seconds{instance="h1", host="shop.test"}', values: 691200x12}
+      - {series: 'rswarm_certificate_failures{instance="h1", host="new.test"}', values: 3x12}
+      - {series: 'rswarm_certificate_failures{instance="h1", host="shop.test"}', values: 2x12}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: CertificateEndsSoon
+        exp_alerts:
+          - exp_labels: {host: old.test, severity: critical}
+            exp_annotations:
+              summary: The certificate of old.test ends within 7 days
+              description: "Run: rswarm route check old.test"
+      - eval_time: 12m
+        alertname: CertificateNotIssued
+        exp_alerts:
+          - exp_labels: {host: new.test, severity: warning}
+            exp_annotations:
+              summary: The authority issues no certificate for new.test
+              description: "Run: rswarm route check new.test"

@@ -44,6 +44,42 @@ groups:
         annotations:
           summary: "A task of {{ $labels.service }} is near its memory limit"
           description: "The kernel kills {{ $labels.task }} at the limit. Raise it with --limit-memory."
+  - name: rswarm-routes
+    rules:
+      - record: route:rswarm_requests:rate5m
+        expr: sum by (route) (rate(rswarm_route_requests_total[5m]))
+      # A few errors of a route that is hardly used are no alert.
+      - alert: RouteFailsRequests
+        expr: >-
+          sum by (route) (rate(rswarm_route_errors_total[5m])) / route:rswarm_requests:rate5m > 0.05
+          and route:rswarm_requests:rate5m > 0.1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 5 % of the requests of {{ $labels.route }} fail"
+          description: "Run: rswarm route logs {{ $labels.route }}"
+      - alert: ProxyDown
+        expr: rswarm_proxy_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The node at {{ $labels.instance }} serves no routes"
+          description: "Run on that host: rswarm doctor"
+      # Use a shorter time if your authority issues certificates for less than 30 days.
+      - alert: CertificateEndsSoon
+        expr: min by (host) (rswarm_certificate_expiry_timestamp_seconds) - time() < 7 * 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of {{ $labels.host }} ends within 7 days"
+          description: "Run: rswarm route check {{ $labels.host }}"
+      - alert: CertificateNotIssued
+        expr: max by (host) (rswarm_certificate_failures) >= 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The authority issues no certificate for {{ $labels.host }}"
+          description: "Run: rswarm route check {{ $labels.host }}"
   - name: rswarm-cluster
     rules:
       - alert: NoLeader

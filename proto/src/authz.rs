@@ -212,8 +212,8 @@ mod tests {
         names.sort_unstable();
         assert_eq!(
             names.join(" "),
-            "CompareStack DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage List ListClusterVolumes \
-             ListContainers ListHostNetworks ListImages ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top Watch"
+            "CompareStack DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage InspectProxy List ListClusterVolumes \
+             ListContainers ListHostNetworks ListImages ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top Watch"
         );
     }
 

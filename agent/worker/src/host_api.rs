@@ -16,6 +16,7 @@ mod logs;
 mod networks;
 mod prune;
 mod registry;
+mod routes;
 mod ssh_agents;
 mod stats;
 mod volumes;
@@ -24,6 +25,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use image::StoreError;
+use proto::control::{InspectProxyRequest, ProxyStatus, RouteLogPage, RouteLogsRequest};
 use proto::host as w;
 use proto::host::host_server::Host;
 use runtime::Runtime;
@@ -36,6 +38,7 @@ use crate::blocking::blocking;
 use crate::chunk_streams::ChunkReader;
 use crate::containers::HostContainers;
 use crate::images::Images;
+use crate::ingress::Ingress;
 use crate::volumes::Volumes;
 use causes::chain;
 use exec_registry::ExecRegistry;
@@ -64,6 +67,7 @@ pub struct HostService {
     images: Arc<Images>,
     volumes: Arc<Volumes>,
     containers: Arc<HostContainers>,
+    ingress: Ingress,
     execs: Arc<ExecRegistry>,
     exec_slots: Arc<Semaphore>,
     copies: Arc<Semaphore>,
@@ -80,12 +84,14 @@ impl HostService {
         images: Arc<Images>,
         volumes: Arc<Volumes>,
         containers: Arc<HostContainers>,
+        ingress: Ingress,
     ) -> Self {
         Self {
             runtime,
             images,
             volumes,
             containers,
+            ingress,
             execs: Arc::default(),
             exec_slots: Arc::new(Semaphore::new(EXECS_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
@@ -179,6 +185,7 @@ impl Host for HostService {
     type PushImageStream = Events<w::ImageEvent>;
     type ExecStream = Events<w::ExecOutput>;
     type LogsStream = Events<w::LogEntry>;
+    type RouteLogsStream = Events<RouteLogPage>;
     type CopyFromStream = Events<w::CopyOutput>;
     type WaitContainerStream = Events<w::WaitContainerReply>;
     type EventsStream = Events<w::Event>;
@@ -567,6 +574,22 @@ impl Host for HostService {
 
     async fn logs(&self, request: Request<w::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
         logs::start(self, &request.into_inner())
+    }
+
+    async fn inspect_proxy(
+        &self,
+        request: Request<InspectProxyRequest>,
+    ) -> Result<Response<ProxyStatus>, Status> {
+        Ok(Response::new(
+            routes::inspect(&self.ingress, &request.get_ref().route).await,
+        ))
+    }
+
+    async fn route_logs(
+        &self,
+        request: Request<RouteLogsRequest>,
+    ) -> Result<Response<Self::RouteLogsStream>, Status> {
+        routes::logs(self, request.into_inner()).map(Response::new)
     }
 
     async fn copy_from(

@@ -1,5 +1,7 @@
 //! The metrics of the containers and the network of this host.
 
+mod routes;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -105,6 +107,9 @@ impl Agent {
         let (counts, tasks) = read.await.unwrap_or_default();
         add_usage(registry, &tasks);
         self.network().reachability.add_metrics(registry);
+        if self.ingress().state().is_wanted {
+            routes::add(registry, self.ingress().counters().await);
+        }
         let metric = Family::<ByState, Gauge>::default();
         for (state, number) in counts {
             metric.get_or_create(&ByState { state }).set(number);

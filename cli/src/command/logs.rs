@@ -53,9 +53,9 @@ pub(crate) struct ServiceLogsArgs {
 }
 
 /// Number of lines from the end of each log; absent for all lines.
-type Lines = Option<u64>;
+pub(super) type Lines = Option<u64>;
 
-fn lines(text: &str) -> Result<Lines, String> {
+pub(super) fn lines(text: &str) -> Result<Lines, String> {
     match (text, text.parse::<i64>()) {
         ("all", _) => Ok(None),
         // Docker treats every negative number as "all".
@@ -65,7 +65,7 @@ fn lines(text: &str) -> Result<Lines, String> {
 }
 
 /// Parses a time and returns it in nanoseconds since 1970.
-fn time(text: &str) -> Result<u64, client::spec::SpecError> {
+pub(super) fn time(text: &str) -> Result<u64, client::spec::SpecError> {
     time::parse(text, time::now_ns())
 }
 

@@ -22,9 +22,11 @@ mod prune;
 pub(crate) mod registry;
 mod remove;
 pub(crate) mod revisions;
+mod route;
 mod save;
 mod search;
 pub(crate) mod service;
+mod service_access;
 pub(crate) mod service_changes;
 pub(crate) mod service_flags;
 pub(crate) mod service_list;
@@ -57,6 +59,8 @@ pub(crate) enum Command {
     /// Manage stacks: groups of services that compose files describe
     #[command(subcommand)]
     Stack(stack::Command),
+    #[command(subcommand)]
+    Route(route::Command),
     #[command(subcommand)]
     Migrate(migrate::Command),
     /// Manage nodes
@@ -143,6 +147,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Version(a) => swarm::version(client, a).await,
         Command::Service(c) => service::run(client, c).await,
         Command::Stack(c) => stack::run(client, c).await,
+        Command::Route(c) => route::run(client, c).await,
         Command::Migrate(c) => migrate::run(c).await,
         Command::Node(c) => node::run(client, c).await,
         Command::Network(c) => network::run(client, c).await,

@@ -13,6 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 
 use super::load::{Load, Requests, request, request_within};
+use super::route::RouteDemo;
 use super::{Args, DemoError, PORT, STEP_TIMEOUT, line};
 
 mod writes;
@@ -171,6 +172,12 @@ impl ClusterDemo<'_> {
         results.requests = load.end();
         changed?;
         results.writes = writer.counts(self.host(1))?;
+        let route = RouteDemo {
+            prompt: "h1$",
+            command: |words: &[&str]| self.host(1).command(words),
+            address: SocketAddr::from((self.host(2).address(), model::spec::ROUTE_PORTS[1])),
+        };
+        hosts::inside(&self.hosts.outside(), || route.run()).map_err(HostsError::from)??;
         print_summary(&results);
         Ok(results)
     }

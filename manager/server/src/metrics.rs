@@ -1,5 +1,6 @@
 //! The metrics of a manager. The names that begin with `swarm_` are those of Docker's Swarm, so that existing dashboards work.
 
+mod certificates;
 mod services;
 
 use std::collections::BTreeMap;
@@ -52,6 +53,9 @@ impl Manager {
         let state = log.read();
         add_state(registry, &state);
         services::add(registry, &state);
+        if role.leader {
+            certificates::add(registry, &state);
+        }
         for name in [
             "rswarm_raft_propose_duration_seconds",
             "swarm_raft_transaction_latency_seconds",

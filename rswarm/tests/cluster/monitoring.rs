@@ -130,7 +130,8 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
     let prometheus = Prometheus::start(bed)?;
     bed.ok(
         1,
-        "service create -q --name web --mode global --limit-memory 64M --update-monitor 0s web:v1",
+        "service create -q --name web --mode global --limit-memory 64M --update-monitor 0s \
+         --route web.test,port=8080,tls=off --route safe.test,port=8080 --route wrong.test,port=81,tls=off web:v1",
     )?;
     bed.ok(
         1,
@@ -141,8 +142,30 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
         1,
         "service create -d --name checkout --restart-delay 0s --restart-max-attempts 2 web:v1 cat /missing",
     )?;
+    prometheus.finds("sum(rswarm_proxy_up)", "2")?;
+    let curl = format!("curl -s --noproxy * http://{}/ -H Host:", bed.host(2).address());
+    for host in ["web.test", "web.test", "wrong.test", "other.test"] {
+        hosts::inside(&bed.hosts.outside(), || {
+            run(bed.hosts.dir(), &format!("{curl}{host}"))
+        })??;
+    }
     for (query, value) in [
         ("sum(up)", "2"),
+        (
+            r#"rswarm_route_requests_total{route="web.test",class="2xx"}"#,
+            "2",
+        ),
+        (
+            r#"rswarm_route_duration_seconds_bucket{route="web.test",le="+Inf"}"#,
+            "2",
+        ),
+        (r#"rswarm_route_errors_total{route="wrong.test"}"#, "1"),
+        ("sum(rswarm_proxy_unrouted_requests_total)", "1"),
+        (
+            r#"rswarm_certificate_expiry_timestamp_seconds{host="safe.test"} > bool time()"#,
+            "1",
+        ),
+        ("rswarm_certificate_failures", "0"),
         ("count(rswarm_build_info)", "2"),
         (r#"rswarm_service_tasks_wanted{service="web"}"#, "2"),
         (r#"rswarm_service_tasks_running{service="web"}"#, "2"),

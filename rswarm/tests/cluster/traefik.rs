@@ -14,11 +14,11 @@ pub(crate) const SCENARIO: &str = "an update behind Traefik loses no request";
 
 const LOADER: &str = "/lib64/ld-linux-x86-64.so.2";
 
-/// The program of Traefik 3, if it is in the `PATH`.
-pub(crate) fn program() -> Option<PathBuf> {
+/// A program that Debian lacks, such as Traefik 3, if it is in the `PATH`.
+pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)
-        .map(|folder| folder.join("traefik"))
+        .map(|folder| folder.join(name))
         .find(|file| file.is_file())
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn an_update_loses_no_request(bed: &Bed) -> Outcome {
     host.boot_with(&[("RSWARM_DOCKER_READ_SOCKET", &socket)])?;
     host.answers()?;
     bed.settled(1, 1)?;
-    let program = program().ok_or("traefik is not in the PATH")?.canonicalize()?;
+    let program = program("traefik").ok_or("traefik is not in the PATH")?.canonicalize()?;
     let mut mounts = format!("\"{}:/traefik:ro\", ", program.display());
     // Some builds of Traefik need no library, but still the loader.
     if Path::new(LOADER).exists() {

@@ -1,0 +1,126 @@
+//! `route ls`.
+
+use client::{routes, time};
+use model::Timestamp;
+use proto::control::{RouteCertificate, RouteStatus};
+use serde_json::{Value, json};
+
+use crate::client::{Client, Fail};
+use crate::render::{self, ListArgs};
+
+const COLUMNS: [(&str, &str); 7] = [
+    ("ROUTE", "ID"),
+    ("SERVICE", "Service"),
+    ("TASKS", "Tasks"),
+    ("REQ/S", "Rate"),
+    ("ERRORS", "Errors"),
+    ("P95", "P95"),
+    ("CERTIFICATE", "Certificate"),
+];
+
+pub(super) async fn run(client: &Client, args: &ListArgs) -> Result<(), Fail> {
+    let (listed, now) = (routes::list(client, &args.filter).await?, time::now());
+    let rows: Vec<_> = listed.routes.iter().map(|route| row(route, now)).collect();
+    render::list(&rows, &COLUMNS, args)
+}
+
+/// Writes a time of a request in milliseconds, with a decimal only for short ones.
+pub(super) fn milliseconds(micros: u64) -> String {
+    format!("{:.*} ms", usize::from(micros < 10_000), micros as f64 / 1000.0)
+}
+
+fn certificate(certificate: &RouteCertificate, now: Timestamp) -> String {
+    let has_failed = !certificate.error.is_empty();
+    match (
+        certificate.is_stand_in || certificate.expires_at_ms == 0,
+        has_failed,
+    ) {
+        (true, true) => "failed".into(),
+        (true, false) => "ordered".into(),
+        (false, true) => format!("{}, renewal failed", routes::validity(certificate, now)),
+        (false, false) => routes::validity(certificate, now),
+    }
+}
+
+/// The fields of the table are texts for people; the others are numbers for scripts.
+fn row(status: &RouteStatus, now: Timestamp) -> Value {
+    let tasks = match (status.ready_tasks, status.wanted_tasks) {
+        (0, _) if status.is_asleep => "asleep".into(),
+        (ready, wanted) if ready == wanted => ready.to_string(),
+        (ready, wanted) => format!("{ready}/{wanted}"),
+    };
+    let (load, signed) = (status.load, status.certificate.as_ref());
+    let rate = load.map_or(0.0, |load| load.requests_per_second);
+    let end = signed.map(|signed| signed.expires_at_ms).filter(|end| *end != 0);
+    json!({
+        "ID": routes::name(status), "Service": status.service, "Stack": status.stack, "Tasks": tasks,
+        "Rate": format!("{rate:.*}", usize::from(rate > 0.0 && rate < 10.0)),
+        "Errors": load.map_or("-".into(), |load| format!("{:.1} %", 100.0 * load.error_share)),
+        "P95": load.map_or("-".into(), |load| milliseconds(load.p95_micros)),
+        "Certificate": signed.map_or("off".into(), |signed| certificate(signed, now)),
+        "RequestsPerSecond": rate, "ErrorShare": load.map(|load| load.error_share),
+        "P95Seconds": load.map(|load| load.p95_micros as f64 / 1e6),
+        "CertificateIssuer": signed.map(|signed| &signed.issuer), "CertificateError": signed.map(|signed| &signed.error),
+        "CertificateEnd": end.map(|end| Timestamp(end).rfc3339()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::control::RouteLoad;
+
+    use super::*;
+
+    #[test]
+    fn a_row_shows_tasks_load_and_certificate() {
+        let load = |requests_per_second, p95_micros| {
+            Some(RouteLoad {
+                requests_per_second,
+                error_share: 0.052,
+                p95_micros,
+            })
+        };
+        let signed = |is_stand_in, error: &str| {
+            Some(RouteCertificate {
+                is_stand_in,
+                expires_at_ms: 61 * 86_400_000,
+                error: error.into(),
+                ..Default::default()
+            })
+        };
+        for (ready_tasks, is_asleep, load, certificate, wanted) in [
+            (
+                4,
+                false,
+                load(81.2, 15_000),
+                signed(false, ""),
+                "4|81|5.2 %|15 ms|61 days left",
+            ),
+            (
+                3,
+                false,
+                load(0.25, 700),
+                signed(false, "no"),
+                "3/4|0.2|5.2 %|0.7 ms|61 days left, renewal failed",
+            ),
+            (0, true, None, None, "asleep|0|-|-|off"),
+            (0, false, None, signed(true, ""), "0/4|0|-|-|ordered"),
+            (0, false, None, signed(true, "no"), "0/4|0|-|-|failed"),
+        ] {
+            let status = RouteStatus {
+                ready_tasks,
+                wanted_tasks: 4,
+                is_asleep,
+                load,
+                certificate,
+                ..Default::default()
+            };
+            let row = row(&status, Timestamp(0));
+            let cells: Vec<_> = COLUMNS[2..]
+                .iter()
+                .map(|(_, field)| row[field].as_str().unwrap())
+                .collect();
+            assert_eq!(cells.join("|"), wanted);
+        }
+    }
+}

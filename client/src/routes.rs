@@ -1,0 +1,83 @@
+//! The routes of the cluster as operators see them: their list, their requests, and the check of a URL.
+
+pub mod check;
+pub mod logs;
+mod request;
+pub mod steps;
+
+use std::time::Duration;
+
+use model::Timestamp;
+use proto::control::{ListRoutesReply, ListRoutesRequest, RouteCertificate, RouteStatus, ServingNode};
+use tonic::Status;
+
+use crate::calls::{CallError, Client, Host, read_filters};
+
+/// Time limit for the first answer of a node. After it, the node is named as one that does not answer.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the routes that match the filters, and the nodes that should serve routes. Each filter is `key=value`.
+pub async fn list<E: CallError>(client: &Client<E>, filters: &[String]) -> Result<ListRoutesReply, E> {
+    let filters = read_filters(filters)?;
+    let reply = client.control().list_routes(ListRoutesRequest { filters }).await;
+    client.reply(reply).await
+}
+
+/// Returns the name of a route, such as `shop.example.com/api`.
+pub fn name(status: &RouteStatus) -> String {
+    (status.route.as_ref()).map_or_else(String::new, |route| format!("{}{}", route.host, route.path))
+}
+
+/// Says how long a certificate is valid, such as `61 days left`.
+pub fn validity(certificate: &RouteCertificate, now: Timestamp) -> String {
+    match Timestamp(certificate.expires_at_ms) {
+        Timestamp(0) => "none".into(),
+        end if end <= now => "expired".into(),
+        end => format!("{} left", rough(end.since(now))),
+    }
+}
+
+/// Writes a duration in its largest unit of which it has two.
+fn rough(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    let (size, unit) = (units.into_iter().find(|(size, _)| seconds >= 2 * size)).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}
+
+/// Makes a call to a node. The error says why the node gave no answer.
+async fn ask<E: CallError, T, F: Future<Output = Result<T, Status>>>(
+    client: &Client<E>,
+    node: &ServingNode,
+    call: impl FnOnce(Host) -> F,
+) -> Result<T, Status> {
+    if node.is_down {
+        return Err(Status::unavailable("it is down"));
+    }
+    let id = (node.id.parse()).map_err(|_| Status::internal(format!("{} is no ID of a node", node.id)))?;
+    let answer = tokio::time::timeout(NODE_TIMEOUT, call(client.host_of(Some(id)))).await;
+    answer.map_err(|_| Status::unavailable(format!("no answer within {} s", NODE_TIMEOUT.as_secs())))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_validity_has_a_unit_that_fits() {
+        const NOW: u64 = 1_000_000;
+        for (expires_at_ms, wanted) in [
+            (0, "none"),
+            (NOW, "expired"),
+            (NOW + 90_000, "90 s left"),
+            (NOW + 47 * 3_600_000, "47 hours left"),
+            (NOW + 61 * 86_400_000 + 5, "61 days left"),
+        ] {
+            let certificate = RouteCertificate {
+                expires_at_ms,
+                ..RouteCertificate::default()
+            };
+            assert_eq!(validity(&certificate, Timestamp(NOW)), wanted);
+        }
+    }
+}
