@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+
 use crate::object::{Config, Network, Secret, Task, TunnelKey};
-use crate::spec::{EndpointMode, PortSpec, Protocol};
+use crate::spec::{EndpointMode, PortSpec, Protocol, Route};
 use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 
 /// All assignments of one node: its tasks, and the objects that these tasks need.
@@ -19,13 +21,107 @@ pub struct AssignmentSet {
     pub secrets: BTreeMap<SecretId, Arc<Secret>>,
     /// Configs that the node's tasks may read.
     pub configs: BTreeMap<ConfigId, Arc<Config>>,
-    /// Services that the node can reach: they share a network with its tasks, or have a port published on all nodes.
+    /// Services that the node can reach: they share a network with its tasks, have a port published on all nodes, or are
+    /// behind the proxy of the node.
     pub services: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     /// Addresses of all nodes of the cluster, including this node.
     pub peers: Arc<BTreeMap<NodeId, Peer>>,
     /// Tasks of this node that should stop, but to which other nodes may still send new connections. The node waits for
     /// a limited time before it stops their processes.
     pub held: BTreeSet<TaskId>,
+    /// What the proxy of the node needs besides [`AssignmentSet::services`]; absent: the node serves no routes, even if its
+    /// services have some. It contains keys, and must stay in memory.
+    pub ingress: Option<Arc<IngressAssignment>>,
+}
+
+/// The settings and keys with which a node serves routes. They are equal for all nodes that do so.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct IngressAssignment {
+    /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
+    pub trusted_proxies: Vec<IpNet>,
+    /// The secrets that routes name for their certificates and their users, by these names.
+    pub secrets: BTreeMap<String, Arc<Secret>>,
+    /// The certificates of the routes with `tls: auto`, by the host of the route.
+    pub certificates: BTreeMap<String, Arc<ServedCertificate>>,
+}
+
+/// A certificate that the cluster has got for a host. The `Debug` output does not contain the key.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct ServedCertificate {
+    /// The certificate and its issuers, as PEM; empty: there is none yet.
+    pub chain: String,
+    /// The private key, as PEM; empty: there is none yet.
+    pub key: String,
+    /// The challenge of an authority that the node must answer for the host.
+    pub challenge: Option<Challenge>,
+}
+
+impl std::fmt::Debug for ServedCertificate {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        (out.debug_struct("ServedCertificate"))
+            .field("chain", &self.chain)
+            .field("challenge", &self.challenge)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A challenge of ACME (RFC 8555), by which the cluster proves that it controls a host.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Challenge {
+    /// How the authority asks.
+    pub kind: ChallengeKind,
+    /// The token that the authority has chosen.
+    pub token: String,
+    /// The answer that the authority expects.
+    pub key_authorization: String,
+}
+
+/// The challenges that a proxy answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ChallengeKind {
+    /// HTTP-01: a request at port 80.
+    #[default]
+    Http,
+    /// TLS-ALPN-01: a handshake at port 443.
+    TlsAlpn,
+}
+
+/// The parts of an [`IngressAssignment`] that a node must forget.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct IngressRemoval {
+    /// Whether the node stops serving routes.
+    pub all: bool,
+    /// Names of secrets.
+    pub secrets: Vec<String>,
+    /// Hosts of certificates.
+    pub certificates: Vec<String>,
+}
+
+/// Who may reach a service, and how its tasks share the clients.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ServiceAccess {
+    /// All routes of the service, also those of its labels.
+    pub routes: Vec<Route>,
+    /// The services whose tasks may connect; absent: all members of its networks.
+    pub allow_from: Option<Vec<ServiceId>>,
+    /// Whether the service has no tasks until a request wakes it.
+    pub is_asleep: bool,
+    /// Share of the clients that the canaries get together, in per cent; absent: no canary runs, or each task gets the same.
+    pub canary_weight: Option<u32>,
+    /// The tasks that are canaries of a rollout.
+    pub canaries: BTreeSet<TaskId>,
+    /// For each task, its port for the routes that have none: the only TCP port that its image exposes, or the one from its own
+    /// revision while a rollout changes the port of a route.
+    pub exposed_ports: BTreeMap<TaskId, u16>,
+    /// Whether the forward login of a route names this service.
+    pub is_login_service: bool,
+}
+
+impl ServiceAccess {
+    /// Whether the proxies of the nodes connect to the tasks of the service.
+    pub fn is_behind_proxy(&self) -> bool {
+        !self.routes.is_empty() || self.is_login_service
+    }
 }
 
 /// The information that other nodes need to exchange packets with a node.
@@ -67,6 +163,8 @@ pub struct ServiceEndpoints {
     pub encrypted: Vec<NetworkId>,
     /// Whether the service was removed and still has tasks. They are stopping, or run on for other removed services.
     pub gone: bool,
+    /// Routes, network policy and canaries of the service.
+    pub access: ServiceAccess,
 }
 
 impl ServiceEndpoints {
@@ -139,6 +237,8 @@ pub struct AssignmentDiff {
     pub remove_peers: Vec<NodeId>,
     /// Tasks that were in [`AssignmentSet::held`] and may stop now.
     pub release: Vec<TaskId>,
+    /// What the proxy does not need any more. `update.ingress` has only the changed entries, and is absent if nothing changed.
+    pub remove_ingress: IngressRemoval,
 }
 
 impl AssignmentDiff {

@@ -8,6 +8,10 @@ mod health;
 mod job;
 mod network;
 mod placement;
+mod route;
+mod route_claims;
+#[cfg(test)]
+mod route_tests;
 mod service;
 mod stack;
 mod volume;
@@ -20,6 +24,8 @@ pub use endpoint::{KnownNetwork, assignable, can_be_given, endpoint, is_of_node,
 pub use file::file;
 pub use network::{added_subnets, network, overlap, predefined_network};
 pub use placement::is_label;
+pub use route::{cannot_answer, routes};
+pub use route_claims::RouteClaims;
 pub use service::{reserved_label, service};
 pub use stack::{StackObject, stack};
 
@@ -55,6 +61,8 @@ pub enum SpecPart {
     Priority,
     Dependencies,
     Ports,
+    Routes,
+    AllowFrom,
     Networks,
     Log,
     Limits,

@@ -8,8 +8,10 @@ use std::time::Duration;
 mod table;
 
 mod assignment;
+mod certificate;
 mod dependencies;
 mod health;
+mod ingress;
 mod job;
 mod object;
 mod options;
@@ -250,6 +252,7 @@ mod tests {
                 others: Vec::new(),
                 encrypted: Vec::new(),
                 gone: vips.len() > 1,
+                access: Default::default(),
             };
             let wire = crate::dispatch::ServiceEndpoints::from(&service);
             assert_eq!(wire.networks[0].vip, first, "{name}");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::assignment::{AssignmentDiff, Peer, ServiceEndpoints};
 use model::object::Key;
-use model::{NodeId, ServiceId};
+use model::{NodeId, ServiceId, TaskId};
 use prost::Message;
 
 use crate::convert::WireError;
@@ -29,6 +29,21 @@ type ListKey = Option<ServiceId>;
 
 fn digests(bytes: &[u8]) -> &[Digest] {
     bytes.as_chunks().0
+}
+
+fn digest_of(data: &[u8]) -> Digest {
+    digests(ring::digest::digest(&ring::digest::SHA256, data).as_ref())[0]
+}
+
+/// What the access of a service says about one of its tasks. It travels in the part of that task.
+fn access_of(service: &ServiceEndpoints, task: TaskId) -> Option<w::ServiceAccess> {
+    let port = service.access.exposed_ports.get(&task);
+    let is_canary = service.access.canaries.contains(&task);
+    (is_canary || port.is_some()).then(|| w::ServiceAccess {
+        canaries: Vec::from_iter(is_canary.then(|| task.to_string())),
+        exposed_ports: BTreeMap::from_iter(port.map(|port| (task.to_string(), (*port).into()))),
+        ..w::ServiceAccess::default()
+    })
 }
 
 fn key_of(list: &w::PartList) -> Result<ListKey, WireError> {
@@ -64,16 +79,42 @@ impl CutList {
         let mut head = w::ServiceEndpoints::from(service);
         let backends = std::mem::take(&mut head.backends).into_iter();
         let others = std::mem::take(&mut head.others).into_iter();
-        let backends = backends.map(|backend| w::ServiceEndpoints {
-            backends: vec![backend],
-            ..w::ServiceEndpoints::default()
+        let routes = head.access.as_mut().map(|access| {
+            (access.canaries, access.exposed_ports) = Default::default();
+            std::mem::take(&mut access.routes)
         });
-        let others = others.map(|other| w::ServiceEndpoints {
-            others: vec![other],
-            ..w::ServiceEndpoints::default()
+        let routes = routes.into_iter().flatten().map(|route| {
+            let id = u128::from_le_bytes(digest_of(format!("{}{}", route.host, route.path).as_bytes()));
+            let access = w::ServiceAccess {
+                routes: vec![route],
+                ..w::ServiceAccess::default()
+            };
+            (
+                id,
+                w::ServiceEndpoints {
+                    access: Some(access),
+                    ..w::ServiceEndpoints::default()
+                },
+            )
         });
-        let ids = service.tasks().map(|backend| backend.task.0);
-        Self::new(Some(service.id), &head, ids.zip(backends.chain(others)))
+        // The routes end with a part, so that a new task does not send them again.
+        let end = (!service.access.routes.is_empty()).then(|| (0, w::ServiceEndpoints::default()));
+        let entries = backends
+            .map(|b| (vec![b], Vec::new()))
+            .chain(others.map(|o| (Vec::new(), vec![o])));
+        let tasks = service.tasks().zip(entries).map(|(backend, (backends, others))| {
+            let access = access_of(service, backend.task);
+            (
+                backend.task.0,
+                w::ServiceEndpoints {
+                    backends,
+                    others,
+                    access,
+                    ..w::ServiceEndpoints::default()
+                },
+            )
+        });
+        Self::new(Some(service.id), &head, routes.chain(end).chain(tasks))
     }
 
     /// Cuts the addresses of the nodes.
@@ -94,8 +135,7 @@ impl CutList {
         let (mut parts, mut digests) = (Vec::new(), Vec::new());
         let mut end = |open: &mut Vec<u8>| {
             if !open.is_empty() {
-                let digest = ring::digest::digest(&ring::digest::SHA256, open);
-                digests.extend_from_slice(&digest.as_ref()[..DIGEST_BYTES]);
+                digests.extend_from_slice(&digest_of(open));
                 parts.push(Bytes::copy_from_slice(open));
                 open.clear();
             }
@@ -255,7 +295,6 @@ impl HeldParts {
 
 #[cfg(test)]
 mod tests {
-    use model::TaskId;
     use model::assignment::{AssignmentSet, Backend};
     use model::spec::EndpointMode;
 
@@ -284,6 +323,7 @@ mod tests {
             others: others.iter().map(backend).collect(),
             encrypted: Vec::new(),
             gone: false,
+            access: Default::default(),
         };
         let peer = |id: &u128| (NodeId(*id), Peer::default());
         AssignmentSet {
@@ -345,6 +385,37 @@ mod tests {
             peers.retain(|id, _| !diff.remove_peers.contains(id));
             assert_eq!(known, wanted, "{name}");
             assert_eq!((node.lists.len(), node.arrived.len()), (2, 0), "{name}");
+        }
+    }
+
+    #[test]
+    fn one_change_among_many_routes_and_tasks_sends_one_part() {
+        let tasks: Vec<u128> = (1..=640).collect();
+        let mut wanted = set(1, &tasks, &[], &[]);
+        let (mut node, mut sent) = (HeldParts::default(), SentLists::default());
+        type Change = fn(&mut model::assignment::ServiceAccess);
+        let changes: [(Change, bool); 4] = [
+            (
+                |access| {
+                    let route = |n| model::spec::Route {
+                        host: format!("h{n}.test"),
+                        ..Default::default()
+                    };
+                    access.routes = (0..1_000).map(route).collect();
+                    access.allow_from = Some(Vec::new());
+                },
+                true,
+            ),
+            (|access| access.routes[500].sticky = true, false),
+            (|access| access.exposed_ports.extend([(TaskId(1), 8080)]), false),
+            (|access| access.canaries.extend([TaskId(300)]), false),
+        ];
+        for (change, is_first) in changes {
+            change(&mut Arc::make_mut(wanted.services.get_mut(&ServiceId(1)).unwrap()).access);
+            let message = message(&mut sent, &wanted, is_first);
+            assert_eq!(message.parts.len() > 1, is_first);
+            assert!(is_first || message.parts[0].data.len() < 8_000);
+            assert_eq!(node.read(message).unwrap().update.services, wanted.services);
         }
     }
 

@@ -180,7 +180,7 @@ classify! {
     types::NodeSpec { labels, availability, manager, drain }
     types::NodeDrain { order, deadline_ns, deadline_at_ms }
     types::Meta { version, created_at_ms, updated_at_ms }
-    types::Cluster { id, meta, task_history_limit, heartbeat_ns, address_pools, subnet_prefix, security, level, data_path_port }
+    types::Cluster { id, meta, task_history_limit, heartbeat_ns, address_pools, subnet_prefix, security, level, data_path_port, ingress }
     types::Security {
         authority, next, next_cross_signed, next_since_ms, certificate_expiry_ns, token_key: nothing, tokens, last_token,
         unlock_key: nothing, epoch, autolock, former_unlock_keys: nothing
@@ -193,7 +193,7 @@ classify! {
     types::ManagerStatus { leader, reachable, voter, address }
     types::NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, engine_version, engine_labels, address, level, tunnel_key: identity, answers,
-        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes
+        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes, ingress_addresses
     }
     types::PortsInUse { ports }
     types::PortInUse { protocol, port, address, program }
@@ -201,7 +201,7 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
-        repeated_version, owner, job, tally
+        repeated_version, owner, job, tally, is_asleep
     }
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }
@@ -212,7 +212,8 @@ classify! {
     types::ServiceStatus { running, desired }
     types::Address { network, ip }
     types::UpdateStatus {
-        state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting
+        state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting,
+        verdict
     }
     types::Slot { slot }
     types::Task {
@@ -221,11 +222,16 @@ classify! {
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port }
     types::Network { id, meta, spec, subnets, vni, owner }
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
     types::Stack { id, meta, name, oldest, history: nothing, pruned }
+    types::Certificate {
+        id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
+        unused_since_ms
+    }
+    types::Issuers { id, meta, authority: nothing, acme: nothing, generation, account: nothing, failure: nothing, paused_until_ms }
     types::Volume { id, meta, name, scope, home, epoch, role, may_have_data, size_bytes }
     types::VolumeClaim { name, epoch, role }
     types::NodeVolumes { files, mounts }
@@ -233,7 +239,7 @@ classify! {
     types::Key { kind, id }
     control::Info {
         active, node_id, cluster_id, leader, nodes, managers, services, tasks, engine_version, index, hostname, data_dir,
-        raft_term, node_address, manager, locked, known_managers, error, warnings, level, level_known
+        raft_term, node_address, manager, locked, known_managers, error, warnings, level, level_known, ingress
     }
     control::ListReply { objects, index }
     control::ServiceHistoryReply { revisions, previous }
@@ -245,6 +251,12 @@ classify! {
     control::ListClusterVolumesReply { volumes }
     control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes }
     control::WatchEvent { index, snapshot, changed, removed }
+    control::ListRoutesReply { routes, nodes, authority }
+    control::ServingNode { id, hostname, address, is_down }
+    control::RouteStatus { route, service, stack, ready_tasks, wanted_tasks, is_asleep, ports, load, certificate }
+    control::RouteLoad { requests_per_second, error_share, p95_micros }
+    control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms }
+    control::ProxyStatus { is_serving, problems, has_route, requests }
     control::ServiceWhyReply { tasks, waiting }
     control::TaskWhy { task, name, message, nodes }
     control::NodeWhy { node, hostname, reason }
@@ -253,7 +265,7 @@ classify! {
     host::InspectImageReply { json: image }
     host::DiskUseReply { images, containers, volumes, builds, container_bytes, volume_bytes }
     host::DiskShare { total, active, bytes, reclaimable_bytes }
-    host::Volume { name, driver, options: options, labels, mountpoint, created_at_ms, anonymous, users, is_home }
+    host::Volume { name, driver, options: options, labels, mountpoint, created_at_ms, anonymous, users, is_home, is_reported }
     host::ListVolumesReply { volumes, warnings }
     host::ListContainersReply { containers }
     host::Container {
@@ -303,7 +315,7 @@ classify_oneof! {
     types::mount::Kind { Volume, Bind, Tmpfs }
     types::healthcheck::Net { Http, Tcp }
     types::slot::Slot { Replica, Node }
-    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume, Stack }
+    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume, Stack, Certificate, Issuers }
 }
 
 #[cfg(test)]

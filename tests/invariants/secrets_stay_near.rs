@@ -1,9 +1,23 @@
-//! A node has a secret only while a task on this node needs it (I43).
+//! A node has a secret only while a task on this node needs it, or a route that the node serves (I43).
+
+use manager_core::routes::serves_routes;
+use model::spec::Route;
 
 use super::Seen;
 
 pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     for (node, (_, view)) in &seen.cluster.views {
+        for name in view.ingress.iter().flat_map(|ingress| ingress.secrets.keys()) {
+            let routes = seen.after.services().flat_map(|s| &s.spec.routes);
+            let is_named = routes.flat_map(Route::secrets).any(|named| named == name);
+            let serves = (seen.after.node(*node)).is_some_and(|node| serves_routes(seen.after, node));
+            if !(is_named && serves) {
+                return Err(format!(
+                    "node {} has the secret {name}, but serves no route that needs it",
+                    node.0
+                ));
+            }
+        }
         for secret in view.secrets.keys() {
             let needed = seen.after.tasks_of_node(*node).any(|t| {
                 let live = t.is_live();

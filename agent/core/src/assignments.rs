@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::assignment::{AssignmentDiff, AssignmentSet, Peer};
+use model::assignment::{AssignmentDiff, AssignmentSet, IngressAssignment, Peer};
 use model::object::Task;
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, TaskId};
@@ -36,6 +36,28 @@ pub fn apply(set: &mut AssignmentSet, diff: AssignmentDiff) {
     set.held.extend(diff.update.held);
     for id in &diff.release {
         set.held.remove(id);
+    }
+    add_ingress(&mut set.ingress, diff.update.ingress);
+    let removal = diff.remove_ingress;
+    if removal.all {
+        set.ingress = None;
+    }
+    if let Some(ingress) = &mut set.ingress {
+        for name in &removal.secrets {
+            Arc::make_mut(ingress).secrets.remove(name);
+        }
+        for host in &removal.certificates {
+            Arc::make_mut(ingress).certificates.remove(host);
+        }
+    }
+}
+
+fn add_ingress(ingress: &mut Option<Arc<IngressAssignment>>, more: Option<Arc<IngressAssignment>>) {
+    if let Some(more) = more.map(Arc::unwrap_or_clone) {
+        let ingress = Arc::make_mut(ingress.get_or_insert_default());
+        ingress.trusted_proxies = more.trusted_proxies;
+        ingress.secrets.extend(more.secrets);
+        ingress.certificates.extend(more.certificates);
     }
 }
 
@@ -96,6 +118,11 @@ impl AssignmentFrames {
         collected.remove_peers.extend(frame.remove_peers);
         collected.update.held.extend(frame.update.held);
         collected.release.extend(frame.release);
+        add_ingress(&mut collected.update.ingress, frame.update.ingress);
+        let removal = &mut collected.remove_ingress;
+        removal.all |= frame.remove_ingress.all;
+        removal.secrets.extend(frame.remove_ingress.secrets);
+        removal.certificates.extend(frame.remove_ingress.certificates);
         if more {
             return None;
         }
@@ -138,6 +165,42 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_routes_add_up_over_frames_and_go_when_the_node_stops_serving() {
+        let frame = |added: &[&str], removed: &[&str]| {
+            let mut diff = AssignmentDiff::default();
+            diff.update.ingress = Some(Arc::new(IngressAssignment {
+                certificates: added
+                    .iter()
+                    .map(|host| ((*host).to_owned(), Arc::default()))
+                    .collect(),
+                ..IngressAssignment::default()
+            }));
+            diff.remove_ingress.certificates = removed.iter().map(ToString::to_string).collect();
+            diff
+        };
+        let mut stop = AssignmentDiff::default();
+        stop.remove_ingress.all = true;
+        let (mut frames, mut set) = (AssignmentFrames::default(), AssignmentSet::default());
+        for (first, last, is_full, wanted) in [
+            (frame(&["a"], &[]), frame(&["b"], &[]), true, Some("ab")),
+            (
+                frame(&["c"], &["a"]),
+                AssignmentDiff::default(),
+                false,
+                Some("bc"),
+            ),
+            (stop, AssignmentDiff::default(), false, None),
+            (frame(&[], &[]), AssignmentDiff::default(), false, Some("")),
+            (AssignmentDiff::default(), AssignmentDiff::default(), true, None),
+        ] {
+            assert_eq!(frames.take(&set, first, is_full, true), None);
+            set = frames.take(&set, last, is_full, false).unwrap();
+            let hosts = (set.ingress.as_ref()).map(|i| i.certificates.keys().cloned().collect::<String>());
+            assert_eq!(hosts.as_deref(), wanted);
+        }
+    }
+
+    #[test]
     fn running_tasks_that_received_connections_continue_to_do_so() {
         use DesiredState::{Running, Shutdown};
         let mut set = AssignmentSet::default();
@@ -173,6 +236,7 @@ mod tests {
             others: vec![backend(3)],
             encrypted: Vec::new(),
             gone: false,
+            access: Default::default(),
         };
         set.services.insert(service.id, Arc::new(service));
         // Task 5 does not run any more, and task 6 was never assigned.

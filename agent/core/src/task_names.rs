@@ -181,6 +181,7 @@ mod tests {
             others: Vec::new(),
             encrypted: Vec::new(),
             gone: false,
+            access: Default::default(),
         };
         let task = |id: u128, service: u128, own: NetworkId| {
             let mut task = Task {

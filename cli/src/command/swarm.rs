@@ -1,7 +1,9 @@
 //! `swarm`, `info` and `version`: manage the cluster and show information about this node.
 
+mod acme_flags;
 mod add;
 mod node_options;
+mod update;
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use crate::client::{Client, Fail};
 use crate::render;
 use node_options::NodeArgs;
 pub(crate) use node_options::{AVAILABILITY, ROLE};
+use update::{nanos, unlock_line};
 
 /// Maximum size of the backup data in one message, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -61,24 +64,7 @@ pub(crate) enum Command {
         allow_labels: bool,
     },
     /// Update the settings of the cluster
-    Update {
-        /// Number of finished tasks to keep for each replica
-        #[arg(long, value_name = "NUMBER")]
-        task_history_limit: Option<i32>,
-        /// Time between the heartbeats of a node, from 100ms to 1m
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-        dispatcher_heartbeat: Option<Duration>,
-        /// Validity period of new node certificates, from 1h to 87600h
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-        cert_expiry: Option<Duration>,
-        /// Lock managers: after a restart, a manager needs the unlock key (`rswarm swarm unlock`)
-        #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
-        autolock: Option<bool>,
-        /// Raise the feature level of the cluster after an upgrade: a number, or newest for the highest level that all nodes support.
-        /// Nodes with an older version of rswarm can then no longer take part. `rswarm info` shows the current level
-        #[arg(long, value_name = "LEVEL", value_parser = level)]
-        level: Option<u32>,
-    },
+    Update(Box<update::UpdateArgs>),
     /// Display the root certificate of the cluster, or rotate the certificate authority
     Ca {
         /// Replace the certificate authority and issue new certificates to all nodes
@@ -212,10 +198,6 @@ pub(crate) struct InfoArgs {
     format: Option<String>,
 }
 
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Init(args) => init(client, args).await?,
@@ -249,44 +231,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 join_line(role_name, &reply.token, &reply.address);
             }
         }
-        Command::Update {
-            task_history_limit,
-            dispatcher_heartbeat,
-            cert_expiry,
-            autolock,
-            level,
-        } => {
-            let request = UpdateClusterRequest {
-                version: 0,
-                task_history_limit,
-                heartbeat_ns: dispatcher_heartbeat.map(nanos),
-                certificate_expiry_ns: cert_expiry.map(nanos),
-                autolock,
-                rotate_unlock_key: false,
-                level,
-            };
-            let reply = client.control().update_cluster(request).await?.into_inner();
-            reply.warnings.iter().for_each(|w| render::warn(w));
-            render::line("Swarm updated.");
-            unlock_line(&reply.unlock_key);
-            match level {
-                None => {}
-                Some(wanted) if reply.level == 0 || reply.level < wanted => {
-                    return Err(Fail::new(
-                        "the level was not raised: the manager that leads knows no levels; install a newer rswarm there",
-                    ));
-                }
-                Some(_) => {
-                    render::line(format!("Its log and messages are of level {} now.", reply.level));
-                    if reply.level >= model::Level::HOMES.number() {
-                        let volumes = super::volume::cluster::list(client, &[]).await?;
-                        if !volumes.is_empty() {
-                            super::volume::cluster::print(&volumes, &render::ListArgs::default())?;
-                        }
-                    }
-                }
-            }
-        }
+        Command::Update(args) => update::run(client, *args).await?,
         Command::Ca {
             rotate,
             ca_cert,
@@ -512,15 +457,6 @@ fn join_line(role: &str, token: &str, address: &str) {
     ));
 }
 
-/// Prints the unlock key with instructions, if there is a key.
-fn unlock_line(key: &str) {
-    if !key.is_empty() {
-        render::line(format!(
-            "\nTo unlock a swarm manager after it restarts, run the `rswarm swarm unlock` command and provide the following key:\n\n    {key}\n\nRemember to store this key in a password manager, since without it you will not be able to restart the manager."
-        ));
-    }
-}
-
 /// Prints the former unlock keys. A manager that was down during a rotation still needs its old key.
 fn former_lines(former: &[String]) {
     if !former.is_empty() {
@@ -608,22 +544,15 @@ fn pending_rotation(missing: &[Arc<Node>]) -> String {
     )
 }
 
-/// Parses a feature level. The result for "newest" is 0, as in the request.
-fn level(text: &str) -> Result<u32, String> {
-    match (text, text.parse()) {
-        ("newest", _) => Ok(0),
-        (_, Ok(level @ 1..)) => Ok(level),
-        _ => Err("a level is a number from 1, or \"newest\"".into()),
-    }
-}
-
 pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     let i = client.control().get_info(GetInfoRequest {}).await?.into_inner();
+    let ingress = i.ingress.unwrap_or_default();
     let value = json!({
         "Name": i.hostname, "ServerVersion": i.engine_version, "RootDir": i.data_dir,
         "Swarm": {
             "LocalNodeState": if i.active { "active" } else { "inactive" }, "NodeID": i.node_id, "NodeAddr": i.node_address,
             "ControlAvailable": i.manager, "RemoteManagers": i.known_managers.iter().map(|p| json!({"NodeID": p.node_id, "Addr": p.address})).collect::<Vec<_>>(), "Nodes": i.nodes, "Managers": i.managers, "Cluster": {"ID": i.cluster_id},
+            "TrustedProxies": ingress.trusted_proxies, "IngressConstraints": ingress.constraints,
         },
         "Level": i.level, "LevelKnown": i.level_known,
         "Services": i.services, "Tasks": i.tasks, "RaftIndex": i.index, "RaftTerm": i.raft_term,
@@ -650,6 +579,14 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
                 ("Root Dir", i.data_dir),
             ] {
                 render::line(format!("{name}: {text}"));
+            }
+            for (name, list) in [
+                (" Trusted Proxies", ingress.trusted_proxies),
+                (" Ingress Constraints", ingress.constraints),
+            ] {
+                if !list.is_empty() {
+                    render::line(format!("{name}: {}", list.join(", ")));
+                }
             }
             if i.active {
                 render::line(" Manager Addresses:");

@@ -14,8 +14,10 @@ mod owner;
 mod pin;
 mod rebalance;
 mod rollout;
+mod route;
 mod secrets_and_configs;
 mod service;
+mod sleep;
 mod spelling;
 mod stack;
 mod stack_removal;
@@ -44,9 +46,11 @@ pub use network::{advice as network_advice, create_network, network_user, remove
 pub use node::{remove_nodes, update_node};
 pub use pin::{Pinning, ResolveImage};
 pub use rebalance::rebalance_service;
-pub use rollout::{Steer, rollback_service, steer_rollout};
+pub use rollout::{Steer, follow_ruling, rollback_service, steer_rollout};
+pub use route::{SecretOfRoute, new_secrets_of_routes};
 pub use secrets_and_configs::{create_file, relabel_file};
 pub use service::{create_service, remove_services, scale_services, update_service};
+pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks};
 pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
@@ -148,7 +152,8 @@ impl Refusal {
         }
     }
 
-    fn invalid(message: impl Into<String>) -> Self {
+    /// The refusal of a request that is not valid, whatever the state is.
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(RefusalKind::Invalid, message)
     }
 

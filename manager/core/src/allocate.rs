@@ -28,9 +28,13 @@ pub(crate) fn allocate(
     now: Timestamp,
     report: &mut BTreeMap<TaskId, String>,
 ) {
+    // The search through a full network takes long, and no address becomes free during this loop.
+    let mut refused: BTreeMap<Vec<NetworkId>, String> = BTreeMap::new();
     for task in open.iter_mut().filter(|t| t.status.state == TaskState::New) {
         let host_ports = host_ports(scratch, task);
-        match addresses(scratch, task) {
+        let networks = networks_of(scratch, task);
+        let known = refused.get(&networks).cloned();
+        match known.map_or_else(|| addresses(scratch, &networks, task), Err) {
             Ok(addresses) => {
                 *task = scratch.change_task(task, |t| {
                     t.addresses = addresses;
@@ -43,6 +47,7 @@ pub(crate) fn allocate(
             }
             Err(problem) => {
                 report.insert(task.id, problem.clone());
+                refused.insert(networks, problem.clone());
                 if task.status.error != problem {
                     *task = scratch.change_task(task, |t| t.status.error = problem);
                 }
@@ -53,28 +58,20 @@ pub(crate) fn allocate(
 
 /// The networks of a task: those of its spec, or the ingress network if the spec has none. Through the ingress network,
 /// the task can reach addresses outside the cluster.
-fn networks_of(state: &State, task: &Task) -> Result<Vec<Arc<Network>>, String> {
-    let wanted: Vec<NetworkId> = if task.spec.networks.is_empty() && !task.spec.no_network {
+fn networks_of(state: &State, task: &Task) -> Vec<NetworkId> {
+    if task.spec.networks.is_empty() && !task.spec.no_network {
         state.ingress().map(|n| n.id).into_iter().collect()
     } else {
         task.spec.networks.iter().map(|n| n.network).collect()
-    };
-    wanted
-        .into_iter()
-        .map(|id| {
-            state
-                .network(id)
-                .cloned()
-                .ok_or_else(|| format!("network {id} does not exist any more"))
-        })
-        .collect()
+    }
 }
 
-fn addresses(state: &State, task: &Task) -> Result<Vec<(NetworkId, IpAddr)>, String> {
+fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(NetworkId, IpAddr)>, String> {
     let mut given = Vec::new();
-    for network in networks_of(state, task)? {
+    for id in networks {
+        let network = (state.network(*id)).ok_or_else(|| format!("network {id} does not exist any more"))?;
         for family in network.spec.families() {
-            let address = address::free_address(state, &network, *family, task.id.0).ok_or_else(|| {
+            let address = address::free_address(state, network, *family, task.id.0).ok_or_else(|| {
                 format!(
                     "network {} has {} left: remove tasks, or add a subnet (rswarm network update --subnet-add)",
                     network.spec.name,

@@ -1,5 +1,7 @@
 //! Computes the assignments of a node: its tasks, and only those other objects that these tasks need.
 
+mod ingress;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,10 @@ use model::spec::{EndpointMode, ImageRef, PortSpec, PublishMode, STACK_LABEL, Se
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
+pub use ingress::{IngressDiffs, Routing};
+
 use crate::orchestrate::dependencies;
+use crate::routes::serves_routes;
 use crate::state::{Kind, State};
 use crate::txn::Changes;
 
@@ -65,6 +70,8 @@ pub struct Views {
     peers_of: u64,
     /// Time when `common.leaving` was computed, and the index of the last log entry that it includes.
     leaving_of: (Timestamp, u64),
+    /// Index of the last log entry that `common.routing` includes.
+    routing_of: u64,
 }
 
 /// The part of the assignments that is equal for all nodes.
@@ -75,6 +82,8 @@ pub struct Common {
     /// Removed services that still have tasks, with the nodes and addresses of these tasks. Clients still have
     /// connections to them.
     pub leaving: Arc<Vec<Arc<ServiceEndpoints>>>,
+    /// What the nodes that serve routes get.
+    pub routing: Routing,
 }
 
 impl Common {
@@ -87,6 +96,7 @@ impl Common {
         Self {
             peers: Arc::new(peers(state)),
             leaving: Arc::new(leaving.map(Arc::new).collect()),
+            routing: Routing::default().renewed(state),
         }
     }
 }
@@ -149,6 +159,7 @@ fn leaving(state: &State, id: ServiceId) -> Option<ServiceEndpoints> {
         backends: needed.into_iter().map(told).collect(),
         others: ending.into_iter().map(|t| backend(t)).collect(),
         gone: true,
+        access: Default::default(),
     })
 }
 
@@ -169,6 +180,10 @@ impl Views {
                 known.peers = Arc::new(fresh);
             }
         }
+        if self.routing_of < state.index() {
+            self.routing_of = state.index();
+            known.routing = known.routing.renewed(state);
+        }
         if self.leaving_of.1 < state.index() {
             let gone = state.removed_services();
             // A newly removed service is included at once, because its tasks still have clients.
@@ -185,7 +200,7 @@ impl Views {
     }
 
     /// The endpoint information of a service, at most `age` old. `now` is a time before the state was read. A caller
-    /// with an older state gets the newer information of earlier callers.
+    /// with an older state gets the newer information of earlier callers. Call [`Views::common`] before.
     ///
     /// Every node learns of the last change only if all nodes ask again `age` after it: see [`Rounds`].
     pub fn of(
@@ -196,12 +211,14 @@ impl Views {
         age: Duration,
     ) -> Arc<ServiceEndpoints> {
         let known = self.known.get(&service.id);
+        // The secrets of routes are never old, so the routes that name them must not be.
+        let may_be_old = |index: u64| service.meta.version <= index || !service.spec.has_routes();
         if let Some((at, index, view)) = known
-            && (*index >= state.index() || now.since(*at) < age)
+            && (*index >= state.index() || (now.since(*at) < age && may_be_old(*index)))
         {
             return view.clone();
         }
-        let mut fresh = Arc::new(endpoints(state, service));
+        let mut fresh = Arc::new(endpoints_by(state, service, &self.common.routing));
         if let Some((.., old)) = known.filter(|(.., old)| **old == *fresh) {
             fresh = old.clone();
         }
@@ -215,8 +232,9 @@ impl Views {
 
 /// Computes all assignments of a node from the state.
 pub fn for_node(state: &State, node: NodeId) -> AssignmentSet {
-    for_node_by(state, node, &Common::of(state), &mut |service| {
-        Arc::new(endpoints(state, service))
+    let common = Common::of(state);
+    for_node_by(state, node, &common, &mut |service| {
+        Arc::new(endpoints_by(state, service, &common.routing))
     })
 }
 
@@ -262,7 +280,21 @@ pub fn for_node_by(
         }
     }
     let near: BTreeSet<NetworkId> = set.networks.keys().copied().collect();
-    for service in state.services().filter(|s| reaches(s, &near)) {
+    let routing = &common.routing;
+    let serves = |_: &_| state.node(node).is_some_and(|node| serves_routes(state, node));
+    set.ingress = routing.ingress.clone().filter(serves);
+    let own: BTreeSet<ServiceId> = set
+        .tasks
+        .values()
+        .filter(|t| is_placed(t))
+        .map(|t| t.service)
+        .collect();
+    // The node of a task lets the proxies in and keeps other services out, even if it serves no routes itself.
+    let is_needed = |s: &Service| match (own.contains(&s.id), set.ingress.is_some()) {
+        (true, _) => routing.is_behind_proxy(s) || s.spec.allow_from.is_some(),
+        (false, has_proxy) => has_proxy && routing.is_behind_proxy(s),
+    };
+    for service in state.services().filter(|s| is_needed(s) || reaches(s, &near)) {
         set.services.insert(service.id, view(service));
     }
     for service in common.leaving.iter().filter(|s| leaves(s, &near)) {
@@ -310,6 +342,10 @@ fn leaves(service: &ServiceEndpoints, near: &BTreeSet<NetworkId>) -> bool {
 
 /// Computes the endpoint information of a service for other nodes.
 pub fn endpoints(state: &State, service: &Service) -> ServiceEndpoints {
+    endpoints_by(state, service, &Routing::default().renewed(state))
+}
+
+fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceEndpoints {
     let vips = |network: NetworkId| {
         let all = service.endpoint.vips.iter().filter(move |(n, _)| *n == network);
         all.map(|(_, vip)| *vip).collect()
@@ -352,6 +388,11 @@ pub fn endpoints(state: &State, service: &Service) -> ServiceEndpoints {
         backends,
         others,
         gone: false,
+        access: routing.access(
+            state,
+            service,
+            state.tasks_of_service(service.id).filter(|t| is_placed(t)),
+        ),
     }
 }
 
@@ -365,10 +406,10 @@ fn is_placed(task: &Task) -> bool {
     task.node.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
-/// The part of a task that matters for other nodes: its addresses, and whether it accepts connections. `None` if the
+/// The part of a task that matters for other nodes: its addresses, whether it accepts connections, and where. `None` if the
 /// task is not on a node.
-fn seen(task: &Task) -> Option<(Backend, bool)> {
-    is_placed(task).then(|| (backend(task), serves(task)))
+fn seen(task: &Task) -> Option<(Backend, bool, Option<u16>)> {
+    is_placed(task).then(|| (backend(task), serves(task), ingress::exposed_port(task)))
 }
 
 fn backend(task: &Task) -> Backend {
@@ -437,18 +478,7 @@ fn earlier(service: &Service, task: &Task) -> Vec<EarlierPort> {
 
 /// The difference between the old and the new assignments of a node.
 pub fn diff(old: &AssignmentSet, new: &AssignmentSet) -> AssignmentDiff {
-    fn changed<K: Ord + Copy, V: PartialEq + Clone>(
-        old: &BTreeMap<K, V>,
-        new: &BTreeMap<K, V>,
-    ) -> (BTreeMap<K, V>, Vec<K>) {
-        let update = new
-            .iter()
-            .filter(|(k, v)| old.get(k) != Some(v))
-            .map(|(k, v)| (*k, v.clone()))
-            .collect();
-        let removed = old.keys().filter(|k| !new.contains_key(k)).copied().collect();
-        (update, removed)
-    }
+    use ingress::changed;
     let mut diff = AssignmentDiff::default();
     (diff.update.tasks, diff.remove_tasks) = changed(&old.tasks, &new.tasks);
     (diff.update.networks, diff.remove_networks) = changed(&old.networks, &new.networks);
@@ -459,6 +489,7 @@ pub fn diff(old: &AssignmentSet, new: &AssignmentSet) -> AssignmentDiff {
         let (more, gone) = changed(&old.peers, &new.peers);
         (diff.update.peers, diff.remove_peers) = (Arc::new(more), gone);
     }
+    (diff.update.ingress, diff.remove_ingress) = ingress::diff(&old.ingress, &new.ingress);
     diff.update.held = new.held.difference(&old.held).copied().collect();
     diff.release = old.held.difference(&new.held).copied().collect();
     diff
@@ -467,7 +498,7 @@ pub fn diff(old: &AssignmentSet, new: &AssignmentSet) -> AssignmentDiff {
 /// The nodes whose assignments may have changed with a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Affected {
-    /// Nodes that have one of the changed tasks.
+    /// Nodes that have changed, or have one of the changed tasks.
     pub nodes: BTreeSet<NodeId>,
     /// Whether the assignments of all nodes may have changed: a service or network changed, a task came or went, a task
     /// started or stopped accepting connections, or a node is down or has a new address or key.
@@ -490,15 +521,25 @@ pub fn affected(changes: &Changes) -> Affected {
                 }
                 Object::Task(t) => affected.nodes.extend(t.node),
                 Object::Cluster(_) | Object::Node(_) | Object::Volume(_) | Object::Stack(_) => {}
+                Object::Certificate(_) | Object::Issuers(_) => {}
             }
         }
         affected.everyone |= match (&change.before, &change.after) {
             (Some(Object::Task(before)), Some(Object::Task(after))) => seen(before) != seen(after),
             (Some(Object::Node(before)), Some(Object::Node(after))) => {
+                // The node may begin or cease to satisfy the constraints for routes.
+                if (&before.spec, &before.description) != (&after.spec, &after.description) {
+                    affected.nodes.insert(after.id);
+                }
                 (peer(before, None), silence(before)) != (peer(after, None), silence(after))
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
-            (Some(Object::Node(_)), None) | (None, Some(Object::Node(_))) => true,
+            (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => before.ingress != after.ingress,
+            (Some(Object::Certificate(before)), Some(Object::Certificate(after))) => {
+                !before.serves_the_same(after)
+            }
+            (Some(Object::Node(_) | Object::Certificate(_)), None)
+            | (None, Some(Object::Node(_) | Object::Certificate(_))) => true,
             _ => false,
         };
     }

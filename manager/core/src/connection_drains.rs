@@ -350,6 +350,7 @@ mod tests {
                 gone: false,
                 stack: String::new(),
                 is_single: false,
+                access: Default::default(),
             };
             set.services.insert(SERVICE, Arc::new(service));
         }

@@ -8,6 +8,9 @@
 // A copy of the state shows what a request would do.
 pub mod preview;
 
+// The names of routes get their certificates.
+pub mod certificates;
+
 // A request becomes a transaction, or a refusal.
 pub mod admit;
 
@@ -16,6 +19,7 @@ pub mod plan;
 
 // The leader tells each node its tasks, and when a task may stop.
 pub mod assignments;
+pub mod challenge_acks;
 pub mod connection_drains;
 
 // The leader hears from the nodes, and writes down what other managers must know.
@@ -23,8 +27,11 @@ pub mod autoscale;
 pub mod data_plane;
 pub mod descriptions;
 pub mod downloads;
+pub mod idle;
 pub mod images;
+pub mod judge;
 pub mod node_use;
+pub mod traffic;
 
 // The three steps of a plan: which tasks exist, on which node each one runs, and which addresses it has.
 pub mod orchestrate;
@@ -46,6 +53,7 @@ pub mod failover;
 pub mod host_ports;
 pub mod members;
 pub mod node_health;
+pub mod routes;
 pub mod volumes;
 
 // The replicated state, and the transactions that change it.
@@ -66,6 +74,8 @@ mod orchestrate_tests;
 mod placement_tests;
 #[cfg(test)]
 mod readiness_tests;
+#[cfg(test)]
+mod route_tests;
 #[cfg(test)]
 mod stack_tests;
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{
     PROBLEMS_MAX, Problems, SpecPart, SpecProblem, container, duration, endpoint, health, job, placement,
+    route,
 };
 use crate::object::Cluster;
 use crate::spec::{
@@ -20,6 +21,11 @@ const PORTS_MAX: usize = 4_096;
 /// Maximum number of restarts that a restart policy may allow. The managers count restarts on the ended tasks of a
 /// slot, and keep only a limited number of these tasks.
 const RESTARTS_MAX: u64 = Cluster::HISTORY_MAX as u64 - 1;
+
+/// Highest target for the requests in flight of one task. No proxy has more connections.
+const REQUESTS_MAX: u32 = 1_000_000;
+/// Shortest idle time before a service falls asleep. The leader needs several reports of all nodes to see that it is idle.
+const IDLE_AFTER_MIN: Duration = Duration::from_secs(5);
 
 /// Refuses the label by which nodes recognize the connection of a single container to a network. A task with this label
 /// would start no container.
@@ -90,6 +96,8 @@ pub fn service(spec: &ServiceSpec) -> Vec<SpecProblem> {
     placement::check(spec, out);
     ports(spec, out);
     endpoint::network_mode(spec, out);
+    route::check(spec, out);
+    route::allow_from(spec, out);
     out.note(SpecPart::Log, template::check_log_driver(&spec.task.log));
     problems.all
 }
@@ -264,16 +272,36 @@ fn autoscale(spec: &ServiceSpec, rule: &Autoscale) -> Result<(), String> {
     if !matches!(spec.mode, ServiceMode::Replicated { .. }) {
         return Err("autoscale needs mode replicated: other modes have no number of replicas".into());
     }
-    if rule.min == 0 || rule.min > rule.max || rule.max > REPLICAS_MAX {
+    if rule.max == 0 || rule.min > rule.max || rule.max > REPLICAS_MAX {
         return Err(format!(
-            "autoscale from {} to {}: min must be at least 1, and max must be between min and {REPLICAS_MAX}",
+            "autoscale from {} to {}: max must be at least 1, and between min and {REPLICAS_MAX}",
             rule.min, rule.max
         ));
     }
-    if rule.cpu.is_none() && rule.memory.is_none() {
+    // Between no task and one task, only the first request and the idle time decide.
+    let only_sleeps = (rule.min, rule.max) == (0, 1);
+    if rule.cpu.is_none() && rule.memory.is_none() && rule.requests.is_none() && !only_sleeps {
         return Err(
-            "autoscale needs a target: cpu, memory or both, in per cent of the resources of a task".into(),
+            "autoscale needs a target: cpu or memory, in per cent of the resources of a task, or requests"
+                .into(),
         );
+    }
+    if rule.requests.is_some_and(|n| !(1..=REQUESTS_MAX).contains(&n)) {
+        return Err(format!(
+            "the autoscale target of requests is not between 1 and {REQUESTS_MAX}"
+        ));
+    }
+    if let Some(idle) = rule.idle_after {
+        duration("autoscale idle_after", idle)?;
+        if rule.min > 0 {
+            return Err("autoscale idle_after has an effect only with min 0: set that, or remove it".into());
+        }
+        if idle < IDLE_AFTER_MIN {
+            return Err(format!(
+                "autoscale idle_after is too short: give at least {}",
+                format_duration(IDLE_AFTER_MIN)
+            ));
+        }
     }
     for (name, target) in [("cpu", rule.cpu), ("memory", rule.memory)] {
         if target.is_some_and(|t| !(1..=1000).contains(&t)) {
@@ -300,8 +328,17 @@ fn update(what: &str, config: &UpdateConfig) -> Result<(), String> {
             format_duration(deadline)
         ));
     }
-    if config.canary > 0 && what == "rollback" {
+    let steers_canaries = config.canary_weight.is_some() || config.judges_canaries;
+    if (config.canary > 0 || steers_canaries) && what == "rollback" {
         return Err("a rollback has no canaries: set them for the update".into());
+    }
+    if steers_canaries && config.canary == 0 {
+        return Err("canary_weight and canary_judge need canaries: set canary to at least 1".into());
+    }
+    if let Some(weight) = config.canary_weight.filter(|weight| !(1..=99).contains(weight)) {
+        return Err(format!(
+            "the canary weight {weight} is not between 1 and 99 per cent"
+        ));
     }
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         return Err(format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::endpoint::{fixed_addresses, published};
-use super::{KnownNetwork, Problems, SpecPart, SpecProblem};
+use super::{KnownNetwork, Problems, RouteClaims, SpecPart, SpecProblem};
 use crate::Level;
 use crate::spec::{HOST_NETWORK, NetworkSpec, PortSpec, ServiceSpec, StackSpec};
 
@@ -27,7 +27,7 @@ pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
         |object, found: Vec<SpecProblem>| all.extend(found.into_iter().map(|problem| (object, problem)));
     let networks: BTreeMap<&str, &NetworkSpec> =
         stack.networks.iter().map(|n| (n.name.as_str(), n)).collect();
-    let mut holders = Holders::default();
+    let (mut holders, mut routes) = (Holders::default(), RouteClaims::default());
     for spec in &stack.services {
         let object = StackObject::Service(&spec.name);
         add(object, super::reserved_label(spec));
@@ -42,6 +42,7 @@ pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
         });
         add(object, found);
         add(object, holders.claim(spec));
+        add(object, routes.claim(Some(&stack.namespace), spec));
     }
     let with_subnets: Vec<_> = stack.networks.iter().filter(|n| !n.subnets.is_empty()).collect();
     for spec in &stack.networks {

@@ -29,6 +29,8 @@ pub struct Cluster {
     pub security: Security,
     /// Level (format version) with which the cluster writes its log and messages.
     pub level: Level,
+    /// The settings for routes.
+    pub ingress: crate::spec::IngressSettings,
 }
 
 impl Cluster {

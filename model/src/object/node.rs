@@ -127,9 +127,22 @@ pub struct NodeDescription {
     pub volumes: NodeVolumes,
     /// Size of the file system with the volumes, of which they can reserve parts; zero: unknown.
     pub volume_disk: Bytes,
+    /// Addresses and ports at which the proxy of the host listens while it serves routes; empty: the default ones.
+    pub ingress_addresses: Vec<std::net::SocketAddr>,
 }
 
 impl NodeDescription {
+    /// Maximum number of [`NodeDescription::ingress_addresses`] that managers keep.
+    pub const INGRESS_ADDRESSES_MAX: usize = 64;
+
+    /// The addresses and ports that the proxy of the host needs.
+    pub fn proxy_addresses(&self) -> Vec<std::net::SocketAddr> {
+        if self.ingress_addresses.is_empty() {
+            return crate::spec::ROUTE_PORTS.map(|port| ([0; 4], port).into()).into();
+        }
+        self.ingress_addresses.clone()
+    }
+
     /// The address at which other nodes reach the host; `None` if the host has reported none yet.
     pub fn at(&self) -> Option<SocketAddr> {
         self.address.parse().ok()

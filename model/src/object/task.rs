@@ -223,6 +223,8 @@ pub struct ContainerStatus {
     pub exit_code: Option<i32>,
     /// Whether the kernel killed the container because of its memory limit.
     pub oom_killed: bool,
+    /// The only TCP port that the image exposes; absent: it exposes none, or several.
+    pub exposed_port: Option<u16>,
 }
 
 #[cfg(test)]

@@ -1,8 +1,20 @@
 //! Routes: the host names and paths under which the ingress proxy of every node serves a service.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use ipnet::IpNet;
+
+use super::ServiceSpec;
+
+/// Label of a service with the host names of its routes, separated by commas. It is meant for clients that know no routes.
+pub const ROUTE_HOST_LABEL: &str = "rswarm.http.host";
+/// Label with the [`Route::path`] for the hosts of [`ROUTE_HOST_LABEL`].
+pub const ROUTE_PATH_LABEL: &str = "rswarm.http.path";
+/// Label with the [`Route::port`] for the hosts of [`ROUTE_HOST_LABEL`].
+pub const ROUTE_PORT_LABEL: &str = "rswarm.http.port";
+/// The TCP ports of a node at which its proxy listens: for HTTP, and for HTTPS.
+pub const ROUTE_PORTS: [u16; 2] = [80, 443];
 
 /// Leads the HTTP requests for a host name and a path to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -29,6 +41,137 @@ pub struct Route {
     pub auth: Option<RouteAuth>,
     /// The source of the certificate.
     pub tls: RouteTls,
+}
+
+impl Route {
+    /// Host and path, such as `shop.example.com/api`. No two routes of a cluster have the same name.
+    pub fn name(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    /// Writes host and path in their one form: the host in lower case and without a final dot, the path without a final slash.
+    pub fn normalize(&mut self) {
+        self.host.make_ascii_lowercase();
+        if self.host.len() > 1 && self.host.ends_with('.') && !self.host.ends_with("..") {
+            self.host.pop();
+        }
+        self.path.truncate(self.path.trim_end_matches('/').len());
+    }
+
+    /// The approximate size of the route in bytes.
+    pub(super) fn weight(&self) -> usize {
+        let login = match &self.auth {
+            Some(RouteAuth::Forward { url, headers }) => {
+                url.len() + headers.iter().map(String::len).sum::<usize>()
+            }
+            Some(RouteAuth::Basic { .. }) | None => 0,
+        };
+        100 + self.host.len() + self.path.len() + self.redirect_to.len() + 20 * self.allow.len() + login
+    }
+
+    /// Name of the secret with the certificate and its key.
+    pub fn tls_secret(&self) -> Option<&str> {
+        match &self.tls {
+            RouteTls::Secret(name) => Some(name),
+            RouteTls::Auto | RouteTls::Off => None,
+        }
+    }
+
+    /// Name of the secret with the users of a basic login.
+    pub fn users_secret(&self) -> Option<&str> {
+        match self.auth.as_ref()? {
+            RouteAuth::Basic { secret } => Some(secret),
+            RouteAuth::Forward { .. } => None,
+        }
+    }
+
+    /// Names of all secrets that the route needs.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.tls_secret().into_iter().chain(self.users_secret())
+    }
+
+    /// The address of the forward login. `None` if the route has none, or if its URL is invalid.
+    pub fn login(&self) -> Option<LoginAddress<'_>> {
+        match self.auth.as_ref()? {
+            RouteAuth::Forward { url, .. } => LoginAddress::parse(url),
+            RouteAuth::Basic { .. } => None,
+        }
+    }
+}
+
+impl ServiceSpec {
+    /// Whether the service has a route, in [`ServiceSpec::routes`] or in its labels.
+    pub fn has_routes(&self) -> bool {
+        !self.routes.is_empty() || self.labels.contains_key(ROUTE_HOST_LABEL)
+    }
+
+    /// The first setting of the service that needs [`Level::ROUTES`](crate::Level::ROUTES).
+    pub fn setting_of_routes(&self) -> Option<&'static str> {
+        let rule = self.autoscale.as_ref();
+        let settings = [
+            (self.has_routes(), "routes"),
+            (self.allow_from.is_some(), "allow_from"),
+            (self.update.canary_weight.is_some(), "canary_weight"),
+            (self.update.judges_canaries, "canary_judge"),
+            (
+                rule.is_some_and(|rule| rule.requests.is_some()),
+                "autoscale.requests",
+            ),
+            (
+                rule.is_some_and(|rule| rule.idle_after.is_some()),
+                "autoscale.idle_after",
+            ),
+        ];
+        settings
+            .into_iter()
+            .find_map(|(is_set, name)| is_set.then_some(name))
+    }
+
+    /// All routes of the service: [`ServiceSpec::routes`], and then those of its labels.
+    pub fn effective_routes(&self) -> Cow<'_, [Route]> {
+        let Some(hosts) = self.labels.get(ROUTE_HOST_LABEL) else {
+            return Cow::Borrowed(&self.routes);
+        };
+        let port = self.labels.get(ROUTE_PORT_LABEL);
+        let labelled = hosts.split(',').map(|host| {
+            let mut route = Route {
+                host: host.trim().to_owned(),
+                path: self.labels.get(ROUTE_PATH_LABEL).cloned().unwrap_or_default(),
+                // The checks of a spec refuse a label that is no port.
+                port: port.and_then(|port| port.parse().ok()).unwrap_or_default(),
+                ..Route::default()
+            };
+            route.normalize();
+            route
+        });
+        self.routes.iter().cloned().chain(labelled).collect()
+    }
+}
+
+/// The parts of the URL of a forward login, `http://SERVICE[:PORT][/PATH]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LoginAddress<'a> {
+    /// Full name of the service that decides about requests.
+    pub service: &'a str,
+    /// Port of its tasks; 80 if the URL has none.
+    pub port: u16,
+    /// Path and query of the check; `/` if the URL has none.
+    pub path: &'a str,
+}
+
+impl<'a> LoginAddress<'a> {
+    /// Reads a URL. `None` if it has another form.
+    pub fn parse(url: &'a str) -> Option<Self> {
+        let rest = url.strip_prefix("http://")?;
+        let (authority, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+        let (service, port) = authority.split_once(':').unwrap_or((authority, "80"));
+        let port = port.parse().ok().filter(|port| *port != 0)?;
+        let is_name = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let is_valid = !service.is_empty()
+            && service.chars().all(is_name)
+            && path.chars().all(|c| c.is_ascii_graphic() && c != '#');
+        is_valid.then_some(Self { service, port, path })
+    }
 }
 
 /// The protocol between the proxy and a task. Both are used without TLS.

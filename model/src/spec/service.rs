@@ -87,6 +87,10 @@ impl ServiceSpec {
         .map(|(k, v)| k.len() + v.len());
         let entries = c.mounts.len() + c.secrets.len() + c.configs.len() + c.hosts.len() + c.ulimits.len();
         let entries = entries + self.endpoint.ports.len() + self.task.networks.len();
+        let routes = self.routes.iter().map(super::Route::weight);
+        let words = words
+            .chain(routes)
+            .chain(self.allow_from.iter().flatten().map(String::len));
         // The small fields, and the average size of a mount or port.
         512 + words.sum::<usize>() + pairs.sum::<usize>() + 100 * entries
     }

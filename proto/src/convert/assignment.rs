@@ -15,7 +15,9 @@ checked_messages! {
     s: m::ServiceEndpoints, w::ServiceEndpoints, in "services" {
         id, name, stack, networks, ports, backends, others, encrypted, gone;
         is_single: single, mode: dnsrr
-    };
+    }
+    write { access: (s.access != m::ServiceAccess::default()).then(|| (&s.access).into()) }
+    read { access: s.access.unwrap_or_default().try_into()? };
     n: m::ServiceNetwork, w::ServiceNetwork, in "services.networks" { network, aliases }
     write {
         vip: n.vips.first().copied().to_wire(),
@@ -60,6 +62,7 @@ impl From<&m::AssignmentDiff> for w::AssignmentsMessage {
             removed_peers: d.remove_peers.iter().map(ToString::to_string).collect(),
             held: d.update.held.iter().map(ToString::to_string).collect(),
             released: d.release.iter().map(ToString::to_string).collect(),
+            ingress: super::ingress::write(d),
             ..Self::default()
         }
     }
@@ -98,6 +101,9 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
         for node in f.removed_peers {
             diff.remove_peers.push(parse(&node, "removed_peers")?);
         }
+        if let Some(change) = f.ingress {
+            super::ingress::read(change, &mut diff)?;
+        }
         for task in f.held {
             diff.update.held.insert(parse(&task, "held")?);
         }
@@ -111,7 +117,12 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
                 Key::Secret(id) => diff.remove_secrets.push(id),
                 Key::Config(id) => diff.remove_configs.push(id),
                 Key::Service(id) => diff.remove_services.push(id),
-                Key::Cluster | Key::Node(_) | Key::Volume(_) | Key::Stack(_) => {
+                Key::Cluster
+                | Key::Node(_)
+                | Key::Volume(_)
+                | Key::Stack(_)
+                | Key::Certificate(_)
+                | Key::Issuers(_) => {
                     return Err(WireError {
                         field: "removed",
                         problem: "names a node, a volume, a stack or the cluster".into(),

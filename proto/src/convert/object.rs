@@ -19,13 +19,16 @@ checked_messages! {
     c: m::Cluster, w::Cluster {
         id, meta, task_history_limit, address_pools, subnet_prefix, data_path_port, security, level;
         heartbeat: heartbeat_ns
-    };
+    }
+    write { ingress: (c.ingress != Default::default()).then(|| (&c.ingress).into()) }
+    read { ingress: c.ingress.unwrap_or_default().try_into()? };
 
     n: m::Node, w::Node { id, meta, spec, description, status, identity }
     write { manager: None };
 
     s: m::Service, w::Service {
-        id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job;
+        id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
+        is_asleep;
         origin: made
     }
     write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }
@@ -38,7 +41,7 @@ checked_messages! {
     read { origin: need(r.made, "revision.made")?.into() };
 
     u: m::UpdateStatus, w::UpdateStatus {
-        state, message, failed_slots, total_slots, promoted, timed_out, waiting;
+        state, message, failed_slots, total_slots, promoted, timed_out, waiting, verdict;
         started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms
     };
 
@@ -98,10 +101,14 @@ messages! {
         cpus: nano_cpus, memory: memory_bytes, volume_disk: volume_disk_bytes
     }
     write {
+        ingress_addresses: d.ingress_addresses.iter().map(ToString::to_string).collect(),
         ports_in_use: Some(d.ports_in_use.iter().cloned().collect()),
         volumes: (!d.volumes.is_empty()).then(|| (&d.volumes).into())
     }
     read {
+        ingress_addresses: (d.ingress_addresses.iter().filter_map(|at| at.parse().ok()))
+            .take(m::NodeDescription::INGRESS_ADDRESSES_MAX)
+            .collect(),
         ports_in_use: d.ports_in_use.map(w::PortsInUse::into_set).unwrap_or_default(),
         volumes: d.volumes.unwrap_or_default().into()
     };
@@ -116,7 +123,9 @@ messages! {
 
     o: m::RevisionOrigin, w::Made { by, cause; at: at_ms };
     s: m::Scaled, w::Scaled { from, to, why; at: at_ms };
-    c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed };
+    c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed }
+    write { exposed_port: c.exposed_port.map_or(0, u32::from) }
+    read { exposed_port: u16::try_from(c.exposed_port).ok().filter(|port| *port != 0) };
 }
 
 enums! {
@@ -280,6 +289,8 @@ impl From<&m::Object> for w::Object {
                 m::Object::Config(x) => Object::Config((&**x).into()),
                 m::Object::Volume(x) => Object::Volume((&**x).into()),
                 m::Object::Stack(x) => Object::Stack((&**x).into()),
+                m::Object::Certificate(x) => Object::Certificate((&**x).into()),
+                m::Object::Issuers(x) => Object::Issuers((&**x).into()),
             }),
         }
     }
@@ -299,6 +310,8 @@ impl TryFrom<w::Object> for m::Object {
             Object::Config(x) => Self::Config(Arc::new(x.try_into()?)),
             Object::Volume(x) => Self::Volume(Arc::new(x.try_into()?)),
             Object::Stack(x) => Self::Stack(Arc::new(x.try_into()?)),
+            Object::Certificate(x) => Self::Certificate(Arc::new(x.try_into()?)),
+            Object::Issuers(x) => Self::Issuers(Arc::new(x.try_into()?)),
         })
     }
 }
@@ -314,6 +327,8 @@ impl From<m::Kind> for w::Kind {
             m::Kind::Config => Self::Config,
             m::Kind::Volume => Self::Volume,
             m::Kind::Stack => Self::Stack,
+            m::Kind::Certificate => Self::Certificate,
+            m::Kind::Issuers => Self::Issuers,
         }
     }
 }

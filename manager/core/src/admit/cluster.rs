@@ -13,7 +13,7 @@ use model::object::{
 use model::spec::{Family, Labels, NetworkSpec};
 use model::{ClusterId, Level, NetworkId, NodeId, Timestamp};
 
-use super::{Admitted, Refusal, RefusalKind, level};
+use super::{Admitted, Refusal, RefusalKind, level, route};
 use crate::allocate;
 use crate::state::{Scratch, State};
 
@@ -90,6 +90,10 @@ pub struct ClusterChanges {
     pub unlock_key: Option<Vec<u8>>,
     /// New level (format version) of the log and messages.
     pub level: Option<Level>,
+    /// New subnets of the load balancers in front of the nodes.
+    pub trusted_proxies: Option<Vec<IpNet>>,
+    /// New constraints for the nodes that serve routes.
+    pub ingress_constraints: Option<Vec<String>>,
 }
 
 /// Shortest and longest lifetime of a node certificate: Docker's minimum, and ten years.
@@ -126,7 +130,8 @@ pub fn update_cluster(
     expected: Option<u64>,
     changes: &ClusterChanges,
 ) -> Result<Admitted, Refusal> {
-    edit_cluster(state, expected, |cluster| {
+    let mut warnings = Vec::new();
+    let admitted = edit_cluster(state, expected, |cluster| {
         if let Some(limit) = changes.task_history_limit {
             cluster.task_history_limit = limit;
         }
@@ -150,8 +155,20 @@ pub fn update_cluster(
             level::may_become(state, cluster.level, level)?;
             cluster.level = level;
         }
+        if let Some(subnets) = &changes.trusted_proxies {
+            cluster.ingress.trusted_proxies = subnets.iter().map(IpNet::trunc).collect();
+        }
+        if let Some(constraints) = &changes.ingress_constraints {
+            cluster.ingress.constraints.clone_from(constraints);
+        }
+        if changes.trusted_proxies.is_some() || changes.ingress_constraints.is_some() {
+            let mut after = Scratch::new(state);
+            after.put(Object::Cluster(Arc::new(cluster.clone())));
+            warnings = route::check_settings(state, &after, &cluster.ingress)?;
+        }
         Ok(())
-    })
+    })?;
+    Ok(Admitted { warnings, ..admitted })
 }
 
 /// Changes the cluster object with `edit`, and refuses the change if the object has another version than `expected`.
@@ -269,6 +286,7 @@ pub fn init_cluster(
         data_path_port: data_path_port(request)?,
         security,
         level: request.description.level,
+        ingress: Default::default(),
     };
     let mut scratch = Scratch::new(state);
     scratch.put(Object::Node(Arc::new(Node {

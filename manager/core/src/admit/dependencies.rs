@@ -62,8 +62,14 @@ pub(super) fn restart_dependents(
     now: Timestamp,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ServiceId>, Refusal> {
-    let number = |state: &State, id| state.service(id).map(|s| s.spec_version);
-    let has_new_spec = |state: &State, id| number(state, id) != number(before, id);
+    let has_new_spec = |state: &State, id| match (before.service(id), state.service(id)) {
+        // A revision that changes only routes replaces no task.
+        (Some(old), Some(new)) => {
+            let keeps_tasks = old.spec.task == new.spec.task && new.endpoint.has_host_ports_of(&old.endpoint);
+            old.spec_version != new.spec_version && !keeps_tasks
+        }
+        (old, new) => old.is_some() != new.is_some(),
+    };
     let is_replaced = |id: &ServiceId| before.service(*id).is_some() && has_new_spec(scratch, *id);
     let mut todo: Vec<ServiceId> = ids.into_iter().filter(is_replaced).collect();
     let mut restarted = Vec::new();

@@ -460,6 +460,7 @@ mod tests {
             data_path_port: None,
             level: Level::FIRST,
             security,
+            ingress: Default::default(),
         };
         let managers = managers.iter().map(|(id, state)| {
             let mut n = node(*id, &format!("m{id}"));

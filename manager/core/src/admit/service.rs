@@ -9,14 +9,14 @@ use model::object::{Endpoint, Key, Meta, Object, Service};
 use model::spec::{
     ContainerOptions, HOST_NETWORK, LogAddress, LogReceiver, Mount, MountKind, OnDisconnect,
     PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy,
-    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
+    Route, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
 };
 use model::units::format_duration;
 use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check, template};
 
 use super::{
-    Admitted, Refusal, check_version, dependencies, health, job, level, network, owner, spelling, validate,
-    volume,
+    Admitted, Refusal, check_version, dependencies, health, job, level, network, owner, route, spelling,
+    validate, volume,
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
@@ -42,6 +42,7 @@ pub fn create_service(
     let id = add(&mut scratch, spec, now, ids, &mut warnings)?;
     dependencies::check(state, &scratch, [id])?;
     volume::check_agreement(&scratch, [id], &mut warnings)?;
+    route::check(state, &scratch, &[id], &mut warnings)?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
@@ -69,6 +70,7 @@ pub(super) fn insert(
     ids: &mut dyn IdSource,
     warnings: &mut Vec<String>,
 ) -> Result<ServiceId, Refusal> {
+    spec.routes.iter_mut().for_each(Route::normalize);
     validate::service(&spec)?;
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
@@ -214,6 +216,7 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     }
     check_level_of_nodes(state, spec)?;
     level::check_project_fields(state, spec)?;
+    route::check_level(state, spec)?;
     if spec.autoscale.is_some() {
         let what = format!("service {}: autoscale", spec.name);
         level::require(state, Level::AUTOSCALE, &what, "ignore it")?;
@@ -317,6 +320,17 @@ const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     volume::warn(state, spec, warnings);
+    let update = &spec.update;
+    let fewest = |replicas: u32| spec.autoscale.as_ref().map_or(replicas, |rule| rule.min.max(1));
+    if let ServiceMode::Replicated { replicas } = spec.mode
+        && (update.judges_canaries || update.canary_weight.is_some())
+        && (1..=update.canary).contains(&fewest(replicas))
+    {
+        warnings.push(format!(
+            "service {}: with its lowest number of replicas, no old task remains beside the canaries, so they get no weight and no verdict: give it more replicas than canaries",
+            spec.name
+        ));
+    }
     if let OnDisconnect::StopAfter(after) = spec.task.on_disconnect {
         let configured = state.cluster().map_or(Duration::ZERO, |c| c.heartbeat);
         let least = heartbeat_for(configured, state.node_count()) * LEADER_CHANGE;
@@ -369,6 +383,7 @@ pub fn update_service(
     }
     dependencies::check(state, &scratch, [id])?;
     volume::check_agreement(&scratch, [id], &mut warnings)?;
+    route::check(state, &scratch, &[id], &mut warnings)?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
@@ -392,7 +407,8 @@ pub(super) fn named<'a>(
 }
 
 /// Replaces the spec of a service. Only a change of the task spec starts a rollout. Scaling and labels do not affect a
-/// running or paused rollout, nor the spec for a rollback (traps D4, D5).
+/// running or paused rollout, nor the spec for a rollback (traps D4, D5). Other routes, `allow_from` or canary weights
+/// make a revision without a rollout.
 pub(super) fn change(
     scratch: &mut Scratch,
     id: ServiceId,
@@ -407,6 +423,7 @@ pub(super) fn change(
     owner::check_volumes(scratch, &spec)?;
     let named = (Kind::Service, service.spec.name.as_str());
     owner::keep(scratch, Key::Service(id), named, &mut spec.labels, warnings)?;
+    spec.routes.iter_mut().for_each(Route::normalize);
     validate::service(&spec)?;
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
@@ -445,7 +462,15 @@ pub(super) fn change(
     scratch.edit_service(id, |s| s.endpoint = endpoint);
     if rollout {
         revision::begin(scratch, id, spec, now);
+    } else if route::changes_access(old, &spec) && !service.is_between_specs() {
+        revision::replace(scratch, id, spec, now);
     } else {
+        if spec.effective_routes() != old.effective_routes() || spec.allow_from != old.allow_from {
+            warnings.push(format!(
+                "service {}: its rollout is incomplete, so the new routes and allow_from belong to the present revision: a rollback or an abort takes them back",
+                spec.name
+            ));
+        }
         scratch.edit_service(id, |s| {
             s.spec = Arc::new(spec);
             s.repeated_version = 0;
@@ -528,6 +553,7 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
                 ..(*s.spec).clone()
             });
             s.repeated_version = 0;
+            s.is_asleep = false;
         });
         if let Some(scaled) = scratch.service(id).filter(|_| *replicas > 1) {
             volume::warn(&scratch, &scaled.spec, &mut warnings);

@@ -1,20 +1,22 @@
 //! Deploys stacks, completely or not at all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use model::ids::IdSource;
-use model::object::{Key, Network, Object, STACK_HISTORY_BYTES};
+use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service};
 use model::spec::{
-    Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, Reading, ServiceSpec, StackSpec, check_name,
+    Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, ServiceSpec, StackSpec,
+    check_name,
 };
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
 
 use super::{
     Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service,
 };
-use crate::state::{Kind, Scratch, State, references, user_of_object};
+use crate::orchestrate::shortfall::has_failed_for_good;
+use crate::state::{Kind, Scratch, State, references, refers_to, user_of_object};
 use crate::txn::{Action, StackChange, StackVerdict};
 use crate::{allocate, stacks};
 
@@ -27,11 +29,14 @@ const NAMED_MAX: usize = 10;
 /// Deploys a stack: creates missing objects and changes existing ones. The stack gets the reading of `stack`. With
 /// `prune`, objects that the stack does not contain any more are removed.
 ///
+/// In Compose's reading, a service gets new tasks without a change if it has failed for good, or if its `force_update` in
+/// `stack` is not 0.
+///
 /// # Errors
 /// [`Refusal`] with the name of the first object that cannot be created or changed. Then nothing is deployed.
 pub fn deploy_stack(
     state: &State,
-    stack: StackSpec,
+    mut stack: StackSpec,
     prune: bool,
     now: Timestamp,
     ids: &mut dyn IdSource,
@@ -53,10 +58,21 @@ pub fn deploy_stack(
     let last = state.stack(&stack.namespace).and_then(|s| s.history.last());
     for object in last.into_iter().flat_map(|revision| &revision.before) {
         if let Object::Network(old) = object
-            && (stack.networks.iter())
-                .any(|new| new.name == old.spec.name && !new.subnets.is_empty() && has_settings(old, new))
+            && (stack.networks.iter()).any(|new| {
+                new.name == old.spec.name && !new.subnets.is_empty() && other_settings(old, new).is_empty()
+            })
         {
             change.restore_network(old);
+        }
+    }
+    if stack.reading == Reading::Compose {
+        for spec in &mut stack.services {
+            let is_forced = std::mem::take(&mut spec.task.force_update) != 0;
+            let old =
+                (state.named(Kind::Service, &spec.name)).and_then(|key| Service::of(state.object(key)?));
+            if is_forced || old.is_some_and(|old| has_failed_for_good(state, &old)) {
+                change.again.insert(spec.name.clone(), is_forced);
+            }
         }
     }
     change.deploy(stack, prune, now, ids)?;
@@ -129,6 +145,8 @@ pub(super) struct StackUpdate<'a> {
     pub(super) scratch: Scratch,
     pub(super) changes: Vec<StackChange>,
     pub(super) warnings: Vec<String>,
+    /// The services that get new tasks in any case, each with whether the user asked for it.
+    again: BTreeMap<String, bool>,
 }
 
 impl<'a> StackUpdate<'a> {
@@ -141,6 +159,7 @@ impl<'a> StackUpdate<'a> {
             scratch,
             changes: Vec::new(),
             warnings: Vec::new(),
+            again: BTreeMap::new(),
         }
     }
 
@@ -221,12 +240,16 @@ impl<'a> StackUpdate<'a> {
         }
         let mut services = stack.services;
         services.extend(self.other_services(&namespace, &services, prune));
+        let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
         for spec in services {
-            self.deploy_service(spec, now, ids)?;
+            let ports = spec.endpoint.ports.clone();
+            let deployed = self.deploy_service(spec, now, ids);
+            deployed.map_err(|refusal| self.with_orphan(refusal, &namespace, &given, &ports))?;
         }
         let services = self.services();
         super::volume::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
+        super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);
         let restarted = dependencies::restart_dependents(self.state, scratch, services, now, warnings)?;
         for change in &mut self.changes {
@@ -239,6 +262,31 @@ impl<'a> StackUpdate<'a> {
         }
         self.scratch.occasion.reading = Some((namespace, stack.reading));
         Ok(())
+    }
+
+    /// Adds the way out to the refusal of a service if one of its `ports` belongs to a service of the stack that is not `given`.
+    fn with_orphan(
+        &self,
+        refusal: Refusal,
+        namespace: &str,
+        given: &BTreeSet<String>,
+        ports: &[PortSpec],
+    ) -> Refusal {
+        let is_wanted = |held: &PortSpec| {
+            (ports.iter())
+                .any(|p| p.published != 0 && (p.published, p.protocol) == (held.published, held.protocol))
+        };
+        let orphan = self.scratch.services().find(|s| {
+            !given.contains(&s.spec.name)
+                && owner::belongs(self.state, Key::Service(s.id), namespace)
+                && s.endpoint.ports.iter().any(is_wanted)
+        });
+        let Some(orphan) = orphan else { return refusal };
+        let text = format!(
+            "{refusal}. Service {} is not in the files any more: --remove-orphans (or --prune) removes it, and frees its ports",
+            orphan.spec.name
+        );
+        Refusal::new(refusal.kind(), text)
     }
 
     /// The services that the request has named or removed.
@@ -266,11 +314,12 @@ impl<'a> StackUpdate<'a> {
             self.note(Key::Network(id), name, StackVerdict::Created);
             return Ok(());
         };
-        if !has_settings(&old, &spec) {
+        let differing = other_settings(&old, &spec).join(", ");
+        if !differing.is_empty() {
             return Err(Refusal::new(
                 RefusalKind::InUse,
                 format!(
-                    "network {name} exists with other settings. Only its labels can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
+                    "network {name} exists with other settings: {differing}. Only its labels can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
                 ),
             ));
         }
@@ -298,6 +347,19 @@ impl<'a> StackUpdate<'a> {
             // A stack file does not know how often `service update --force` replaced the tasks.
             spec.task.force_update = before.as_ref().map_or(0, |s| s.spec.task.force_update);
             service::change(&mut self.scratch, id, spec, now, &mut self.warnings)?;
+            let same = (self.scratch.service(id)).filter(|is| {
+                before
+                    .as_ref()
+                    .is_some_and(|was| was.spec_version == is.spec_version)
+            });
+            if let Some((same, is_forced)) = same.zip(self.again.get(&name)) {
+                let mut spec = (*same.spec).clone();
+                spec.task.force_update = spec.task.force_update.wrapping_add(1);
+                service::change(&mut self.scratch, id, spec, now, &mut Vec::new())?;
+                self.warnings.extend(
+                    (!is_forced).then(|| format!("service {name} has failed earlier, so it runs again")),
+                );
+            }
             let verdict = StackVerdict::of_existing(before == self.scratch.service(id).cloned());
             self.note(Key::Service(id), name, verdict);
         } else {
@@ -351,7 +413,7 @@ impl<'a> StackUpdate<'a> {
             if is_kept || !(prune || is_of_project || waiting.contains(&key)) {
                 continue;
             }
-            let user = (self.scratch.services()).find(|s| references(&s.spec.task).any(|used| used == key));
+            let user = (self.scratch.services()).find(|s| refers_to(&s.spec, &object));
             if let Some(user) = user {
                 record.pruned.push(key);
                 self.warnings.extend(prune.then(|| {
@@ -390,9 +452,8 @@ pub(super) fn with_files_by_name(spec: &ServiceSpec, is_chosen: impl Fn(Key) -> 
     spec
 }
 
-/// Whether a network has the settings of a spec, apart from the labels.
-fn has_settings(network: &Network, spec: &NetworkSpec) -> bool {
-    let fixed = |s: &NetworkSpec| (s.internal, s.ipv6, s.options.clone(), s.attachable, s.ingress);
+/// The settings in which a network differs from a spec, apart from the labels.
+fn other_settings(network: &Network, spec: &NetworkSpec) -> Vec<String> {
     // The network may have got more subnets since it was created.
     let has_subnets = [Family::V4, Family::V6].into_iter().all(|family| {
         let of = |list: &[IpNet]| -> Vec<IpNet> {
@@ -401,7 +462,26 @@ fn has_settings(network: &Network, spec: &NetworkSpec) -> bool {
         };
         of(&network.subnets).starts_with(&of(&spec.subnets))
     });
-    has_subnets && fixed(spec) == fixed(&network.spec)
+    let old = &network.spec;
+    let switches = [
+        ("internal", old.internal, spec.internal),
+        ("enable_ipv6", old.ipv6, spec.ipv6),
+        ("attachable", old.attachable, spec.attachable),
+        ("ingress", old.ingress, spec.ingress),
+    ];
+    let switched = switches.into_iter().filter(|(_, was, is)| was != is);
+    let mut all = Vec::from_iter(switched.map(|(name, was, _)| format!("{name} is {was}")));
+    let options = BTreeSet::from_iter(old.options.keys().chain(spec.options.keys())).into_iter();
+    let options = options.filter(|key| old.options.get(*key) != spec.options.get(*key));
+    all.extend(options.map(|key| {
+        format!(
+            "the option {key} is {}",
+            old.options.get(key).map_or("not set", String::as_str)
+        )
+    }));
+    let subnets = Vec::from_iter(network.subnets.iter().map(ToString::to_string));
+    all.extend((!has_subnets).then(|| format!("it has the subnet {}", subnets.join(" and "))));
+    all
 }
 
 /// Refuses the stack if one of its names is taken by an object that belongs to another stack, or to none.

@@ -4,7 +4,7 @@ use model::object::{Key, Object, REMOVED_STACK_AGE};
 
 use super::stack::StackUpdate;
 use super::{Admitted, Refusal, RefusalKind};
-use crate::state::{Kind, State, user_of_object};
+use crate::state::{Kind, State, user_of};
 use crate::txn::Action;
 
 /// Removes all services, networks, secrets and configs of the given stacks. Their histories stay, and a warning says so
@@ -58,7 +58,7 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
     for object in removed {
         if let Some((kind, _)) = object.key().parts()
             && kind != Kind::Service
-            && let Some(user) = user_of_object(&change.scratch, object.key())
+            && let Some(user) = user_of(&change.scratch, &object)
         {
             let user = format!("{user}, which is outside the stack");
             return Err(Refusal::in_use(kind, object.name(), &user));

@@ -1,7 +1,7 @@
 //! Finds the services and tasks that use a network, a secret or a config.
 
-use model::object::Key;
-use model::spec::TaskSpec;
+use model::object::{Key, Object};
+use model::spec::{Route, ServiceSpec, TaskSpec};
 
 use super::State;
 
@@ -12,13 +12,21 @@ pub(crate) fn references(task: &TaskSpec) -> impl Iterator<Item = Key> + '_ {
         .chain(task.container.configs.iter().map(|c| Key::Config(c.id)))
 }
 
+/// Whether a spec needs an object. A route names its secrets, and so always means their present versions.
+pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
+    let is_named = || (spec.routes.iter().flat_map(Route::secrets)).any(|name| name == object.name());
+    references(&spec.task).any(|used| used == object.key())
+        || (matches!(object, Object::Secret(secret) if !secret.is_earlier) && is_named())
+}
+
 /// The name of a user of an object: a service whose spec or possible rollback spec uses the object, or a task that uses
 /// the object and has not ended.
-fn user_of(state: &State, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
+pub(crate) fn user_of(state: &State, object: &Object) -> Option<String> {
+    let uses = |task: &TaskSpec| references(task).any(|used| used == object.key());
     let by_service = state.services().find(|s| {
         let may_go_back = s.update.as_ref().is_some_and(|u| u.completed_at.is_none());
         let previous = s.previous_spec.as_ref().filter(|_| may_go_back);
-        uses(&s.spec.task) || previous.is_some_and(|p| uses(&p.task))
+        refers_to(&s.spec, object) || previous.is_some_and(|p| refers_to(p, object))
     });
     if let Some(service) = by_service {
         return Some(format!("service {}", service.spec.name));
@@ -28,7 +36,7 @@ fn user_of(state: &State, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
     Some(format!("task {}", task.name()))
 }
 
-/// The name of a service or task that refers to an object by its id.
+/// The name of a service or task that needs the object with this key.
 pub(crate) fn user_of_object(state: &State, key: Key) -> Option<String> {
-    user_of(state, |task| references(task).any(|used| used == key))
+    user_of(state, &state.object(key)?)
 }

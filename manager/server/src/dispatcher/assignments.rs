@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use manager_core::State;
-use manager_core::assignments::{self, Rounds, Views};
+use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
+use manager_core::challenge_acks::ChallengeAcks;
 use manager_core::connection_drains::ConnectionDrains;
 use model::assignment::AssignmentSet;
 use model::{NodeId, Timestamp};
@@ -46,8 +47,13 @@ pub(crate) struct Assignments {
     /// Endpoints of services, computed once for all nodes.
     views: Mutex<Views>,
     lists: Mutex<SharedLists>,
+    ingress_diffs: Mutex<IngressDiffs>,
     /// Stopping tasks to which other nodes may still send connections of clients.
     drains: Mutex<ConnectionDrains>,
+    /// The ACME challenges that each node answers.
+    pub(crate) challenges: Mutex<ChallengeAcks>,
+    /// Notified when a node has confirmed a challenge.
+    pub(crate) challenge_confirmed: Notify,
     streams: Mutex<JoinSet<()>>,
     sending: Semaphore,
 }
@@ -70,7 +76,10 @@ impl Assignments {
             sessions,
             views: Mutex::default(),
             lists: Mutex::default(),
+            ingress_diffs: Mutex::default(),
             drains: Mutex::default(),
+            challenges: Mutex::default(),
+            challenge_confirmed: Notify::new(),
             streams: Mutex::default(),
             sending: Semaphore::new(SENDING_MAX),
         }
@@ -101,6 +110,7 @@ impl Assignments {
         wake: Arc<Notify>,
         send: mpsc::Sender<Result<AssignmentsMessage, Status>>,
     ) {
+        self.challenges.lock().open(node);
         let mut sent = SentAssignments {
             node,
             stream: self.drains.lock().open(node),
@@ -164,7 +174,11 @@ impl Assignments {
         if sent.lists.is_some() {
             (plain.services, plain.peers) = Default::default();
         }
-        let diff = assignments::diff(&sent.set.take().unwrap_or_default(), &plain);
+        let mut before = sent.set.take().unwrap_or_default();
+        let ingress = std::mem::replace(&mut before.ingress, plain.ingress.clone());
+        let mut diff = assignments::diff(&before, &plain);
+        (diff.update.ingress, diff.remove_ingress) =
+            self.ingress_diffs.lock().between(&ingress, &plain.ingress);
         sent.set = Some(plain);
         let mut whole = AssignmentsMessage::from(&diff);
         if let Some(lists) = &mut sent.lists {
@@ -177,8 +191,12 @@ impl Assignments {
         );
         let (mut message, free) = self.drains.lock().send(stream, &wanted, is_news);
         self.sessions.wake(&free);
-        if is_leaving {
-            message.acknowledge = self.drains.lock().last(stream);
+        let number = self.drains.lock().last(stream);
+        let has_challenge = message.send
+            && number != 0
+            && (self.challenges.lock()).send(sent.node, wanted.ingress.as_ref(), number);
+        if is_leaving || has_challenge {
+            message.acknowledge = number;
         }
         let frames = (message.send).then(|| frames::split(whole, full, state.index(), message.acknowledge));
         (frames.unwrap_or_default(), message.acknowledge)
@@ -206,6 +224,9 @@ impl Assignments {
     /// Handles the confirmation of a node that it has applied the assignments with this message number.
     pub(crate) fn acknowledge(&self, node: NodeId, session: &str, number: u64) -> Result<(), Status> {
         self.sessions.check(node, session)?;
+        if self.challenges.lock().acknowledged(node, number) {
+            self.challenge_confirmed.notify_one();
+        }
         let mut concerned = self.drains.lock().acknowledged(node, number);
         if self.sessions.is_leaving(node, session) == Some(true) {
             concerned.insert(node);

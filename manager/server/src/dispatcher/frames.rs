@@ -1,7 +1,7 @@
 //! Splits a message with assignments into frames of limited size.
 
 use prost::Message;
-use proto::dispatch::AssignmentsMessage;
+use proto::dispatch::{AssignmentsMessage, IngressChange};
 
 /// Maximum size of a frame in bytes. Only a frame with a single large object may be larger. A receiver accepts 4 MiB,
 /// but the transport keeps a buffer of up to twice the largest frame for each node. This size also fits into one frame of
@@ -58,6 +58,9 @@ pub(super) fn split(
     for task in whole.released {
         frames.room(&task).released.push(task);
     }
+    if let Some(change) = whole.ingress {
+        frames.add_ingress(change);
+    }
     let mut last = frames.open;
     last.more = false;
     last.acknowledge = acknowledge;
@@ -81,6 +84,37 @@ struct FrameBuilder {
 }
 
 impl FrameBuilder {
+    /// Spreads the entries of a change over frames. Each of these frames repeats the other fields.
+    fn add_ingress(&mut self, change: IngressChange) {
+        let head = IngressChange {
+            serves: change.serves,
+            is_removed: change.is_removed,
+            ..IngressChange::default()
+        };
+        self.ingress_room(&head, &head);
+        for secret in change.secrets {
+            self.ingress_room(&secret, &head).secrets.push(secret);
+        }
+        for certificate in change.certificates {
+            self.ingress_room(&certificate, &head)
+                .certificates
+                .push(certificate);
+        }
+        for name in change.removed_secrets {
+            self.ingress_room(&name, &head).removed_secrets.push(name);
+        }
+        for host in change.removed_certificates {
+            self.ingress_room(&host, &head).removed_certificates.push(host);
+        }
+    }
+
+    fn ingress_room(&mut self, item: &impl Message, head: &IngressChange) -> &mut IngressChange {
+        if self.room(item).ingress.is_none() {
+            self.bytes += head.encoded_len() + 8;
+        }
+        self.open.ingress.get_or_insert_with(|| head.clone())
+    }
+
     /// Returns a frame with enough space for `item`. Starts a new frame if the present frame is full.
     fn room(&mut self, item: &impl Message) -> &mut AssignmentsMessage {
         let bytes = item.encoded_len() + 8;
@@ -101,6 +135,35 @@ mod tests {
     use model::object::{Config, Meta};
     use model::{ConfigId, TaskId};
     use std::sync::Arc;
+
+    #[test]
+    fn many_certificates_are_spread_over_frames_that_each_can_be_read() {
+        use model::assignment::{Challenge, IngressAssignment, ServedCertificate};
+        let served = Arc::new(ServedCertificate {
+            chain: "c".repeat(3_000),
+            key: "key".into(),
+            challenge: Some(Challenge::default()),
+        });
+        let ingress = IngressAssignment {
+            trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
+            certificates: (0..40).map(|n| (format!("h{n}.test"), served.clone())).collect(),
+            ..IngressAssignment::default()
+        };
+        let mut diff = AssignmentDiff::default();
+        diff.update.ingress = Some(Arc::new(ingress.clone()));
+        diff.remove_ingress.certificates.push("old.test".into());
+        let (mut certificates, mut removed) = (std::collections::BTreeMap::new(), Vec::new());
+        for frame in split((&diff).into(), false, 7, 0) {
+            assert!(frame.encoded_len() <= FRAME_BYTES);
+            let read = AssignmentDiff::try_from(frame).unwrap();
+            let part = read.update.ingress.unwrap();
+            assert_eq!(part.trusted_proxies, ingress.trusted_proxies);
+            certificates.extend(part.certificates.clone());
+            removed.extend(read.remove_ingress.certificates);
+        }
+        assert_eq!(certificates, ingress.certificates);
+        assert_eq!(removed, ["old.test"]);
+    }
 
     #[test]
     fn an_empty_difference_is_one_frame_and_a_large_one_is_several() {

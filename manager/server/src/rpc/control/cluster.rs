@@ -78,6 +78,18 @@ fn read_key(text: &str) -> Result<UnlockKey, Status> {
         .map_err(|e: UnlockKeyError| Status::invalid_argument(e.to_string()))
 }
 
+fn subnets(texts: &[String]) -> Result<Vec<ipnet::IpNet>, Status> {
+    let subnet = |text: &String| {
+        let single = text.parse::<std::net::IpAddr>().map(Into::into);
+        single.or_else(|_| text.parse()).map_err(|_| {
+            Status::invalid_argument(format!(
+                "the trusted proxy \"{text:.80}\" is not an address or a subnet: write it like 192.0.2.7 or 192.0.2.0/24"
+            ))
+        })
+    };
+    texts.iter().map(subnet).collect()
+}
+
 impl ControlRpc {
     pub(super) fn info(&self) -> wire::Info {
         let config = self.manager.config();
@@ -129,6 +141,7 @@ impl ControlRpc {
         info.warnings
             .extend(manager_core::members::advice(info.managers as usize));
         info.level = state.cluster().map_or(0, |c| c.level.number());
+        info.ingress = state.cluster().map(|cluster| (&cluster.ingress).into());
         info.warnings.extend(admit::level::advice(&state));
         info.warnings.extend(admit::network_advice(&state));
         info
@@ -264,12 +277,14 @@ impl ControlRpc {
             certificate_expiry: request.certificate_expiry_ns.map(Duration::from_nanos),
             unlock_key,
             level: None,
+            trusted_proxies: (request.trusted_proxies.map(|list| subnets(&list.items))).transpose()?,
+            ingress_constraints: request.ingress_constraints.map(|list| list.items),
         };
         let asks_for_key =
             changes.unlock_key.as_ref().is_some_and(|key| !key.is_empty()) || request.autolock == Some(true);
         let changes_lock = asks_for_key || (locked && changes.unlock_key.is_some());
         let expected = super::expected(request.version);
-        let (_, version) = self
+        let (admit::Admitted { mut warnings, .. }, version) = self
             .write(id, move |state, _, _| {
                 changes.level = level.map(|level| match level {
                     0 => admit::level::known_by_all(state),
@@ -278,11 +293,9 @@ impl ControlRpc {
                 admit::update_cluster(state, expected, &changes)
             })
             .await?;
-        let warnings = if changes_lock {
-            self.manager.wait_for_locks().await
-        } else {
-            Vec::new()
-        };
+        if changes_lock {
+            warnings.extend(self.manager.wait_for_locks().await);
+        }
         // The answer contains the key from the state, not the key chosen above: a repeated request must get the key
         // that its first attempt wrote.
         let state = self.manager.require_cluster()?.log.read();

@@ -1,10 +1,13 @@
 //! The Control service: operators read and change the cluster with it.
 
+mod acme;
 mod cluster;
 mod dependencies;
 mod filter;
 mod image_pins;
 pub(crate) mod old_state;
+mod route_secrets;
+mod routes;
 mod stack_plan;
 mod stacks;
 mod watch;
@@ -69,7 +72,7 @@ impl ControlRpc {
         cluster
             .writer
             .write_once(asked.id, move |state, now, ids| {
-                decide(state, now, ids).map(|admitted| admitted.signed(&by, now))
+                Ok(route_secrets::checked(state, decide(state, now, ids)?)?.signed(&by, now))
             })
             .await
             .map_err(|e| match e {
@@ -131,6 +134,7 @@ fn without_secrets(object: &Object) -> types::Object {
         stack.history.clear();
     }
     cluster::hide_keys(&mut wire);
+    acme::hide_keys(&mut wire);
     wire
 }
 
@@ -235,6 +239,10 @@ impl Control for ControlRpc {
         request: Request<wire::UpdateClusterRequest>,
     ) -> RpcResult<wire::UpdateClusterReply> {
         self.change_cluster(request).await
+    }
+
+    async fn update_acme(&self, request: Request<wire::UpdateAcmeRequest>) -> RpcResult<wire::UpdateReply> {
+        self.change_acme(request).await.map(updated)
     }
 
     async fn join_token(&self, request: Request<wire::JoinTokenRequest>) -> RpcResult<wire::JoinTokenReply> {
@@ -381,7 +389,7 @@ impl Control for ControlRpc {
         let id = RequestOrigin::of(&request);
         let request = request.into_inner();
         let kind = match kind_of(request.kind)?.in_model() {
-            Some(Kind::Task | Kind::Stack) | None => {
+            Some(Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers) | None => {
                 return Err(Status::invalid_argument(
                     "only nodes, services, networks, secrets, configs and volumes can be removed",
                 ));
@@ -396,7 +404,7 @@ impl Control for ControlRpc {
                 Kind::Network => admit::remove_networks(state, &refs),
                 Kind::Secret | Kind::Config => admit::remove_unused(state, kind, &refs),
                 Kind::Volume => admit::remove_volumes(state, &refs),
-                Kind::Task | Kind::Stack => Ok(Admitted::default()),
+                Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers => Ok(Admitted::default()),
             })
             .await?;
         Ok(Response::new(wire::RemoveReply {
@@ -513,6 +521,28 @@ impl Control for ControlRpc {
         Ok(Response::new(wire::ListClusterVolumesReply {
             volumes: volumes.filter(|volume| wanted.matches(volume)).collect(),
         }))
+    }
+
+    async fn list_routes(
+        &self,
+        request: Request<wire::ListRoutesRequest>,
+    ) -> RpcResult<wire::ListRoutesReply> {
+        let state = self.read().await?;
+        let traffic = self.manager.require_cluster()?.dispatcher.traffic.routes();
+        let listed = routes::list(&state, &traffic, &request.get_ref().filters);
+        Ok(Response::new(
+            listed.map_err(|e| Status::invalid_argument(e.to_string()))?,
+        ))
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<wire::RenewCertificateRequest>,
+    ) -> RpcResult<wire::UpdateReply> {
+        let (id, host) = (RequestOrigin::of(&request), request.into_inner().host);
+        let renew =
+            move |state: &State, _, _: &mut RandomIds| manager_core::certificates::renew(state, &host);
+        Ok(updated(self.write(id, renew).await?))
     }
 
     async fn run_job(&self, request: Request<wire::RunJobRequest>) -> RpcResult<wire::UpdateReply> {

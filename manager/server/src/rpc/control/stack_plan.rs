@@ -51,6 +51,7 @@ impl ControlRpc {
             let ids = &mut RandomIds;
             let admitted =
                 decide.map_or_else(|| Ok(Admitted::default()), |mut decide| decide(&state, now, ids))?;
+            let admitted = super::route_secrets::checked(&state, admitted)?;
             let plan = match request.survive {
                 Some(label) => wire::StackPlan {
                     survival: Some(survival(preview::survive(

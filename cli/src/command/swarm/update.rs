@@ -1,0 +1,118 @@
+//! `swarm update`: changes the settings of the cluster.
+
+use std::time::Duration;
+
+use model::Level;
+use model::units::parse_duration;
+use proto::control::{TextList, UpdateClusterRequest};
+
+use super::acme_flags::{self, AcmeFlags};
+use crate::client::{Client, Fail};
+use crate::command::volume;
+use crate::render;
+
+/// Options of `swarm update`.
+#[derive(clap::Args)]
+pub(crate) struct UpdateArgs {
+    /// Number of finished tasks to keep for each replica
+    #[arg(long, value_name = "NUMBER")]
+    task_history_limit: Option<i32>,
+    /// Time between the heartbeats of a node, from 100ms to 1m
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    dispatcher_heartbeat: Option<Duration>,
+    /// Validity period of new node certificates, from 1h to 87600h
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    cert_expiry: Option<Duration>,
+    /// Lock managers: after a restart, a manager needs the unlock key (`rswarm swarm unlock`)
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    autolock: Option<bool>,
+    /// Raise the feature level of the cluster after an upgrade: a number, or newest for the highest level that all nodes support.
+    /// Nodes with an older version of rswarm can then no longer take part. `rswarm info` shows the current level
+    #[arg(long, value_name = "LEVEL", value_parser = level)]
+    level: Option<u32>,
+    /// Believe the X-Forwarded headers of load balancers at these addresses or subnets, separated by commas. The list replaces the
+    /// earlier one; none clears it
+    #[arg(long, value_name = "SUBNETS", value_delimiter = ',')]
+    trusted_proxies: Option<Vec<String>>,
+    /// Serve routes and keep their keys only on nodes that satisfy this constraint, such as node.labels.edge==true (repeatable). The
+    /// list replaces the earlier one; none clears it, so that all nodes serve
+    #[arg(long, value_name = "CONSTRAINT")]
+    ingress_constraint: Option<Vec<String>>,
+    #[command(flatten)]
+    acme: AcmeFlags,
+}
+
+/// Parses a feature level. The result for "newest" is 0, as in the request.
+fn level(text: &str) -> Result<u32, String> {
+    match (text, text.parse()) {
+        ("newest", _) => Ok(0),
+        (_, Ok(level @ 1..)) => Ok(level),
+        _ => Err("a level is a number from 1, or \"newest\"".into()),
+    }
+}
+
+pub(super) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Prints the unlock key with instructions, if there is a key.
+pub(super) fn unlock_line(key: &str) {
+    if !key.is_empty() {
+        render::line(format!(
+            "\nTo unlock a swarm manager after it restarts, run the `rswarm swarm unlock` command and provide the following key:\n\n    {key}\n\nRemember to store this key in a password manager, since without it you will not be able to restart the manager."
+        ));
+    }
+}
+
+/// The values of a flag that replaces a list.
+fn list(mut items: Vec<String>) -> TextList {
+    if items == ["none"] {
+        items.clear();
+    }
+    TextList { items }
+}
+
+pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
+    let acme = args.acme.request()?;
+    let sets_ingress = args.trusted_proxies.is_some() || args.ingress_constraint.is_some();
+    let request = UpdateClusterRequest {
+        version: 0,
+        task_history_limit: args.task_history_limit,
+        heartbeat_ns: args.dispatcher_heartbeat.map(nanos),
+        certificate_expiry_ns: args.cert_expiry.map(nanos),
+        autolock: args.autolock,
+        rotate_unlock_key: false,
+        level: args.level,
+        trusted_proxies: args.trusted_proxies.map(list),
+        ingress_constraints: args.ingress_constraint.map(list),
+    };
+    let reply = client.control().update_cluster(request).await?.into_inner();
+    reply.warnings.iter().for_each(|w| render::warn(w));
+    let applied = if sets_ingress && reply.level < Level::ROUTES.number() {
+        Err(Fail::new(
+            "the settings for routes were not stored: the manager that leads does not know them; install a newer rswarm there",
+        ))
+    } else {
+        acme_flags::apply(client, acme).await
+    };
+    if applied.is_ok() {
+        render::line("Swarm updated.");
+    }
+    // A new unlock key is valid even if the rest has failed.
+    unlock_line(&reply.unlock_key);
+    applied?;
+    let Some(wanted) = args.level else { return Ok(()) };
+    if reply.level == 0 || reply.level < wanted {
+        return Err(Fail::new(
+            "the level was not raised: the manager that leads knows no levels; install a newer rswarm there",
+        ));
+    }
+    render::line(format!("Its log and messages are of level {} now.", reply.level));
+    if reply.level >= Level::HOMES.number() {
+        let volumes = volume::cluster::list(client, &[]).await?;
+        if !volumes.is_empty() {
+            volume::cluster::print(&volumes, &render::ListArgs::default())?;
+        }
+    }
+    Ok(())
+}

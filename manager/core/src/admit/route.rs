@@ -1,0 +1,206 @@
+//! Decides about the routes and the network policy of services, and about the settings of the cluster for routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::constraint::{self, CONSTRAINTS_MAX};
+use model::object::{Key, Object, Secret, Service};
+use model::spec::{IngressSettings, Route, ServiceSpec};
+use model::{Level, ServiceId, check};
+
+use super::{Refusal, RefusalKind, level};
+use crate::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
+use crate::state::State;
+use crate::txn::{Action, Txn};
+
+/// Maximum number of trusted subnets. The proxy compares each client with all of them.
+const TRUSTED_MAX: usize = 256;
+
+impl From<RouteError> for Refusal {
+    fn from(error: RouteError) -> Self {
+        let kind = match &error {
+            RouteError::Lacks {
+                lack: Lack::Secret(_),
+                ..
+            } => RefusalKind::NotFound,
+            RouteError::Invalid(_) | RouteError::Lacks { .. } => RefusalKind::Invalid,
+            RouteError::Claimed(_) | RouteError::Published { .. } | RouteError::InUse { .. } => {
+                RefusalKind::AlreadyExists
+            }
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+/// Refuses the settings of a service that hosts below [`Level::ROUTES`] would ignore.
+pub(super) fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    spec.setting_of_routes().map_or(Ok(()), |setting| {
+        let what = format!("service {}: {setting}", spec.name);
+        level::require(state, Level::ROUTES, &what, "ignore it")
+    })
+}
+
+/// Checks the `changed` services after all changes of a request, so that one deploy can move a route or a port to another
+/// service.
+pub(super) fn check(
+    before: &State,
+    after: &State,
+    changed: &[ServiceId],
+    warnings: &mut Vec<String>,
+) -> Result<(), Refusal> {
+    routes::check(before, after, changed)?;
+    for service in changed.iter().filter_map(|id| after.service(*id)) {
+        let old = before.service(service.id);
+        check_names(after, &service.spec, old.map(|old| &*old.spec), warnings)?;
+    }
+    if (changed.iter().filter_map(|id| after.service(*id))).any(|s| s.spec.has_routes()) {
+        warnings.extend(unserved(after));
+    }
+    Ok(())
+}
+
+/// The services that a spec names, each with the name of its setting.
+fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
+    let allowed = (spec.allow_from.iter().flatten()).map(|name| ("allow_from", name.as_str()));
+    let logins = spec.routes.iter().filter_map(Route::login);
+    allowed
+        .chain(logins.map(|login| ("a forward login", login.service)))
+        .collect()
+}
+
+/// Refuses new names of services that do not exist. A name whose service was removed later lets nobody in, and may stay.
+fn check_names(
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+    warnings: &mut Vec<String>,
+) -> Result<(), Refusal> {
+    let known = old.map(named_services).unwrap_or_default();
+    for (setting, name) in named_services(spec) {
+        if service_named(state, name).is_some() {
+            continue;
+        }
+        let missing = format!(
+            "service {}: {setting} names service {name}, which does not exist",
+            spec.name
+        );
+        if !known.contains(&(setting, name)) {
+            let message =
+                format!("{missing}: create it first, or give its full name from `rswarm service ls`");
+            return Err(Refusal::new(RefusalKind::NotFound, message));
+        }
+        warnings.push(format!("{missing} any more"));
+    }
+    for login in spec.routes.iter().filter_map(Route::login) {
+        let Some(other) = service_named(state, login.service) else {
+            continue;
+        };
+        if let Some(why) = check::cannot_answer(&other.spec) {
+            return Err(Refusal::invalid(format!(
+                "service {}: service {} cannot answer a forward login, because it {why}",
+                spec.name, login.service
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A warning if the constraints for routes hold on no node.
+fn unserved(state: &State) -> Option<String> {
+    (!state.nodes().any(|node| serves_routes(state, node))).then(|| {
+        "no node serves routes, because none satisfies the ingress constraints: label a node, or change them with `rswarm swarm update --ingress-constraint`".into()
+    })
+}
+
+/// Checks that a rollback to the revision `to`, or to the previous spec, can restore its routes.
+pub(super) fn check_rollback(state: &State, service: &Service, to: Option<u64>) -> Result<(), Refusal> {
+    let earlier = to.map_or(service.previous_spec.as_ref(), |number| service.revision(number));
+    Ok(earlier.map_or(Ok(()), |earlier| routes::check_restored(state, service, earlier))?)
+}
+
+/// Whether two specs differ in who reaches the tasks, or in how the tasks share the clients.
+pub(super) fn changes_access(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let canaries = |spec: &ServiceSpec| (spec.update.canary_weight, spec.update.judges_canaries);
+    old.effective_routes() != new.effective_routes()
+        || old.allow_from != new.allow_from
+        || canaries(old) != canaries(new)
+}
+
+/// Checks new settings of the cluster for routes, which `after` has. Returns warnings.
+pub(super) fn check_settings(
+    before: &State,
+    after: &State,
+    settings: &IngressSettings,
+) -> Result<Vec<String>, Refusal> {
+    level::require(after, Level::ROUTES, "the settings for routes", "lose them")?;
+    if settings.trusted_proxies.len() > TRUSTED_MAX {
+        return Err(Refusal::invalid(format!(
+            "more than {TRUSTED_MAX} subnets of trusted proxies are too many: name larger subnets"
+        )));
+    }
+    if settings.constraints.len() > CONSTRAINTS_MAX {
+        return Err(Refusal::invalid(format!(
+            "more than {CONSTRAINTS_MAX} ingress constraints are too many: give the nodes a label, and name that"
+        )));
+    }
+    for text in &settings.constraints {
+        constraint::parse(text).map_err(|error| Refusal::invalid(format!("ingress constraint: {error}")))?;
+    }
+    routes::check_ports(before, after)?;
+    Ok(Vec::from_iter(unserved(after)))
+}
+
+/// A route, and a secret that it reads.
+#[derive(Debug, Clone, Copy)]
+pub struct SecretOfRoute<'a> {
+    /// Name of the service.
+    pub service: &'a str,
+    /// The route, which says what the secret is for.
+    pub route: &'a Route,
+    /// The secret.
+    pub secret: &'a Secret,
+}
+
+/// The pairs of a route and its secret that a transaction makes: the route is new, or the content of the secret is. The caller
+/// checks their content, which needs cryptography.
+pub fn new_secrets_of_routes<'a>(state: &'a State, txn: &'a Txn) -> Vec<SecretOfRoute<'a>> {
+    let mut secrets: BTreeMap<&str, &Arc<Secret>> = BTreeMap::new();
+    let mut services: BTreeMap<ServiceId, Option<&Arc<Service>>> = BTreeMap::new();
+    for action in &txn.actions {
+        if let Action::Put(Object::Secret(secret)) = action
+            && !secret.is_earlier
+        {
+            secrets.insert(&secret.spec.name, secret);
+        } else if let Action::Put(Object::Service(service)) = action {
+            services.insert(service.id, Some(service));
+        } else if let Action::Delete(Key::Service(id)) = action {
+            services.insert(*id, None);
+        }
+    }
+    if !secrets.is_empty() {
+        for service in state.services() {
+            services.entry(service.id).or_insert(Some(service));
+        }
+    }
+    let mut pairs = Vec::new();
+    for service in services.into_values().flatten() {
+        let old = state.service(service.id).map_or(&[][..], |old| &old.spec.routes);
+        for route in &service.spec.routes {
+            for name in route.secrets() {
+                let stored = secret_named(state, name);
+                let Some(secret) = secrets.get(name).copied().or(stored) else {
+                    continue;
+                };
+                if stored.is_none_or(|stored| stored.id != secret.id) || !old.contains(route) {
+                    let service = &service.spec.name;
+                    pairs.push(SecretOfRoute {
+                        service,
+                        route,
+                        secret,
+                    });
+                }
+            }
+        }
+    }
+    pairs
+}

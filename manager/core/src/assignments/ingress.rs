@@ -1,0 +1,201 @@
+//! The parts of assignments for the proxies and for the network policy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::assignment::{IngressAssignment, IngressRemoval, ServiceAccess};
+use model::object::{Service, Task};
+use model::spec::Route;
+use model::{ServiceId, TaskId};
+
+use crate::orchestrate;
+use crate::routes::{secret_named, service_named};
+use crate::state::State;
+
+/// Maximum number of differences that [`IngressDiffs`] keeps. Nearly all nodes have one of the last few versions.
+const DIFFS_MAX: usize = 8;
+
+/// What all nodes that serve routes get.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Routing {
+    /// The settings and keys; absent: no service has a route.
+    pub(super) ingress: Option<Arc<IngressAssignment>>,
+    /// The services that forward logins name.
+    pub(super) logins: Arc<BTreeSet<ServiceId>>,
+    /// The value of [`State::certificates_changed`] for the certificates in `ingress`.
+    certificates_of: u64,
+}
+
+impl Routing {
+    /// Computes it from a newer state. Unchanged parts stay the same objects in memory.
+    pub(super) fn renewed(&self, state: &State) -> Self {
+        let routed = || state.services().filter(|s| s.spec.has_routes());
+        let (Some(cluster), Some(_)) = (state.cluster(), routed().next()) else {
+            return Self::default();
+        };
+        // Routes from labels have no secret and no login.
+        let routes = || routed().flat_map(|s| &s.spec.routes);
+        let logins =
+            (routes().filter_map(Route::login)).filter_map(|login| service_named(state, login.service));
+        let names: BTreeSet<&str> = routes().flat_map(Route::secrets).collect();
+        let secrets = (names.into_iter())
+            .filter_map(|name| Some((name.to_owned(), secret_named(state, name)?.clone())))
+            .collect();
+        let (trusted, certificates_of) = (&cluster.ingress.trusted_proxies, state.certificates_changed());
+        let is_same = |known: &&Arc<IngressAssignment>| {
+            (&known.secrets, &known.trusted_proxies, self.certificates_of)
+                == (&secrets, trusted, certificates_of)
+        };
+        let ingress = self.ingress.as_ref().filter(is_same).cloned();
+        let ingress = ingress.unwrap_or_else(|| {
+            let mut certificates = state.served_certificates();
+            for (host, served) in &mut certificates {
+                let known = self
+                    .ingress
+                    .as_ref()
+                    .and_then(|known| known.certificates.get(host));
+                if let Some(known) = known.filter(|known| *known == served) {
+                    *served = known.clone();
+                }
+            }
+            Arc::new(IngressAssignment {
+                trusted_proxies: trusted.clone(),
+                secrets,
+                certificates,
+            })
+        });
+        Self {
+            ingress: Some(ingress),
+            logins: Arc::new(logins.map(|service| service.id).collect()),
+            certificates_of,
+        }
+    }
+
+    /// Whether the proxies connect to the tasks of a service.
+    pub(super) fn is_behind_proxy(&self, service: &Service) -> bool {
+        self.ingress.is_some() && (service.spec.has_routes() || self.logins.contains(&service.id))
+    }
+
+    /// Who may reach a service, whose tasks on nodes are `placed`.
+    pub(super) fn access<'a>(
+        &self,
+        state: &State,
+        service: &Service,
+        placed: impl Iterator<Item = &'a Arc<Task>>,
+    ) -> ServiceAccess {
+        let mut routes = service.spec.effective_routes().into_owned();
+        let exposed_ports = ports_of_tasks(service, &mut routes, &placed.collect::<Vec<_>>());
+        let ids = |names: &Vec<String>| {
+            let allowed = names.iter().filter_map(|name| service_named(state, name));
+            allowed.map(|service| service.id).collect()
+        };
+        ServiceAccess {
+            routes,
+            allow_from: service.spec.allow_from.as_ref().map(ids),
+            is_asleep: service.is_asleep,
+            canary_weight: service.canary_split().and_then(|split| split.weight),
+            canaries: orchestrate::canaries(state, service),
+            exposed_ports,
+            is_login_service: self.logins.contains(&service.id),
+        }
+    }
+}
+
+/// The port of each task for the routes without a port. While a rollout moves routes to another port, these routes lose their
+/// number, so that old and new tasks each get requests where they listen.
+fn ports_of_tasks(service: &Service, routes: &mut [Route], placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
+    let mut earlier: BTreeMap<u64, Option<(u16, u16)>> = BTreeMap::new();
+    if service.is_between_specs() && !routes.is_empty() {
+        for task in placed.iter().filter(|task| !service.is_current(task)) {
+            (earlier.entry(task.spec_version)).or_insert_with(|| moved_port(service, routes, task));
+        }
+    }
+    let lacks_port = routes.iter().any(|route| route.port == 0);
+    // A task has one such port, so routes that have none keep it.
+    let moved = (earlier.values().flatten().map(|(_, now)| *now)).find(|now| *now == 0 || !lacks_port);
+    let Some(now) = moved.or(lacks_port.then_some(0)) else {
+        return BTreeMap::new();
+    };
+    (routes.iter_mut().filter(|route| route.port == now)).for_each(|route| route.port = 0);
+    let port_of = |task: &Task| {
+        let change = earlier.get(&task.spec_version).copied().flatten();
+        match change.filter(|(_, to)| *to == now).map_or(now, |(was, _)| was) {
+            0 => exposed_port(task),
+            port => Some(port),
+        }
+    };
+    placed
+        .iter()
+        .filter_map(|task| Some((task.id, port_of(task)?)))
+        .collect()
+}
+
+/// The port that a route had in the last revision with the spec of an old task, and its other port today.
+fn moved_port(service: &Service, routes: &[Route], task: &Task) -> Option<(u16, u16)> {
+    let revision = service.history.iter().rfind(|r| r.spec.task == *task.spec)?;
+    let before = revision.spec.effective_routes();
+    let ports: BTreeMap<String, u16> = before.iter().map(|route| (route.name(), route.port)).collect();
+    let mut pairs = (routes.iter()).filter_map(|route| Some((*ports.get(&route.name())?, route.port)));
+    pairs.find(|(was, now)| was != now)
+}
+
+pub(super) fn exposed_port(task: &Task) -> Option<u16> {
+    task.status.container.as_ref()?.exposed_port
+}
+
+/// The settings and keys of one node; absent: it serves no routes.
+type Served = Option<Arc<IngressAssignment>>;
+
+/// The new and changed entries, and the removed ones.
+type Difference = (Served, IngressRemoval);
+
+pub(super) fn diff(old: &Served, new: &Served) -> Difference {
+    let mut removal = IngressRemoval::default();
+    let (Some(old), Some(new)) = (old, new) else {
+        removal.all = old.is_some();
+        return (new.clone(), removal);
+    };
+    if old == new {
+        return (None, removal);
+    }
+    let mut update = IngressAssignment {
+        trusted_proxies: new.trusted_proxies.clone(),
+        ..IngressAssignment::default()
+    };
+    (update.secrets, removal.secrets) = changed(&old.secrets, &new.secrets);
+    (update.certificates, removal.certificates) = changed(&old.certificates, &new.certificates);
+    (Some(Arc::new(update)), removal)
+}
+
+/// The entries of `new` that `old` does not have, and the keys that only `old` has.
+pub(super) fn changed<K: Ord + Clone, V: PartialEq + Clone>(
+    old: &BTreeMap<K, V>,
+    new: &BTreeMap<K, V>,
+) -> (BTreeMap<K, V>, Vec<K>) {
+    let update = new.iter().filter(|(k, v)| old.get(k) != Some(v));
+    let removed = old.keys().filter(|k| !new.contains_key(k)).cloned().collect();
+    (update.map(|(k, v)| (k.clone(), v.clone())).collect(), removed)
+}
+
+/// The last differences between versions of the keys, so that thousands of certificates are compared once for all nodes.
+#[derive(Debug, Default)]
+pub struct IngressDiffs(Vec<([Arc<IngressAssignment>; 2], Difference)>);
+
+impl IngressDiffs {
+    /// What a node that has `old` must add and remove to have `new`.
+    pub fn between(&mut self, old: &Served, new: &Served) -> Difference {
+        let (Some(from), Some(to)) = (old, new) else {
+            return diff(old, new);
+        };
+        // Only differences to the newest version are needed again.
+        self.0.retain(|([_, known], _)| Arc::ptr_eq(known, to));
+        if let Some((_, known)) = self.0.iter().find(|([known, _], _)| Arc::ptr_eq(known, from)) {
+            return known.clone();
+        }
+        let found = diff(old, new);
+        if self.0.len() < DIFFS_MAX {
+            self.0.push(([from.clone(), to.clone()], found.clone()));
+        }
+        found
+    }
+}

@@ -1,0 +1,93 @@
+//! Converts the parts of assignments that the proxy and the network policy of a node need.
+
+use std::sync::Arc;
+
+use model::assignment as m;
+
+use super::table::{self, Field};
+use super::{WireError, need, parse, small};
+use crate::dispatch as w;
+
+checked_messages! {
+    a: m::ServiceAccess, w::ServiceAccess, in "services.access" { routes, is_asleep, canary_weight, is_login_service }
+    write {
+        allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
+        canaries: a.canaries.iter().map(ToString::to_string).collect(),
+        exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
+    }
+    read {
+        allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
+        canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
+        exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
+    };
+}
+
+messages! {
+    c: m::Challenge, w::Challenge { token, key_authorization; kind: is_tls_alpn };
+}
+
+flags! {
+    m::ChallengeKind { false: Http, true: TlsAlpn }
+}
+
+fn exposed_port((task, port): (String, u32)) -> Result<(model::TaskId, u16), WireError> {
+    let field = "services.access.exposed_ports";
+    Ok((parse(&task, field)?, small(port, field)?))
+}
+
+/// The change of what a node needs to serve routes; `None` if there is none.
+pub(super) fn write(diff: &m::AssignmentDiff) -> Option<w::IngressChange> {
+    let mut change = w::IngressChange {
+        is_removed: diff.remove_ingress.all,
+        removed_secrets: diff.remove_ingress.secrets.clone(),
+        removed_certificates: diff.remove_ingress.certificates.clone(),
+        ..w::IngressChange::default()
+    };
+    if let Some(ingress) = &diff.update.ingress {
+        let trusted_proxies = ingress.trusted_proxies.to_wire();
+        change.serves = Some(w::IngressSubnets { trusted_proxies });
+        let secrets = ingress.secrets.iter().map(|(name, secret)| w::NamedSecret {
+            name: name.clone(),
+            secret: Some((&**secret).into()),
+        });
+        change.secrets = secrets.collect();
+        let certificates = (ingress.certificates.iter()).map(|(host, served)| w::ServedCertificate {
+            host: host.clone(),
+            chain: served.chain.clone(),
+            key: served.key.clone(),
+            challenge: served.challenge.as_ref().map(Into::into),
+        });
+        change.certificates = certificates.collect();
+    }
+    (change != w::IngressChange::default()).then_some(change)
+}
+
+/// Adds the change in one frame to `diff`.
+pub(super) fn read(change: w::IngressChange, diff: &mut m::AssignmentDiff) -> Result<(), WireError> {
+    diff.remove_ingress = m::IngressRemoval {
+        all: change.is_removed,
+        secrets: change.removed_secrets,
+        certificates: change.removed_certificates,
+    };
+    let Some(serves) = change.serves else {
+        return Ok(());
+    };
+    let mut ingress = m::IngressAssignment {
+        trusted_proxies: Field::from_wire(serves.trusted_proxies, "ingress.trusted_proxies")?,
+        ..m::IngressAssignment::default()
+    };
+    for named in change.secrets {
+        let secret = need(named.secret, "ingress.secrets.secret")?.try_into()?;
+        ingress.secrets.insert(named.name, Arc::new(secret));
+    }
+    for wire in change.certificates {
+        let served = m::ServedCertificate {
+            chain: wire.chain,
+            key: wire.key,
+            challenge: wire.challenge.map(table::read),
+        };
+        ingress.certificates.insert(wire.host, Arc::new(served));
+    }
+    diff.update.ingress = Some(Arc::new(ingress));
+    Ok(())
+}
