@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Measures the figures of docs/performance.md and README.md, and writes them there. It needs root and a quiet machine.
 #   bash benches/headline.sh [STEP...]      runs these parts, `build` or `render`; without a step, all of them
+#   bash benches/headline.sh ingress render-ingress      measures the routes, and rewrites only their table
 #
 # Each part keeps its results in target/bench/headline/PART.json. A figure that a part did not deliver is shown as not measured.
-#   RSWARM=PATH   measures this program on the three hosts, so that the part `rswarm` builds nothing
+#   RSWARM=PATH   measures this program on the three hosts and in the part `ingress`, so that the part `rswarm` builds nothing
 #   NOMAD=PATH    names Nomad, if it is not on the PATH
 #   LONG=1        gives the three hosts more rounds, and adds Nomad's update with default settings
 set -uo pipefail
@@ -28,8 +29,9 @@ declare -A BENCHES=(
     [nodes]="scheduler --only large"
     [agents]="cluster --only large --agents 1000,2500,5000 --replicas 100"
     [failover]="cluster --only failover"
+    [ingress]="ingress"
 )
-PARTS=("${SYSTEMS[@]}" starts runtime engine writes network silent scheduler nodes agents failover)
+PARTS=("${SYSTEMS[@]}" starts runtime engine writes network silent scheduler nodes agents failover ingress)
 # Seconds after which a part is ended.
 LIMIT=900
 [ -z "${LONG:-}" ] || LIMIT=3600
@@ -88,7 +90,7 @@ run_system() {
 run_bench() {
     local words status
     read -ra words <<<"${BENCHES[$1]}"
-    [ -n "${built:-}" ] || build || return
+    [ -n "${built:-}" ] || cargo bench --no-run --bench "${words[0]}" || return
     # This bench writes its figures into a file.
     rm -f target/bench/runtime.json
     limited "$2" cargo bench --quiet --bench "${words[0]}" -- "${words[@]:1}"
@@ -122,10 +124,14 @@ measure() {
     return "$status"
 }
 
-# Prints the result of a function of benches/report/, which gets the results of all parts.
+# Prints the result of a function of benches/report/, which gets the results of the parts: FILE FUNCTION.
 report() {
     local part
-    for part in "${PARTS[@]}"; do [ ! -e "$results/$part.json" ] || cat "$results/$part.json"; done |
+    for part in "${PARTS[@]}"; do
+        # The part `ingress` has a block of its own, with its own machine and date.
+        [[ $part = ingress && $2 = ingress || $part != ingress && $2 != ingress ]] || continue
+        [ ! -e "$results/$part.json" ] || cat "$results/$part.json"
+    done |
         jq -rs -L benches/report "include \"$1\"; $2"
 }
 
@@ -137,8 +143,13 @@ fill() {
     printf '%s\n\n%s\n\n%s\n' "${page%%"$begin"*}$begin" "$text" "$end${page#*"$end"}" >"$1"
 }
 
+render_ingress() {
+    fill docs/performance.md ingress && echo "== wrote the table of routes in docs/performance.md" >&2
+}
+
 render() {
     local chart
+    [ ! -e "$results/ingress.json" ] || render_ingress || return
     chart=$(report chart chart) && fill docs/performance.md figures && fill README.md headline || return
     echo "$chart" >docs/performance.svg
     echo "== wrote docs/performance.md, docs/performance.svg and README.md" >&2
@@ -147,8 +158,8 @@ render() {
 [ $# != 0 ] || set -- build "${PARTS[@]}" render
 need jq:jq
 for step in "$@"; do
-    [[ " build render ${PARTS[*]} " = *" $step "* ]] || fail "there is no step $step: choose from build ${PARTS[*]} render"
-    [[ $step != build && $step != render ]] || continue
+    [[ " build render render-ingress ${PARTS[*]} " = *" $step "* ]] || fail "there is no step $step: choose from build ${PARTS[*]} render render-ingress"
+    [[ $step != build && $step != render* ]] || continue
     [ "$EUID" = 0 ] || fail "the part $step needs root"
     need /bin/busybox:busybox-static ip:iproute2 curl:curl pgrep:procps
 done
@@ -159,6 +170,7 @@ for step in "$@"; do
     case $step in
     build) build || fail "the build failed" ;;
     render) render || failed+=(render) ;;
+    render-ingress) render_ingress || failed+=("$step") ;;
     *) measure "$step" || failed+=("$step") ;;
     esac
 done

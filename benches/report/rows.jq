@@ -94,3 +94,23 @@ def sections: [
      what: "TCP throughput of an encrypted network, beside a plain one", method: "`--wireguard userspace`"}
   ]}
 ];
+
+# Figures of the part `ingress` that each proxy has. A goal bounds rswarm's figure as a multiple of that of a peer.
+def proxy_rows: [
+  {field: "http1", unit: "", what: "requests per CPU-second, HTTP/1.1", goals: {nginx: {least: 0.7}, traefik: {least: 3}}},
+  {field: "tls", unit: "", what: "the same with TLS", goals: {nginx: {least: 0.7}, traefik: {least: 3}}},
+  {field: "http2", unit: "", what: "the same with HTTP/2 and TLS", goals: {nginx: {least: 0.7}, traefik: {least: 3}}},
+  {field: "handshakes", unit: "", what: "new TLS connections per CPU-second", goals: {nginx: {least: 1}}},
+  {field: "idle_mib", unit: "MiB", what: "resident memory, idle", goals: {traefik: {most: 0.2}}},
+  {field: "peak_mib", unit: "MiB", what: "resident memory, peak with 64 requests at a time", goals: {}}
+];
+
+# The other figures of that part, in the form of `sections`.
+def route_rows: [
+  {part: "ingress", field: "change_ms", unit: "ms", goal: {most: 100},
+   what: "a route is added to 10,000 others → it is served", method: "from the start of `service update`; 200 services, one host"},
+  {part: "ingress", field: "wake_ms", unit: "ms",
+   what: "first request to a sleeping service", method: "busybox's `httpd`, without a health check"},
+  {part: "ingress", field: "wake_over_create", unit: "×", goal: {most: 2},
+   what: "the same, beside `service create`", method: "the same service; `--update-monitor 0s`"}
+];

@@ -1,4 +1,4 @@
-# Writes the tables of docs/performance.md (`figures`) and README.md (`headline`).
+# Writes the tables of docs/performance.md (`figures`, `ingress`) and README.md (`headline`).
 include "results";
 include "rows";
 
@@ -74,6 +74,22 @@ def figures:
   (docker_note | ., ""),
   compared_table,
   (sections[] as $section | "", "### \($section.title)", "", section_table($section.rows));
+
+def proxy_table:
+  {rswarm: "rswarm", nginx: "nginx", caddy: "Caddy", traefik: "Traefik"} as $names
+  | . as $results
+  | (["figure", $names[], "goal"] | head),
+    (proxy_rows[] as $row | [
+      $row.what,
+      (($names | keys_unsorted[]) as $proxy | figure("ingress"; "\($proxy)_\($row.field)") | quantity($row.unit)),
+      ([$row.goals | to_entries[] | .key as $peer | ($results | figure("ingress"; "\($row.field)_over_\($peer)")) as $ratio
+        | "\(.value | bound($ratio; "×")) \($names[$peer])" + if $ratio then " (\($ratio | number))" else "" end]
+        | if length == 0 then "–" else join("; ") end)
+    ] | line);
+
+def ingress:
+  (select(length > 0) | "Machine: \(machine). Date: \(all_of(.date)).", ""),
+  proxy_table, "", section_table(route_rows);
 
 def headline:
   systems(compared_rows) as $systems
