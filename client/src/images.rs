@@ -75,6 +75,7 @@ pub async fn find_in_cluster<E: CallError>(client: &Client<E>, image: &str) -> R
         reference: image.to_owned(),
         auth: None,
         cluster_only: true,
+        volumes_for: None,
     };
     ask(client, request).await
 }
@@ -88,7 +89,7 @@ pub async fn resolve<E: CallError>(
     let request = ResolveImageRequest {
         reference: image.to_owned(),
         auth,
-        cluster_only: false,
+        ..ResolveImageRequest::default()
     };
     let found = ask(client, request).await?;
     let Some(why) = found.warning.as_ref().filter(|_| !found.is_found) else {

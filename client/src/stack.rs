@@ -8,7 +8,9 @@ pub use machine::Machine;
 
 // From files to a request.
 mod builds;
+mod image_volumes;
 mod images;
+mod node_volumes;
 mod prepare;
 mod project;
 pub use images::ImageOptions;

@@ -37,6 +37,8 @@ use pull::fetch_config;
 
 /// Number of layers that one pull or push transfers at the same time.
 const LAYERS_AT_ONCE: usize = 3;
+/// Maximum number of documents from the name of an image to its manifest, in a search for its volumes.
+const NESTING_MAX: usize = 4;
 
 /// A progress message of a pull or push.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -193,6 +195,49 @@ impl Registries {
             size: u64::try_from(found.text.len()).unwrap_or(u64::MAX),
             digest: found.digest,
             platforms,
+        })
+    }
+
+    /// Returns the paths that an image of a registry declares as volumes. Fetches no layer.
+    ///
+    /// # Errors
+    /// [`RegistryError`] when a request fails, or the image is not there for the platform.
+    pub async fn volumes(
+        &self,
+        reference: &Reference,
+        platform: &Platform,
+        credentials: Option<&RegistryLogin>,
+    ) -> Result<Vec<String>, RegistryError> {
+        let (session, repository) = (self.session(reference, credentials), reference.repository());
+        let mut next = wanted(reference).to_owned();
+        let mut there = "none".to_owned();
+        for _ in 0..NESTING_MAX {
+            match fetch_manifest(&session, repository, &next, None, &|_, _| {})
+                .await?
+                .document
+            {
+                ManifestDocument::Manifest { config, .. } => {
+                    let config = parse(&fetch_config(&session, repository, &config, &|_, _| {}).await?)?;
+                    let volumes = config.config.and_then(|config| config.volumes);
+                    return Ok(volumes.unwrap_or_default().into_keys().collect());
+                }
+                ManifestDocument::Index(entries) => {
+                    // The nodes that run the image may have another platform than this one.
+                    let all = manifest::platforms_of(&entries);
+                    there = Vec::from_iter(all.iter().map(ToString::to_string)).join(", ");
+                    let mut fitting = [platform]
+                        .into_iter()
+                        .chain(&all)
+                        .flat_map(|p| manifest::candidates(&entries, p));
+                    let Some(best) = fitting.next() else { break };
+                    next.clone_from(&best.digest);
+                }
+            }
+        }
+        Err(RegistryError::Platform {
+            reference: reference.to_string(),
+            wanted: platform.to_string(),
+            there,
         })
     }
 

@@ -45,6 +45,9 @@ pub(crate) struct UpArgs {
     project: ProjectArgs,
     #[command(flatten)]
     deploy: DeployArgs,
+    /// Refused: a deploy takes the whole project
+    #[arg(hide = true)]
+    services: Vec<String>,
 }
 
 /// Remove the Compose project of this folder from the cluster
@@ -55,7 +58,7 @@ pub(crate) struct UpArgs {
 pub(crate) struct DownArgs {
     #[command(flatten)]
     project: ProjectArgs,
-    /// Also remove the volumes that the stack has made, with their data, on all nodes. External volumes and folders of the project stay
+    /// Also remove the volumes of the files (without files: all that the stack has made), with their data, on all nodes. External volumes and folders of the project stay
     #[arg(long, short)]
     volumes: bool,
     #[command(flatten)]
@@ -66,18 +69,37 @@ pub(crate) struct DownArgs {
 }
 
 pub(crate) async fn up(client: &Client, args: UpArgs) -> Result<u8, Fail> {
+    if !args.services.is_empty() {
+        return Err(Fail::new(
+            "up takes no names of services, because it deploys the project as a whole and leaves unchanged services alone: run `rswarm up`, or replace the tasks of one service with `rswarm service update --force STACK_SERVICE`",
+        ));
+    }
     apply::deploy(client, args.project.options()?, args.deploy).await
 }
 
 pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {
     let (machine, options) = (Machine::of_process()?, args.project.options()?);
-    let found = FoundProject::find(&machine, &options, &Terminal::default());
+    if !options.profiles.is_empty() {
+        return Err(Fail::new(
+            "down removes the whole stack, so it takes no --profile, and nothing was removed: to remove the services of a profile, run `rswarm up --remove-orphans` without that profile",
+        ));
+    }
+    let all_profiles = ProjectOptions {
+        profiles: vec!["*".into()],
+        ..options.clone()
+    };
+    let found = FoundProject::find(&machine, &all_profiles, &Terminal::default());
     let given = (found.as_ref().ok().and_then(FoundProject::given_name)).or(options.name.clone());
     let has_files = !matches!(found, Err(StackError::Refused(_)));
+    // A service of a profile that was never deployed may have a mistake.
+    let loaded = found.and_then(|found| {
+        (found.load()).or_else(|_| FoundProject::find(&machine, &options, &Terminal::default())?.load())
+    });
     let mut volumes = StackVolumes::default();
-    let name = match (found.and_then(FoundProject::load), given) {
+    let name = match (loaded, given) {
         (Ok(project), _) => {
             volumes.external.extend(project.compose.external_volumes());
+            volumes.of_files = Some(project.compose.own_volumes(&project.name));
             project.name
         }
         // Files with a mistake must not keep a stack alive. But only they know which volumes are external.

@@ -15,7 +15,7 @@ use crate::calls::{CallError, Client};
 use crate::images::{self, ResolvedImage};
 
 /// Maximum number of images that are looked up at the same time. A silent registry takes 10 s for each.
-const LOOKUPS_AT_ONCE: usize = 8;
+pub(super) const LOOKUPS_AT_ONCE: usize = 8;
 
 /// What the command says about images.
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,22 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::NodeId;
+use deploy::ProjectVolumes;
 use model::object::NodeState;
-use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
-use proto::control::{ClusterVolume, ListClusterVolumesRequest, RemoveRequest};
-use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
+use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
+use proto::control::{ClusterVolume, RemoveRequest};
+use proto::host::RemoveVolumesRequest;
 use proto::types::Kind;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::frontend::Messages;
+use super::node_volumes::{NodeVolumeList, POLL_INTERVAL, cluster_volumes, node_volumes};
 use crate::calls::{CallError, Client};
 
-/// Time between two looks at tasks or volumes that are about to go.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Longest wait for a node to list its volumes. A volume plugin may take 5 s.
-const LIST_LIMIT: Duration = Duration::from_secs(15);
 /// Longest wait for the nodes to remove the last containers of a volume, or to report that a volume is gone.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -74,30 +71,30 @@ pub fn declared_volumes<'a>(
     own.collect()
 }
 
-/// The volumes of one node.
-struct NodeVolumeList {
-    id: NodeId,
-    host: String,
-    /// Absent: the node does not answer.
-    volumes: Option<Vec<Volume>>,
-}
-
 /// What happens to the volumes of a stack.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct VolumePlan {
     /// The volumes to remove, each with the numbers of the nodes that have it.
     remove: BTreeMap<String, Vec<usize>>,
-    /// A sentence for each volume that stays.
+    /// A sentence for each volume that should go, and stays.
     stay: Vec<String>,
+    /// A sentence for each volume that is right to stay.
+    notes: Vec<String>,
 }
 
 fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[ClusterVolume]) -> VolumePlan {
     let mut plan = VolumePlan::default();
-    let mut foreign = BTreeSet::new();
+    let (mut foreign, mut others) = (BTreeSet::new(), BTreeSet::new());
+    let is_meant =
+        |name: &str, labels: &Labels| names.of_files.as_ref().is_none_or(|own| own.has(name, labels));
     for (number, node) in nodes.iter().enumerate() {
         for volume in node.volumes.iter().flatten() {
-            if volume.labels.get(STACK_LABEL).is_some_and(|owner| owner == stack) {
+            let labels = Labels::from_iter(volume.labels.clone());
+            let is_own = labels.get(STACK_LABEL).is_some_and(|owner| owner == stack);
+            if is_own && is_meant(&volume.name, &labels) {
                 plan.remove.entry(volume.name.clone()).or_default().push(number);
+            } else if is_own {
+                others.insert(&volume.name);
             } else if names.declared.contains(&volume.name) {
                 foreign.insert(&volume.name);
             }
@@ -106,14 +103,20 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
     // The managers may know a volume that has no folder yet.
     for volume in known
         .iter()
-        .filter(|volume| names.declared.contains(&volume.name))
+        .filter(|volume| names.declared.contains(&volume.name) && is_meant(&volume.name, &Labels::new()))
     {
         plan.remove.entry(volume.name.clone()).or_default();
     }
     plan.remove
         .retain(|name, _| !names.external.contains(name) && !foreign.contains(name));
-    for name in foreign.into_iter().filter(|name| !names.external.contains(*name)) {
-        plan.stay.push(format!("volume {name} stays, because the stack did not make it: `rswarm volume rm --cluster {name}` removes it"));
+    for (kept, why) in [
+        (&foreign, "the stack did not make it"),
+        (&others, "these files do not declare it"),
+    ] {
+        let kept = kept.iter().filter(|name| !names.external.contains(**name));
+        plan.notes.extend(kept.map(|name| {
+            format!("Volume {name} stays, because {why}: `rswarm volume rm --cluster {name}` removes it")
+        }));
     }
     for ClusterVolume {
         name, home, copies, ..
@@ -145,10 +148,12 @@ pub struct StackVolumes {
     pub declared: BTreeSet<String>,
     /// Volumes that the files mark as external. They stay, even if the stack once made them.
     pub external: BTreeSet<String>,
+    /// The volumes of the files: no others go, because another project may have had the same name. Absent: there are no files.
+    pub of_files: Option<ProjectVolumes>,
 }
 
 /// Removes the volumes that a stack has made, on all nodes. Calls `removed` with the name of each. Returns a sentence for each volume that
-/// stays.
+/// should go, and stays.
 ///
 /// # Errors
 /// The manager does not answer.
@@ -156,24 +161,15 @@ pub async fn remove_volumes<E: CallError>(
     client: &Client<E>,
     stack: &str,
     names: &StackVolumes,
+    out: &impl Messages,
     mut removed: impl FnMut(&str),
 ) -> Result<Vec<String>, E> {
-    let all = client.nodes(&[]).await?;
-    let lists = all.iter().map(|(node, _)| async {
-        let mut volumes = None;
-        if node.status.state != NodeState::Down {
-            let mut host = client.host_of(Some(node.id));
-            let reply = timeout(LIST_LIMIT, host.list_volumes(ListVolumesRequest::default())).await;
-            volumes = reply
-                .ok()
-                .and_then(Result::ok)
-                .map(|reply| reply.into_inner().volumes);
-        }
-        let (id, host) = (node.id, node.description.hostname.clone());
-        NodeVolumeList { id, host, volumes }
-    });
-    let nodes = futures::future::join_all(lists).await;
-    let VolumePlan { remove, mut stay } = plan(stack, names, &nodes, &cluster_volumes(client).await?);
+    let nodes = node_volumes(client).await?;
+    let VolumePlan {
+        remove,
+        mut stay,
+        notes,
+    } = plan(stack, names, &nodes, &cluster_volumes(client).await?);
     let mut gone = BTreeSet::new();
     let deadline = Instant::now() + SETTLE_LIMIT;
     for (name, numbers) in remove {
@@ -185,6 +181,7 @@ pub async fn remove_volumes<E: CallError>(
             Err(why) => stay.push(format!("volume {name} stays: {why}")),
         }
     }
+    notes.iter().for_each(|text| out.note(text));
     // The managers would send the next deploy to the files that a node has last reported.
     let deadline = Instant::now() + SETTLE_LIMIT;
     while Instant::now() < deadline
@@ -196,14 +193,6 @@ pub async fn remove_volumes<E: CallError>(
         sleep(POLL_INTERVAL).await;
     }
     Ok(stay)
-}
-
-async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
-    let reply = client
-        .control()
-        .list_cluster_volumes(ListClusterVolumesRequest::default())
-        .await;
-    Ok(client.reply(reply).await?.volumes)
 }
 
 /// Removes one volume. A node may need until `deadline` to remove the containers of ended tasks.
@@ -246,6 +235,9 @@ async fn remove_volume<E: CallError>(
 
 #[cfg(test)]
 mod tests {
+    use model::NodeId;
+    use proto::host::Volume;
+
     use super::*;
 
     #[test]
@@ -271,6 +263,7 @@ mod tests {
             ("kept", "shop"),
             ("shop_old", ""),
             ("shop_far", "shop"),
+            ("shop_other", "shop"),
         ];
         let nodes = [
             node(1, Some(&first)),
@@ -280,6 +273,12 @@ mod tests {
         let names = StackVolumes {
             declared: ["shop_old".into(), "shop_new".into()].into(),
             external: ["kept".into()].into(),
+            of_files: Some(ProjectVolumes {
+                names: ["shop_cache", "shop_far", "shop_old", "shop_new"]
+                    .map(String::from)
+                    .into(),
+                ..ProjectVolumes::default()
+            }),
         };
         let known = [
             at("shop_far", "h3"),
@@ -293,11 +292,10 @@ mod tests {
             ("shop_new".to_owned(), vec![]),
         ];
         assert_eq!(plan.remove, wanted.into());
-        let stay: Vec<_> = plan
-            .stay
-            .iter()
-            .filter_map(|line| line.split(' ').nth(1))
-            .collect();
-        assert_eq!(stay, ["shop_old", "shop_far"]);
+        let named = |lines: &[String]| {
+            Vec::from_iter(lines.iter().filter_map(|line| line.split(' ').nth(1))).join(" ")
+        };
+        assert_eq!(named(&plan.stay), "shop_far");
+        assert_eq!(named(&plan.notes), "shop_old shop_other");
     }
 }

@@ -78,19 +78,7 @@ impl StackContext<'_> {
 
     /// A valid name for an object that the file does not name. The same text always gives the same name.
     pub(super) fn derived_name(&self, text: &str) -> String {
-        let whole = self.prefixed(text);
-        // FNV-1a, whose values no new version of a library can change.
-        let hash = (whole.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        let end = format!("-{:012x}", hash & 0xffff_ffff_ffff);
-        let words = whole.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
-        let mut name = words
-            .filter(|word| !word.is_empty())
-            .collect::<Vec<_>>()
-            .join("-");
-        name.truncate(NAME_MAX - end.len());
-        name + &end
+        derived_name(self.namespace, text)
     }
 
     /// Reports a name that an object of this kind cannot have.
@@ -115,4 +103,21 @@ impl StackContext<'_> {
     pub(super) fn path(&self, path: &str) -> String {
         absolute(path, self.environment.folder, self.environment.home)
     }
+}
+
+/// As [`StackContext::derived_name`], for the stack `namespace`.
+pub(super) fn derived_name(namespace: &str, text: &str) -> String {
+    let whole = format!("{namespace}_{text}");
+    // FNV-1a, whose values no new version of a library can change.
+    let hash = (whole.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    let end = format!("-{:012x}", hash & 0xffff_ffff_ffff);
+    let words = whole.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+    let mut name = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("-");
+    name.truncate(NAME_MAX - end.len());
+    name + &end
 }

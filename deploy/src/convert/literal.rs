@@ -25,7 +25,7 @@ pub(super) fn protect(container: &mut ContainerSpec) {
     }
 }
 
-fn quote(text: &mut String) {
+pub(super) fn quote(text: &mut String) {
     if text.contains("{{") {
         *text = text.replace("{{", "{{\"{{\"}}");
     }

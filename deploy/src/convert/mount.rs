@@ -7,7 +7,7 @@ use model::spec::{
     is_local_driver, volume_mount,
 };
 
-use super::context::StackContext;
+use super::context::{StackContext, derived_name};
 use super::mounted::{self, Mounted};
 use crate::compose::{ComposeMode, ComposeMountKind, ComposeService, ComposeVolume, ComposeVolumeOptions};
 
@@ -105,16 +105,21 @@ fn volume(
 fn anonymous_name(service: &ComposeService, entry: Mounted<'_>, stack: &StackContext<'_>) -> String {
     let owner = entry.owner;
     let slot = match owner.deploy.mode {
-        _ if owner.key == service.key => "{{.Task.Slot}}",
+        _ if owner.key == service.key => OWN_SLOT,
         // `volumes_from` means the first task of the other service, or its task on the same node.
         ComposeMode::Replicated | ComposeMode::ReplicatedJob => "1",
         ComposeMode::Global | ComposeMode::GlobalJob => "{{.Node.ID}}",
     };
-    let target = entry.mount.target.trim_matches('/');
-    format!(
-        "{}-{slot}",
-        stack.derived_name(&format!("{}/{target}", owner.key))
-    )
+    slot_volume(stack.namespace, &owner.key, &entry.mount.target, slot)
+}
+
+/// The template for the slot of a task.
+pub(super) const OWN_SLOT: &str = "{{.Task.Slot}}";
+
+/// The name of the volume that the service `key` has at `target` in a slot.
+pub(super) fn slot_volume(namespace: &str, key: &str, target: &str, slot: &str) -> String {
+    let target = target.trim_matches('/');
+    format!("{}-{slot}", derived_name(namespace, &format!("{key}/{target}")))
 }
 
 /// The path in the project that a volume with the option `o: bind` shows.

@@ -70,9 +70,9 @@ pub(super) async fn distribution(
         .strip_suffix("/json")
         .ok_or_else(|| ApiError::unsupported("GET", &format!("/distribution/{path}")))?;
     let request = ResolveImageRequest {
-        cluster_only: false,
         reference: name.into(),
         auth: credentials::login(&headers),
+        ..ResolveImageRequest::default()
     };
     let found = daemon.host().resolve_image(request).await?.into_inner();
     // The daemon does not look up a name that already has a digest.

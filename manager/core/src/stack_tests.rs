@@ -641,3 +641,31 @@ fn a_lower_level_has_no_history_and_its_stacks_get_one_with_their_next_change() 
     sim.goes_back(None);
     assert_eq!(objects(&sim), before);
 }
+
+#[test]
+fn a_refused_deploy_names_the_setting_of_a_network_and_the_orphan_with_a_port() {
+    let publishing = |name: &str| {
+        let (mut stack, mut spec) = (shop("one", "first"), service(name));
+        spec.endpoint.ports.push(model::spec::PortSpec {
+            target: 80,
+            published: 8080,
+            name: String::new(),
+            protocol: model::spec::Protocol::Tcp,
+            mode: model::spec::PublishMode::Ingress,
+            host_ip: String::new(),
+            proxy: false,
+        });
+        stack.services.push(spec);
+        stack
+    };
+    let mut sim = running();
+    sim.deploys(publishing("shop_old"), false);
+    let said = refusal(sim.tries(publishing("shop_new"), false));
+    assert!(
+        said.contains("shop_old is not in the files any more: --remove-orphans"),
+        "{said}"
+    );
+    let mut stack = shop("one", "first");
+    stack.networks[0].internal = true;
+    assert!(refusal(sim.tries(stack, false)).contains("other settings: internal is false."));
+}

@@ -18,6 +18,8 @@ pub fn is_local_driver(name: &str) -> bool {
 pub const VOLUME_SCOPE_LABEL: &str = "rswarm.volume.scope";
 /// The label of a volume that sets its size, such as `20g`: the home reserves this space, and stops tasks that use more.
 pub const VOLUME_SIZE_LABEL: &str = "rswarm.volume.size";
+/// The label of a volume that keeps a `VOLUME` of an image in a Compose project. Its value is the key of the service.
+pub const IMAGE_VOLUME_LABEL: &str = "rswarm.volume.image-of";
 
 /// Maximum number of volume names that a node reports. The names are part of the node's entry in the log.
 pub const NODE_VOLUMES_MAX: usize = 4096;
@@ -109,6 +111,11 @@ impl Mount {
             scope: scope(),
             size: size(),
         })
+    }
+
+    /// Whether the image of the service asked for this mount, and not its file.
+    pub fn is_of_image(&self) -> bool {
+        matches!(&self.kind, MountKind::Volume { labels, .. } if labels.contains_key(IMAGE_VOLUME_LABEL))
     }
 
     /// Whether the container can write through this mount to files that another task may have, too.

@@ -137,6 +137,76 @@ pub(crate) fn goes_up_and_down(bed: &Bed) -> Outcome {
     )
 }
 
+const KEEPER: &str = "
+x-quick: &quick {update_config: {monitor: 1ms}}
+services:
+  db:
+    build: {dockerfile_inline: \"FROM web:v1\\nVOLUME /db /cache\"}
+    command: sleep 1d
+    stop_signal: SIGKILL
+    environment: [WORD]
+    tmpfs: /cache
+    volumes: ['old:/old']
+    deploy: *quick
+  once:
+    image: web:v1
+    command: sh /scripts/run
+    restart: 'no'
+    volumes: ['./scripts:/scripts']
+volumes: {old: {external: true}}
+";
+
+/// Data outlives `up`, `down`, and `down -v` of another project with the same name. A failed service runs again, and one that is done does not.
+pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
+    bed.form(1, 1)?;
+    let (own, other) = (bed.hosts.dir().join("own/app"), bed.hosts.dir().join("other/app"));
+    fs::create_dir_all(own.join("scripts"))?;
+    fs::create_dir_all(&other)?;
+    fs::write(own.join("compose.yaml"), KEEPER)?;
+    fs::write(own.join("scripts/run"), "exit 3")?;
+    fs::write(other.join("compose.yaml"), "services: {web: {image: 'web:v1'}}")?;
+    let run = |line: &str, code| typed(bed, 1, &own, line, code);
+    let runs = || Ok::<_, Failed>(fs::read_to_string(own.join("scripts/log"))?.lines().count());
+
+    contains(&run("up", 1)?, "is declared as external, but no node has it")?;
+    contains(&run("up db", 1)?, "no names of services")?;
+    bed.ok(
+        1,
+        "run --rm --network none -v old:/old web:v1 busybox touch /old/rows",
+    )?;
+    run("up", 1)?;
+    bed.runs(1, "app_db", 1)?;
+    bed.ok(1, "exec app_db.1 busybox cp /old/rows /db/rows")?;
+
+    fs::write(own.join("scripts/run"), "echo ran >>/scripts/log")?;
+    contains(&run("up --dry-run --no-build", 5)?, "app_once has failed earlier")?;
+    fs::write(own.join(".env"), "WORD=new")?;
+    run("up --strict", 0)?;
+    bed.ok(1, "exec app_db.1 cat /db/rows")?;
+    run("up --dry-run --no-build", 0)?;
+    contains(&run("up", 0)?, "Nothing has changed")?;
+    equal("runs after a second up", runs()?, 1)?;
+    run("up --force-recreate", 0)?;
+    equal("runs after a forced up", runs()?, 2)?;
+    contains(&run("stack diff --at 1h app", 5)?, "+ created service app_db")?;
+
+    contains(&run("down -v --profile other", 1)?, "takes no --profile")?;
+    contains(
+        &typed(bed, 1, &other, "down -v", 0)?,
+        "these files do not declare it",
+    )?;
+    run("up", 0)?;
+    bed.ok(1, "exec app_db.1 cat /db/rows")?;
+    let said = run("down -v", 0)?;
+    contains(&said, "does not bring back the data")?;
+    contains(&said, "Removing volume app_db-db-")?;
+    equal(
+        "volumes after down -v",
+        bed.ok(1, "volume ls -q")?.as_str(),
+        "old\n",
+    )
+}
+
 /// A private image reaches another host without a stored login. Its tag moves, and the project follows only with `--pull always`.
 pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     let Some(registry) = Registry::start(bed)? else {
@@ -159,7 +229,7 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     let push = |version: &str| -> Outcome {
         fs::write(
             folder.join("Dockerfile"),
-            format!("FROM web:v1\nENV V={version}\n"),
+            format!("FROM web:v1\nENV V={version}\nVOLUME /data\n"),
         )?;
         ok(&format!("build -q --push -t {image} {}", folder.display()))?;
         ok(&format!("rmi {image}")).map(drop)
@@ -175,6 +245,7 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     bed.refused(1, &up, "cannot be had")?;
     equal("the first version", version_after("")?.trim(), "1")?;
     equal("stored logins", bed.ok(1, "secret ls -q")?.as_str(), "")?;
+    bed.ok(1, "exec private_app.1 busybox touch /data/rows")?;
     push("2")?;
     equal("the version after a second up", version_after("")?.trim(), "1")?;
     ok("down -p private")?;
@@ -184,6 +255,7 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
         version_after("--pull always")?.trim(),
         "2",
     )?;
+    bed.ok(1, "exec private_app.1 cat /data/rows")?;
     equal("the version after that", version_after("")?.trim(), "2")
 }
 

@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
 use super::{Events, HostService, QUEUE};
+use crate::blocking::blocking;
 use crate::images::{ImageFinder, Images, credentials};
 use causes::chain;
 
@@ -304,9 +305,12 @@ pub(super) async fn resolve(
     images: &Images,
     request: w::ResolveImageRequest,
 ) -> Result<w::ResolveImageReply, Status> {
-    let name = reference(&request.reference)?;
     // The manager of a cluster that was just made may not know the images of this node yet.
     images.wait_until_reported().await;
+    if request.volumes_for.is_some() {
+        return volumes(images, request).await;
+    }
+    let name = reference(&request.reference)?;
     let known = images.manager.find(&request.reference).await.ok();
     let prefix = format!("{}@", name.name());
     let mut digests = known.iter().flat_map(|k| &k.digests);
@@ -354,6 +358,37 @@ pub(super) async fn resolve(
         warning,
         ..w::ResolveImageReply::default()
     })
+}
+
+/// Finds the volumes that an image declares: in the store of this node, else in the registry.
+async fn volumes(images: &Images, request: w::ResolveImageRequest) -> Result<w::ResolveImageReply, Status> {
+    let mut reply = w::ResolveImageReply::default();
+    let mut wanted = request.reference.clone();
+    if let Ok(known) = images.manager.find(&request.reference).await {
+        reply.holders = known.nodes.iter().map(|(node, _)| node.to_string()).collect();
+        wanted.clone_from(&known.id);
+        reply.id = known.id;
+    }
+    let store = images.store.clone();
+    let paths = match blocking(move || store.resolve(&wanted)).await? {
+        Ok(image) => Ok(image.config.volumes.unwrap_or_default().into_keys().collect()),
+        Err(error) if request.cluster_only => Err(chain(&error)),
+        Err(_) => {
+            let (name, login) = (reference(&request.reference)?, credentials(request.auth));
+            let platform = request.volumes_for.and_then(|text| text.parse().ok());
+            let platform = platform.unwrap_or_else(image::Platform::host);
+            let asked = images.registries.volumes(&name, &platform, login.as_ref());
+            match tokio::time::timeout(RESOLVE_LIMIT, asked).await {
+                Ok(answer) => answer.map_err(|error| error.to_string()),
+                Err(_) => Err(format!("the registry {} did not answer", name.registry())),
+            }
+        }
+    };
+    match paths {
+        Ok(paths) => reply.volumes = Some(w::ImageVolumes { paths }),
+        Err(why) => reply.warning = why,
+    }
+    Ok(reply)
 }
 
 pub(super) async fn check_login(

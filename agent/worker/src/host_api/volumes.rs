@@ -12,6 +12,7 @@ use crate::volumes::{VolumeError, VolumeRecord, Volumes};
 
 fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Volume {
     w::Volume {
+        is_reported: false,
         anonymous: record.anonymous_of.is_some(),
         is_home: volumes.is_home(&record.name),
         users,
@@ -104,6 +105,7 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         .iter()
         .map(|e| host.containers.summary(e))
         .collect();
+    let reported = host.volumes.contents();
     let volumes = records.into_iter().map(|record| {
         let location = host.volumes.location(&record.name);
         let running = containers
@@ -114,7 +116,10 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         users.extend(stopped.iter().filter(names).map(|c| c.id.clone()));
         users.sort_unstable();
         users.dedup();
-        volume(&host.volumes, record, users)
+        w::Volume {
+            is_reported: reported.contains_key(&record.name),
+            ..volume(&host.volumes, record, users)
+        }
     });
     Ok(w::ListVolumesReply {
         volumes: volumes.collect(),

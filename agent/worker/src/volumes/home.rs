@@ -173,7 +173,7 @@ impl Volumes {
     }
 
     /// The named volumes of this node that have files, a driver or options.
-    fn contents(&self) -> NodeVolumes {
+    pub(crate) fn contents(&self) -> NodeVolumes {
         let named = self.list().into_iter().filter(|v| v.anonymous_of.is_none());
         let content = |v: VolumeRecord| {
             if !v.driver.is_empty() || (v.mounts && !v.options.is_empty()) {

@@ -100,7 +100,7 @@ impl ImageFlags {
             let request = ResolveImageRequest {
                 reference: name.to_owned(),
                 auth: auth.clone(),
-                cluster_only: false,
+                ..ResolveImageRequest::default()
             };
             let found = match host.resolve_image(request).await {
                 Ok(reply) => reply.into_inner(),

@@ -148,6 +148,9 @@ pub(crate) struct ChangeArgs {
     /// Remove services of the stack that are no longer in its files, and such networks, secrets and configs once they are unused
     #[arg(long, visible_alias = "remove-orphans")]
     prune: bool,
+    /// Replace the tasks of all services of a Compose project, also of those that are unchanged or done
+    #[arg(long)]
+    force_recreate: bool,
     /// Treat warnings about the files and their images as errors
     #[arg(long)]
     strict: bool,
@@ -192,6 +195,7 @@ impl ChangeArgs {
                 share_logins: self.with_registry_auth,
             },
             prune: self.prune,
+            force_recreate: self.force_recreate,
             change_reading: self.change_reading,
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,

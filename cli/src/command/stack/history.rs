@@ -216,6 +216,8 @@ pub(crate) async fn diff(client: &Client, stack: &str, at: &str, output: Output)
     let is_same = shown.objects.is_empty();
     if output.is_json() {
         render::line(shown.json().to_string());
+    } else if shown.revision.number == 0 {
+        shown.print(&format!("Stack {stack} did not exist at that time"));
     } else {
         let verb = if is_same { "has not changed" } else { "has changed" };
         shown.print(&format!(

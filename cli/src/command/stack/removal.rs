@@ -18,14 +18,20 @@ pub(crate) struct PurgeArgs {
 
 /// Removes the objects of stacks. Their tasks stop in the background.
 pub(super) async fn remove(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<(), Fail> {
+    let notes = remove_objects(client, stacks, args).await?;
+    notes.iter().for_each(|text| render::progress(text));
+    Ok(())
+}
+
+/// Removes the objects of stacks, and returns the sentences about the way back.
+async fn remove_objects(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<Vec<String>, Fail> {
     let request = RemoveStacksRequest {
         namespaces: stacks.to_vec(),
         purge: args.purge,
     };
     let reply = client.control().remove_stacks(request).await?.into_inner();
     reply.changes.iter().for_each(print_change);
-    reply.warnings.iter().for_each(|text| render::progress(text));
-    Ok(())
+    Ok(reply.warnings)
 }
 
 /// Removes a stack if it exists, and waits until its tasks are gone. With `volumes`, removes its volumes afterwards.
@@ -37,12 +43,19 @@ pub(crate) async fn down(
 ) -> Result<(), Fail> {
     let services = stack::services_on_manager(client, name).await?;
     let declared = stack::declared_volumes(name, services.iter().map(|service| &*service.spec));
-    match remove(client, &[name.to_owned()], args).await {
+    let way_back = match remove_objects(client, &[name.to_owned()], args).await {
         Err(error) if error.code == Some(tonic::Code::NotFound) => {
             render::progress(&format!("Stack {name} is not deployed"));
+            Vec::new()
         }
         removed => removed?,
-    }
+    };
+    let but = if volumes.is_some() {
+        ". A rollback does not bring back the data of removed volumes"
+    } else {
+        ""
+    };
+    (way_back.iter()).for_each(|text| render::progress(&format!("{text}{but}")));
     stack::wait_until_gone(client, name, &Terminal::default()).await?;
     let Some(volumes) = volumes else {
         if !declared.is_empty() {
@@ -52,7 +65,7 @@ pub(crate) async fn down(
     };
     let volumes = StackVolumes { declared, ..volumes };
     let print = |volume: &str| render::line(format!("Removing volume {volume}"));
-    let stay = stack::remove_volumes(client, name, &volumes, print).await?;
+    let stay = stack::remove_volumes(client, name, &volumes, &Terminal::default(), print).await?;
     if stay.is_empty() {
         Ok(())
     } else {

@@ -226,7 +226,7 @@ fn twin(state: &State, spec: &ServiceSpec, mount: &Mount, together: &BTreeSet<Se
     };
     let other = state.services().find(is_twin)?;
     Some(format!(
-        "service {} runs the same program on volume {} as service {}: if it replaces that service, remove the old one (stack deploy --prune)",
+        "service {} runs the same program on volume {} as service {}: if it replaces that service, remove the old one (stack deploy --prune, or up --remove-orphans)",
         spec.name, volume.name, other.spec.name
     ))
 }

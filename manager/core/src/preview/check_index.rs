@@ -75,6 +75,7 @@ pub(super) fn of(
             spec.task.force_update = 0;
             if built.contains(&spec.name) {
                 spec.task.container.image = ImageRef::parse(&spec.task.container.image).key();
+                spec.task.container.mounts.retain(|mount| !mount.is_of_image());
             }
             spec
         });

@@ -121,7 +121,9 @@ impl ShownPlan {
         }
         if !plan.kept.is_empty() {
             let kept = names(plan.kept.iter().cloned(), 0);
-            lines.push(format!("Not in the files, but kept without --prune: {kept}"));
+            lines.push(format!(
+                "Not in the files, but kept without --prune or --remove-orphans: {kept}"
+            ));
         }
         if plan.is_incomplete {
             lines.push(

@@ -84,7 +84,7 @@ fn a_plan_names_each_object_with_its_fields_and_tasks() {
     ! stops 1 task on h2, to make room for tasks of higher priority
 ~ build the image of service shop_api; a new image replaces its tasks
 
-Not in the files, but kept without --prune: shop_cache
+Not in the files, but kept without --prune or --remove-orphans: shop_cache
 Stack shop: 1 to create, 1 to replace, 1 to remove, 1 to build; 2 tasks would get no node.
 To apply exactly this change, add --check-index 7";
     assert_eq!(shown.lines().join("\n"), want);

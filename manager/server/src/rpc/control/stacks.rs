@@ -179,18 +179,34 @@ pub(super) fn compare(
 ) -> Result<wire::CompareStackReply, Status> {
     let stack = admit::stack_record(state, &request.namespace).map_err(refused)?;
     let point = request.point.map(StackPoint::try_from).transpose()?;
-    let revision = admit::find_revision(stack, point).map_err(refused)?;
     let at = |number| stacks::objects_at(state, stack, number).into_values();
+    let versions = |change: &Change| wire::ObjectVersions {
+        before: change.before.as_ref().map(without_secrets),
+        after: change.after.as_ref().map(without_secrets),
+    };
+    // A first revision without changes only records a stack that is older than its history.
+    let birth = stack
+        .history
+        .first()
+        .filter(|r| r.number == 1 && !r.changed.is_empty());
+    if request.with_present
+        && matches!((point, birth), (Some(StackPoint::At(time)), Some(first)) if time < first.origin.at)
+    {
+        return Ok(wire::CompareStackReply {
+            revision: None,
+            objects: stacks::differences([], at(u64::MAX))
+                .iter()
+                .map(versions)
+                .collect(),
+        });
+    }
+    let revision = admit::find_revision(stack, point).map_err(refused)?;
     let changes = if request.with_present {
         stacks::differences(at(revision.number), at(u64::MAX))
     } else if revision.number == stack.oldest {
         stacks::differences([], at(revision.number))
     } else {
         stacks::differences(at(revision.number - 1), at(revision.number))
-    };
-    let versions = |change: &Change| wire::ObjectVersions {
-        before: change.before.as_ref().map(without_secrets),
-        after: change.after.as_ref().map(without_secrets),
     };
     Ok(wire::CompareStackReply {
         revision: Some(summary(stack, revision, &[])),
