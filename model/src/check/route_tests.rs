@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{RouteClaims, SpecPart, service};
 use crate::spec::{
-    Autoscale, PortSpec, PublishMode, ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteAuth,
-    RouteTls, ServiceMode, ServiceSpec,
+    Autoscale, PortSpec, PublishMode, ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, RestartCondition,
+    Route, RouteAuth, RouteTls, ServiceMode, ServiceSpec,
 };
 
 fn routed(name: &str, host: &str, path: &str) -> ServiceSpec {
@@ -106,7 +106,10 @@ fn the_settings_of_a_route_must_be_able_to_work() {
             |s| s.routes = vec![Route::default(); 1_001],
             "more than 1000 routes",
         ),
-        (|s| s.mode = ServiceMode::GlobalJob, "is a job"),
+        (
+            |s| (s.mode, s.task.restart.condition) = (ServiceMode::GlobalJob, RestartCondition::None),
+            "is a job",
+        ),
         (|s| s.task.no_network = true, "network none"),
         (
             |s| (s.task.host_network, s.routes[0].port) = (true, 80),
