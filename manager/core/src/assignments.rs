@@ -418,7 +418,12 @@ fn backend(task: &Task) -> Backend {
         node: task.node,
         name: task.name(),
         hostname: String::new(),
-        addresses: task.addresses.clone(),
+        // A task in the network of its host does not use its addresses. The proxies reach it at the address of its node.
+        addresses: if task.spec.host_network {
+            Vec::new()
+        } else {
+            task.addresses.clone()
+        },
         earlier: Vec::new(),
         is_early: is_early(task),
     }
