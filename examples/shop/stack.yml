@@ -24,6 +24,7 @@ services:
         parallelism: 2
         monitor: 200ms
         failure_action: rollback
+      rollback_config: {monitor: 200ms}
 
   api:
     image: shop/web:${VERSION:-v1}

@@ -10,6 +10,8 @@ mod autoscale;
 mod bed;
 #[path = "common/begins.rs"]
 mod begins;
+#[path = "cluster/certificates.rs"]
+mod certificates;
 #[path = "cluster/crashes.rs"]
 mod crashes;
 #[path = "cluster/drain.rs"]
@@ -54,6 +56,8 @@ mod options;
 mod order;
 #[path = "cluster/placement.rs"]
 mod placement;
+#[path = "cluster/policy.rs"]
+mod policy;
 #[path = "cluster/preview.rs"]
 mod preview;
 #[path = "cluster/project.rs"]
@@ -66,6 +70,10 @@ mod registry;
 mod rolling;
 #[path = "cluster/rollouts.rs"]
 mod rollouts;
+#[path = "cluster/route_tools.rs"]
+mod route_tools;
+#[path = "cluster/routes.rs"]
+mod routes;
 #[path = "cluster/run_once.rs"]
 mod run_once;
 #[path = "cluster/secret_drivers.rs"]
@@ -76,8 +84,12 @@ mod silence;
 mod stack_history;
 #[path = "cluster/strain.rs"]
 mod strain;
+#[path = "cluster/testapp.rs"]
+mod testapp;
 #[path = "cluster/traefik.rs"]
 mod traefik;
+#[path = "cluster/traffic.rs"]
+mod traffic;
 #[path = "cluster/volumes.rs"]
 mod volumes;
 
@@ -109,6 +121,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "writes go on while leaders die",
         Start::Cluster(3, 2),
         failover::writes_while_leaders_die,
+    ),
+    (
+        "one certificate is issued wherever the leader dies",
+        Start::Cluster(1, 2),
+        certificates::one_certificate_is_issued_wherever_the_leader_dies,
+    ),
+    (
+        "one certificate is issued wherever the leader of three managers dies",
+        Start::Cluster(3, 0),
+        certificates::one_certificate_is_issued_wherever_the_leader_dies,
+    ),
+    (
+        "certificates come by each method and are renewed",
+        Start::Cluster(1, 0),
+        certificates::certificates_come_by_each_method_and_are_renewed,
     ),
     (
         "a daemon dies anywhere while it gets tasks",
@@ -156,6 +183,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         traefik::an_update_loses_no_request,
     ),
     (
+        "only allowed services reach a service",
+        Start::Cluster(1, 1),
+        policy::only_allowed_services_reach_a_service,
+    ),
+    (
+        "clients use routes, and the commands show them",
+        Start::Cluster(1, 1),
+        route_tools::clients_use_routes_and_the_commands_show_them,
+    ),
+    (
+        route_tools::GRPC_SCENARIO,
+        Start::Cluster(1, 0),
+        route_tools::grpcurl_calls_a_service,
+    ),
+    (
         "managers are promoted and demoted",
         Start::Cluster(3, 2),
         members::promote_and_demote,
@@ -184,6 +226,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a project goes up on a host without a cluster, and down",
         Start::Hosts(2),
         project::goes_up_and_down,
+    ),
+    (
+        "a project keeps its data, and runs again what has failed",
+        Start::Hosts(2),
+        project::keeps_its_data,
     ),
     (
         "a project keeps its private image until it is pulled again",
@@ -352,6 +399,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         autoscale::load_chooses_the_replicas,
     ),
     (
+        "requests judge canaries and wake services",
+        Start::Cluster(1, 1),
+        traffic::requests_judge_canaries_and_wake_services,
+    ),
+    (
         "nodes are chosen by what they are, and say why not",
         Start::Cluster(1, 1),
         network::nodes_are_chosen_and_say_why_not,
@@ -457,6 +509,16 @@ const ALL: &[(&str, Start, Scenario)] = &[
         secret_drivers::values_are_given_and_renewed,
     ),
     (
+        "every host serves every route",
+        Start::Cluster(1, 2),
+        routes::every_host_serves_every_route,
+    ),
+    (
+        "no request of a route is lost",
+        Start::Cluster(1, 2),
+        routes::no_request_is_lost,
+    ),
+    (
         "jobs run to their end",
         Start::Cluster(1, 1),
         jobs::jobs_run_to_their_end,
@@ -510,6 +572,8 @@ const ALL: &[(&str, Start, Scenario)] = &[
 
 /// Scenarios that take more than a minute. Only `.ci/all` runs them.
 const BEFORE_A_RELEASE: &[&str] = &[
+    // It waits for eight elections.
+    "one certificate is issued wherever the leader of three managers dies",
     "a daemon dies anywhere while a cluster forms",
     // Its images take minutes to build.
     "entries of the guestbook outlive updates and hosts",
@@ -540,7 +604,12 @@ fn main() -> ExitCode {
             let ended = bed.end();
             outcome.and(ended)
         });
-        let lacks_program = *name == traefik::SCENARIO && traefik::program().is_none();
+        let lacks_program = [
+            (traefik::SCENARIO, "traefik"),
+            (route_tools::GRPC_SCENARIO, "grpcurl"),
+        ]
+        .iter()
+        .any(|(needy, program)| needy == name && traefik::program(program).is_none());
         trial.with_ignored_flag(!can_run || lacks_program || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()

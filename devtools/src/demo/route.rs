@@ -65,12 +65,12 @@ impl<F: Fn(&[&str]) -> Command + Sync> RouteDemo<F> {
         self.shown(&check)?;
         let tls = trusting(&self.command("route ca").output()?.stdout)?;
         line(
-            "\n# the next version is healthy, but fails 30 % of its requests: its canary gets a quarter of them, and is judged",
+            "\n# the next version is healthy, but fails half of its requests: its canary gets a quarter of them, and is judged",
         );
         let is_over = AtomicBool::new(false);
         let (was_promoted, counts) = std::thread::scope(|scope| {
             let client = scope.spawn(|| self.send_requests(&tls, &is_over));
-            let was_promoted = self.try_shown("service update --env-add ERROR_PERCENT=30 shop_web");
+            let was_promoted = self.try_shown("service update --env-add ERROR_PERCENT=50 shop_web");
             is_over.store(true, Ordering::SeqCst);
             (was_promoted, client.join())
         });

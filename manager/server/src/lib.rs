@@ -26,6 +26,7 @@ mod clock;
 mod membership;
 mod random;
 mod restart_counts;
+mod route_certificates;
 mod timings;
 
 pub use ca::{CaError, TokenError};
