@@ -4,6 +4,7 @@
 
 mod docker_api;
 pub mod doctor;
+mod ingress_options;
 mod kept_sockets;
 mod metrics;
 mod panics;
@@ -31,7 +32,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use settings::Settings;
 
-pub use agent_worker::run_name_stand_in;
+pub use agent_worker::{run_ingress_proxy, run_name_stand_in};
 pub use proto::release::set_commit;
 
 /// Reason why the daemon did not start, or why it ended, in one line.
@@ -105,6 +106,8 @@ pub struct Args {
     /// configuration file, or /etc/rswarm/secret-drivers]
     #[arg(long, value_name = "PATH", env = "RSWARM_SECRET_DRIVER_DIR")]
     secret_driver_dir: Option<PathBuf>,
+    #[command(flatten)]
+    ingress: ingress_options::IngressOptions,
     #[command(flatten)]
     docker: docker_api::Options,
     #[command(flatten)]
@@ -200,6 +203,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         .init();
     let _exit_on_panic = panics::ExitOnPanic::install();
     open_files();
+    let ingress = args.ingress.addresses()?;
     let settings = match &args.config_file {
         Some(file) => Settings::read(file, true),
         None => Settings::read(Path::new("/etc/rswarm/rswarm.toml"), false),
@@ -282,6 +286,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         peers: Some(Arc::new(manager.keychain().clone())),
         registries: settings.registries,
         containers: settings.containers,
+        ingress,
         secrets: (args.secret_driver_dir)
             .map_or(settings.secrets, |driver_dir| SecretSettings { driver_dir }),
     })

@@ -65,6 +65,8 @@ enum Command {
 
 fn main() -> ExitCode {
     runtime::run_hidden();
+    // The workers of the proxy must not share the few memory areas of a tuned process.
+    daemon::run_ingress_proxy();
     runtime::tune_memory();
     daemon::run_name_stand_in();
     daemon::set_commit(env!("RSWARM_BUILT_FROM"));

@@ -32,6 +32,7 @@ pub use filesystem::terminal::Terminal;
 pub use hooks::Hook;
 pub use logs::{LOG_LINE_MAX, LogLine, LogQuery, LogStream};
 pub use operations::changes::{ChangeKind, FileChange};
+pub use operations::confinement::Confinement;
 pub use operations::container::{ContainerInfo, ContainerState, Runtime, RuntimeConfig, Started};
 pub use operations::error::{
     CreateError, ExecError, OpenError, RemoveError, ResizeError, StartError, StopError, UpdateError,

@@ -2,7 +2,7 @@
 //!
 //! The agent first waits until no other host sends new connections to the task, which a manager reports. Then it waits
 //! until the clients have closed their connections. Both waits have a limit, so a silent manager or a persistent client
-//! cannot prevent the stop.
+//! cannot prevent the stop. The requests of routes may take the whole grace period.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use model::task_state::TaskState;
 /// Longest wait until the other hosts send no new connections to the task. A task with a shorter grace period waits no
 /// longer than that period. If the host of the leader fails, the next leader informs the other hosts within this time.
 pub const HOSTS_LIMIT: Duration = Duration::from_secs(5);
-/// Longest wait until the clients have closed their connections to the task.
+/// Longest wait until the clients have closed their connections to a task without routes.
 pub const LIMIT: Duration = Duration::from_secs(2);
 /// Shortest wait between the last new connection from another host and the stop. A connection that a host has just sent
 /// may still be on its way, especially if that host is busy.
@@ -58,6 +58,8 @@ pub struct ConnectionDrain {
     pub held: bool,
     /// The widest origin of connections that the task has ever had.
     pub clients: Clients,
+    /// Whether ingress proxies have ever sent requests to the task. They close a connection as soon as its requests have ended.
+    pub is_routed: bool,
     /// When this host stopped sending connections to the task. If another host stopped later, the time of the last one.
     /// `None` if the task never received connections.
     pub since: Option<Timestamp>,
@@ -71,6 +73,12 @@ pub struct ConnectionDrain {
 /// knows only the stored status of the task.
 pub fn served(task: &Task) -> bool {
     task.status.state == TaskState::Running && !task.desired.is_live()
+}
+
+/// Whether ingress proxies send requests to the service of a task.
+pub fn is_routed(task: &Task, set: &AssignmentSet) -> bool {
+    let service = set.services.get(&task.service);
+    service.is_some_and(|service| service.access.is_behind_proxy())
 }
 
 /// The grace period of a task. Almost zero if the managers have already replaced the task: then the old and the new task
@@ -109,6 +117,7 @@ impl ConnectionDrain {
     /// so an earlier, wider origin stays.
     pub fn note_clients(&mut self, task: &Task, set: &AssignmentSet) {
         self.clients = self.clients.max(Clients::of(task, set));
+        self.is_routed |= is_routed(task, set);
     }
 
     /// Decides the next step of the drain.
@@ -117,13 +126,17 @@ impl ConnectionDrain {
             // The task never received connections.
             return DrainStep::Over;
         };
-        let limit = if self.held { HOSTS_LIMIT } else { LIMIT };
+        let limit = match (self.is_routed, self.held) {
+            (true, _) => self.grace,
+            (false, true) => HOSTS_LIMIT,
+            (false, false) => LIMIT,
+        };
         let end = since + limit.min(self.grace);
         if now >= end {
             return DrainStep::Over;
         }
-        if self.held {
-            return DrainStep::Wait(end);
+        if self.held && now < since + HOSTS_LIMIT {
+            return DrainStep::Wait(end.min(since + HOSTS_LIMIT));
         }
         if self.clients == Clients::Nowhere {
             return DrainStep::Over;
@@ -190,6 +203,7 @@ mod tests {
             others: Vec::new(),
             encrypted: Vec::new(),
             gone: false,
+            access: Default::default(),
         })
     }
 
@@ -246,11 +260,46 @@ mod tests {
         let drain = |held, looked: Option<(u64, bool)>| ConnectionDrain {
             held,
             clients: Clients::AllHosts,
+            is_routed: false,
             since: Some(at(0)),
             looked: looked.map(|(ms, any)| (at(ms), any)),
             grace: Duration::from_secs(10),
         };
+        let routed = |held, looked| ConnectionDrain {
+            is_routed: true,
+            ..drain(held, looked)
+        };
         for (name, drain, now, want) in [
+            (
+                "a request is slow",
+                routed(false, Some((5_000, true))),
+                5_050,
+                DrainStep::Look,
+            ),
+            (
+                "the requests have ended",
+                routed(false, Some((200, false))),
+                200,
+                DrainStep::Over,
+            ),
+            (
+                "a WebSocket stays",
+                routed(false, Some((9_990, true))),
+                10_000,
+                DrainStep::Over,
+            ),
+            (
+                "a proxy has not confirmed",
+                routed(true, None),
+                10,
+                DrainStep::Wait(at(5_000)),
+            ),
+            (
+                "a proxy never confirms",
+                routed(true, None),
+                5_000,
+                DrainStep::Look,
+            ),
             (
                 "the task never received connections",
                 ConnectionDrain::default(),

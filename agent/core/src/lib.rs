@@ -29,8 +29,10 @@ pub mod fetch;
 
 // All tasks of the host: their network, their statuses and their use of the host.
 pub mod network;
+pub mod network_access;
 pub mod outbox;
 pub mod peer_probes;
+pub mod routes;
 pub mod silent_hosts;
 mod task_names;
 pub mod usage;

@@ -28,6 +28,7 @@ use crate::containers::{HostContainers, HostNetworks};
 use crate::events::EventLog;
 use crate::host_api::{ControlService, HostService};
 use crate::images::Images;
+use crate::ingress::{Ingress, IngressAddresses};
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::manager_session::CurrentSession;
@@ -46,6 +47,8 @@ const DOCKER_ROOT: &str = "docker";
 /// When the node leaves its cluster, tasks get this time to finish their current step. Then the agent removes all
 /// containers.
 const STEP_LIMIT: Duration = Duration::from_secs(10);
+/// The daemon of a member may call [`Agent::run_alone`] for a moment. After this time, the host is surely in no cluster.
+const ALONE_AFTER: Duration = Duration::from_secs(1);
 
 /// Settings for all containers of this host: the table `[containers]` of the settings file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Deserialize)]
@@ -90,6 +93,8 @@ pub struct AgentConfig {
     pub containers: ContainerSettings,
     /// Settings for secrets with drivers.
     pub secrets: SecretSettings,
+    /// Where this node serves routes.
+    pub ingress: IngressAddresses,
 }
 
 /// Why an agent cannot start, or cannot remove its network.
@@ -104,6 +109,9 @@ pub enum AgentError {
     /// This host cannot create or remove the network of its containers.
     #[error(transparent)]
     Net(#[from] net::NetError),
+    /// The agent cannot prepare the start of its ingress proxy.
+    #[error("cannot prepare the ingress proxy")]
+    Ingress(#[source] std::io::Error),
     /// A folder of the agent cannot be created.
     #[error("cannot create the folder {path}: {error}")]
     Folder {
@@ -167,6 +175,14 @@ impl Agent {
         })
         .await?;
         let network = Arc::new(HostNetwork::new(plane, keychain.clone()).await);
+        let ingress = Ingress::open(
+            private(data("ingress"))?,
+            config.ingress.clone(),
+            runtime.clone(),
+            network.clone(),
+            keychain.clone(),
+        );
+        let ingress = ingress.await.map_err(AgentError::Ingress)?;
         let images = Arc::new(Images::new(
             store,
             Registries::new(config.registries.clone()),
@@ -185,6 +201,7 @@ impl Agent {
             runtime: runtime.clone(),
             images: images.clone(),
             network: network.tasks.clone(),
+            ingress,
             volumes: volumes.clone(),
             contact: contact.clone(),
             statuses: statuses.clone(),
@@ -217,6 +234,7 @@ impl Agent {
                 volume_disk,
                 level: config.level,
                 generic: config.generic,
+                ingress_addresses: config.ingress.described(),
                 ..NodeDescription::default()
             },
             contact,
@@ -242,6 +260,7 @@ impl Agent {
             images.clone(),
             volumes.clone(),
             containers.clone(),
+            tasks.ingress.clone(),
         );
         Ok(Self {
             parts: Arc::new(Parts {
@@ -280,6 +299,10 @@ impl Agent {
 
     pub(crate) fn network(&self) -> &HostNetwork {
         &self.parts.network
+    }
+
+    pub(crate) fn ingress(&self) -> &Ingress {
+        &self.parts.tasks.ingress
     }
 
     /// Whether this host gets tasks: on a member of a cluster, the agent needs a session with a manager.
@@ -328,6 +351,7 @@ impl Agent {
             () = session::run(session, tasks.clone(), stop) => {}
             () = images.run() => {}
             () = network.run() => {}
+            () = tasks.ingress.run() => {}
             () = tasks.cache.run() => {}
             () = tasks.follow_resolvers() => {}
             () = containers.clone().follow_attachments() => {}
@@ -341,6 +365,7 @@ impl Agent {
     /// Stops all containers of this host, because the host shuts down. Call this after [`Agent::run`] has returned.
     pub async fn stop_containers(&self) {
         stop_containers(&self.parts.tasks, self.parts.containers.running()).await;
+        self.ingress().end().await;
     }
 
     /// Lets containers resolve names until the next daemon runs. Call this after [`Agent::run`] has returned.
@@ -351,7 +376,14 @@ impl Agent {
     /// Keeps the network of this host up to date while the host is in no cluster. Never returns.
     pub async fn run_alone(&self) {
         let Parts { network, tasks, .. } = &*self.parts;
+        // The last daemon may have been killed while the node left its cluster.
+        let end_proxy = async {
+            tokio::time::sleep(ALONE_AFTER).await;
+            tasks.ingress.end().await;
+            std::future::pending().await
+        };
         tokio::select! {
+            () = end_proxy => {}
             () = network.tasks.keep_applied() => {}
             () = tasks.follow_resolvers() => {}
         }
@@ -369,6 +401,7 @@ impl Agent {
             containers,
             ..
         } = &*self.parts;
+        tasks.ingress.end().await;
         tasks.cache.remove();
         // A container that starts during the removal of the others would be left.
         tasks.workers.close();

@@ -31,6 +31,9 @@ mod network;
 mod secret_drivers;
 mod volumes;
 
+// The proxy for the routes of services.
+mod ingress;
+
 // The tasks of this host, and its containers without a service.
 mod containers;
 mod events;
@@ -52,6 +55,7 @@ pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use causes::chain;
 pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;
+pub use ingress::{IngressAddresses, run_ingress_proxy};
 pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;
 pub use secret_drivers::SecretSettings;

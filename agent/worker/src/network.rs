@@ -8,6 +8,7 @@ mod problem_log;
 mod reachability;
 mod translate;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use net::Dataplane;
@@ -29,6 +30,8 @@ pub(crate) struct HostNetwork {
     pub(crate) reachability: Reachability,
     /// The key of this host for encrypted networks, and its replacement.
     pub(crate) keys: KeyRotation,
+    /// The file of the network namespace from which all tasks behind routes can be reached.
+    pub(crate) dataplane_namespace: PathBuf,
 }
 
 impl HostNetwork {
@@ -38,6 +41,7 @@ impl HostNetwork {
         }
         let tasks = Arc::new(TaskNetwork::new(plane.clone(), keychain));
         Self {
+            dataplane_namespace: plane.namespace(),
             host_ports: HostPorts::new(plane.clone(), tasks.clone()),
             reachability: Reachability::new(plane.clone(), tasks.clone()),
             keys: KeyRotation::new(plane, tasks.clone()).await,

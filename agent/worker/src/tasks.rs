@@ -154,7 +154,7 @@ impl Tasks {
     }
 
     /// Applies new assignments: starts workers for new tasks, and informs the workers of changed tasks. Returns whether
-    /// the network of the new assignments is configured in the kernel.
+    /// the kernel has their network, and the ingress proxy their routes.
     pub(crate) async fn assign(&mut self, set: &AssignmentSet) -> bool {
         self.guard.abort();
         let is_first = self.set.is_none();
@@ -168,6 +168,8 @@ impl Tasks {
             tracing::error!(%error, "cannot configure the network for new assignments of this node");
         }
         let set = Arc::new(set.clone());
+        // No task stops while the proxy of this node may still choose it.
+        let has_routes = self.context.ingress.assign(set.clone()).await;
         let others = self.set.as_ref().is_none_or(|old| !has_same_files(old, &set));
         self.set = Some(set.clone());
         self.context.cache.store(set.clone());
@@ -195,7 +197,7 @@ impl Tasks {
                 set: set.clone(),
             });
         }
-        applied.is_ok()
+        applied.is_ok() && has_routes
     }
 
     fn has_worker(&self, id: TaskId) -> bool {

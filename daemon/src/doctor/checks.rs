@@ -45,6 +45,8 @@ pub(super) struct Facts {
     pub(super) network: Option<Result<Vec<String>, String>>,
     /// Other nodes of the cluster, and whether each node accepts a connection.
     pub(super) nodes: Vec<(String, bool)>,
+    /// Why the ingress proxy does not serve at all of its ports. None if the node has no routes.
+    pub(super) proxy_problems: Option<Vec<String>>,
 }
 
 /// Result of a check.
@@ -112,6 +114,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
         ));
     }
     findings.extend([ports(facts), mtu(facts), clock(facts), disk(facts)]);
+    findings.extend(facts.proxy_problems.as_deref().map(routes));
     if !facts.nodes.is_empty() {
         findings.push(nodes(&facts.nodes));
     }
@@ -225,6 +228,15 @@ fn ports(facts: &Facts) -> Finding {
     bad("ports", Verdict::Failed, detail, advice)
 }
 
+fn routes(problems: &[String]) -> Finding {
+    if problems.is_empty() {
+        let detail = "the proxy serves; unlike published ports, its ports (80 and 443 by default) must be open in the host's firewall";
+        return ok("routes", detail);
+    }
+    let advice = "follow the detail; the daemon tries again each second";
+    bad("routes", Verdict::Warning, problems.join("; "), advice)
+}
+
 fn mtu(facts: &Facts) -> Finding {
     match &facts.link {
         None => {
@@ -328,6 +340,7 @@ mod tests {
             container: Some(Ok(Duration::from_millis(20))),
             network: Some(Ok(Vec::new())),
             nodes: vec![("h2 (192.0.2.2:2377)".into(), true)],
+            proxy_problems: Some(Vec::new()),
             ..Facts::default()
         }
     }
@@ -335,7 +348,7 @@ mod tests {
     #[test]
     fn a_good_host_passes() {
         let findings = judge(&good());
-        assert_eq!(findings.len(), 9);
+        assert_eq!(findings.len(), 10);
         assert!(
             findings
                 .iter()
@@ -370,6 +383,9 @@ mod tests {
                 f.apparmor = Some(Err("no parser".into()))
             }),
             ("ports", Verdict::Failed, |f| f.taken = vec!["2377/tcp"]),
+            ("routes", Verdict::Warning, |f| {
+                f.proxy_problems = Some(vec!["port 80 is taken".into()])
+            }),
             ("MTU", Verdict::Warning, |f| f.link = None),
             ("MTU", Verdict::Warning, |f| f.link = Some(("ppp0".into(), 1000))),
             ("clock", Verdict::Warning, |f| f.clock = Some(false)),

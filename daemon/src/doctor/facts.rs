@@ -15,7 +15,8 @@ use net::{
     Wanted,
 };
 use proto::control::control_client::ControlClient;
-use proto::control::{GetInfoRequest, ListRequest};
+use proto::control::{GetInfoRequest, InspectProxyRequest, ListRequest};
+use proto::host::host_client::HostClient;
 use proto::types::Kind;
 use runtime::{ContainerConfig, Runtime, RuntimeConfig};
 use tokio::net::UnixStream;
@@ -53,6 +54,7 @@ pub(super) async fn gather(socket: &Path, data_dir: &Path) -> Facts {
     }
     if daemon {
         facts.nodes = nodes(socket).await.unwrap_or_default();
+        facts.proxy_problems = proxy_problems(socket).await;
     }
     facts
 }
@@ -191,6 +193,14 @@ async fn network() -> Result<Vec<String>, String> {
         BlockingFirewall::Chain(name) => name,
     };
     Ok(closed.into_iter().map(name).collect())
+}
+
+/// Returns the problems of the ingress proxy. None if the node has no routes, or if its daemon does not say.
+async fn proxy_problems(socket: &Path) -> Option<Vec<String>> {
+    let mut host = HostClient::new(proto::channel::connect(socket).await.ok()?);
+    let asked = host.inspect_proxy(InspectProxyRequest::default()).await;
+    let status = asked.ok()?.into_inner();
+    (status.is_serving || !status.problems.is_empty()).then_some(status.problems)
 }
 
 /// Returns the other nodes of the cluster, and whether each node accepts a connection. Fails if this node is not a

@@ -2,6 +2,7 @@
 
 pub(crate) mod attach;
 pub(crate) mod changes;
+pub(crate) mod confinement;
 pub(crate) mod container;
 pub(crate) mod control;
 pub(crate) mod creation;

@@ -288,6 +288,12 @@ pub(crate) fn load_filter(program: &mut [libc::sock_filter], flags: u32) -> io::
     Ok(())
 }
 
+/// Lets the process of a command inherit no descriptor but its standard streams.
+pub(crate) fn inherit_only_stdio(command: &mut tokio::process::Command) {
+    // SAFETY: the closure makes one system call. It allocates nothing and takes no lock.
+    unsafe { command.pre_exec(|| close_on_exec_from(3)) };
+}
+
 /// Makes every file descriptor from `first` on close automatically when the process runs another program
 /// (close_range(2)).
 pub(crate) fn close_on_exec_from(first: u32) -> io::Result<()> {

@@ -2,12 +2,14 @@
 //! these ports.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{PORTS_IN_USE_MAX, PortInUse};
 use model::spec;
 use net::{Dataplane, Listener, Protocol};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::apply::TaskNetwork;
@@ -24,6 +26,8 @@ pub(crate) struct HostPorts {
     plane: Dataplane,
     network: Arc<TaskNetwork>,
     in_use: watch::Sender<BTreeSet<PortInUse>>,
+    /// The addresses of the ingress proxy, which is no other program.
+    proxy_addresses: Mutex<Vec<SocketAddr>>,
 }
 
 impl HostPorts {
@@ -32,7 +36,13 @@ impl HostPorts {
             plane,
             network,
             in_use: watch::Sender::default(),
+            proxy_addresses: Mutex::default(),
         }
+    }
+
+    /// Sets the addresses at which the ingress proxy of this node listens.
+    pub(crate) fn set_proxy_addresses(&self, addresses: Vec<SocketAddr>) {
+        *self.proxy_addresses.lock() = addresses;
     }
 
     /// Returns a watch channel with the ports that are in use.
@@ -43,9 +53,15 @@ impl HostPorts {
     /// Checks which ports are in use, and returns whether they have changed. If the kernel does not provide the list,
     /// no port counts as used.
     pub(crate) async fn look(&self) -> bool {
+        let mut own = self.proxy_addresses.lock().clone();
         let listeners = self.plane.listeners().await;
+        // The proxy may have started or ended in the meantime.
+        own.extend(self.proxy_addresses.lock().iter());
         let listeners = listeners.inspect_err(|e| tracing::debug!("{}", chain(e)));
-        let found: BTreeSet<PortInUse> = listeners.unwrap_or_default().into_iter().map(in_use).collect();
+        let found: BTreeSet<PortInUse> = (listeners.unwrap_or_default().into_iter())
+            .filter(|listener| !own.iter().any(|address| is_at(listener, *address)))
+            .map(in_use)
+            .collect();
         let found = found.into_iter().take(PORTS_IN_USE_MAX).collect();
         let is_other = |known: &mut BTreeSet<PortInUse>| std::mem::replace(known, found) != *known;
         let changed = self.in_use.send_if_modified(is_other);
@@ -73,6 +89,11 @@ impl HostPorts {
             };
         }
     }
+}
+
+fn is_at(listener: &Listener, address: SocketAddr) -> bool {
+    let ip = Some(address.ip()).filter(|ip| !ip.is_unspecified());
+    (listener.protocol, listener.port, listener.address) == (Protocol::Tcp, address.port(), ip)
 }
 
 fn in_use(listener: Listener) -> PortInUse {

@@ -120,6 +120,8 @@ impl AssignmentCache {
 fn write(path: &Path, set: &AssignmentSet) -> io::Result<()> {
     let update = AssignmentSet {
         secrets: Default::default(),
+        // The network keeps its ways to routed tasks if the file says that this node serves routes.
+        ingress: set.ingress.as_ref().map(|_| Arc::default()),
         ..set.clone()
     };
     let diff = AssignmentDiff {
@@ -171,6 +173,10 @@ mod tests {
             }),
         };
         set.configs.insert(ConfigId(2), Arc::new(config));
+        set.ingress = Some(Arc::new(model::assignment::IngressAssignment {
+            secrets: [("pem".into(), set.secrets[&SecretId(1)].clone())].into(),
+            ..Default::default()
+        }));
         set
     }
 
@@ -187,6 +193,7 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         let wanted = AssignmentSet {
             secrets: Default::default(),
+            ingress: Some(Arc::default()),
             ..set()
         };
         let stored = |is_of_this_boot| {

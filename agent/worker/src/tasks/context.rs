@@ -18,6 +18,7 @@ use super::status_queue::StatusQueue;
 use crate::blocking::blocking;
 use crate::events::EventLog;
 use crate::images::Images;
+use crate::ingress::Ingress;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::network::TaskNetwork;
@@ -41,6 +42,7 @@ pub(crate) struct TaskContext {
     pub(crate) runtime: Runtime,
     pub(crate) images: Arc<Images>,
     pub(crate) network: Arc<TaskNetwork>,
+    pub(crate) ingress: Ingress,
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) secret_drivers: SecretDrivers,
     pub(crate) contact: Arc<ManagerContact>,

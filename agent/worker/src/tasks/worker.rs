@@ -3,6 +3,7 @@
 
 pub(super) mod attachment;
 mod checks;
+mod clients;
 mod disk_limit;
 mod former_writers;
 mod hooks;
@@ -53,7 +54,8 @@ impl TaskOrder {
     /// Whether the worker of task `id` must react to this order at once. `known` is the last order of the worker.
     pub(super) fn is_news_to(&self, known: &Self, id: TaskId) -> bool {
         let drain = |order: &Self| {
-            let clients = order.task.as_ref().map(|task| Clients::of(task, &order.set));
+            let clients = (order.task.as_ref())
+                .map(|task| (Clients::of(task, &order.set), drain::is_routed(task, &order.set)));
             (order.set.held.contains(&id), clients)
         };
         self.task != known.task || drain(self) != drain(known)
@@ -90,6 +92,8 @@ pub(super) struct Worker {
     container: Option<ContainerStatus>,
     /// Whether the container that this worker has created has mounts. Without them, its start needs no volume.
     has_mounts: bool,
+    /// The only TCP port that the image of that container exposes.
+    exposed_port: Option<u16>,
     checks: Checks,
     secrets: secrets::TaskSecrets,
     post_start: Option<tokio::task::AbortHandle>,
@@ -152,6 +156,7 @@ impl Worker {
             local,
             container: None,
             has_mounts: false,
+            exposed_port: None,
             checks: Checks::default(),
             secrets: secrets::TaskSecrets::default(),
             post_start: None,
@@ -230,6 +235,7 @@ impl Worker {
             pid,
             exit_code: None,
             oom_killed: false,
+            exposed_port: self.read_exposed_port().await,
         });
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
@@ -378,6 +384,7 @@ impl Worker {
             Ok(both) => both,
             Err(error) => return Preparation::Failed(error),
         };
+        self.exposed_port = clients::only_tcp_port(&exposed_ports(Some(&image), &[]));
         match self.pre_start(&image, &namespace).await {
             Preparation::Done => {}
             other => return other,
@@ -460,6 +467,7 @@ impl Worker {
                     pid: started.pid,
                     exit_code: None,
                     oom_killed: false,
+                    exposed_port: self.exposed_port,
                 });
                 self.local.seen = Seen::Running(Health::Starting);
                 let started = self.restarts.clone().unwrap_or_else(|| "started".into());
@@ -480,32 +488,6 @@ impl Worker {
 
     fn watch_end(&self) {
         (self.context).watch_end(self.id.to_string(), self.events.0.clone(), ContainerEvent::Ended);
-    }
-
-    async fn serve(&mut self, serves: bool) {
-        match self.context.network.serve(self.id, serves).await {
-            Ok(()) => {
-                crash::point("agent.after_serve");
-                self.local.in_net = serves;
-                self.local.served |= serves;
-                self.local.drain.since = (!serves).then(boottime);
-                self.local.drain.looked = None;
-                self.local.retry_at = None;
-            }
-            Err(error) => {
-                tracing::error!(%error, task = %self.id, "cannot add a task to load balancing or remove it from there, trying again");
-                self.local.retry_at = Some(boottime() + RETRY);
-            }
-        }
-    }
-
-    async fn look_at_connections(&mut self) {
-        let any = self.context.network.is_connected(&self.task).await;
-        let any = any.unwrap_or_else(|error| {
-            tracing::warn!(%error, task = %self.id, "cannot check whether a stopping task still has connections, so its stop does not wait for clients");
-            false
-        });
-        self.local.drain.looked = Some((boottime(), any));
     }
 
     fn stop(&mut self) {
@@ -720,6 +702,7 @@ fn drain_of(task: &Task, set: &AssignmentSet) -> ConnectionDrain {
         since: drain::served(task).then(boottime),
         grace: drain::grace(task),
         clients: Clients::of(task, set),
+        is_routed: drain::is_routed(task, set),
         ..ConnectionDrain::default()
     }
 }

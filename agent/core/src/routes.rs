@@ -1,0 +1,248 @@
+//! Computes the table of this node's ingress proxy from the assignments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use ingress_core::{PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table};
+use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment, ServiceEndpoints};
+use model::spec::{Protocol, Route, RouteAuth, RouteProtocol, RouteTls};
+use model::{NodeId, ServiceId, TaskId};
+
+use crate::network_access::routed_address;
+
+/// What the table needs to know about this node besides its assignments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoutingNode {
+    /// ID of this node.
+    pub id: NodeId,
+    /// The address at which the proxy reaches tasks in the network of this host.
+    pub host_address: IpAddr,
+    /// The port at which the proxy serves HTTPS.
+    pub https_port: u16,
+    /// Tasks that this node has taken out of load balancing. The managers may not know that yet.
+    pub withdrawn: BTreeSet<TaskId>,
+}
+
+/// The table of the proxy, and the reasons why routes in it cannot work.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct WantedRoutes {
+    /// The table. It has no hosts if this node needs no proxy.
+    pub table: Table,
+    /// A sentence for each route with a problem, by the name of the route.
+    pub problems: BTreeMap<String, String>,
+}
+
+/// The key of the pool with the tasks of a service. The port 0 stands for the default port of each task.
+pub fn pool_key(service: ServiceId, port: u16, protocol: RouteProtocol) -> String {
+    match protocol {
+        RouteProtocol::Http1 => format!("{service}:{port}"),
+        RouteProtocol::Http2 => format!("{service}:{port}:http2"),
+    }
+}
+
+/// The service of a key from [`pool_key`].
+pub fn service_of_pool(key: &str) -> Option<ServiceId> {
+    key.split_once(':')?.0.parse().ok()
+}
+
+/// Whether two sets of assignments lead to the same table. This is much faster than computing it.
+pub fn has_same_routes(old: &AssignmentSet, new: &AssignmentSet) -> bool {
+    let [old_services, new_services] =
+        [old, new].map(|set| set.services.values().filter(|s| s.access.is_behind_proxy()));
+    old.ingress == new.ingress && old.peers == new.peers && old_services.eq(new_services)
+}
+
+/// Computes the table that the proxy of `node` needs.
+pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
+    let Some(ingress) = &set.ingress else {
+        return WantedRoutes::default();
+    };
+    let services = || set.services.values().filter(|service| !service.gone);
+    let logins = services().filter(|service| service.access.is_login_service);
+    let mut builder = TableBuilder {
+        set,
+        node,
+        ingress,
+        logins: logins.map(|s| (s.name.as_str(), &**s)).collect(),
+        wanted: WantedRoutes::default(),
+    };
+    builder.add_issued_certificates();
+    for service in services() {
+        for route in &service.access.routes {
+            builder.add_route(service, route);
+        }
+    }
+    let options = &mut builder.wanted.table.options;
+    options.trusted_proxies.clone_from(&ingress.trusted_proxies);
+    options.https_port = Some(node.https_port);
+    builder.wanted
+}
+
+struct TableBuilder<'a> {
+    set: &'a AssignmentSet,
+    node: &'a RoutingNode,
+    ingress: &'a IngressAssignment,
+    /// The services of forward logins, by name.
+    logins: BTreeMap<&'a str, &'a ServiceEndpoints>,
+    wanted: WantedRoutes,
+}
+
+impl TableBuilder<'_> {
+    fn add_issued_certificates(&mut self) {
+        let table = &mut self.wanted.table;
+        for (host, served) in &self.ingress.certificates {
+            if !served.chain.is_empty() {
+                let (chain, key) = (served.chain.clone(), served.key.clone());
+                table
+                    .certificates
+                    .insert(host.clone(), PemCertificate { chain, key });
+            }
+            if let Some(challenge) = &served.challenge {
+                let (answers, name) = match challenge.kind {
+                    ChallengeKind::Http => (&mut table.http_challenges, &challenge.token),
+                    ChallengeKind::TlsAlpn => (&mut table.alpn_challenges, host),
+                };
+                answers.insert(name.clone(), challenge.key_authorization.clone());
+            }
+        }
+    }
+
+    fn add_route(&mut self, service: &ServiceEndpoints, route: &Route) {
+        let redirect_to = Some(route.redirect_to.clone()).filter(|target| !target.is_empty());
+        let pool = match redirect_to {
+            Some(_) => String::new(),
+            None => self.add_pool(service, route.port, route.protocol),
+        };
+        let lacks_port = |task| default_port(service, task).is_none();
+        if !pool.is_empty() && route.port == 0 && service.backends.iter().any(lacks_port) {
+            let name = &service.name;
+            let problem = format!(
+                "the image of service {name} exposes no TCP port or several, so its tasks get no requests: give the route a port"
+            );
+            self.wanted.problems.insert(route.name(), problem);
+        }
+        if let Some(text) = route.tls_secret().and_then(|name| self.secret(route, name)) {
+            let certificates = &mut self.wanted.table.certificates;
+            certificates.insert(route.host.clone(), split_pem(&text));
+        }
+        let entry = ProxyRoute {
+            id: route.name(),
+            path: route.path.clone(),
+            pool,
+            redirect_to,
+            https_only: route.tls != RouteTls::Off,
+            strip_path: route.strip_path,
+            sticky: route.sticky,
+            timeout: route.timeout,
+            allow: route.allow.clone(),
+            login: route.auth.as_ref().map(|auth| self.login(route, auth)),
+        };
+        let hosts = &mut self.wanted.table.hosts;
+        hosts.entry(route.host.clone()).or_default().push(entry);
+    }
+
+    /// The text of a secret of a route.
+    fn secret(&mut self, route: &Route, name: &str) -> Option<String> {
+        let Some(secret) = self.ingress.secrets.get(name) else {
+            let problem = format!("secret {name} does not exist: create it, or change the route");
+            self.wanted.problems.insert(route.name(), problem);
+            return None;
+        };
+        Some(String::from_utf8_lossy(&secret.spec.data).into_owned())
+    }
+
+    /// The login of a route. If its secret or service is missing, it admits nobody.
+    fn login(&mut self, route: &Route, auth: &RouteAuth) -> ProxyLogin {
+        match auth {
+            RouteAuth::Basic { secret } => ProxyLogin::Basic {
+                users: self.secret(route, secret).unwrap_or_default(),
+            },
+            RouteAuth::Forward { url, headers } => {
+                let found = (route.login()).and_then(|at| Some((*self.logins.get(at.service)?, at)));
+                let (pool, authority, path) = if let Some((service, at)) = found {
+                    let pool = self.add_pool(service, at.port, RouteProtocol::Http1);
+                    (pool, format!("{}:{}", at.service, at.port), at.path)
+                } else {
+                    let problem =
+                        format!("no service answers at {url}, so nobody can log in: create that service");
+                    self.wanted.problems.insert(route.name(), problem);
+                    (String::new(), "localhost".to_owned(), "/")
+                };
+                ProxyLogin::Forward {
+                    pool,
+                    authority,
+                    path: path.to_owned(),
+                    copy_headers: headers.clone(),
+                }
+            }
+        }
+    }
+
+    /// Adds the pool for a port of a service, unless another route has done so. Returns its key.
+    fn add_pool(&mut self, service: &ServiceEndpoints, port: u16, protocol: RouteProtocol) -> String {
+        let key = pool_key(service.id, port, protocol);
+        if self.wanted.table.pools.contains_key(&key) {
+            return key;
+        }
+        let (access, node) = (&service.access, self.node);
+        let backend = |task: &Backend| {
+            let ip = routed_address(self.set, node.id, task.node, &task.addresses, node.host_address)?;
+            let port = if port == 0 {
+                default_port(service, task)?
+            } else {
+                port
+            };
+            Some(PoolBackend {
+                id: task.task.to_string(),
+                address: SocketAddr::new(ip, port),
+                machine: task.node.map(|id| id.to_string()).unwrap_or_default(),
+                is_canary: access.canaries.contains(&task.task),
+            })
+        };
+        let is_ready = |task: &&Backend| !task.is_early && !node.withdrawn.contains(&task.task);
+        let ready = || service.backends.iter().filter(is_ready);
+        // Between the old and the new task of a single replica, requests wait instead of failing.
+        let is_between_tasks =
+            service.is_single && ready().next().is_none() && service.tasks().next().is_some();
+        let pool = Pool {
+            backends: ready().filter_map(backend).collect(),
+            http2: protocol == RouteProtocol::Http2,
+            canary_share: (access.canary_weight).map(|percent| percent.min(100) * (SHARE_SCALE / 100)),
+            asleep: access.is_asleep || is_between_tasks,
+        };
+        self.wanted.table.pools.insert(key.clone(), pool);
+        key
+    }
+}
+
+/// The port of a task for a route without one: the only exposed port of its image, or else the only published TCP port.
+fn default_port(service: &ServiceEndpoints, task: &Backend) -> Option<u16> {
+    service.access.exposed_ports.get(&task.task).copied().or_else(|| {
+        let published = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let mut targets = published.map(|port| port.target);
+        targets
+            .next()
+            .filter(|first| targets.all(|other| other == *first))
+    })
+}
+
+/// Separates the certificates in a PEM text from its key, which must not appear where a chain is shown.
+fn split_pem(text: &str) -> PemCertificate {
+    let (mut parts, mut is_certificate) = (PemCertificate::default(), false);
+    for line in text.split_inclusive('\n') {
+        if let Some((_, label)) = line.split_once("-----BEGIN ") {
+            is_certificate = label.starts_with("CERTIFICATE");
+        }
+        let part = if is_certificate {
+            &mut parts.chain
+        } else {
+            &mut parts.key
+        };
+        part.push_str(line);
+    }
+    parts
+}
+
+#[cfg(test)]
+#[path = "routes_tests.rs"]
+mod tests;

@@ -1,0 +1,258 @@
+//! Tests of the table that follows from assignments.
+
+use std::sync::Arc;
+
+use model::NetworkId;
+use model::assignment::{Challenge, ServedCertificate, ServiceAccess};
+use model::object::{Meta, Secret};
+use model::spec::{PortSpec, PublishMode, SecretSpec};
+
+use super::*;
+
+const WEB: ServiceId = ServiceId(1);
+
+fn task(number: u8) -> Backend {
+    Backend {
+        task: TaskId(number.into()),
+        node: Some(NodeId(1)),
+        name: String::new(),
+        hostname: String::new(),
+        addresses: vec![(NetworkId(1), [10, 0, 0, number].into())],
+        earlier: Vec::new(),
+        is_early: false,
+    }
+}
+
+fn published(target: u16) -> PortSpec {
+    PortSpec {
+        name: String::new(),
+        protocol: Protocol::Tcp,
+        target,
+        published: 8000 + target,
+        mode: PublishMode::Ingress,
+        host_ip: String::new(),
+        proxy: false,
+    }
+}
+
+/// A service with the route `a.test` without a port, and one task that exposes 80.
+fn web() -> ServiceEndpoints {
+    ServiceEndpoints {
+        id: WEB,
+        name: "web".into(),
+        stack: String::new(),
+        is_single: false,
+        mode: Default::default(),
+        networks: Vec::new(),
+        ports: Vec::new(),
+        backends: vec![task(1)],
+        others: Vec::new(),
+        encrypted: Vec::new(),
+        gone: false,
+        access: ServiceAccess {
+            routes: vec![Route {
+                host: "a.test".into(),
+                ..Route::default()
+            }],
+            exposed_ports: [(TaskId(1), 80)].into(),
+            ..ServiceAccess::default()
+        },
+    }
+}
+
+fn set_of(service: ServiceEndpoints, ingress: IngressAssignment) -> AssignmentSet {
+    AssignmentSet {
+        services: [(service.id, Arc::new(service))].into(),
+        ingress: Some(Arc::new(ingress)),
+        ..AssignmentSet::default()
+    }
+}
+
+/// A node that has withdrawn task 9.
+fn wanted(set: &AssignmentSet) -> WantedRoutes {
+    let node = RoutingNode {
+        id: NodeId(1),
+        host_address: [169, 254, 64, 1].into(),
+        https_port: 443,
+        withdrawn: [TaskId(9)].into(),
+    };
+    wanted_routes(set, &node)
+}
+
+fn with_secret(name: &str, text: &str) -> IngressAssignment {
+    let secret = Secret {
+        owner: None,
+        is_earlier: false,
+        id: model::SecretId(1),
+        meta: Meta::default(),
+        spec: Arc::new(SecretSpec {
+            data: text.into(),
+            ..SecretSpec::default()
+        }),
+    };
+    IngressAssignment {
+        secrets: [(name.into(), Arc::new(secret))].into(),
+        ..IngressAssignment::default()
+    }
+}
+
+#[test]
+fn a_pool_has_the_ready_tasks_at_their_ports() {
+    fn unexposed(service: &mut ServiceEndpoints, targets: &[u16]) {
+        service.access.exposed_ports.clear();
+        service.ports = targets.iter().copied().map(published).collect();
+    }
+    type Row = (&'static str, fn(&mut ServiceEndpoints), &'static str);
+    let rows: [Row; 13] = [
+        ("the exposed port", |_| {}, "10.0.0.1:80"),
+        (
+            "the route's port",
+            |s| s.access.routes[0].port = 81,
+            "10.0.0.1:81",
+        ),
+        (
+            "exposed before published",
+            |s| s.ports = vec![published(82)],
+            "10.0.0.1:80",
+        ),
+        (
+            "the only published port",
+            |s| unexposed(s, &[82, 82]),
+            "10.0.0.1:82",
+        ),
+        ("two published ports", |s| unexposed(s, &[82, 83]), "problem"),
+        (
+            "the host's network",
+            |s| s.backends[0].addresses.clear(),
+            "169.254.64.1:80",
+        ),
+        ("not healthy yet", |s| s.backends[0].is_early = true, ""),
+        ("stopping", |s| s.others = std::mem::take(&mut s.backends), ""),
+        (
+            "withdrawn by this node",
+            |s| (s.access.routes[0].port, s.backends) = (80, vec![task(9), task(2)]),
+            "10.0.0.2:80",
+        ),
+        (
+            "asleep",
+            |s| (s.access.is_asleep, s.backends) = (true, Vec::new()),
+            "holds",
+        ),
+        (
+            "one replica is replaced",
+            |s| (s.is_single, s.others) = (true, std::mem::take(&mut s.backends)),
+            "holds",
+        ),
+        (
+            "one replica has no node",
+            |s| (s.is_single, s.backends) = (true, Vec::new()),
+            "",
+        ),
+        (
+            "a canary",
+            |s| (s.access.canary_weight, s.access.canaries) = (Some(10), [TaskId(1)].into()),
+            "10.0.0.1:80 canary 1000",
+        ),
+    ];
+    for (name, change, want) in rows {
+        let mut service = web();
+        change(&mut service);
+        let WantedRoutes { table, problems } = wanted(&set_of(service, IngressAssignment::default()));
+        let key = &table.find_route("a.test", "/").unwrap().pool;
+        assert_eq!(service_of_pool(key), Some(WEB));
+        let pool = &table.pools[key];
+        let mut words: Vec<_> = pool.backends.iter().map(|b| b.address.to_string()).collect();
+        words.extend(
+            pool.backends
+                .iter()
+                .filter(|b| b.is_canary)
+                .map(|_| "canary".into()),
+        );
+        words.extend(pool.canary_share.map(|share| share.to_string()));
+        words.extend(pool.asleep.then(|| "holds".into()));
+        words.extend(problems.get("a.test").map(|_| "problem".into()));
+        assert_eq!(words.join(" "), want, "{name}");
+    }
+}
+
+#[test]
+fn only_a_node_that_serves_routes_has_those_of_existing_services() {
+    let set = set_of(web(), IngressAssignment::default());
+    let excluded = AssignmentSet {
+        ingress: None,
+        ..set.clone()
+    };
+    let gone = ServiceEndpoints { gone: true, ..web() };
+    for other in [excluded, set_of(gone, IngressAssignment::default())] {
+        assert!(wanted(&other).table.hosts.is_empty() && !has_same_routes(&set, &other));
+    }
+    let mut busy = set.clone();
+    busy.held.insert(TaskId(5));
+    assert!(has_same_routes(&set, &busy));
+}
+
+#[test]
+fn a_login_without_its_secret_or_service_admits_nobody() {
+    let forward = |service: &str| RouteAuth::Forward {
+        url: format!("http://{service}:90/check"),
+        headers: Vec::new(),
+    };
+    let basic = |name: &str| RouteAuth::Basic { secret: name.into() };
+    for (auth, want) in [
+        (basic("users"), "ann:hash"),
+        (basic("missing"), ""),
+        (forward("web"), "10.0.0.1:90/check"),
+        (forward("missing"), ""),
+    ] {
+        let mut service = web();
+        (service.access.routes[0].auth, service.access.is_login_service) = (Some(auth), true);
+        let WantedRoutes { table, problems } = wanted(&set_of(service, with_secret("users", "ann:hash")));
+        let got = match table.hosts["a.test"][0].login.clone().unwrap() {
+            ProxyLogin::Basic { users } => users,
+            ProxyLogin::Forward { pool, path, .. } => (table.pools.get(&pool))
+                .map(|pool| format!("{}{path}", pool.backends[0].address))
+                .unwrap_or_default(),
+        };
+        assert_eq!(
+            (got.as_str(), problems.len()),
+            (want, usize::from(want.is_empty()))
+        );
+    }
+}
+
+#[test]
+fn certificates_come_from_secrets_and_from_the_cluster() {
+    let key = "-----BEGIN PRIVATE KEY-----\nk\n-----END PRIVATE KEY-----\n";
+    let one = "-----BEGIN CERTIFICATE-----\nc\n-----END CERTIFICATE-----\n";
+    let mut ingress = with_secret("pem", &[one, key, one].concat());
+    for (host, chain, kind) in [
+        ("a.test", "old", ChallengeKind::Http),
+        ("b.test", "", ChallengeKind::TlsAlpn),
+        ("c.test", "issued", ChallengeKind::Http),
+    ] {
+        let challenge = Challenge {
+            kind,
+            token: format!("token of {host}"),
+            key_authorization: "answer".into(),
+        };
+        let served = ServedCertificate {
+            chain: chain.into(),
+            key: chain.into(),
+            challenge: Some(challenge),
+        };
+        ingress.certificates.insert(host.into(), Arc::new(served));
+    }
+    let mut service = web();
+    service.access.routes[0].tls = RouteTls::Secret("pem".into());
+    let table = wanted(&set_of(service, ingress)).table;
+    let own = &table.certificates["a.test"];
+    assert_eq!((own.chain.clone(), own.key.as_str()), (one.repeat(2), key));
+    assert!(table.certificates.keys().eq(["a.test", "c.test"]));
+    assert!(
+        table
+            .http_challenges
+            .keys()
+            .eq(["token of a.test", "token of c.test"])
+    );
+    assert!(table.alpn_challenges.keys().eq(["b.test"]));
+}
