@@ -49,7 +49,9 @@ fn slot_goes(seen: &Seen<'_>, service: &Service, task: &Task) -> bool {
         .chain([task.slot])
         .collect();
     let closed = match service.spec.mode {
-        ServiceMode::Replicated { replicas } => slots.len() > replicas as usize,
+        ServiceMode::Replicated { replicas } => {
+            slots.len() > replicas as usize || seen.before.service(service.id).is_some_and(|s| s.is_asleep)
+        }
         ServiceMode::Global => task
             .node
             .and_then(|n| seen.after.node(n))

@@ -9,7 +9,7 @@ use manager_core::judge::{Judge, Verdict};
 use manager_core::traffic::{REPORT_EVERY, ServiceTraffic, Traffic, TrafficReport};
 use manager_core::{Txn, admit};
 use model::assignment::ServiceEndpoints;
-use model::object::NodeState;
+use model::object::{NodeState, UpdateState};
 use model::spec::{Autoscale, Dependency, Route, ServiceMode, UpdateOrder};
 
 use super::Report;
@@ -41,8 +41,9 @@ pub fn run(seed: u64) -> Report {
     let outcome = (|| {
         cluster.begin_with(3, 3)?;
         cluster.create_routed()?;
-        cluster.faults = true;
-        for _ in 0..SECONDS {
+        for second in 0..SECONDS {
+            // Containers crash so often that few canaries would last for a whole trial.
+            cluster.faults = second / 100 % 2 == 0;
             if cluster.rng.percent(2) {
                 cluster.fault();
             }
@@ -112,11 +113,9 @@ impl Cluster {
             if is_judged || self.rng.percent(1) {
                 self.busy_since.entry(service.id).or_insert(self.now);
             }
-            let per_mille = if is_judged && !service.is_between_specs() {
-                100
-            } else {
-                4
-            };
+            let goes_on = (service.update.as_ref())
+                .is_some_and(|u| u.state.is_active() || u.state == UpdateState::Canary);
+            let per_mille = if is_judged && !goes_on { 100 } else { 4 };
             if self.rng.below(1_000) < per_mille {
                 let mut spec = (*service.spec).clone();
                 let kind = if is_judged && self.rng.percent(50) {
@@ -136,6 +135,10 @@ impl Cluster {
     /// Lets each node that is in contact with the leader serve the requests of one second, and report them.
     fn serve_requests(&mut self, memory: &mut TrafficMemory) -> Result<(), String> {
         let nodes = Vec::from_iter(self.hosts.keys().copied().filter(|node| self.is_connected(*node)));
+        if nodes.is_empty() {
+            // Clients reach no node that is still part of the cluster.
+            self.busy_since.values_mut().for_each(|since| *since = self.now);
+        }
         for node in nodes {
             let mut report = TrafficReport::default();
             for id in Vec::from_iter(self.busy_since.keys().copied()) {

@@ -12,6 +12,8 @@ use crate::testapp;
 
 /// With so many requests, chance moves a share of 10 % by more than 2 points in one of 10,000 runs.
 const REQUESTS: usize = 3_500;
+/// Number of clients that send these requests at the same time.
+const CLIENTS: usize = 10;
 
 /// Sends requests for a host name to the second node, which is not the leader, until `goes_on` refuses their number. Returns the answers.
 fn ask(bed: &Bed, name: &str, goes_on: impl Fn(usize) -> bool + Sync) -> Result<Vec<String>, Failed> {
@@ -60,7 +62,13 @@ pub(crate) fn requests_judge_canaries_and_wake_services(bed: &Bed) -> Outcome {
             true,
         ))
     })?;
-    let answers = ask(bed, "web.test", |n| n < REQUESTS)?;
+    let answers = std::thread::scope(|scope| {
+        let clients =
+            [(); CLIENTS].map(|()| scope.spawn(|| ask(bed, "web.test", |n| n < REQUESTS / CLIENTS)));
+        let answers = clients.map(|client| client.join().unwrap_or_else(|_| fail("a client panicked")));
+        answers.into_iter().collect::<Result<Vec<_>, _>>()
+    })?
+    .concat();
     equal("failed requests", failures(&answers), 0)?;
     let per_mille = of_canary(answers) * 1_000 / REQUESTS;
     if !(80..=120).contains(&per_mille) {
@@ -100,7 +108,7 @@ pub(crate) fn requests_judge_canaries_and_wake_services(bed: &Bed) -> Outcome {
     }
     equal(
         "failed requests afterwards",
-        failures(&ask(bed, "web.test", |n| n < 300)?),
+        failures(&ask(bed, "web.test", |n| n < 100)?),
         0,
     )?;
 

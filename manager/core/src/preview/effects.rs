@@ -131,6 +131,9 @@ fn obstacle(after: &State, asked: &Service) -> Option<String> {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             Some("the rollout would be paused, and the remaining tasks would keep their spec".into())
         }
+        Some(UpdateState::Canary) if service.is_judged() => {
+            Some("the rollout would wait after its canaries, until their requests decide".into())
+        }
         Some(UpdateState::Canary) => Some(format!(
             "the rollout would wait after its canaries, for `rswarm service promote {}`",
             service.spec.name
