@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use hosts::Host;
 use libtest_mimic::Failed;
 use serde_json::json;
 
@@ -140,10 +141,10 @@ impl<'a> Pebble<'a> {
     }
 }
 
-/// Starts all managers again, so that each dies at these steps.
-fn restart(bed: &Bed, steps: &[&str]) -> Outcome {
-    bed.hosts.all().iter().for_each(hosts::Host::kill);
-    for host in bed.hosts.all() {
+/// Starts the managers again, so that each dies at these steps.
+fn restart(managers: &[Host], steps: &[&str]) -> Outcome {
+    managers.iter().for_each(Host::kill);
+    for host in managers {
         host.boot_with(&[("FAILPOINTS", &steps.join(";"))])?;
     }
     Ok(())
@@ -152,9 +153,15 @@ fn restart(bed: &Bed, steps: &[&str]) -> Outcome {
 /// Each new leader continues the order of the dead one, so the authority issues one certificate.
 pub(crate) fn one_certificate_is_issued_wherever_the_leader_dies(bed: &Bed) -> Outcome {
     let pebble = Pebble::start(bed, 80, 3600)?;
-    restart(bed, &STEPS)?;
-    bed.hosts.all().iter().try_for_each(hosts::Host::answers)?;
-    bed.settled(3, 0)?;
+    let count = bed
+        .nodes(1)?
+        .values()
+        .filter(|node| !node.manager.is_empty())
+        .count();
+    let (managers, workers) = bed.hosts.all().split_at(count);
+    restart(managers, &STEPS)?;
+    managers.iter().try_for_each(Host::answers)?;
+    bed.settled(managers.len().try_into()?, workers.len().try_into()?)?;
     bed.ok(
         1,
         "service create -d --name web --route shop.test,port=8080 web:v1",
@@ -164,10 +171,8 @@ pub(crate) fn one_certificate_is_issued_wherever_the_leader_dies(bed: &Bed) -> O
         // The command waits for the registration, and the leader dies of that.
         scope.spawn(|| bed.types(1, &line));
         STEPS.iter().enumerate().try_for_each(|(done, step)| {
-            until(step, PATIENCE, || {
-                Ok(is(bed.hosts.all().iter().any(hosts::Host::died), true))
-            })?;
-            restart(bed, &STEPS[done + 1..])
+            until(step, PATIENCE, || Ok(is(managers.iter().any(Host::died), true)))?;
+            restart(managers, &STEPS[done + 1..])
         })
     })?;
     pebble.verifies("root.pem", "shop.test")?;

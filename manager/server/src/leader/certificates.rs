@@ -92,7 +92,14 @@ async fn lead(writer: &WriteQueue, assignments: &Assignments) {
         }
         drop(state);
         if pause >= PAUSE_MIN {
-            tokio::time::sleep(pause).await;
+            // The calls go on meanwhile, and their results share the next entry.
+            let collect = async {
+                while let Some(result) = calls.next().await {
+                    results.push(result);
+                }
+                std::future::pending::<()>().await;
+            };
+            let _ = tokio::time::timeout(pause, collect).await;
         }
         while results.is_empty() {
             tokio::select! {
