@@ -35,7 +35,7 @@ pub fn knows(written: Level, hostname: &str, level: Level) -> Result<(), Refusal
 ///
 /// # Errors
 /// [`Refusal`] with the command that raises the level.
-pub(super) fn require(state: &State, level: Level, what: &str, they_would: &str) -> Result<(), Refusal> {
+pub(crate) fn require(state: &State, level: Level, what: &str, they_would: &str) -> Result<(), Refusal> {
     let written = state.level();
     if written >= level {
         return Ok(());

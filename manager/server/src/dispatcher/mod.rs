@@ -18,6 +18,7 @@ mod registration;
 mod sessions;
 mod task_reports;
 mod task_usage;
+mod traffic;
 
 use std::sync::Arc;
 
@@ -28,7 +29,6 @@ use tonic::Status;
 
 use crate::raft::Log;
 
-use assignments::Assignments;
 use data_plane::DataPlaneReports;
 use descriptions::DescriptionReports;
 use images::ClusterImages;
@@ -36,8 +36,10 @@ use node_use::NodeUseReports;
 use task_reports::TaskReports;
 use task_usage::TaskUsageReports;
 
+pub(crate) use assignments::Assignments;
 pub(crate) use cluster_info::managers;
 pub(crate) use sessions::Sessions;
+pub(crate) use traffic::TrafficReports;
 
 /// Stream of messages that a gRPC service sends to a client.
 pub(crate) type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
@@ -49,6 +51,7 @@ pub(crate) struct Dispatcher {
     pub(crate) assignments: Arc<Assignments>,
     pub(crate) task_reports: TaskReports,
     pub(crate) task_usage: Arc<TaskUsageReports>,
+    pub(crate) traffic: Arc<TrafficReports>,
     pub(crate) node_use: Arc<NodeUseReports>,
     pub(crate) data_plane: Arc<DataPlaneReports>,
     pub(crate) descriptions: Arc<DescriptionReports>,
@@ -64,10 +67,16 @@ impl Dispatcher {
         tasks: &mut JoinSet<()>,
     ) -> Self {
         let sessions = Arc::new(Sessions::new(log.clone()));
+        let traffic = Arc::new(TrafficReports::new(sessions.clone()));
         let dispatcher = Self {
             assignments: Arc::new(Assignments::new(log.clone(), sessions.clone())),
             task_reports: TaskReports::new(log.clone(), sessions.clone()),
-            task_usage: Arc::new(TaskUsageReports::new(log.clone(), sessions.clone())),
+            task_usage: Arc::new(TaskUsageReports::new(
+                log.clone(),
+                sessions.clone(),
+                traffic.clone(),
+            )),
+            traffic,
             node_use: Arc::new(NodeUseReports::new(log.clone())),
             data_plane: Arc::new(DataPlaneReports::new(log.clone(), sessions.clone())),
             descriptions: Arc::new(DescriptionReports::new(log.clone())),
@@ -94,7 +103,11 @@ impl Dispatcher {
 
 /// Each time this manager becomes the leader, calls `begin` with the term, and then runs `lead` until this manager is
 /// no longer the leader. Returns when the Raft log has stopped.
-async fn while_leading<F: Future<Output = ()>>(log: &Log, begin: impl Fn(u64), lead: impl Fn() -> F) {
+pub(crate) async fn while_leading<F: Future<Output = ()>>(
+    log: &Log,
+    begin: impl Fn(u64),
+    lead: impl Fn() -> F,
+) {
     let mut role = log.role();
     while let Ok(now) = role.wait_for(|r| r.leader || r.stopped).await.map(|r| *r)
         && now.leader
