@@ -7,4 +7,5 @@ mod scenario;
 mod seeds;
 mod single;
 mod tidy;
+mod traffic;
 mod traps;

@@ -34,6 +34,7 @@ mod same_state;
 mod scaling_is_no_rollout;
 mod secrets_stay_near;
 mod session_is_current;
+mod sleep_is_safe;
 mod slots_match_replicas;
 mod stacks_are_whole;
 mod state_grows;
@@ -43,6 +44,7 @@ mod task_is_fixed;
 mod tasks_have_a_service;
 mod tasks_run_at_home;
 mod transition_by_owner;
+mod verdicts_are_just;
 mod versions_grow;
 mod views_are_whole;
 mod writers_leave_first;
@@ -123,6 +125,7 @@ const ALWAYS: &[Always] = &[
     ("scaling_is_no_rollout", "D4, D5", scaling_is_no_rollout::check),
     ("secrets_stay_near", "I43", secrets_stay_near::check),
     ("session_is_current", "I39", session_is_current::check),
+    ("sleep_is_safe", "I56", sleep_is_safe::check),
     ("stacks_are_whole", "I54", stacks_are_whole::check),
     ("state_grows", "I12", state_grows::check),
     ("state_is_sound", "I29", state_is_sound::check),
@@ -135,6 +138,7 @@ const ALWAYS: &[Always] = &[
     ("task_is_fixed", "I14, I15", task_is_fixed::check),
     ("tasks_run_at_home", "I50", tasks_run_at_home::check),
     ("transition_by_owner", "I16, I19", transition_by_owner::check),
+    ("verdicts_are_just", "I55", verdicts_are_just::check),
     ("versions_grow", "I11", versions_grow::check),
     ("views_are_whole", "I10", views_are_whole::check),
     ("writers_leave_first", "I52", writers_leave_first::check),
@@ -144,6 +148,7 @@ const ALWAYS: &[Always] = &[
 const SETTLED: &[Property<State>] = &[
     ("drained_nodes_are_empty", "I27", drained_nodes_are_empty::check),
     ("history_is_bounded", "I24", history_is_bounded::check),
+    ("sleep_is_safe", "I56", sleep_is_safe::check_settled),
     ("slots_match_replicas", "I22", slots_match_replicas::check),
     ("tasks_have_a_service", "I18", tasks_have_a_service::check),
 ];

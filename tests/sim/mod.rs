@@ -11,6 +11,7 @@ pub mod rng;
 pub mod script;
 pub mod session;
 pub mod single;
+pub mod traffic;
 pub mod workload;
 
 use std::collections::BTreeMap;
@@ -131,10 +132,5 @@ pub fn run_with(seed: u64, plant: Option<Plant>) -> Report {
         }
         cluster.heal()
     })();
-    Report {
-        problem: outcome.err(),
-        trace: cluster.trace,
-        last: cluster.last.iter().cloned().collect(),
-        counts: cluster.counts,
-    }
+    cluster.into_report(outcome)
 }

@@ -84,7 +84,14 @@ impl Routing {
         placed: impl Iterator<Item = &'a Arc<Task>>,
     ) -> ServiceAccess {
         let mut routes = service.spec.effective_routes().into_owned();
-        let exposed_ports = ports_of_tasks(service, &mut routes, &placed.collect::<Vec<_>>());
+        let placed: Vec<_> = placed.collect();
+        let exposed_ports = ports_of_tasks(service, &mut routes, &placed);
+        // Nodes are not told about a task until it has a node.
+        let canaries = orchestrate::canaries(state, service);
+        let canaries = placed
+            .iter()
+            .map(|task| task.id)
+            .filter(|id| canaries.contains(id));
         let ids = |names: &Vec<String>| {
             let allowed = names.iter().filter_map(|name| service_named(state, name));
             allowed.map(|service| service.id).collect()
@@ -94,7 +101,7 @@ impl Routing {
             allow_from: service.spec.allow_from.as_ref().map(ids),
             is_asleep: service.is_asleep,
             canary_weight: service.canary_split().and_then(|split| split.weight),
-            canaries: orchestrate::canaries(state, service),
+            canaries: canaries.collect(),
             exposed_ports,
             is_login_service: self.logins.contains(&service.id),
         }
