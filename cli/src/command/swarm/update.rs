@@ -30,7 +30,7 @@ pub(crate) struct UpdateArgs {
     /// Nodes with an older version of rswarm can then no longer take part. `rswarm info` shows the current level
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     level: Option<u32>,
-    /// Believe the X-Forwarded headers of load balancers at these addresses or subnets, separated by commas. The list replaces the
+    /// Believe the X-Forwarded headers of load balancers at these addresses or subnets, separated by commas (repeatable). The list replaces the
     /// earlier one; none clears it
     #[arg(long, value_name = "SUBNETS", value_delimiter = ',')]
     trusted_proxies: Option<Vec<String>>,
