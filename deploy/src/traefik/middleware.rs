@@ -168,7 +168,8 @@ impl<'a> MiddlewareWalk<'a, '_> {
     fn redirect(&mut self, regex: &TraefikLabel<'a>, to: &TraefikLabel<'a>) -> Result<(), Unexpressed<'a>> {
         match redirected_host(&self.route.host, regex.value, to.value) {
             None => {
-                return regex.fail("a route can only redirect a whole host to another one, and keep the path");
+                return regex
+                    .fail("a route can only redirect a whole host to another one, and keep the path");
             }
             Some(host) if host == self.route.host => {}
             Some(host) => self.route.redirect_to = host,

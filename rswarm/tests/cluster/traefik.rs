@@ -50,7 +50,9 @@ pub(crate) fn an_update_loses_no_request(bed: &Bed) -> Outcome {
     host.boot_with(&[("RSWARM_DOCKER_READ_SOCKET", &socket)])?;
     host.answers()?;
     bed.settled(1, 1)?;
-    let program = program("traefik").ok_or("traefik is not in the PATH")?.canonicalize()?;
+    let program = program("traefik")
+        .ok_or("traefik is not in the PATH")?
+        .canonicalize()?;
     let mut mounts = format!("\"{}:/traefik:ro\", ", program.display());
     // Some builds of Traefik need no library, but still the loader.
     if Path::new(LOADER).exists() {
