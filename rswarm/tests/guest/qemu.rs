@@ -22,6 +22,10 @@ const COMMAND: Duration = Duration::from_secs(60);
 const HANG: Duration = Duration::from_secs(20);
 /// Time between two looks of [`Guest::until`].
 const LOOK: Duration = Duration::from_millis(200);
+/// Memory of a guest beside that for its first files, in MiB.
+const MEMORY_MIB: u64 = 192;
+/// The memory for the first files, as a multiple of their size: the kernel holds the archive, and unpacks it into at most half of the rest.
+const FIRST_FILES_TIMES: u64 = 3;
 /// Room on a guest's disk; the file is sparse.
 const DISK: u64 = 512 << 20;
 /// Most a command may print.
@@ -161,7 +165,9 @@ impl Guest {
         let mut command = Command::new("qemu-system-x86_64");
         command.args(["-no-user-config", "-nodefaults", "-display", "none", "-no-reboot"]);
         // The smaller "microvm" has one timer only, whose first tick is lost when the machine is busy: it hangs.
-        command.args(["-M", "q35", "-smp", "1", "-m", "512"]);
+        command.args(["-M", "q35", "-smp", "1", "-m"]);
+        let first_files = fs::metadata(self.dir.join(self.initramfs))?.len();
+        command.arg((MEMORY_MIB + FIRST_FILES_TIMES * (first_files >> 20)).to_string());
         // A plain model with a source of chance, else daemons wait for one. QEMU 7.2 emulates cmpxchg16b with wrong
         // flags now and then, and the kernel's allocator dies of it.
         let emulated = ["-accel", "tcg", "-cpu", "Nehalem,+rdrand,-cx16"];
@@ -213,6 +219,11 @@ impl Guest {
         if let Err(failed) = self.command("true", BOOT) {
             let why = failed.message().unwrap_or_default().to_owned();
             return Err(format!("boot: {why}\n{}", self.last_words()).into());
+        }
+        // A kernel goes on without the files that did not fit.
+        let console = fs::read(self.dir.join(format!("{}.console", self.name)))?;
+        if String::from_utf8_lossy(&console).contains("Initramfs unpacking failed") {
+            return Err(format!("boot: the first files are incomplete\n{}", self.last_words()).into());
         }
         Ok(began.elapsed())
     }
