@@ -34,8 +34,16 @@ fn without_a_daemon_a_command_says_what_to_do() {
 
 #[test]
 fn wrong_usage_has_a_code_of_its_own() {
-    for args in [&["service", "nosuch"][..], &["--nosuch"], &["service", "create"]] {
-        assert_eq!(rswarm(args).status.code(), Some(125), "{args:?}");
+    for line in [
+        "service nosuch",
+        "--nosuch",
+        "service create",
+        "stack deploy shop",
+        "stack deploy -c shop.yml",
+        "stack config",
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        assert_eq!(rswarm(&words).status.code(), Some(125), "{line}");
     }
 }
 

@@ -29,6 +29,8 @@ pub(crate) enum Command {
     /// Deploy a new stack or update an existing stack
     #[command(
         alias = "up",
+        mut_arg("files", args::required_for_stacks),
+        mut_arg("stack", args::required_for_stacks),
         after_help = "All files are checked before anything is applied: after an error, nothing has changed. Unlike Docker, the command waits until all services have converged, unless --detach is given. With --compose, it is the same as `rswarm up`."
     )]
     Deploy {
@@ -38,6 +40,7 @@ pub(crate) enum Command {
         deploy: Box<apply::DeployArgs>,
     },
     /// Check the compose files as a deploy does, and print them as one, with variables replaced and all values in long form
+    #[command(mut_arg("files", args::required_for_stacks))]
     Config(config::ConfigArgs),
     /// Show what a deploy would change, or what has changed since an earlier time
     #[command(after_help = "The command changes nothing. Exit code 0: no difference; 5: changes.")]

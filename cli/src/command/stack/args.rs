@@ -121,6 +121,11 @@ impl FileArgs {
     }
 }
 
+/// Makes an argument of [`FileArgs`] necessary, except for a Compose project, which has files and a name of its own.
+pub(crate) fn required_for_stacks(argument: clap::Arg) -> clap::Arg {
+    argument.required_unless_present("compose")
+}
+
 fn no_name() -> Fail {
     Fail::new("the name of the stack is missing: add it, or take that of a Compose project with --compose")
 }
