@@ -13,6 +13,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stack_plan",
         "routes",
         "control",
+        "tokens",
+        "logins",
+        "policies",
+        "audit",
+        "usage",
         "dispatch",
         "host",
         "images",
@@ -107,9 +112,10 @@ fn rpcs(pool: &DescriptorPool) -> Result<String, Box<dyn std::error::Error>> {
                 }
                 _ => "None".into(),
             };
+            let is_stream = method.is_client_streaming() || method.is_server_streaming();
             writeln!(
                 text,
-                "Rpc {{ path: {path:?}, allow: &[{allow}], permissions: &[{permission}], answered_by: {answered_by}, hide_secrets: {hide} }},"
+                "Rpc {{ path: {path:?}, allow: &[{allow}], permissions: &[{permission}], answered_by: {answered_by}, hide_secrets: {hide}, is_stream: {is_stream} }},"
             )?;
         }
     }

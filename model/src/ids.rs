@@ -116,6 +116,8 @@ ids! {
     CertificateId,
     /// Identifies the authorities that issue the certificates of routes.
     IssuersId,
+    /// Identifies a token, or another record about access.
+    AccessId,
 }
 
 impl TaskId {

@@ -20,6 +20,11 @@ pub mod job;
 pub mod object;
 pub mod task_state;
 
+// What users may do, and what they did.
+pub mod access;
+pub mod audit;
+pub mod policy;
+
 // The information that one node gets.
 pub mod assignment;
 pub mod template;
@@ -29,6 +34,7 @@ pub mod affinity;
 pub mod check;
 pub mod constraint;
 pub mod cron;
+pub mod fields;
 
 // The order of log lines from several sources.
 pub mod merge;

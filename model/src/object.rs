@@ -1,5 +1,6 @@
 //! The objects that the cluster stores. Each object has a spec, a status and a version.
 
+mod access;
 mod certificate;
 mod cluster;
 mod kind;
@@ -9,6 +10,7 @@ mod stack;
 mod task;
 mod volume;
 
+pub use access::*;
 pub use certificate::*;
 pub use cluster::*;
 pub use kind::*;

@@ -7,6 +7,7 @@ use std::time::Duration;
 #[macro_use]
 mod table;
 
+mod access;
 mod assignment;
 mod certificate;
 mod dependencies;

@@ -142,7 +142,8 @@ async fn describe(client: &Client, object: Object) -> Result<Inspected, Fail> {
         | Object::Volume(_)
         | Object::Stack(_)
         | Object::Certificate(_)
-        | Object::Issuers(_) => {
+        | Object::Issuers(_)
+        | Object::Access(_) => {
             return Err(Fail::new("the daemon answered another kind of object"));
         }
     })

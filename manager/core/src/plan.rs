@@ -100,7 +100,7 @@ impl Dirty {
                     self.joined |= moved(change.before.as_ref(), change.after.as_ref());
                 }
                 Key::Stack(_) => self.stacks = true,
-                Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::Issuers(_) => {}
+                Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::Issuers(_) | Key::Access(_) => {}
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The replicated state: tables of objects, and their indexes. Only the module `apply` changes the state.
 
+mod access;
 mod apply;
 mod certificates;
 mod dependencies;
@@ -28,6 +29,7 @@ use sha2::{Digest, Sha256};
 
 use crate::txn::Answer;
 
+pub use access::{API_ID, policy_id, provider_id, spent_id};
 pub use find::FindError;
 pub use model::object::Kind;
 pub use node_loads::NodeReservations;
@@ -53,6 +55,7 @@ pub struct State {
     stacks: OrdMap<StackId, Arc<Stack>>,
     certificates: OrdMap<CertificateId, Arc<Certificate>>,
     issuers: Option<Arc<Issuers>>,
+    access: access::AccessTables,
     // Indexes: functions of the tables above, updated by `put` and `delete` only.
     // Each write copies one leaf of every map that it touches. So keys in random order must not hold values that are
     // reference-counted.
@@ -208,6 +211,7 @@ impl State {
             Kind::Stack => Box::new(self.stacks.values().cloned().map(Object::Stack)),
             Kind::Certificate => Box::new(self.certificates().cloned().map(Object::Certificate)),
             Kind::Issuers => Box::new(self.issuers.iter().cloned().map(Object::Issuers)),
+            Kind::Access => Box::new(self.access.all().cloned().map(Object::Access)),
         }
     }
 
@@ -488,6 +492,7 @@ impl State {
             Key::Stack(id) => self.stacks.get(&id).map(|o| o.meta.version),
             Key::Certificate(id) => self.certificates.get(&id).map(|o| o.meta.version),
             Key::Issuers(_) => self.issuers.as_ref().map(|o| o.meta.version),
+            Key::Access(id) => self.access.get(id).map(|o| o.meta.version),
         };
         version.unwrap_or(0)
     }
@@ -506,6 +511,7 @@ impl State {
             Key::Stack(id) => self.stacks.get(&id).cloned().map(Object::Stack),
             Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
             Key::Issuers(_) => self.issuers.clone().map(Object::Issuers),
+            Key::Access(id) => self.access.get(id).cloned().map(Object::Access),
         }
     }
 
@@ -549,6 +555,7 @@ impl State {
             Object::Stack(o) => drop(self.stacks.insert(o.id, o)),
             Object::Certificate(o) => self.put_certificate(&o),
             Object::Issuers(o) => self.issuers = Some(o),
+            Object::Access(o) => self.access.put(o),
             Object::Volume(o) => {
                 let entry = home_entry(&o);
                 let old = self.volumes.insert(o.id, o);
@@ -660,6 +667,7 @@ impl State {
             Key::Stack(id) => drop(self.stacks.remove(&id)),
             Key::Certificate(id) => self.delete_certificate(id),
             Key::Issuers(_) => self.issuers = None,
+            Key::Access(id) => self.access.delete(id),
             Key::Volume(id) => {
                 let old = self.volumes.remove(&id);
                 self.unindex_home(old);

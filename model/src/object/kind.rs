@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::{
-    Certificate, Cluster, Config, Issuers, Meta, Network, Node, Secret, Service, Stack, Task, Volume,
+    Access, Certificate, Cluster, Config, Issuers, Meta, Network, Node, Secret, Service, Stack, Task, Volume,
 };
 use crate::spec::{Labels, STACK_LABEL};
 use crate::{
-    CertificateId, ConfigId, IssuersId, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId, VolumeId,
+    AccessId, CertificateId, ConfigId, IssuersId, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId,
+    VolumeId,
 };
 
 /// A kind of object. Code that finds, lists, labels or removes objects uses this trait or [`Object`], and names no kind.
@@ -133,6 +134,7 @@ kinds! {
     Stack(StackId) "stack",
     Certificate(CertificateId) "certificate",
     Issuers(IssuersId) "issuer",
+    Access(AccessId) "access record",
 }
 
 /// What all objects have that users create under a name.
@@ -160,6 +162,8 @@ impl Object {
             &certificate.name
         } else if let Self::Issuers(issuers) = self {
             &issuers.acme.directory
+        } else if let Self::Access(access) = self {
+            access.entry.name()
         } else {
             self.heading().map_or("", |heading| heading.name)
         }

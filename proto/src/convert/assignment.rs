@@ -122,7 +122,8 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
                 | Key::Volume(_)
                 | Key::Stack(_)
                 | Key::Certificate(_)
-                | Key::Issuers(_) => {
+                | Key::Issuers(_)
+                | Key::Access(_) => {
                     return Err(WireError {
                         field: "removed",
                         problem: "names a node, a volume, a stack or the cluster".into(),

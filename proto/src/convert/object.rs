@@ -291,6 +291,7 @@ impl From<&m::Object> for w::Object {
                 m::Object::Stack(x) => Object::Stack((&**x).into()),
                 m::Object::Certificate(x) => Object::Certificate((&**x).into()),
                 m::Object::Issuers(x) => Object::Issuers((&**x).into()),
+                m::Object::Access(x) => Object::Access((&**x).into()),
             }),
         }
     }
@@ -312,6 +313,7 @@ impl TryFrom<w::Object> for m::Object {
             Object::Stack(x) => Self::Stack(Arc::new(x.try_into()?)),
             Object::Certificate(x) => Self::Certificate(Arc::new(x.try_into()?)),
             Object::Issuers(x) => Self::Issuers(Arc::new(x.try_into()?)),
+            Object::Access(x) => Self::Access(Arc::new(x.try_into()?)),
         })
     }
 }
@@ -329,6 +331,7 @@ impl From<m::Kind> for w::Kind {
             m::Kind::Stack => Self::Stack,
             m::Kind::Certificate => Self::Certificate,
             m::Kind::Issuers => Self::Issuers,
+            m::Kind::Access => Self::Access,
         }
     }
 }

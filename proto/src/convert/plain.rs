@@ -25,7 +25,7 @@ unchanged! { bool, i32, i64, u32, u64, String, Vec<u8>, Labels }
 texts! { IpAddr, Ipv4Addr, Ipv6Addr, IpNet, SharedNamespace }
 texts! { model::ClusterId, model::NodeId, model::ServiceId, model::TaskId }
 texts! { model::NetworkId, model::SecretId, model::ConfigId, model::VolumeId, model::StackId }
-texts! { model::CertificateId, model::IssuersId }
+texts! { model::CertificateId, model::IssuersId, model::AccessId }
 
 values! {
     Bytes, u64: |bytes| bytes.0, Bytes;

@@ -200,7 +200,7 @@ fn size(object: &Object) -> u64 {
         Object::Config(o) => of(&(&o.owner, &o.spec.labels)) + o.spec.data.len(),
         Object::Network(o) => of(o),
         Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Volume(_) | Object::Stack(_) => 0,
-        Object::Certificate(_) | Object::Issuers(_) => 0,
+        Object::Certificate(_) | Object::Issuers(_) | Object::Access(_) => 0,
     };
     bytes as u64
 }

@@ -1,0 +1,138 @@
+//! The tables of the records about access.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use model::AccessId;
+use model::object::{Access, AccessEntry, ApiSettings, Binding, IdProvider, Token};
+use model::policy::Policy;
+
+use super::{Kind, State, name_key};
+
+/// The records about access. Tokens and the marks of spent identity tokens are many, so they have tables of their own.
+#[derive(Debug, Clone, Default)]
+pub(super) struct AccessTables {
+    tokens: OrdMap<AccessId, Arc<Access>>,
+    spent: OrdMap<AccessId, Arc<Access>>,
+    others: OrdMap<AccessId, Arc<Access>>,
+}
+
+impl AccessTables {
+    pub(super) fn get(&self, id: AccessId) -> Option<&Arc<Access>> {
+        (self.tokens.get(&id).or_else(|| self.others.get(&id))).or_else(|| self.spent.get(&id))
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Access>> {
+        (self.others.values().chain(self.tokens.values())).chain(self.spent.values())
+    }
+
+    pub(super) fn put(&mut self, record: Arc<Access>) {
+        let table = match record.entry {
+            AccessEntry::Token(_) => &mut self.tokens,
+            AccessEntry::Spent(_) => &mut self.spent,
+            AccessEntry::Api(_)
+            | AccessEntry::Provider(_)
+            | AccessEntry::Binding(_)
+            | AccessEntry::Policy(_) => &mut self.others,
+        };
+        table.insert(record.id, record);
+    }
+
+    pub(super) fn delete(&mut self, id: AccessId) {
+        self.tokens.remove(&id);
+        self.spent.remove(&id);
+        self.others.remove(&id);
+    }
+}
+
+fn id_of(sort: &str, name: &str) -> AccessId {
+    AccessId(u128::from_be_bytes(
+        name_key(Kind::Access, &format!("{sort} {name}")).1,
+    ))
+}
+
+/// The id of the record with the [`ApiSettings`].
+pub const API_ID: AccessId = AccessId(1);
+
+/// The id of the record with the policy of a stack.
+pub fn policy_id(stack: &str) -> AccessId {
+    id_of("policy", stack)
+}
+
+/// The id of the record of the provider with this name.
+pub fn provider_id(name: &str) -> AccessId {
+    id_of("provider", name)
+}
+
+/// The id of the mark that the identity token with this issuer and `jti` was exchanged.
+pub fn spent_id(issuer: &str, jti: &str) -> AccessId {
+    id_of("spent", &format!("{issuer} {jti}"))
+}
+
+/// The content of a record, if it has the variant.
+macro_rules! entry {
+    ($variant:ident, $record:expr) => {
+        if let AccessEntry::$variant(entry) = &$record.entry {
+            Some(entry)
+        } else {
+            None
+        }
+    };
+}
+
+impl State {
+    /// The record about access with this id.
+    pub fn access(&self, id: AccessId) -> Option<&Arc<Access>> {
+        self.access.get(id)
+    }
+    /// The settings of the port for users; `None`: managers do not open it.
+    pub fn api(&self) -> Option<&ApiSettings> {
+        entry!(Api, self.access.others.get(&API_ID)?)
+    }
+    /// The token with this id, also if it has ended.
+    pub fn token(&self, id: AccessId) -> Option<&Token> {
+        entry!(Token, self.access.tokens.get(&id)?)
+    }
+    /// All tokens.
+    pub fn tokens(&self) -> impl Iterator<Item = (AccessId, &Token)> {
+        (self.access.tokens.values()).filter_map(|record| Some((record.id, entry!(Token, record)?)))
+    }
+    /// The number of tokens.
+    pub fn token_count(&self) -> usize {
+        self.access.tokens.len()
+    }
+    /// The provider of logins with this name.
+    pub fn provider(&self, name: &str) -> Option<&IdProvider> {
+        entry!(Provider, self.access.others.get(&provider_id(name))?)
+    }
+    /// All providers of logins.
+    pub fn providers(&self) -> impl Iterator<Item = &IdProvider> {
+        self.access
+            .others
+            .values()
+            .filter_map(|record| entry!(Provider, record))
+    }
+    /// The binding with this id.
+    pub fn binding(&self, id: AccessId) -> Option<&Binding> {
+        entry!(Binding, self.access.others.get(&id)?)
+    }
+    /// All bindings.
+    pub fn bindings(&self) -> impl Iterator<Item = (AccessId, &Binding)> {
+        (self.access.others.values()).filter_map(|record| Some((record.id, entry!(Binding, record)?)))
+    }
+    /// The marks of identity tokens that were exchanged, each with the time until which it is needed.
+    pub fn spent_marks(&self) -> impl Iterator<Item = (AccessId, model::Timestamp)> {
+        (self.access.spent.values()).filter_map(|record| Some((record.id, *entry!(Spent, record)?)))
+    }
+    /// The policy of a stack; `None`: it has no exception.
+    pub fn policy(&self, stack: &str) -> Option<&Policy> {
+        entry!(Policy, self.access.others.get(&policy_id(stack))?)
+    }
+    /// All policies.
+    pub fn policies(&self) -> impl Iterator<Item = &Policy> {
+        self.access
+            .others
+            .values()
+            .filter_map(|record| entry!(Policy, record))
+    }
+}

@@ -1,0 +1,132 @@
+//! The exceptions that let users of a stack reach beyond it.
+
+use std::fmt;
+
+/// What the services of one stack may do that could harm hosts or other stacks. A stack without a policy has no exception.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Policy {
+    /// Name of the stack.
+    pub stack: String,
+    /// Whether the policy also holds for administrators.
+    pub is_enforced: bool,
+    /// The exceptions, sorted.
+    pub allowed: Vec<Allowance>,
+}
+
+/// One exception of a [`Policy`], as a flag of `rswarm policy allow` gives it: `--bind /srv/media:ro`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Allowance {
+    /// The flag without its dashes, such as `bind`. An unknown one allows nothing.
+    pub setting: String,
+    /// The value of the flag; empty for a flag without one.
+    pub value: String,
+}
+
+/// The name of the policy for the objects that belong to no stack. No stack can have this name.
+pub const NO_STACK: &str = "-";
+
+/// Label of a mount whose volume must belong to the stack in its value. Only the node knows who created the volume.
+pub const VOLUME_OWNER_LABEL: &str = "rswarm.volume.owner";
+
+/// Defines the settings, each with its flag, the name of its value, what it lets a stack do, and its help.
+macro_rules! settings {
+    ($($name:ident $flag:literal $value:literal $action:literal $help:literal,)*) => {
+        /// Something that a stack may do only with an [`Allowance`].
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum PolicySetting {
+            $(#[doc = $help] $name,)*
+        }
+
+        impl PolicySetting {
+            /// All settings.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// The flag without its dashes.
+            pub const fn flag(self) -> &'static str {
+                match self { $(Self::$name => $flag,)* }
+            }
+
+            /// The form of the flag's value; empty if the flag has none.
+            pub const fn value_name(self) -> &'static str {
+                match self { $(Self::$name => $value,)* }
+            }
+
+            /// The words between "may not" and the value.
+            pub const fn action(self) -> &'static str {
+                match self { $(Self::$name => $action,)* }
+            }
+
+            /// The help of the flag.
+            pub const fn help(self) -> &'static str {
+                match self { $(Self::$name => $help,)* }
+            }
+        }
+    };
+}
+
+settings! {
+    Bind "bind" "PATH[:ro|:rw|:shared]" "bind" "Mount exactly this path of the nodes",
+    VolumeDriver "volume-driver" "NAME" "use the volume driver" "Use this volume driver, with any options",
+    VolumeDevice "volume-device" "TYPE:DEVICE" "mount the file system" "Mount this file system as a volume",
+    SecretDriver "secret-driver" "NAME" "use the secret driver" "Use this secret driver, with any options",
+    HostNetwork "host-network" "" "use the network of the nodes" "Use the network of the nodes",
+    HostNamespace "host-namespace" "pid|ipc|uts|cgroup" "share the node's namespace" "Share this namespace with the node",
+    Privileged "privileged" "" "run privileged containers" "Run privileged containers",
+    CapAdd "cap-add" "CAPABILITY" "add the capability" "Add this Linux capability",
+    SecurityOpt "security-opt" "OPTION=VALUE" "set the security option" "Set this security option",
+    Sysctl "sysctl" "NAME" "change the node's kernel setting" "Change this kernel setting in the network of the nodes",
+    Device "device" "DEVICE" "use the device" "Use this device, or this rule for devices",
+    GenericResource "generic-resource" "KIND" "reserve the generic resource" "Reserve generic resources of this kind",
+    CgroupParent "cgroup-parent" "PATH" "use the parent cgroup" "Run containers below this cgroup",
+    LogTarget "log-target" "TARGET" "let its log driver use" "Let log drivers use this address or file, or journald",
+    Network "network" "NAME" "join the network" "Join this network from outside the stack",
+    Secret "secret" "NAME" "read the secret" "Read this secret from outside the stack",
+    Config "config" "NAME" "read the config" "Read this config from outside the stack",
+    Volume "volume" "NAME" "mount the volume" "Mount this volume from outside the stack",
+    Service "service" "NAME" "refer to the service" "Name this outside service in depends_on, affinities and logins",
+    Image "image" "NAME" "run the private image" "Run this private image, or this image ID",
+    Name "name" "NAME" "take the name" "Create an object with this name, which lacks the prefix STACK_",
+    Alias "alias" "NAME" "answer in a shared network to the name" "Have this alias, host name or address in shared networks",
+    Subnet "subnet" "SUBNET" "choose the subnet" "Choose subnets within this one",
+    Label "label" "KEY" "set the reserved label" "Set this reserved label",
+    RestartDependents "restart-dependents" "" "restart its dependents outside the stack" "Restart outside services that ask for it in depends_on",
+    Port "port" "PORT[-PORT][/udp]|auto" "publish the port" "Publish these ports",
+    Route "route" "HOST" "serve the host name" "Serve routes for this host name, or for *.DOMAIN",
+    Priority "priority" "NUMBER" "have the priority" "Have a priority up to this one, and so stop other tasks",
+    Precedence "precedence" "OPTION" "take precedence on its node by" "Take precedence on a node by this option, such as cpu-shares",
+    Ulimit "ulimit" "NAME" "raise the ulimit" "Raise this ulimit",
+    Managers "managers" "" "run on managers" "Run tasks on managers, although the cluster has workers",
+    Tasks "tasks" "NUMBER" "raise its number of tasks to" "Have this number of tasks, in place of 100",
+    Objects "objects" "NUMBER" "raise its number of networks, secrets and configs to" "Have this number of networks, secrets and configs, in place of 500",
+    Everything "everything" "" "have a setting that no narrower exception covers" "Have every setting, also binds with templates",
+}
+
+impl PolicySetting {
+    /// The setting with this flag.
+    pub fn named(flag: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|setting| setting.flag() == flag)
+    }
+
+    /// The exception for one value of this setting.
+    pub fn with(self, value: impl Into<String>) -> Allowance {
+        Allowance {
+            setting: self.flag().to_owned(),
+            value: value.into(),
+        }
+    }
+}
+
+/// Writes the flag for a shell. The value comes from a user of the stack, and an administrator pastes it, so it is quoted.
+impl fmt::Display for Allowance {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { setting, value } = self;
+        let gap = if value.starts_with('-') { '=' } else { ' ' };
+        if value.is_empty() {
+            write!(out, "--{setting}")
+        } else if (value.chars()).all(|c| c.is_ascii_alphanumeric() || "-_./:=@,+".contains(c)) {
+            write!(out, "--{setting}{gap}{value}")
+        } else {
+            write!(out, "--{setting}{gap}'{}'", value.replace('\'', r"'\''"))
+        }
+    }
+}

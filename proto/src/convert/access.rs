@@ -1,0 +1,65 @@
+//! Converts the records about access, and those of the audit log.
+
+use model::access::Grant;
+use model::audit::{Actor, AuditRecord, AuditedObject};
+use model::object as m;
+use model::policy::{Allowance, Policy};
+
+use super::{WireError, need, parse};
+use crate::types as w;
+
+checked_messages! {
+    a: m::Access, w::Access { id, meta, entry };
+    a: m::ApiSettings, w::ApiSettings { host, port };
+    t: m::Token, w::Token {
+        digest, name, kind, grants, subject, bindings, parent, created_by; expires_at: expires_at_ms, last_used_at: last_used_at_ms
+    };
+    b: m::Binding, w::Binding { grant, provider, claims };
+    r: AuditRecord, w::AuditRecord { actor, action, objects, refusal; at: at_ms };
+    a: Actor, w::Actor { name, token, address };
+}
+
+messages! {
+    s: m::Subject, w::Subject { provider, id };
+    p: m::IdProvider, w::IdProvider { name, url, client_id, client_secret, audience, scopes, roots };
+    p: Policy, w::Policy { stack, is_enforced, allowed };
+    a: Allowance, w::Allowance { setting, value };
+    o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
+}
+
+enums! {
+    m::TokenKind, w::TokenKind {
+        Invitation: Invitation, Created: Created, Session: Session, CommandLine: CommandLine, Pipeline: Pipeline, Certificate: Certificate
+    }
+}
+
+values! {
+    m::TokenDigest, Vec<u8>: |digest| digest.0.to_vec(), |bytes| m::TokenDigest(bytes.try_into().unwrap_or_default());
+}
+
+checked_values! {
+    Grant, String: ToString::to_string, |text, name| parse(&text, name);
+    m::AccessEntry, Option<w::access::Entry>: |entry| Some(entry_to_wire(entry)), |entry, name| entry_of(need(entry, name)?);
+}
+
+fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
+    match entry {
+        m::AccessEntry::Api(x) => w::access::Entry::Api(x.into()),
+        m::AccessEntry::Token(x) => w::access::Entry::Token(x.into()),
+        m::AccessEntry::Provider(x) => w::access::Entry::Provider(x.into()),
+        m::AccessEntry::Binding(x) => w::access::Entry::Binding(x.into()),
+        m::AccessEntry::Policy(x) => w::access::Entry::Policy(x.into()),
+        m::AccessEntry::Spent(until) => w::access::Entry::SpentUntilMs(until.0),
+    }
+}
+
+fn entry_of(entry: w::access::Entry) -> Result<m::AccessEntry, WireError> {
+    Ok(match entry {
+        w::access::Entry::Api(x) => m::AccessEntry::Api(x.try_into()?),
+        w::access::Entry::Token(x) => m::AccessEntry::Token(x.try_into()?),
+        w::access::Entry::Provider(x) => m::AccessEntry::Provider(x.into()),
+        w::access::Entry::Binding(x) => m::AccessEntry::Binding(x.try_into()?),
+        w::access::Entry::Policy(x) => m::AccessEntry::Policy(x.into()),
+        w::access::Entry::SpentUntilMs(until) => m::AccessEntry::Spent(model::Timestamp(until)),
+    })
+}
