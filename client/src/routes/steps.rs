@@ -307,7 +307,7 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
         RequestOutcome::Failed(cause) => {
             return problem(
                 format!("GET {url} got no answer: {cause}"),
-                "open the port in the firewalls of the nodes and in front of them",
+                "open the port in the firewalls of the nodes and in front of them; if the daemons have --ingress-https-port or --ingress-http-port, add that port to the URL",
             );
         }
     };
@@ -319,6 +319,13 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
             answered,
             format!(
                 "the tasks must listen at the port of the route, on all addresses and with its protocol: see rswarm service logs {service}"
+            ),
+        ),
+        503 if !route.forward_auth_url.is_empty() => problem(
+            answered,
+            format!(
+                "the login service at {} needs a ready task: see rswarm service ls",
+                route.forward_auth_url
             ),
         ),
         500.. => problem(

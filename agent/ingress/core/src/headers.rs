@@ -233,6 +233,17 @@ pub fn remove_login_headers(headers: &mut HeaderMap, names: &[HeaderName]) {
     });
 }
 
+/// Removes the headers from which some login servers take the request in place of `X-Forwarded-Uri` and `X-Forwarded-Method`.
+pub fn remove_other_targets(headers: &mut HeaderMap) {
+    let others = [
+        "x-original-url",
+        "x-original-uri",
+        "x-original-method",
+        "x-rewrite-url",
+    ];
+    remove_where(headers, |name| others.iter().any(|other| reads_as(name, other)));
+}
+
 /// Whether headers or trailers have a `grpc-status` that blames the server.
 pub fn has_grpc_error(headers: &HeaderMap) -> bool {
     // Unknown, deadline exceeded, unimplemented, internal, unavailable, data loss.

@@ -22,7 +22,7 @@ pub use counters::{
     AccessLine, AccessPage, BOUNDS_MICROS, Counters, Durations, PoolCounters, RouteCounters, SideCounters,
     micros,
 };
-pub use decide::{RequestFacts, RouteAction, decide};
+pub use decide::{RequestFacts, RouteAction, decide, evades};
 pub use host::{find_by_name, host_name, request_authority};
 pub use path::{longest_match, normalize_path, strip_route_path};
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};

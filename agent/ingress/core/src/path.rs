@@ -93,6 +93,20 @@ fn escaped_byte(text: &[u8]) -> Option<u8> {
     u8::try_from(digit(0)? * 16 + digit(1)?).ok()
 }
 
+/// Whether some application reads `path` as one below `deeper`, a route path with more segments than `chosen`. Applications ignore
+/// case and parameters after `;`, or end a segment at a backslash or an escaped slash.
+pub(crate) fn may_reach(chosen: &str, deeper: &str, path: &str) -> bool {
+    let loosely = |path: &str| -> Vec<String> {
+        let plain = String::from_utf8_lossy(&decoded(path).collect::<Vec<u8>>()).to_lowercase();
+        let names = (plain.split(['/', '\\'])).filter_map(|segment| segment.split(';').next());
+        names
+            .filter(|name| !matches!(*name, "" | "."))
+            .map(str::to_owned)
+            .collect()
+    };
+    segments(deeper).count() > segments(chosen).count() && loosely(path).starts_with(&loosely(deeper))
+}
+
 /// Finds the route with the longest path among those that `path` begins with.
 pub fn longest_match<'a, R>(routes: &'a [R], path_of: impl Fn(&R) -> &str, path: &str) -> Option<&'a R> {
     let matching = routes

@@ -8,6 +8,7 @@ mod access_log;
 mod admission;
 mod attempt;
 mod backend;
+mod backend_socket;
 mod calls;
 mod client;
 mod clock;

@@ -15,6 +15,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
+use crate::backend_socket::BackendSocket;
 use crate::clock;
 use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
 
@@ -34,6 +35,7 @@ pub(crate) struct UploadProgress {
     pub(crate) latest: Cell<Duration>,
     pub(crate) waits_for_client: Cell<bool>,
     pub(crate) is_broken: Cell<bool>,
+    pub(crate) is_complete: Cell<bool>,
 }
 
 /// The body of a request on its way to a backend.
@@ -62,11 +64,15 @@ impl Body for RequestBody {
         let Some((body, progress)) = &mut self.0 else {
             return Poll::Ready(None);
         };
-        let polled = Pin::new(body).poll_frame(cx);
+        let polled = Pin::new(&mut *body).poll_frame(cx);
         progress.waits_for_client.set(polled.is_pending());
         match &polled {
             Poll::Ready(Some(Err(_))) => progress.is_broken.set(true),
-            Poll::Ready(_) => progress.latest.set(clock::roughly_now()),
+            Poll::Ready(frame) => {
+                let is_last = !matches!(frame, Some(Ok(frame)) if frame.is_data());
+                progress.is_complete.set(is_last || body.is_end_stream());
+                progress.latest.set(clock::roughly_now());
+            }
             Poll::Pending => {}
         }
         polled
@@ -86,7 +92,7 @@ impl Body for RequestBody {
 /// A connection with HTTP/1.1. It has no task: the request that uses it also drives it.
 pub(crate) struct Http1Link {
     pub(crate) sender: http1::SendRequest<RequestBody>,
-    connection: Option<http1::Connection<TokioIo<TcpStream>, RequestBody>>,
+    connection: Option<http1::Connection<TokioIo<BackendSocket>, RequestBody>>,
     /// The socket and its unread bytes after HTTP has ended. A WebSocket continues with them.
     pub(crate) remains: Option<(TcpStream, Bytes)>,
     pub(crate) idle_since: Option<Duration>,
@@ -100,7 +106,7 @@ impl Http1Link {
             .take_if(|connection| connection.poll_without_shutdown(cx).is_ready())
         {
             let parts = ended.into_parts();
-            self.remains = Some((parts.io.into_inner(), parts.read_buf));
+            self.remains = Some((parts.io.into_inner().0, parts.read_buf));
         }
     }
 
@@ -128,8 +134,8 @@ impl BackendLink {
     pub(crate) async fn connect(address: SocketAddr, is_http2: bool) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
-        let socket = TokioIo::new(socket);
         if !is_http2 {
+            let socket = TokioIo::new(BackendSocket(socket));
             let handshake = http1::Builder::new().max_buf_size(MAX_BUFFER).handshake(socket);
             let (sender, connection) = handshake.await.map_err(io::Error::other)?;
             let link = Http1Link {
@@ -148,7 +154,10 @@ impl BackendLink {
         builder
             .max_header_list_size(MAX_HEAD)
             .max_send_buf_size(MAX_BUFFER);
-        let (sender, mut connection) = builder.handshake(socket).await.map_err(io::Error::other)?;
+        let (sender, mut connection) = builder
+            .handshake(TokioIo::new(socket))
+            .await
+            .map_err(io::Error::other)?;
         let max_streams = Rc::new(Cell::new(MAX_STREAMS as usize));
         let announced = max_streams.clone();
         tokio::task::spawn_local(std::future::poll_fn(move |cx| {

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, TE, TRAILER, WWW_AUTHENTICATE};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, SET_COOKIE, TE, TRAILER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::Body;
 use ingress_core::headers::{self, X_FORWARDED_HOST, X_FORWARDED_METHOD, X_FORWARDED_URI};
@@ -20,13 +20,21 @@ use crate::worker::{LoginServer, PreparedLogin, ProxyWorker};
 /// The most pieces of a login server's body that are read, only to keep its connection.
 const MAX_SKIPPED_FRAMES: usize = 4;
 
-/// Returns the answer for a client that is not admitted. An admitted request may get headers from the login server.
-pub(crate) async fn refusal(
+/// The result of a login.
+pub(crate) enum LoginResult {
+    /// The request goes on. Its answer gets these values of `Set-Cookie`, with which a login server renews its session.
+    Admitted(Vec<HeaderValue>),
+    /// The client gets this answer.
+    Refused(Box<Response<ReplyContent>>),
+}
+
+/// Checks the login of a request. An admitted request may get headers from the login server.
+pub(crate) async fn check(
     login: &PreparedLogin,
     client: &ClientState,
     request: &mut Request<RequestBody>,
     authority: &HeaderValue,
-) -> Result<Option<Response<ReplyContent>>, StatusCode> {
+) -> Result<LoginResult, StatusCode> {
     let passwords = match login {
         PreparedLogin::Basic(passwords) => passwords,
         PreparedLogin::Forward(server) => {
@@ -41,7 +49,7 @@ pub(crate) async fn refusal(
             .await
             .map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?
         {
-            return Ok(None);
+            return Ok(LoginResult::Admitted(Vec::new()));
         }
     }
     let mut page = status_page(StatusCode::UNAUTHORIZED);
@@ -49,7 +57,7 @@ pub(crate) async fn refusal(
         WWW_AUTHENTICATE,
         HeaderValue::from_static(r#"Basic realm="login", charset="UTF-8""#),
     );
-    Ok(Some(page))
+    Ok(LoginResult::Refused(Box::new(page)))
 }
 
 async fn ask_server(
@@ -57,7 +65,7 @@ async fn ask_server(
     worker: &Rc<ProxyWorker>,
     request: &mut Request<RequestBody>,
     authority: &HeaderValue,
-) -> Result<Option<Response<ReplyContent>>, StatusCode> {
+) -> Result<LoginResult, StatusCode> {
     headers::remove_login_headers(request.headers_mut(), &server.copy_headers);
     let mut question = Request::new(RequestBody::default());
     *question.uri_mut() = server.target.clone();
@@ -65,6 +73,7 @@ async fn ask_server(
     for name in [CONTENT_LENGTH, TE, TRAILER] {
         question.headers_mut().remove(name);
     }
+    headers::remove_other_targets(question.headers_mut());
     // The server must decide about the host that chose the route, whatever a proxy before this one has passed on.
     question.headers_mut().insert(X_FORWARDED_HOST, authority.clone());
     let target = request
@@ -90,7 +99,7 @@ async fn ask_server(
     if answer.status().is_informational() {
         return Err(StatusCode::BAD_GATEWAY);
     } else if !answer.status().is_success() {
-        return Ok(Some(answer.map(ReplyContent::Backend)));
+        return Ok(LoginResult::Refused(Box::new(answer.map(ReplyContent::Backend))));
     }
     for name in &server.copy_headers {
         for value in answer.headers().get_all(name) {
@@ -98,7 +107,8 @@ async fn ask_server(
         }
     }
     skip_arrived(answer.body_mut()).await;
-    Ok(None)
+    let cookies = answer.headers().get_all(SET_COOKIE).iter().cloned();
+    Ok(LoginResult::Admitted(cookies.collect()))
 }
 
 /// Reads the part of a body that has already arrived.

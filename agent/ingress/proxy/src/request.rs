@@ -15,11 +15,12 @@ use ingress_core::{
 };
 
 use crate::attempt::AnswerBody;
+use crate::clock;
 use crate::forward::{Delivery, Destination};
 use crate::link::RequestBody;
+use crate::login::{self, LoginResult};
 use crate::reply::{ReplyBody, ReplyContent, RequestRecord, plain_text, status_page};
 use crate::worker::ProxyWorker;
-use crate::{clock, login};
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
@@ -32,9 +33,9 @@ pub(crate) async fn answer(
     mut record: Box<RequestRecord>,
     switched: SwitchedRequest,
 ) -> Response<ReplyBody> {
-    let response = route(request.map(RequestBody::new), &mut record)
-        .await
-        .unwrap_or_else(status_page);
+    let request = request.map(RequestBody::new);
+    let upload = request.body().progress();
+    let response = route(request, &mut record).await.unwrap_or_else(status_page);
     let (mut head, content) = response.into_parts();
     (head.version, record.status) = (Version::HTTP_11, Some(head.status));
     let body = match content {
@@ -44,8 +45,11 @@ pub(crate) async fn answer(
             ReplyBody::new(ReplyContent::Own(Bytes::new()), None)
         }
         content => {
-            // The client learns of the end with an answer. Closing its idle connection could cross its next request.
-            if record.client.worker.retired_at.get().is_some() && !record.client.is_http2.get() {
+            // The client learns of the end with an answer. Closing its idle connection could cross its next request. A body that
+            // nobody reads ends the connection too.
+            let is_last = record.client.worker.retired_at.get().is_some()
+                || upload.is_some_and(|upload| !upload.is_complete.get());
+            if is_last && !record.client.is_http2.get() {
                 head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }
             ReplyBody::new(content, Some(record))
@@ -90,7 +94,7 @@ async fn route(
         &worker.options.borrow(),
     );
     record.origin = origin.client;
-    let live = worker.find_route(&host, &path).ok_or(StatusCode::NOT_FOUND)?;
+    let live = worker.find_route(&host, &path)?;
     record.route = Some(live.clone());
     if !record.is_within_limit {
         return Err(StatusCode::TOO_MANY_REQUESTS);
@@ -109,23 +113,23 @@ async fn route(
         RouteAction::Forward => {}
     }
     *request.uri_mut() = normal_target(&target, &facts)?;
-    if let Some(login) = &live.prepared.login
-        && let Some(refusal) = Box::pin(login::refusal(login, &client, &mut request, &authority)).await?
-    {
-        return Ok(refusal);
-    }
+    let cookies = match &live.prepared.login {
+        None => Vec::new(),
+        Some(login) => match Box::pin(login::check(login, &client, &mut request, &authority)).await? {
+            LoginResult::Admitted(cookies) => cookies,
+            LoginResult::Refused(answer) => return Ok(*answer),
+        },
+    };
     if let Some(protocol) = upgrade {
         headers::set_upgrade(request.headers_mut(), protocol);
     }
-    pass_on(
-        request,
-        &mut record.delivery,
-        worker,
-        &live.prepared.spec,
-        &facts,
-        &authority,
-    )
-    .await
+    let (delivery, spec) = (&mut record.delivery, &live.prepared.spec);
+    let answer = pass_on(request, delivery, worker, spec, &facts, &authority).await;
+    let mut answer = answer.unwrap_or_else(status_page);
+    for cookie in cookies {
+        answer.headers_mut().append(SET_COOKIE, cookie);
+    }
+    Ok(answer)
 }
 
 /// Sends an admitted request to the pool of its route.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use http::{HeaderName, HeaderValue, Uri};
+use http::{HeaderName, HeaderValue, StatusCode, Uri};
 use ingress_core::{
-    Counters, MachineState, Pool, ProxyLogin, ProxyRoute, RouteCounters, TableOptions, find_by_name,
+    Counters, MachineState, Pool, ProxyLogin, ProxyRoute, RouteCounters, TableOptions, evades, find_by_name,
     longest_match, parse_users,
 };
 use parking_lot::RwLock;
@@ -177,14 +177,15 @@ impl ProxyWorker {
         (self.random.get() >> 32) as u32
     }
 
-    pub(crate) fn find_route(&self, host: &str, path: &str) -> Option<Rc<LiveRoute>> {
+    pub(crate) fn find_route(&self, host: &str, path: &str) -> Result<Rc<LiveRoute>, StatusCode> {
         let hosts = self.hosts.borrow();
-        longest_match(
-            find_by_name(host, |name| hosts.get(name))?,
-            |route| &route.prepared.spec.path,
-            path,
-        )
-        .cloned()
+        let routes = find_by_name(host, |name| hosts.get(name)).ok_or(StatusCode::NOT_FOUND)?;
+        let chosen =
+            longest_match(routes, |route| &route.prepared.spec.path, path).ok_or(StatusCode::NOT_FOUND)?;
+        if (routes.iter()).any(|other| evades(&chosen.prepared.spec, &other.prepared.spec, path)) {
+            return Err(StatusCode::BAD_REQUEST);
+        }
+        Ok(chosen.clone())
     }
 
     pub(crate) fn pool(&self, key: &str) -> Option<Rc<LivePool>> {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use base64::Engine;
-use ingress_core::{Pool, ProxyLogin};
+use ingress_core::{Pool, ProxyLogin, ProxyRoute};
 
 use crate::setup::*;
 
@@ -69,6 +69,40 @@ async fn only_the_right_password_passes_and_a_changed_list_applies_at_once() {
 }
 
 #[tokio::test]
+async fn no_spelling_of_a_path_gets_around_its_login() {
+    let backend = TestBackend::start("a").await;
+    let mut proxy = TestProxy::start(&backend.specs()).await;
+    proxy
+        .edit(|table| {
+            let routes = table.hosts.get_mut("a.test").unwrap();
+            routes.push(ProxyRoute {
+                id: "admin".into(),
+                path: "/admin".into(),
+                login: Some(ProxyLogin::Basic {
+                    users: "bob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=".into(),
+                }),
+                ..routes[0].clone()
+            });
+        })
+        .await;
+    for (path, status) in [
+        ("/admin/users", 401),
+        ("/%61dmin", 401),
+        ("/ADMIN/users", 400),
+        ("/admin;x/users", 400),
+        ("/;x/admin", 400),
+        ("/admin%2Fusers", 400),
+        ("/%2fadmin", 400),
+        ("/.%2Fadmin", 400),
+        ("/admin%5Cusers", 400),
+        ("/administration", 200),
+        ("/files/a%2Fadmin", 200),
+    ] {
+        assert_eq!(proxy.get(path, "").await.status, status, "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_login_server_admits_or_answers_and_only_it_sets_its_headers() {
     let (backend, server) = (TestBackend::start("a").await, RawBackend::start("login").await);
     let mut proxy = TestProxy::with(1, Default::default(), &backend.specs()).await;
@@ -92,7 +126,7 @@ async fn a_login_server_admits_or_answers_and_only_it_sets_its_headers() {
         .edit(|table| table.options.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()])
         .await;
     let forged = "x-forwarded-host: open.test\r\nremote-user: root\r\nremote-groups: admin\r\nx-forwarded-uri: /public\r\n\
-                  cookie: s=1\r\ncontent-length: 2\r\n";
+                  x-original-url: https://open.test/\r\ncookie: s=1\r\ncontent-length: 2\r\n";
     let mut client = proxy.begin("POST /x/../p?q", forged).await;
     client.send("hi").await;
     let (mut connection, question) = server.next().await;
@@ -105,15 +139,18 @@ async fn a_login_server_admits_or_answers_and_only_it_sets_its_headers() {
         "cookie",
         "remote-user",
         "content-length",
+        "x-original-url",
     ];
     assert_eq!(
         names.map(|name| field(&question, name).unwrap_or("")),
-        ["login:9091", "POST", "a.test", "/p?q", "s=1", "", ""]
+        ["login:9091", "POST", "a.test", "/p?q", "s=1", "", "", ""]
     );
     connection
-        .send("HTTP/1.1 200 OK\r\nremote-user: ann\r\nx-other: 1\r\ncontent-length: 2\r\n\r\nok")
+        .send("HTTP/1.1 200 OK\r\nremote-user: ann\r\nx-other: 1\r\nset-cookie: s=2\r\ncontent-length: 2\r\n\r\nok")
         .await;
-    let seen = client.answer().await.body;
+    let answer = client.answer().await;
+    assert_eq!(field(&answer.head, "set-cookie"), Some("s=2"));
+    let seen = answer.body;
     assert_eq!(
         ["remote-user", "remote-groups", "x-other", "body"].map(|name| field(&seen, name)),
         [Some("ann"), None, None, Some("hi")]

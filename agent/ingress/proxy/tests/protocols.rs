@@ -182,3 +182,60 @@ async fn a_backend_that_speaks_nonsense_gives_502() {
         assert_eq!(client.answer().await.status, 502, "{nonsense}");
     }
 }
+
+#[tokio::test]
+async fn an_answer_says_whether_its_connection_ends_for_an_unread_body() {
+    let backend = TestBackend::start("a").await;
+    let mut proxy = TestProxy::start(&backend.specs()).await;
+    for (framing, body) in [
+        ("content-length: 2\r\n", "hi"),
+        ("transfer-encoding: chunked\r\n", "2\r\nhi\r\n0\r\n\r\n"),
+    ] {
+        let mut client = proxy.begin("POST /", framing).await;
+        client.send(body).await;
+        assert_eq!(
+            field(&client.answer().await.head, "connection"),
+            None,
+            "{framing}"
+        );
+    }
+    proxy
+        .edit_route(|route| route.allow = vec!["192.0.2.0/24".parse().unwrap()])
+        .await;
+    let answer = proxy
+        .begin("POST /", "content-length: 2\r\n")
+        .await
+        .answer()
+        .await;
+    assert_eq!(
+        (answer.status, field(&answer.head, "connection")),
+        (403, Some("close"))
+    );
+}
+
+#[tokio::test]
+async fn a_backend_that_refuses_an_upload_and_resets_is_heard() {
+    use tokio::io::AsyncWriteExt;
+    let backend = RawBackend::start("a").await;
+    let proxy = TestProxy::start(std::slice::from_ref(&backend.1)).await;
+    // The reset must fall between a read and a write of the proxy, so one upload would not show it.
+    for _ in 0..20 {
+        let client = proxy.begin("PUT /", "content-length: 1000000000\r\n").await;
+        let (reader, mut writer) = client.0.into_split();
+        let upload = tokio::spawn(async move { while writer.write_all(&[0; 1 << 16]).await.is_ok() {} });
+        let (mut connection, _) = backend.next().await;
+        connection.read_until("\0").await;
+        connection
+            .send("HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n")
+            .await;
+        drop(connection);
+        assert_eq!(
+            RawClient(tokio::io::join(reader, tokio::io::sink()))
+                .answer()
+                .await
+                .status,
+            413
+        );
+        upload.abort();
+    }
+}
