@@ -1,12 +1,9 @@
 //! The real request of a check.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use reqwest::Url;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 /// Time limit for the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,20 +27,10 @@ pub(super) enum RequestOutcome {
 
 /// Sends a GET to one of these addresses. It trusts the authorities of this machine, and that of the cluster.
 pub(super) async fn send(url: &Url, addresses: &[IpAddr], cluster_root: &str) -> RequestOutcome {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(cluster_root.as_bytes()).flatten());
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("ring has the default versions of TLS")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
     // The port 0 stands for the port of the URL.
     let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, 0)).collect();
-    let client = resolver::http_client()
-        .tls_backend_preconfigured(tls)
+    let client = crate::https::client(cluster_root)
         .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
         .resolve_to_addrs(url.host_str().unwrap_or_default(), &addresses)
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(ANSWER_TIMEOUT)

@@ -1,15 +1,11 @@
 //! The options of `swarm update` for the ACME authority that issues the certificates of routes.
 
-use std::io::Read;
-
 use model::object::AcmeSettings;
 use proto::control::UpdateAcmeRequest;
 
 use crate::client::{Client, Fail};
+use crate::command::given::read;
 use crate::render;
-
-/// Number of bytes that are read of a file. The managers accept fewer.
-const FILE_MAX: u64 = 1 << 20;
 
 /// The options for ACME.
 #[derive(Debug, Default, clap::Args)]
@@ -46,17 +42,6 @@ fn directory(text: &str) -> Result<String, String> {
         "off" => Ok(String::new()),
         url if url.starts_with("https://") => Ok(url.into()),
         _ => Err("write letsencrypt, letsencrypt-staging, off, or a URL that begins with https://".into()),
-    }
-}
-
-/// Reads a text that must not be empty, because an empty one would remove the setting.
-fn read(what: &str, source: std::io::Result<impl Read>) -> Result<String, Fail> {
-    let mut text = String::new();
-    let read = source.and_then(|source| source.take(FILE_MAX).read_to_string(&mut text));
-    read.map_err(|error| Fail::new(format!("cannot read {what}: {error}")))?;
-    match text.trim() {
-        "" => Err(Fail::new(format!("{what} is empty"))),
-        text => Ok(text.to_owned()),
     }
 }
 

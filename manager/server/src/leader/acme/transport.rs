@@ -13,8 +13,8 @@ use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use model::object::AcmeSettings;
 use parking_lot::Mutex;
 use rustls::RootCertStore;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+
+use crate::https_client;
 
 /// Longest time for one request with its answer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(30);
@@ -41,34 +41,14 @@ pub(super) struct AcmeTransport {
 /// # Errors
 /// A sentence for the operator.
 pub(crate) fn given_roots(pem: &str) -> Result<RootCertStore, String> {
-    let wrong = |why: &dyn std::fmt::Display| {
-        format!("the file of --acme-ca-cert cannot be used: {why}: give root certificates in PEM format")
-    };
-    let mut roots = RootCertStore::empty();
-    for root in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        roots.add(root.map_err(|e| wrong(&e))?).map_err(|e| wrong(&e))?;
-    }
-    if roots.is_empty() && !pem.is_empty() {
-        return Err(wrong(&"it contains no certificate"));
-    }
-    Ok(roots)
+    https_client::given_roots(pem, "--acme-ca-cert")
 }
 
 impl AcmeTransport {
     /// Creates a client that trusts the roots of the host and those of the settings.
     pub(super) async fn new(settings: &AcmeSettings) -> Result<Self, String> {
-        let mut roots = given_roots(&settings.roots)?;
-        let of_host = tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs);
-        roots.add_parsable_certificates(of_host.await.map_err(causes::chain)?);
-        let tls = rustls::ClientConfig::builder_with_provider(proto::identity::provider())
-            .with_safe_default_protocol_versions()
-            .map_err(causes::chain)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let client = resolver::http_client()
-            .tls_backend_preconfigured(tls)
+        let client = (https_client::builder(given_roots(&settings.roots)?).await?)
             .https_only(settings.directory.starts_with("https:"))
-            .redirect(reqwest::redirect::Policy::none())
             .timeout(REQUEST_LIMIT);
         Ok(Self {
             client: client.build().map_err(causes::chain)?,
