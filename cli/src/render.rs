@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 pub(crate) use client::sizes::bytes;
+pub(crate) use client::words::{one_line, shorten, tasks};
 
 use crate::client::Fail;
 use crate::template::{self, Template};
@@ -158,19 +159,6 @@ fn heading(columns: &[(&str, &str)], field: &str) -> String {
     words.to_uppercase()
 }
 
-/// Prints a number of tasks, such as `1 task` or `3 tasks`.
-pub(crate) fn tasks(count: usize) -> String {
-    let ending = if count == 1 { "" } else { "s" };
-    format!("{count} task{ending}")
-}
-
-/// Replaces line breaks and other control characters in a text by spaces. The output of programs could otherwise move
-/// the cursor or clear the terminal.
-pub(crate) fn one_line(text: &str) -> String {
-    let lines = text.split(|c: char| c.is_control()).map(str::trim);
-    lines.filter(|l| !l.is_empty()).collect::<Vec<_>>().join(" ")
-}
-
 /// Checks that an archive does not end up in a terminal.
 ///
 /// # Errors
@@ -182,14 +170,6 @@ pub(crate) fn refuse_terminal() -> Result<(), Fail> {
         ));
     }
     Ok(())
-}
-
-/// Cuts a text that has more than `most` characters. Its last character is then an ellipsis.
-pub(crate) fn shorten(text: &str, most: usize) -> String {
-    if text.chars().count() <= most {
-        return text.to_owned();
-    }
-    text.chars().take(most.saturating_sub(1)).chain(['…']).collect()
 }
 
 /// Number of spaces between two columns of a table, as in Docker.

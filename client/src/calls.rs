@@ -1,4 +1,4 @@
-//! The calls of the daemon, over its socket or inside its process.
+//! The calls of the daemon: over its socket, over the port for users, or inside its process.
 
 use std::convert::Infallible;
 use std::marker::PhantomData;
@@ -11,7 +11,12 @@ use model::NodeId;
 use model::object::{Cluster, Network, Node, Object, Service, Task};
 use proto::authz::User;
 use proto::channel::ConnectError;
+use proto::control::audit_client::AuditClient;
 use proto::control::control_client::ControlClient;
+use proto::control::logins_client::LoginsClient;
+use proto::control::policies_client::PoliciesClient;
+use proto::control::tokens_client::TokensClient;
+use proto::control::usage_client::UsageClient;
 use proto::control::{
     CreateReply, CreateRequest, Filter, GetInfoRequest, GetRequest, Info, ListRequest, RemoveRequest, Spec,
     UpdateReply, UpdateRequest, spec,
@@ -19,10 +24,12 @@ use proto::control::{
 use proto::convert::WireError;
 use proto::host::host_client::HostClient;
 use proto::host::{ContainerDetails, ContainerRequest};
+use proto::token::TokenText;
 use proto::types::{self, JobTally, Kind, ManagerStatus, ServiceStatus};
+use proto::user_port::{PortError, PortTrust, PortUrl};
 use tokio::sync::OnceCell;
 use tonic::body::Body;
-use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::codegen::http::{HeaderValue, Request, Response, header};
 use tonic::metadata::MetadataValue;
 use tonic::{Status, transport::Channel};
 use tower::util::BoxCloneSyncService;
@@ -43,6 +50,58 @@ enum Route {
     Socket(PathBuf),
     /// The user makes the calls; absent: it is unknown.
     Inside(Services, Option<User>),
+    /// The port for users of a manager.
+    Port(PortRoute),
+}
+
+/// The way to the port for users of a manager.
+pub struct PortRoute {
+    url: PortUrl,
+    /// An error: each call fails with it, and commands that make none still work.
+    trust: Result<PortTrust, PortError>,
+    authorization: Option<HeaderValue>,
+    /// All calls share one connection, because a handshake over the internet takes longer than most calls.
+    channel: OnceCell<Channel>,
+}
+
+impl PortRoute {
+    /// The way for the calls that log in.
+    pub fn without_token(url: PortUrl, trust: Result<PortTrust, PortError>) -> Self {
+        Self {
+            url,
+            trust,
+            authorization: None,
+            channel: OnceCell::new(),
+        }
+    }
+
+    /// The way for the holder of a token. Only a manager of the token's cluster gets to see it.
+    pub fn with_token(url: PortUrl, token: &TokenText) -> Self {
+        let mut value =
+            HeaderValue::try_from(format!("Bearer {}", token.reveal())).expect("a token is plain ASCII");
+        value.set_sensitive(true);
+        Self {
+            authorization: Some(value),
+            ..Self::without_token(url, Ok(PortTrust::Pin(token.pin)))
+        }
+    }
+}
+
+/// Trusts the authorities in a PEM text; without a text, those of this machine. `None` if the text contains none.
+pub fn trust_in(authorities: Option<&str>) -> Option<PortTrust> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(match authorities {
+        Some(pem) => proto::identity::certificates(pem, "authority").ok()?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    Some(PortTrust::Roots(roots))
+}
+
+/// The status of a call that was not sent.
+fn unsent(error: impl std::error::Error + Send + Sync + 'static) -> Status {
+    let mut status = Status::unknown(error.to_string());
+    status.set_source(Arc::new(error));
+    status
 }
 
 /// Carries calls to the daemon. All clients use this one type, because the code of each call is compiled once for each such type.
@@ -63,11 +122,16 @@ impl Transport {
         match &*self.route {
             Route::Socket(path) => {
                 let connect = || proto::channel::connect(path);
-                let channel = self.channel.get_or_try_init(connect).await.map_err(|error| {
-                    let mut status = Status::unknown(error.to_string());
-                    status.set_source(Arc::new(error));
-                    status
-                })?;
+                let channel = self.channel.get_or_try_init(connect).await.map_err(unsent)?;
+                Ok(channel.clone().oneshot(request).await?)
+            }
+            Route::Port(port) => {
+                let trust = port.trust.as_ref().map_err(|error| unsent(error.clone()))?;
+                let connect = || proto::user_port::connect(&port.url, trust);
+                let channel = port.channel.get_or_try_init(connect).await.map_err(unsent)?;
+                if let Some(value) = &port.authorization {
+                    request.headers_mut().insert(header::AUTHORIZATION, value.clone());
+                }
                 Ok(channel.clone().oneshot(request).await?)
             }
             Route::Inside(services, user) => {
@@ -94,9 +158,10 @@ impl tower::Service<Request<Body>> for Transport {
     }
 }
 
-/// Whether a call failed because no daemon answers at the socket. Such a call had no effect.
+/// Whether a call failed because no daemon answers at the socket or port. Such a call had no effect.
 pub fn is_unreachable(status: &Status) -> bool {
-    std::error::Error::source(status).is_some_and(|source| source.is::<ConnectError>())
+    std::error::Error::source(status)
+        .is_some_and(|source| source.is::<ConnectError>() || source.is::<PortError>())
 }
 
 /// The error type of a client, which has the words and codes that its users know.
@@ -117,12 +182,22 @@ pub struct Client<E> {
     old_state: Option<Arc<(Once, Warn)>>,
     /// Whether the socket stands for the daemon of another machine.
     is_remote: bool,
+    /// Present if the calls about the cluster share one connection.
+    kept: Option<Arc<OnceCell<Channel>>>,
     error: PhantomData<fn() -> E>,
 }
 
 impl<E> Clone for Client<E> {
     fn clone(&self) -> Self {
-        Self {
+        self.with_errors()
+    }
+}
+
+impl<E> Client<E> {
+    /// Returns the same client with errors of the type `F`.
+    pub fn with_errors<F>(&self) -> Client<F> {
+        Client {
+            kept: self.kept.clone(),
             route: self.route.clone(),
             old_state: self.old_state.clone(),
             is_remote: self.is_remote,
@@ -145,6 +220,22 @@ impl<E: CallError> Client<E> {
         }
     }
 
+    /// Returns a client of the port for users.
+    pub fn at_port(route: PortRoute) -> Self {
+        Self {
+            is_remote: true,
+            ..Self::by(Route::Port(route))
+        }
+    }
+
+    /// Returns the address of the port for users, if the calls go there.
+    pub fn port_url(&self) -> Option<&PortUrl> {
+        match &*self.route {
+            Route::Port(port) => Some(&port.url),
+            Route::Socket(_) | Route::Inside(..) => None,
+        }
+    }
+
     /// Whether the daemon is on another machine, so that it does not have the files of this one.
     pub fn is_remote(&self) -> bool {
         self.is_remote
@@ -160,15 +251,16 @@ impl<E: CallError> Client<E> {
             route: Arc::new(route),
             old_state: None,
             is_remote: false,
+            kept: None,
             error: PhantomData,
         }
     }
 
-    /// Returns the socket of the daemon; absent inside the daemon.
+    /// Returns the socket of the daemon; absent if the calls use none.
     pub fn socket(&self) -> Option<&Path> {
         match &*self.route {
             Route::Socket(path) => Some(path),
-            Route::Inside(..) => None,
+            Route::Inside(..) | Route::Port(_) => None,
         }
     }
 
@@ -179,6 +271,20 @@ impl<E: CallError> Client<E> {
             old_state: Some(Arc::new((Once::new(), Box::new(warn)))),
             ..self.clone()
         }
+    }
+
+    /// Returns a client whose calls about the cluster share one connection, because each new one may cost a login by ssh. Its caller
+    /// must read every stream without delay. Calls to hosts, which carry logs and terminals, keep connections of their own.
+    pub fn keeping_connection(&self) -> Self {
+        Self {
+            kept: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    /// Whether a reply to this client was made from the last known state.
+    pub fn has_read_old(&self) -> bool {
+        (self.old_state.as_deref()).is_some_and(|(once, _)| once.is_completed())
     }
 
     /// Makes the request of a call that reads the state.
@@ -208,7 +314,7 @@ impl<E: CallError> Client<E> {
     fn transport(&self, node: Option<NodeId>) -> Transport {
         Transport {
             route: self.route.clone(),
-            channel: Arc::default(),
+            channel: self.kept.clone().unwrap_or_default(),
             node: node.and_then(|node| node.to_string().try_into().ok()),
         }
     }
@@ -218,6 +324,31 @@ impl<E: CallError> Client<E> {
         ControlClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
     }
 
+    /// Returns a client for calls about tokens.
+    pub fn tokens(&self) -> TokensClient<Transport> {
+        TokensClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls about logins by OpenID Connect.
+    pub fn logins(&self) -> LoginsClient<Transport> {
+        LoginsClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls about the policies of stacks.
+    pub fn policies(&self) -> PoliciesClient<Transport> {
+        PoliciesClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls about the audit log.
+    pub fn audit(&self) -> AuditClient<Transport> {
+        AuditClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls about the past use of services and nodes.
+    pub fn usage(&self) -> UsageClient<Transport> {
+        UsageClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
     /// Returns a client for calls to this host.
     pub fn host(&self) -> Host {
         self.host_of(None)
@@ -225,7 +356,11 @@ impl<E: CallError> Client<E> {
 
     /// Returns a client for calls to a node through the managers; without a node, for calls to this host.
     pub fn host_of(&self, node: Option<NodeId>) -> Host {
-        HostClient::new(self.transport(node)).max_decoding_message_size(ANSWER_MAX)
+        let transport = Transport {
+            channel: Arc::default(),
+            ..self.transport(node)
+        };
+        HostClient::new(transport).max_decoding_message_size(ANSWER_MAX)
     }
 
     /// Returns the configuration and state of a container of this host.
@@ -240,10 +375,25 @@ impl<E: CallError> Client<E> {
         Ok(self.control().get_info(GetInfoRequest {}).await?.into_inner())
     }
 
+    /// Returns the rights of the user.
+    pub async fn rights(&self) -> Result<model::access::Rights, E> {
+        let identity = self.tokens().who_am_i(proto::control::WhoAmIRequest {}).await?;
+        let grants = identity
+            .get_ref()
+            .grants
+            .iter()
+            .filter_map(|grant| grant.parse().ok());
+        Ok(model::access::Rights(grants.collect()))
+    }
+
     /// Lists objects of the cluster as messages, which also have the fields that only clients get.
     pub async fn list_wire(&self, kind: Kind, filters: Vec<Filter>) -> Result<Vec<types::Object>, E> {
         let kind = kind.into();
-        let request = self.read_request(ListRequest { kind, filters });
+        let request = self.read_request(ListRequest {
+            kind,
+            filters,
+            ..ListRequest::default()
+        });
         Ok(self.reply(self.control().list(request).await).await?.objects)
     }
 

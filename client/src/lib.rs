@@ -3,6 +3,8 @@
 #![forbid(unsafe_code)]
 
 pub mod calls;
+pub mod github_runner;
+mod https;
 
 // Docker's JSON.
 pub mod api_version;
@@ -16,13 +18,19 @@ pub mod zero_value;
 pub mod detach_keys;
 pub mod filters;
 pub mod sizes;
+pub mod status;
 pub mod time;
+
+// Words that users read.
+pub mod words;
 
 // Work that takes several calls.
 pub mod build_requests;
 pub mod images;
 pub mod logs;
+pub mod nodes;
 pub mod process_table;
 pub mod routes;
 pub mod stack;
+pub mod tokens;
 pub mod wait;

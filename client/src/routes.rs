@@ -37,6 +37,39 @@ pub fn validity(certificate: &RouteCertificate, now: Timestamp) -> String {
     }
 }
 
+/// Writes a time of a request in milliseconds, with a decimal only for short ones.
+pub fn milliseconds(micros: u64) -> String {
+    format!("{:.*} ms", usize::from(micros < 10_000), micros as f64 / 1000.0)
+}
+
+/// Writes a number of requests per second, with a decimal only for small ones.
+pub fn rate(rate: f64) -> String {
+    format!("{rate:.*}", usize::from(rate > 0.0 && rate < 10.0))
+}
+
+/// Says how many tasks of a route are ready.
+pub fn tasks(status: &RouteStatus) -> String {
+    match (status.ready_tasks, status.wanted_tasks) {
+        (0, _) if status.is_asleep => "asleep".into(),
+        (ready, wanted) if ready == wanted => ready.to_string(),
+        (ready, wanted) => format!("{ready}/{wanted}"),
+    }
+}
+
+/// Says in a few words in which state a certificate is.
+pub fn certificate(certificate: &RouteCertificate, now: Timestamp) -> String {
+    let has_failed = !certificate.error.is_empty();
+    match (
+        certificate.is_stand_in || certificate.expires_at_ms == 0,
+        has_failed,
+    ) {
+        (true, true) => "failed".into(),
+        (true, false) => "ordered".into(),
+        (false, true) => format!("{}, renewal failed", validity(certificate, now)),
+        (false, false) => validity(certificate, now),
+    }
+}
+
 /// Writes a duration in its largest unit of which it has two.
 fn rough(duration: Duration) -> String {
     let seconds = duration.as_secs();

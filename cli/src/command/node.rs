@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::docker;
+use client::status::manager_status;
 use model::object::{Availability, Cluster, Drain, Node, NodeRole, NodeSpec, Object};
 use model::spec::UpdateOrder;
 use model::units::{format_duration, parse_duration};
 use model::{Level, NodeId};
-use proto::control::{GetInfoRequest, Spec, UpdateRequest, spec};
+use proto::control::GetInfoRequest;
 use proto::identity::digest;
-use proto::types::{Kind, ManagerStatus};
+use proto::types::Kind;
 use serde_json::json;
 
 use crate::choice::choice;
@@ -131,18 +132,6 @@ async fn resolve_self(client: &Client, reference: &str) -> Result<String, Fail> 
         .node_id)
 }
 
-fn manager_status(node: &Node, manager: Option<&ManagerStatus>) -> &'static str {
-    match manager {
-        _ if node.spec.role == NodeRole::Worker => "",
-        Some(m) if m.leader => "Leader",
-        Some(m) if m.reachable && m.voter => "Reachable",
-        // A new manager has no vote until it has received the whole log.
-        Some(m) if m.reachable => "Joining",
-        Some(_) => "Unreachable",
-        None => "Joining",
-    }
-}
-
 /// Returns whether the node has a certificate of the current authority, in Docker's words.
 fn tls_status(node: &Node, cluster: &Cluster) -> &'static str {
     match node.identity.issuer.as_str() {
@@ -163,35 +152,15 @@ fn order(text: &str) -> Result<UpdateOrder, Fail> {
     }
 }
 
-/// Changes the spec of a node. Repeats this if the node was changed at the same time. Returns the node before the change.
+/// Changes the spec of a node, and prints the warnings. Returns the node before the change.
 async fn update_spec(
     client: &Client,
     reference: &str,
     edit: impl Fn(&mut NodeSpec) -> Result<(), Fail>,
 ) -> Result<Arc<Node>, Fail> {
-    loop {
-        let Object::Node(node) = client.get(Kind::Node, reference).await? else {
-            return Err(Fail::new("the manager answered something else than a node"));
-        };
-        let mut new = node.spec.clone();
-        edit(&mut new)?;
-        let request = UpdateRequest {
-            reference: node.id.to_string(),
-            version: node.meta.version,
-            spec: Some(Spec {
-                spec: Some(spec::Spec::Node((&new).into())),
-            }),
-            ..UpdateRequest::default()
-        };
-        match client.control().update(request).await {
-            Ok(reply) => {
-                reply.into_inner().warnings.iter().for_each(|w| render::warn(w));
-                return Ok(node);
-            }
-            Err(status) if status.code() == tonic::Code::Aborted => {}
-            Err(status) => return Err(status.into()),
-        }
-    }
+    let (node, warnings) = client::nodes::update_spec(client, reference, edit).await?;
+    warnings.iter().for_each(|w| render::warn(w));
+    Ok(node)
 }
 
 async fn set_role(client: &Client, nodes: &[String], role: NodeRole) -> Result<(), Fail> {

@@ -3,38 +3,24 @@
 use std::collections::BTreeMap;
 
 use client::docker;
+use client::status::{self, mode, replicas};
 use client::time;
-use model::object::{Activity, Object, SlotKey};
-use model::spec::{ImageRef, PublishMode, Route, ServiceMode};
+use model::object::{Object, SlotKey};
+use model::spec::{ImageRef, PublishMode, Route};
 use model::task_state::TaskState;
 use model::{NodeId, ServiceId};
-use proto::types::{JobTally, Kind, ServiceStatus};
+use proto::types::Kind;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
 use crate::command::job;
-use crate::readiness::not_ready;
 use crate::render::{self, ListArgs};
 
 /// Text below the help of commands that list tasks.
-pub(crate) const TASK_FILTERS: &str = "Keys of --filter: id, name, label, service, node, desired-state";
+pub(crate) const TASK_FILTERS: &str =
+    "Keys of --filter: id, name, label, service, node, desired-state, state, search, stack";
 /// Text below the help of commands that list services.
-pub(crate) const SERVICE_FILTERS: &str = "Keys of --filter: id, name, label, mode";
-
-/// Formats the mode as in Docker's table.
-fn mode(mode: &ServiceMode) -> String {
-    mode.as_str().replace('-', " ")
-}
-
-/// Formats the numbers of running and wanted tasks, and those of completed tasks for a job, as Docker does, or for a
-/// service that runs once.
-fn replicas(status: ServiceStatus, tally: Option<JobTally>) -> String {
-    let running = format!("{}/{}", status.running, status.desired);
-    match tally {
-        Some(t) => format!("{running} ({}/{} completed)", t.completed, t.total),
-        None => running,
-    }
-}
+pub(crate) const SERVICE_FILTERS: &str = "Keys of --filter: id, name, label, mode, search, stack";
 
 /// Prints services.
 pub(crate) async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
@@ -125,13 +111,9 @@ pub(crate) async fn task_rows(client: &Client, args: &ListArgs) -> Result<(), Fa
         } else {
             ImageRef::shown(image)
         };
-        // Show the progress of slow phases: fetching the image and running a hook. The other phases take milliseconds.
-        let is_starting = matches!(t.status.state, TaskState::Preparing | TaskState::Starting);
-        let is_slow = matches!(t.status.activity, Activity::Fetching | Activity::Hook);
-        let activity = if is_starting && is_slow {
-            format!(": {}", t.status.message)
-        } else {
-            not_ready(t).map_or_else(String::new, |why| format!(" ({why})"))
+        let activity = match (status::slow_step(t), status::not_ready(t)) {
+            (Some(step), _) => format!(": {step}"),
+            (None, why) => why.map_or_else(String::new, |why| format!(" ({why})")),
         };
         // For a running task, show the time since its start. A change of its readiness must not reset that time.
         let since = t.running_at.filter(|_| t.status.state == TaskState::Running);

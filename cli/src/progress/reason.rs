@@ -2,63 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{SlotKey, Task, UpdateStatus};
-use model::task_state::{DesiredState, TaskState};
-use model::{TaskId, Timestamp};
+use model::TaskId;
+use model::object::{Task, UpdateStatus};
 
-use crate::readiness::not_ready;
-use crate::render;
-
-/// Returns the creation time of the newest running or completed task of each slot. Errors of older tasks of the slot
-/// are no longer relevant.
-fn last_success(tasks: &BTreeMap<TaskId, Task>) -> BTreeMap<SlotKey, Timestamp> {
-    let mut since = BTreeMap::new();
-    let succeeded = |t: &&Task| match t.status.state {
-        TaskState::Running => t.desired.is_live(),
-        state => state == TaskState::Complete,
-    };
-    for task in tasks.values().filter(succeeded) {
-        let newest = since.entry(task.slot).or_insert(task.meta.created_at);
-        *newest = task.meta.created_at.max(*newest);
-    }
-    since
-}
-
-/// Returns the newest relevant error of a task, or else the reason why the rollout waits or a task is not ready.
+/// Returns [`client::status::reason`] in parentheses, for the end of a line.
 pub(super) fn reason(update: Option<&UpdateStatus>, tasks: &BTreeMap<TaskId, Task>) -> String {
-    let since = update.map_or(Timestamp(0), |u| u.started_at);
-    let last_success = last_success(tasks);
-    let failed = tasks
-        .values()
-        .filter(|t| {
-            !t.status.error.is_empty()
-                && t.status.state != TaskState::Running
-                && t.desired != DesiredState::Remove
-                && t.status.at >= since
-                && last_success
-                    .get(&t.slot)
-                    .is_none_or(|at| *at <= t.meta.created_at)
-        })
-        .max_by_key(|t| t.status.at);
-    let unready = || {
-        tasks
-            .values()
-            .filter(|t| t.desired.is_live())
-            .find_map(|t| Some(format!(" ({}: {})", t.name(), not_ready(t)?)))
-    };
-    let waiting = || {
-        let update = update.filter(|u| u.waiting)?;
-        Some(format!(" ({})", update.message))
-    };
-    failed
-        .map(|t| format!(" ({}: {})", t.name(), render::one_line(&t.status.error)))
-        .or_else(waiting)
-        .or_else(unready)
-        .unwrap_or_default()
+    let reason = client::status::reason(update, &Vec::from_iter(tasks.values()));
+    reason.map_or_else(String::new, |reason| format!(" ({reason})"))
 }
 
 #[cfg(test)]
 mod tests {
+    use model::Timestamp;
+    use model::task_state::{DesiredState, TaskState};
+
     use super::*;
     use crate::prefix::tests::task;
 

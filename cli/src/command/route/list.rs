@@ -2,7 +2,7 @@
 
 use client::{routes, time};
 use model::Timestamp;
-use proto::control::{RouteCertificate, RouteStatus};
+use proto::control::RouteStatus;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -24,40 +24,17 @@ pub(super) async fn run(client: &Client, args: &ListArgs) -> Result<(), Fail> {
     render::list(&rows, &COLUMNS, args)
 }
 
-/// Writes a time of a request in milliseconds, with a decimal only for short ones.
-pub(super) fn milliseconds(micros: u64) -> String {
-    format!("{:.*} ms", usize::from(micros < 10_000), micros as f64 / 1000.0)
-}
-
-fn certificate(certificate: &RouteCertificate, now: Timestamp) -> String {
-    let has_failed = !certificate.error.is_empty();
-    match (
-        certificate.is_stand_in || certificate.expires_at_ms == 0,
-        has_failed,
-    ) {
-        (true, true) => "failed".into(),
-        (true, false) => "ordered".into(),
-        (false, true) => format!("{}, renewal failed", routes::validity(certificate, now)),
-        (false, false) => routes::validity(certificate, now),
-    }
-}
-
 /// The fields of the table are texts for people; the others are numbers for scripts.
 fn row(status: &RouteStatus, now: Timestamp) -> Value {
-    let tasks = match (status.ready_tasks, status.wanted_tasks) {
-        (0, _) if status.is_asleep => "asleep".into(),
-        (ready, wanted) if ready == wanted => ready.to_string(),
-        (ready, wanted) => format!("{ready}/{wanted}"),
-    };
     let (load, signed) = (status.load, status.certificate.as_ref());
     let rate = load.map_or(0.0, |load| load.requests_per_second);
     let end = signed.map(|signed| signed.expires_at_ms).filter(|end| *end != 0);
     json!({
-        "ID": routes::name(status), "Service": status.service, "Stack": status.stack, "Tasks": tasks,
-        "Rate": format!("{rate:.*}", usize::from(rate > 0.0 && rate < 10.0)),
+        "ID": routes::name(status), "Service": status.service, "Stack": status.stack, "Tasks": routes::tasks(status),
+        "Rate": routes::rate(rate),
         "Errors": load.map_or("-".into(), |load| format!("{:.1} %", 100.0 * load.error_share)),
-        "P95": load.map_or("-".into(), |load| milliseconds(load.p95_micros)),
-        "Certificate": signed.map_or("off".into(), |signed| certificate(signed, now)),
+        "P95": load.map_or("-".into(), |load| routes::milliseconds(load.p95_micros)),
+        "Certificate": signed.map_or("off".into(), |signed| routes::certificate(signed, now)),
         "RequestsPerSecond": rate, "ErrorShare": load.map(|load| load.error_share),
         "P95Seconds": load.map(|load| load.p95_micros as f64 / 1e6),
         "CertificateIssuer": signed.map(|signed| &signed.issuer), "CertificateError": signed.map(|signed| &signed.error),
@@ -67,7 +44,7 @@ fn row(status: &RouteStatus, now: Timestamp) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use proto::control::RouteLoad;
+    use proto::control::{RouteCertificate, RouteLoad};
 
     use super::*;
 

@@ -5,10 +5,10 @@ use client::time;
 use proto::control::{RouteLogLine, RouteLogsRequest};
 use serde_json::json;
 
-use super::list::milliseconds;
 use crate::client::{Client, Fail};
 use crate::command::logs::{self, Lines};
 use crate::render;
+use client::routes::milliseconds;
 
 /// Show the latest requests of routes from all nodes
 #[derive(clap::Args)]

@@ -6,15 +6,14 @@ use model::Timestamp;
 use model::object::{Object, StackPoint};
 use model::spec::Reading;
 use proto::control::{
-    Change, CompareStackRequest, ObjectVersions, RollbackStackRequest, StackChange, StackHistoryReply,
+    Change, CompareStackRequest, ObjectVersions, RollbackStackRequest, StackHistoryReply,
     StackHistoryRequest, StackRevisionSummary,
 };
-use proto::types::Kind;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::outcome::{self, Before};
-use super::preview::{self, CHANGES, Output, PreviewArgs, field_lines};
+use super::preview::{self, CHANGES, Output, PreviewArgs};
 use crate::client::{Client, Fail};
 use crate::command::service_flags::Wait;
 use crate::render::{self, ListArgs};
@@ -132,7 +131,7 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
 
 fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
     let made = revision.made.clone().unwrap_or_default();
-    let changes = changes(revision);
+    let changes = client::status::stack_changes(revision);
     json!({
         "Name": revision.namespace,
         "Revision": revision.number,
@@ -144,26 +143,6 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
         "Changes": if is_whole { changes } else { render::shorten(&changes, CHANGES_MAX) },
         "KeptUntil": revision.kept_until_ms.map(|ms| Timestamp(ms).rfc3339()),
     })
-}
-
-/// The changed objects of a revision in one line, without the name of the stack before each.
-fn changes(revision: &StackRevisionSummary) -> String {
-    let prefix = format!("{}_", revision.namespace);
-    let one = |change: &StackChange| {
-        let sign = match change.change() {
-            Change::Created => '+',
-            Change::Removed => '-',
-            Change::Updated | Change::Unchanged => '~',
-        };
-        let name = change.name.strip_prefix(&prefix).unwrap_or(&change.name);
-        match change.kind() {
-            Kind::Service => format!("{sign}{name}"),
-            kind => format!("{sign}{} {name}", kind.word()),
-        }
-    };
-    let more = (revision.more_changes > 0).then(|| format!("{} more", revision.more_changes));
-    let all: Vec<String> = revision.changes.iter().map(one).chain(more).collect();
-    all.join(", ")
 }
 
 fn described(revision: &StackRevisionSummary) -> String {
@@ -281,7 +260,7 @@ impl Comparison {
         for object in &self.objects {
             let (sign, word) = object.action;
             render::line(format!("{sign} {word} {} {}", object.kind, object.name));
-            (field_lines(&object.fields).iter()).for_each(|line| render::line(format!("    {line}")));
+            (diff::field_lines(&object.fields).iter()).for_each(|line| render::line(format!("    {line}")));
         }
     }
 

@@ -1,0 +1,125 @@
+//! The states of services, tasks, nodes and stacks, in the words of the command line and the console.
+
+use std::collections::BTreeMap;
+
+use model::Timestamp;
+use model::object::{Activity, Node, NodeRole, SlotKey, Task, UpdateStatus};
+use model::spec::ServiceMode;
+use model::task_state::{DesiredState, TaskState};
+use proto::control::{Change, StackChange, StackRevisionSummary};
+use proto::types::{JobTally, Kind, ManagerStatus, ServiceStatus};
+
+use crate::words::one_line;
+
+/// Maximum length of the reason in characters. `inspect` shows the whole text.
+const REASON_MAX: usize = 120;
+
+/// Returns the first line of the reason why a live task is not ready, or the services that it waits for.
+pub fn not_ready(t: &Task) -> Option<String> {
+    let waits_for_services = t.desired == DesiredState::Ready && t.status.activity == Activity::Waiting;
+    let is_starting = t.status.state == TaskState::Starting && t.status.activity == Activity::NotReady;
+    let is_unready = waits_for_services || t.status.unready || is_starting;
+    let line = t.status.message.lines().next().unwrap_or_default();
+    let cut = if line.chars().count() > REASON_MAX {
+        "…"
+    } else {
+        ""
+    };
+    is_unready.then(|| line.chars().take(REASON_MAX).collect::<String>() + cut)
+}
+
+/// Returns the progress of a task that fetches its image or runs a hook. The other steps of a start take milliseconds.
+pub fn slow_step(t: &Task) -> Option<&str> {
+    let is_starting = matches!(t.status.state, TaskState::Preparing | TaskState::Starting);
+    let is_slow = matches!(t.status.activity, Activity::Fetching | Activity::Hook);
+    (is_starting && is_slow).then_some(&t.status.message)
+}
+
+/// Returns the creation time of the newest running or completed task of each slot. Errors of older tasks of the slot
+/// are no longer relevant.
+fn last_success(tasks: &[&Task]) -> BTreeMap<SlotKey, Timestamp> {
+    let mut since = BTreeMap::new();
+    let succeeded = |t: &&Task| match t.status.state {
+        TaskState::Running => t.desired.is_live(),
+        state => state == TaskState::Complete,
+    };
+    for task in tasks.iter().copied().filter(succeeded) {
+        let newest = since.entry(task.slot).or_insert(task.meta.created_at);
+        *newest = task.meta.created_at.max(*newest);
+    }
+    since
+}
+
+/// Returns why a service has not converged: the newest relevant error of a task, or else the reason why the rollout waits or a task
+/// is not ready.
+pub fn reason(update: Option<&UpdateStatus>, tasks: &[&Task]) -> Option<String> {
+    let since = update.map_or(Timestamp(0), |u| u.started_at);
+    let last_success = last_success(tasks);
+    let failed = (tasks.iter())
+        .filter(|t| {
+            !t.status.error.is_empty()
+                && t.status.state != TaskState::Running
+                && t.desired != DesiredState::Remove
+                && t.status.at >= since
+                && last_success
+                    .get(&t.slot)
+                    .is_none_or(|at| *at <= t.meta.created_at)
+        })
+        .max_by_key(|t| t.status.at);
+    let unready = || {
+        let mut live = tasks.iter().filter(|t| t.desired.is_live());
+        live.find_map(|t| Some(format!("{}: {}", t.name(), not_ready(t)?)))
+    };
+    failed
+        .map(|t| format!("{}: {}", t.name(), one_line(&t.status.error)))
+        .or_else(|| Some(update.filter(|u| u.waiting)?.message.clone()))
+        .or_else(unready)
+}
+
+/// Formats the mode as in Docker's table.
+pub fn mode(mode: &ServiceMode) -> String {
+    mode.as_str().replace('-', " ")
+}
+
+/// Formats the numbers of running and wanted tasks, and those of completed tasks for a job, as Docker does, or for a
+/// service that runs once.
+pub fn replicas(status: ServiceStatus, tally: Option<JobTally>) -> String {
+    let running = format!("{}/{}", status.running, status.desired);
+    match tally {
+        Some(t) => format!("{running} ({}/{} completed)", t.completed, t.total),
+        None => running,
+    }
+}
+
+/// Returns the state of a node as a manager; empty for a worker.
+pub fn manager_status(node: &Node, manager: Option<&ManagerStatus>) -> &'static str {
+    match manager {
+        _ if node.spec.role == NodeRole::Worker => "",
+        Some(m) if m.leader => "Leader",
+        Some(m) if m.reachable && m.voter => "Reachable",
+        // A new manager has no vote until it has received the whole log.
+        Some(m) if m.reachable => "Joining",
+        Some(_) => "Unreachable",
+        None => "Joining",
+    }
+}
+
+/// The changed objects of a revision in one line, without the name of the stack before each.
+pub fn stack_changes(revision: &StackRevisionSummary) -> String {
+    let prefix = format!("{}_", revision.namespace);
+    let one = |change: &StackChange| {
+        let sign = match change.change() {
+            Change::Created => '+',
+            Change::Removed => '-',
+            Change::Updated | Change::Unchanged => '~',
+        };
+        let name = change.name.strip_prefix(&prefix).unwrap_or(&change.name);
+        match change.kind() {
+            Kind::Service => format!("{sign}{name}"),
+            kind => format!("{sign}{} {name}", kind.word()),
+        }
+    };
+    let more = (revision.more_changes > 0).then(|| format!("{} more", revision.more_changes));
+    let all: Vec<String> = revision.changes.iter().map(one).chain(more).collect();
+    all.join(", ")
+}
