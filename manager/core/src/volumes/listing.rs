@@ -22,6 +22,8 @@ pub struct VolumeRow {
     pub size: Bytes,
     /// The condition of the volume in a few words, such as `in use`.
     pub state: &'static str,
+    /// Whether no new task can use the volume until its home is back, or an operator chooses another.
+    pub is_blocked: bool,
     /// Names of the services that use the volume.
     pub services: Vec<String>,
     /// Host names of the nodes other than the home that have files under this name.
@@ -59,11 +61,13 @@ pub fn list(state: &State) -> Vec<VolumeRow> {
             (false, false) if is_contested => "needs adopt",
             (false, false) => "not in use",
         };
+        let problem = volume.and_then(|v| problem(state, v));
         VolumeRow {
             name: name.clone(),
             scope: volume.map_or(VolumeScope::Node, |v| v.scope),
             home: home.map(|node| (node, host_name(state, node))),
-            state: volume.and_then(|v| problem(state, v)).unwrap_or(usual),
+            state: problem.unwrap_or(usual),
+            is_blocked: is_contested || (home.is_some() && problem.is_some()),
             size: volume.map(|v| v.size).unwrap_or_default(),
             services,
             copies,

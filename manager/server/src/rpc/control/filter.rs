@@ -1,5 +1,6 @@
 //! Selects and sorts the objects that a list request returns.
 
+use manager_core::access::{self, Sight};
 use manager_core::{Kind, State, admit};
 use model::object::{Key, Network, NodeRole, Object, Task};
 use model::spec::{ATTACHMENT_LABEL, Labels};
@@ -27,7 +28,11 @@ pub(super) enum FilterError {
 
 /// Returns the objects of a kind that match the filters, sorted by name and ID. An object must match every filter key.
 /// If several filters have the same key, it must match only one of their values, but it must have all labels.
-pub(super) fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Result<Vec<Object>, FilterError> {
+pub(super) fn list(
+    sight: Sight<'_>,
+    kind: types::Kind,
+    filters: &[Filter],
+) -> Result<Vec<Object>, FilterError> {
     let known = keys(kind);
     for filter in filters {
         if !known.contains(&filter.key.as_str()) {
@@ -43,14 +48,25 @@ pub(super) fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Resu
         }
         check_value(filter)?;
     }
+    let state = sight.state;
+    // The service may already be removed while its tasks are still stopping.
+    let named = filters.iter().filter(|f| f.key == "service");
+    let services = Vec::from_iter(named.filter_map(|f| match sight.find(Kind::Service, &f.value) {
+        Ok(Key::Service(id)) => Some(id),
+        _ => f.value.parse().ok(),
+    }));
+    let known = Vec::from_iter(known.iter().filter(|key| filters.iter().any(|f| f.key == **key)));
     let matching = |object: &Object| {
-        known.iter().all(|key| {
+        known.iter().all(|&key| {
+            if *key == "service" && matches!(object, Object::Task(task) if services.contains(&task.service)) {
+                return true;
+            }
             let values = filters.iter().filter(|f| f.key == *key);
-            let mut found = values.map(|f| matches(state, object, key, &f.value)).peekable();
+            let mut found = values.map(|f| matches(state, object, key, &f.value));
             if key.ends_with("label") {
                 found.all(|is_match| is_match)
             } else {
-                found.peek().is_none() || found.any(|is_match| is_match)
+                found.any(|is_match| is_match)
             }
         })
     };
@@ -60,17 +76,18 @@ pub(super) fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Resu
     let is_shown = |object: &Object| {
         (asks_for_attachments || !is_attachment(object)) && (asks_for_versions || !object.is_earlier())
     };
-    let mut objects: Vec<Object> = all(state, kind).filter(is_shown).filter(matching).collect();
+    let mut objects: Vec<Object> = all(sight, kind).filter(is_shown).filter(matching).collect();
     objects.sort_by_cached_key(|o| (name(o), o.key()));
     Ok(objects)
 }
 
-/// Returns all objects of a kind.
-pub(super) fn all(state: &State, kind: types::Kind) -> Box<dyn Iterator<Item = Object> + '_> {
-    match kind.in_model() {
-        Some(kind) => state.objects_of(kind),
-        None => Box::new(state.object(Key::Cluster).into_iter()),
-    }
+/// Returns all objects of a kind that the user sees.
+pub(super) fn all(sight: Sight<'_>, kind: types::Kind) -> impl Iterator<Item = Object> {
+    let all = match kind.in_model() {
+        Some(kind) => sight.state.objects_of(kind),
+        None => Box::new(sight.state.object(Key::Cluster).into_iter()),
+    };
+    all.filter(move |object| sight.sees(object))
 }
 
 /// Whether an object only connects a container without a service to a network.
@@ -84,13 +101,25 @@ fn is_attachment(object: &Object) -> bool {
 
 fn keys(kind: types::Kind) -> &'static [&'static str] {
     match kind {
-        types::Kind::Cluster | types::Kind::Issuers => &[],
+        types::Kind::Cluster | types::Kind::Issuers | types::Kind::Access => &[],
         types::Kind::Node => &["id", "name", "label", "node.label", "role", "membership"],
-        types::Kind::Service => &["id", "name", "label", "mode"],
-        types::Kind::Task => &["id", "name", "label", "service", "node", "desired-state"],
-        types::Kind::Network => &["id", "name", "label", "driver", "scope", "type", "dangling"],
+        types::Kind::Service => &["id", "name", "label", "mode", "search", "stack"],
+        types::Kind::Task => &[
+            "id",
+            "name",
+            "label",
+            "service",
+            "node",
+            "desired-state",
+            "state",
+            "search",
+            "stack",
+        ],
+        types::Kind::Network => &[
+            "id", "name", "label", "driver", "scope", "type", "dangling", "stack",
+        ],
         types::Kind::Volume | types::Kind::Stack | types::Kind::Certificate => &["name"],
-        types::Kind::Secret | types::Kind::Config => &["id", "name", "label", "versions"],
+        types::Kind::Secret | types::Kind::Config => &["id", "name", "label", "versions", "stack"],
     }
 }
 
@@ -111,6 +140,14 @@ fn check_value(filter: &Filter) -> Result<(), FilterError> {
             "desired-state",
             &["ready", "running", "complete", "shutdown", "remove", "accepted"],
             "ready, running, complete, shutdown and remove",
+        ),
+        "state" if (model::task_state::TaskState::ALL.iter()).any(|state| state.as_str() == filter.value) => {
+            return Ok(());
+        }
+        "state" => (
+            "state",
+            &[],
+            "pending, starting, running, complete, shutdown, failed and rejected",
         ),
         _ => return Ok(()),
     };
@@ -160,24 +197,30 @@ fn matches(state: &State, object: &Object, key: &str, value: &str) -> bool {
             let is_used = |n: &Network| n.spec.ingress || admit::network_user(state, n.id).is_some();
             matches!(object, Object::Network(network) if is_used(network) == matches!(value, "false" | "0"))
         }
-        "service" => matches!(object, Object::Task(task) if of_service(state, task, value)),
+        "service" => matches!(object, Object::Task(task) if task.service_name == value),
+        "stack" => access::stack_of(state, object) == Some(value),
         "node" => matches!(object, Object::Task(task) if on_node(state, task, value)),
+        "state" => matches!(object, Object::Task(task) if task.status.state.as_str() == value),
+        "search" => match object {
+            Object::Service(o) => mentions(&o.spec.name, &o.spec.task, value),
+            Object::Task(o) => mentions(&o.name(), &o.spec, value),
+            _ => false,
+        },
         "desired-state" => matches!(object, Object::Task(task) if desired(task, value)),
         _ => false,
     }
+}
+
+/// Whether a name, or the name of an image, contains `text` in any case.
+fn mentions(name: &str, spec: &model::spec::TaskSpec, text: &str) -> bool {
+    let image = model::spec::ImageRef::shown(&spec.container.image);
+    ([name, image].iter()).any(|known| known.to_lowercase().contains(&text.to_lowercase()))
 }
 
 fn desired(task: &Task, value: &str) -> bool {
     // Docker calls the state Ready "accepted".
     let value = if value == "accepted" { "ready" } else { value };
     task.desired_word() == value
-}
-
-fn of_service(state: &State, task: &Task, value: &str) -> bool {
-    // The service may already be removed while its tasks are still stopping.
-    task.service_name == value
-        || matches!(state.find(Kind::Service, value), Ok(Key::Service(id)) if id == task.service)
-        || task.service.to_string() == value
 }
 
 fn on_node(state: &State, task: &Task, value: &str) -> bool {
@@ -234,6 +277,11 @@ mod tests {
                 config(1, "ab", "back"),
             ],
         )
+    }
+
+    fn list(state: &State, kind: types::Kind, filters: &[Filter]) -> Result<Vec<Object>, FilterError> {
+        let rights = model::access::Rights::everywhere(model::access::Role::Admin);
+        super::list(Sight::new(state, &rights), kind, filters)
     }
 
     fn names(filters: &[(&str, &str)]) -> Result<Vec<String>, FilterError> {
