@@ -27,6 +27,7 @@ const CRATES: &[&str] = &[
     "select",
     "client",
     "engine-api",
+    "console",
     "daemon",
     "cli",
     "devtools",

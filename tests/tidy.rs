@@ -84,8 +84,14 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
         false,
     ),
     (
+        "console",
+        &["causes", "client", "deploy", "model", "proto", "select", "units"],
+        false,
+    ),
+    (
         "daemon",
         &[
+            "console",
             "engine-api",
             "model",
             "crash",
@@ -102,7 +108,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     (
         "cli",
         &[
-            "causes", "files", "model", "proto", "select", "deploy", "client", "runtime", "image",
+            "causes", "files", "model", "proto", "select", "deploy", "client", "console", "runtime", "image",
         ],
         false,
     ),
@@ -258,6 +264,18 @@ fn the_crates_forbid_what_they_must() {
         if decides && !text.contains("#![deny(clippy::wildcard_enum_match_arm)]") {
             problems.push(format!("{path}: a pure crate spells out every match"));
         }
+    }
+    fail_with(&problems);
+}
+
+#[test]
+fn pages_escape_every_text() {
+    // With each of these, a text reaches a page as markup.
+    let unescaped = ["PreEscaped", "render_to", "Render for "];
+    let mut problems = Vec::new();
+    for (path, text) in sources().iter().filter(|(p, _)| p.starts_with("console/")) {
+        let found = unescaped.iter().filter(|word| text.contains(*word));
+        problems.extend(found.map(|word| format!("{path}: {word} writes text without escaping it")));
     }
     fail_with(&problems);
 }

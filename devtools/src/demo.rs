@@ -1,5 +1,6 @@
 //! `rswarm demo`: starts a cluster on this machine, changes an application under load, and removes everything.
 
+mod console;
 mod load;
 mod nodes;
 mod route;
@@ -14,6 +15,7 @@ use proto::host::ListContainersRequest;
 use proto::host::host_client::HostClient;
 use tokio::process::{Child, Command};
 
+use console::DemoConsole;
 use load::Load;
 use route::RouteDemo;
 
@@ -183,6 +185,7 @@ pub async fn run(args: Args) -> Result<u8, DemoError> {
         _ = tokio::signal::ctrl_c() => Err(DemoError::new("interrupted")),
     };
     if let (Ok(_), false) = (&outcome, args.once) {
+        let _console = DemoConsole::start(&demo.socket);
         line(format!(
             "# The application is running: try `curl http://127.0.0.1:{PORT}/`, `curl -k https://{}:{}/` and `rswarm --socket {} service ls`. Press Ctrl-C to end the demo.",
             route::HOST,

@@ -404,6 +404,7 @@ impl ClusterDemo<'_> {
     /// Keeps the cluster running until Ctrl-C.
     fn wait_for_ctrl_c(&self) {
         let host = self.host(1);
+        let _console = super::DemoConsole::start(&host.socket());
         line(format!(
             "\n# The cluster is running: try `rswarm -H {} node ls` and `nsenter --net={} curl http://{}/`. Press Ctrl-C to end the demo.",
             host.socket().display(),

@@ -1,0 +1,143 @@
+// Follows a log. The page rests while the user reads earlier lines, and closes its stream while it is hidden.
+
+import { byId, element, isAtEnd, styled } from "./styled.js";
+
+/** @typedef {{time: number, task: string, name: string, stderr: boolean, text: import("./styled.js").Run[], cut: boolean}} Line */
+/** @typedef {{lines: Line[], skipped: number, warnings: string[], position: string}} Batch */
+
+/** Maximum number of rows and of characters in the page, and in the queue before it. More would slow down scrolling. */
+const ROWS_MAX = 2000;
+const CHARACTERS_MAX = 500_000;
+/** Maximum number of marked matches in a row. */
+const MARKS_MAX = 20;
+const RETRY_MS = 2000;
+
+const box = byId("log", HTMLElement);
+const state = byId("log-state", HTMLElement);
+const follow = byId("log-follow", HTMLButtonElement);
+const form = byId("log-form", HTMLFormElement);
+const search = box.dataset.search ?? "";
+const matches = new RegExp(`(${search.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "iu");
+const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+
+/** @type {(Line | string)[]} Lines and notes that the page does not show yet. */
+let queue = [];
+/** The number of lines before the queue that the page will never show. */
+let skipped = 0;
+let characters = 0;
+let position = "0";
+let isFollowing = true;
+let isDrawDue = false;
+let hasEnded = false;
+/** @type {EventSource | undefined} */
+let source;
+
+/** @param {Line | string} item */
+function size(item) {
+  return typeof item === "string" ? item.length : item.text.reduce((sum, run) => sum + (typeof run === "string" ? run : run[0]).length, 0);
+}
+
+/**
+ * Marks the matches of the search in the texts below a node.
+ * @param {Node} parent
+ */
+function mark(parent) {
+  for (const node of [...parent.childNodes]) {
+    if (!(node instanceof Text)) {
+      mark(node);
+      continue;
+    }
+    const parts = node.data.split(matches);
+    const rest = parts.splice(2 * MARKS_MAX).join("");
+    node.replaceWith(...parts.map((part, number) => (number % 2 ? element("mark", "", part) : part)), rest);
+  }
+}
+
+/** @param {Line | string} line */
+function row(line) {
+  if (typeof line === "string") return element("div", "log-note", line);
+  const time = element("time", "", clock.format(line.time));
+  time.title = new Date(line.time).toISOString();
+  const task = element("a", "", line.name);
+  task.setAttribute("href", `/tasks/${encodeURIComponent(line.task)}`);
+  task.tabIndex = -1;
+  const text = element("span", "log-text", ...styled(line.text));
+  if (search) mark(text);
+  if (line.cut) text.append(element("em", "", " … the rest of this long line is not shown"));
+  const made = element("div", line.stderr ? "log-line log-stderr" : "log-line", time, task, text);
+  if (line.stderr) made.title = "Standard error";
+  return made;
+}
+
+function draw() {
+  isDrawDue = false;
+  follow.hidden = isFollowing;
+  const waiting = skipped + queue.length;
+  follow.textContent = waiting ? `Follow (${waiting.toLocaleString()} new)` : "Follow";
+  if (!isFollowing || !queue.length) return;
+  if (skipped) queue.unshift(`${skipped.toLocaleString()} lines are left out here. A search finds them.`);
+  const rows = queue.map(row);
+  [queue, skipped] = [[], 0];
+  characters += rows.reduce((sum, made) => sum + made.textContent.length, 0);
+  box.append(...rows);
+  for (let count = box.childElementCount; box.firstChild && (count > ROWS_MAX || characters > CHARACTERS_MAX); count--) {
+    characters -= box.removeChild(box.firstChild).textContent?.length ?? 0;
+  }
+  box.scrollTop = box.scrollHeight;
+}
+
+/** @param {Batch} batch */
+function take(batch) {
+  position = batch.position;
+  if (batch.skipped) {
+    skipped += batch.skipped + queue.length;
+    queue = [];
+  }
+  queue.push(...batch.lines, ...batch.warnings.map((text) => `Warning: ${text}`));
+  let room = CHARACTERS_MAX;
+  const tooOld = queue.findLastIndex((item, number) => (room -= size(item)) < 0 || queue.length - number >= ROWS_MAX);
+  skipped += queue.splice(0, tooOld + 1).length;
+  if (!isDrawDue) requestAnimationFrame(draw);
+  isDrawDue = true;
+}
+
+function connect() {
+  source?.close();
+  if (document.hidden || hasEnded) return;
+  const opened = new EventSource(`${box.dataset.stream}&after=${position}`);
+  source = opened;
+  opened.onopen = () => (state.textContent = "Following");
+  opened.onmessage = (event) => take(JSON.parse(event.data));
+  opened.addEventListener("end", (event) => {
+    state.textContent = JSON.parse(event.data);
+    hasEnded = true;
+    opened.close();
+  });
+  opened.addEventListener("lost", (event) => retry(opened, JSON.parse(event.data)));
+  opened.onerror = () => retry(opened, opened.readyState === EventSource.CLOSED ? "reload the page" : "no connection");
+}
+
+/**
+ * @param {EventSource} failed
+ * @param {string} why
+ */
+function retry(failed, why) {
+  failed.close();
+  if (!state.textContent.startsWith("Stale")) state.textContent = `Stale since ${clock.format(Date.now())}: ${why}`;
+  setTimeout(() => source === failed && connect(), RETRY_MS);
+}
+
+let lastTop = 0;
+box.addEventListener("scroll", () => {
+  // A change of the layout also moves the end away, but only the user scrolls up.
+  isFollowing = isAtEnd(box) || (isFollowing && box.scrollTop >= lastTop);
+  lastTop = box.scrollTop;
+  draw();
+});
+follow.addEventListener("click", () => {
+  box.scrollTop = box.scrollHeight;
+  box.focus();
+});
+form.addEventListener("change", (event) => event.target instanceof HTMLSelectElement && form.requestSubmit());
+document.addEventListener("visibilitychange", connect);
+connect();

@@ -1,0 +1,118 @@
+//! The HTML of the deploy page: the editor, the plan, and the problems of a file.
+
+use client::stack::ShownPlan;
+use deploy::Problem;
+use maud::{Markup, html};
+
+use super::steps::{DraftError, FILE, StackDraft, VARIABLES};
+use crate::view::parts::{self, Tone};
+
+/// Maximum size of the file and its variables together, in bytes. A browser edits larger texts slowly.
+pub(super) const TEXTS_MAX: usize = 512 << 10;
+const EXAMPLE: &str = "services:\n  web:\n    image: nginx:${VERSION}\n    deploy:\n      replicas: 2";
+
+pub(super) fn editor(draft: &StackDraft) -> Markup {
+    // The parser of HTML drops a line end at the start of a `textarea`.
+    let text = |text: &str| format!("\n{text}");
+    html! {
+        (parts::style_sheet("tools.css"))
+        form #deploy-form .card method="post" action="/deploy" data-size-max=(TEXTS_MAX) {
+            .deploy-row {
+                label { "Name of the stack" input type="text" name="name" value=(draft.name) required autocapitalize="off" spellcheck="false"; }
+                label { "Upload a file" input #deploy-upload type="file" accept=".yml,.yaml,.json"; }
+            }
+            label for="deploy-file" { "Stack file " span.muted { (FILE) } }
+            .deploy-editor {
+                #deploy-numbers aria-hidden="true" {}
+                textarea #deploy-file name="file" rows="18" wrap="off" required autocapitalize="off" spellcheck="false" placeholder=(EXAMPLE) {
+                    (text(&draft.file))
+                }
+            }
+            label for="deploy-variables" { "Variables " span.muted { (VARIABLES) ", one NAME=value on each line" } }
+            textarea #deploy-variables name="variables" rows="3" wrap="off" autocomplete="off" autocapitalize="off" spellcheck="false" placeholder="VERSION=1.27" {
+                (text(&draft.variables))
+            }
+            label.deploy-choice { input type="checkbox" name="prune" checked[draft.prune]; "Remove services that the file does not have" }
+            label.deploy-choice { input type="checkbox" name="compose" checked[draft.compose]; "Read the file as a Compose project" }
+            .tool-bar {
+                button #deploy-plan .primary { "Show the changes" }
+                span #deploy-state role="status" {}
+            }
+        }
+        (parts::script("deploy.js"))
+    }
+}
+
+/// The plan of a draft, with the button that applies it.
+pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64) -> Markup {
+    let class = |line: &str| match line.trim_start().chars().next() {
+        Some('+') => "plan-add",
+        Some('-') => "plan-remove",
+        Some('~') => "plan-change",
+        Some('!') => "plan-risk",
+        _ => "",
+    };
+    let details = plan.details();
+    // This form is not the editor's. Otherwise Enter in a field would press its button.
+    let content = html! {
+        @if !details.is_empty() {
+            #deploy-changes tabindex="0" {
+                @for line in &details { div class=(class(line)) { (line.replace('\n', "\\n")) } }
+            }
+        }
+        @if plan.has_changes() {
+            form .tool-bar method="post" action="/deploy" {
+                @for (name, value) in [("name", &draft.name), ("file", &draft.file), ("variables", &draft.variables)] {
+                    input type="hidden" name=(name) value=(value);
+                }
+                @if draft.prune { input type="hidden" name="prune"; }
+                @if draft.compose { input type="hidden" name="compose"; }
+                button #deploy-apply .primary name="index" value=(index) { "Apply these changes" }
+            }
+            (parts::command(&draft.command(index)))
+        }
+    };
+    html! {
+        @if draft.index.is_some() {
+            (parts::notice(Tone::Bad, "Nothing was deployed: the stack or an image has changed since you saw the plan. Read the new plan."))
+        }
+        (parts::card(&plan.summary(), content))
+    }
+}
+
+pub(super) fn failure(error: &DraftError) -> Markup {
+    match error {
+        DraftError::Refused(why) => parts::notice(
+            Tone::Bad,
+            html! { #deploy-refusal role="alert" { (parts::sentence(why)) } },
+        ),
+        DraftError::Problems(problems) => parts::card(
+            &format!(
+                "Nothing was deployed: {}",
+                parts::counted(problems.len(), "problem")
+            ),
+            html! { ul #deploy-problems { @for each in problems { li { (problem(each)) } } } },
+        ),
+    }
+}
+
+fn problem(problem: &Problem) -> Markup {
+    let field = match problem.file.as_str() {
+        FILE => Some("deploy-file"),
+        VARIABLES => Some("deploy-variables"),
+        _ => None,
+    };
+    html! {
+        @if let Some(field) = field.filter(|_| problem.line > 0) {
+            button type="button" data-field=(field) data-line=(problem.line) data-column=(problem.column) {
+                (problem.file) ":" (problem.line) ":" (problem.column)
+            }
+        } @else {
+            code { (parts::cut(&problem.file)) }
+        }
+        span {
+            @if !problem.path.is_empty() { code { (parts::cut(&problem.path)) } " " }
+            (parts::sentence(&problem.message))
+        }
+    }
+}

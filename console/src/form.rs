@@ -1,0 +1,65 @@
+//! The fields of a small form or of a query.
+
+use axum::extract::{FromRequest, Request};
+use axum::http::{Method, StatusCode};
+
+use crate::error::PageError;
+
+/// Maximum size of a form, in bytes. The largest one has a token and the path of a page.
+const FORM_MAX: usize = 16 << 10;
+
+/// The fields in the body of a POST request, or in the query of another request.
+pub(crate) struct FormFields(Vec<(String, String)>);
+
+impl FormFields {
+    /// Reads fields that are encoded as in a query.
+    pub(crate) fn parse(text: &[u8]) -> Self {
+        Self(form_urlencoded::parse(text).into_owned().collect())
+    }
+
+    /// Returns the value of a field, without spaces around it; empty if the field is missing.
+    pub(crate) fn get(&self, name: &str) -> &str {
+        let found = self.0.iter().find(|(key, _)| key == name);
+        found.map_or("", |(_, value)| value.trim())
+    }
+
+    /// Returns the number in a field; absent if the field is empty.
+    pub(crate) fn number<N: std::str::FromStr>(&self, name: &str) -> Result<Option<N>, PageError> {
+        let text = Some(self.get(name)).filter(|text| !text.is_empty());
+        text.map(str::parse).transpose().map_err(|_| {
+            let message =
+                format!("The field `{name}` needs a whole number that is not negative, and not huge.");
+            PageError::new(StatusCode::BAD_REQUEST, message)
+        })
+    }
+}
+
+impl<S: Sync> FromRequest<S> for FormFields {
+    type Rejection = PageError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, PageError> {
+        if request.method() != Method::POST {
+            return Ok(Self::parse(request.uri().query().unwrap_or_default().as_bytes()));
+        }
+        let body = axum::body::to_bytes(request.into_body(), FORM_MAX).await;
+        let too_large = |_| {
+            PageError::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "The form is too large, so nothing was changed.",
+            )
+        };
+        Ok(Self::parse(&body.map_err(too_large)?))
+    }
+}
+
+/// Returns `path` with those of these fields in its query that are not empty.
+pub(crate) fn with_query(path: &str, fields: &[(&str, &str)]) -> String {
+    let given = fields.iter().filter(|(_, value)| !value.is_empty());
+    match form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(given)
+        .finish()
+    {
+        query if query.is_empty() => path.into(),
+        query => format!("{path}?{query}"),
+    }
+}

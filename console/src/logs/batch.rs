@@ -1,0 +1,207 @@
+//! Chooses the lines of a log that go to the browser, so that neither a flood nor a huge line overwhelms it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use client::logs::LogItem;
+use proto::host::LogEntry;
+use serde::Serialize;
+
+use crate::styled::{self, BOLD, Look, StyledRun};
+
+/// Maximum number of lines in a batch. The page keeps twice as many.
+const LINES_MAX: usize = 1000;
+/// Maximum size of the lines of a batch, in bytes. A browser needs about 50 ms for their layout.
+const BYTES_MAX: usize = 256 << 10;
+/// Maximum size of a line, in bytes. Nodes send longer lines in pieces of 16 KiB.
+const LINE_MAX: usize = 8 << 10;
+/// Maximum number of colours in a line. Each is an element of the page.
+const RUNS_MAX: usize = 24;
+/// Maximum number of remembered names of tasks that were removed. Their last lines may still come.
+const REMOVED_MAX: usize = 100;
+
+/// A line for the browser.
+#[derive(Debug, Serialize)]
+struct ShownLine {
+    /// Milliseconds since 1970.
+    time: u64,
+    task: String,
+    name: String,
+    stderr: bool,
+    text: Vec<StyledRun>,
+    /// Whether the line is longer than its text.
+    cut: bool,
+}
+
+/// What has happened since the last batch.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct LogBatch {
+    lines: Vec<ShownLine>,
+    /// The number of lines before these that did not fit.
+    skipped: u64,
+    warnings: Vec<String>,
+    /// The time of the newest line that was read, in nanoseconds since 1970. A number of JavaScript would round it.
+    position: String,
+}
+
+/// Collects the newest lines that contain a text.
+#[derive(Default)]
+pub(super) struct LogCollector {
+    /// In lower case.
+    search: String,
+    names: BTreeMap<String, String>,
+    removed: VecDeque<String>,
+    /// The outputs that are inside a long line whose beginning is shown.
+    inside_line: BTreeSet<(String, bool)>,
+    entries: VecDeque<LogEntry>,
+    bytes: usize,
+    position: u64,
+    next: LogBatch,
+}
+
+impl LogCollector {
+    pub(super) fn new(search: &str, position: u64) -> Self {
+        Self {
+            search: search.to_lowercase(),
+            position,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn add(&mut self, item: LogItem) {
+        match item {
+            LogItem::Line(_, entry) => self.add_line(entry),
+            LogItem::Warning(text) => self.next.warnings.push(text),
+            LogItem::Task(task) => drop(self.names.insert(task.id.to_string(), task.name())),
+            LogItem::TaskRemoved(id) => {
+                self.removed.push_back(id.to_string());
+                if self.removed.len() > REMOVED_MAX
+                    && let Some(oldest) = self.removed.pop_front()
+                {
+                    self.names.remove(&oldest);
+                    self.inside_line.retain(|(task, _)| *task != oldest);
+                }
+            }
+            LogItem::Node(_) | LogItem::Idle => {}
+        }
+    }
+
+    fn add_line(&mut self, mut entry: LogEntry) {
+        self.position = self.position.max(entry.time_ns);
+        let goes_on = entry.line.len() > LINE_MAX && !entry.line.ends_with(b"\n");
+        let output = || (entry.task.clone(), entry.stderr);
+        if !self.inside_line.is_empty() && self.inside_line.contains(&output()) {
+            if !goes_on {
+                self.inside_line.remove(&output());
+            }
+            return;
+        }
+        if !self.search.is_empty() {
+            let runs = styled::read(&String::from_utf8_lossy(&entry.line));
+            let plain: String = runs.into_iter().map(|run| run.0).collect();
+            if !plain.to_lowercase().contains(&self.search) {
+                return;
+            }
+        }
+        if goes_on {
+            self.inside_line.insert(output());
+        }
+        entry.line.truncate(LINE_MAX + 1);
+        self.bytes += entry.line.len();
+        self.entries.push_back(entry);
+        while (self.entries.len() > LINES_MAX || self.bytes > BYTES_MAX)
+            && let Some(oldest) = self.entries.pop_front()
+        {
+            self.bytes -= oldest.line.len();
+            self.next.skipped += 1;
+        }
+    }
+
+    /// Whether a batch would show something.
+    pub(super) fn has_news(&self) -> bool {
+        !self.entries.is_empty() || !self.next.warnings.is_empty()
+    }
+
+    pub(super) fn take(&mut self) -> LogBatch {
+        self.bytes = 0;
+        let lines = self.entries.drain(..).map(|entry| ShownLine {
+            time: entry.time_ns / 1_000_000,
+            name: self.names.get(&entry.task).unwrap_or(&entry.task).clone(),
+            stderr: entry.stderr,
+            text: legible(&entry.line),
+            cut: entry.line.len() > LINE_MAX && !entry.line.ends_with(b"\n"),
+            task: entry.task,
+        });
+        LogBatch {
+            lines: lines.collect(),
+            position: self.position.to_string(),
+            ..std::mem::take(&mut self.next)
+        }
+    }
+}
+
+/// Keeps only the colours that both themes can show. With a background, a program could hide its text.
+fn legible(line: &[u8]) -> Vec<StyledRun> {
+    let mut runs = Vec::new();
+    for StyledRun(text, look) in styled::read(&String::from_utf8_lossy(line)) {
+        let mut kept = Look::default();
+        if runs.len() + 1 < RUNS_MAX {
+            kept.marks = look.marks & BOLD;
+            kept.text = look
+                .text
+                .filter(|colour| *colour < 16 && (1..7).contains(&(colour % 8)));
+        }
+        styled::push(&mut runs, &text, kept);
+    }
+    runs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(search: &str, pieces: impl IntoIterator<Item = String>) -> LogBatch {
+        let mut collector = LogCollector::new(search, 0);
+        for piece in pieces {
+            collector.add_line(LogEntry {
+                line: piece.into(),
+                ..LogEntry::default()
+            });
+        }
+        collector.take()
+    }
+
+    #[test]
+    fn a_search_ignores_case_and_colours() {
+        let lines = ["an \x1b[31mERR\x1b[mor\n", "fine\n"].map(String::from);
+        assert_eq!(batch("Error", lines.clone()).lines.len(), 1);
+        assert_eq!(batch("31m", lines).lines.len(), 0);
+    }
+
+    #[test]
+    fn a_huge_line_is_one_short_line() {
+        let pieces = std::iter::repeat_n("x".repeat(16 << 10), 640).chain(["x\n".into(), "next\n".into()]);
+        let lines = batch("", pieces).lines;
+        let shown = lines.iter().map(|line| (line.text[0].0.len(), line.cut));
+        assert_eq!(Vec::from_iter(shown), [(LINE_MAX + 1, true), (4, false)]);
+    }
+
+    #[test]
+    fn a_flood_leaves_its_newest_lines_and_a_count() {
+        let short = batch("", (0..LINES_MAX + 7).map(|n| format!("{n}\n")));
+        assert_eq!((short.skipped, &*short.lines[0].text[0].0), (7, "7"));
+        let long = batch("", std::iter::repeat_n("x".repeat(4096), 100));
+        assert_eq!((long.lines.len(), long.skipped), (BYTES_MAX / 4096, 36));
+    }
+
+    #[test]
+    fn a_line_has_few_colours_and_hides_nothing() {
+        assert_eq!(
+            legible(b"\x1b[30;40;7ma"),
+            [StyledRun("a".into(), Look::default())]
+        );
+        assert_eq!(
+            legible("\x1b[31ma\x1b[32mb".repeat(100).as_bytes()).len(),
+            RUNS_MAX
+        );
+    }
+}

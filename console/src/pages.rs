@@ -1,0 +1,45 @@
+//! The pages that show the cluster. Each reads from the daemon, and leaves the HTML to `view`.
+
+mod lists;
+mod objects;
+mod overview;
+mod reads;
+mod service;
+
+use std::convert::Infallible;
+
+use axum::Router;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::routing::get;
+
+pub(crate) use reads::{stack_of_task, task};
+
+use crate::view::paging::PageQuery;
+
+/// Returns the routes of these pages. None of them changes anything.
+pub(crate) fn routes() -> Router {
+    Router::new()
+        .route("/", get(overview::page))
+        .route("/stacks", get(lists::stacks))
+        .route("/stacks/{name}", get(objects::stack))
+        .route("/services", get(lists::services))
+        .route("/services/{name}", get(service::overview))
+        .route("/services/{name}/tasks", get(service::tasks))
+        .route("/services/{name}/history", get(service::history))
+        .route("/services/{name}/spec", get(service::spec))
+        .route("/tasks", get(lists::tasks))
+        .route("/tasks/{id}", get(objects::task))
+        .route("/nodes", get(lists::nodes))
+        .route("/nodes/{id}", get(objects::node))
+        .route("/routes", get(lists::routes))
+        .route("/volumes", get(lists::volumes))
+}
+
+impl<S: Sync> FromRequestParts<S> for PageQuery {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self::parse(request.uri.query().unwrap_or_default()))
+    }
+}

@@ -1,0 +1,120 @@
+//! The pages with one list each.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use client::time::now;
+use maud::html;
+use proto::types::Kind;
+
+use super::reads;
+use crate::live::LivePage;
+use crate::view::layout::Section;
+use crate::view::paging::{PAGE_ROWS, PageQuery};
+use crate::view::parts::{command, empty, heading};
+use crate::view::{lists, node, stack};
+use crate::visit::Visit;
+
+/// Time between two updates of the traffic of routes, which is not in the log.
+const TRAFFIC_REFRESH: Duration = Duration::from_secs(3);
+
+pub(super) async fn stacks(visit: Visit, query: PageQuery) -> Response {
+    let page = LivePage::new(Section::Stacks, "Stacks", &[Kind::Service, Kind::Task]);
+    page.show_with(visit, query, |visit, query| async move {
+        let services = reads::services(&visit.daemon, &[], 0, 0).await?;
+        let list = query.select(stack::grouped(services.rows), |(name, _)| name.clone());
+        let (rows, none) = (
+            stack::list(&list.rows, now()),
+            lists::nothing_runs("No stacks yet"),
+        );
+        Ok(lists::page("Stacks", &query, &list, rows, none))
+    })
+    .await
+}
+
+pub(super) async fn services(visit: Visit, query: PageQuery) -> Response {
+    let page = LivePage::new(Section::Services, "Services", &[Kind::Service, Kind::Task]);
+    page.show_with(visit, query, |visit, query| async move {
+        let filters = Vec::from_iter(reads::search_filter(&query));
+        let list = reads::services(&visit.daemon, &filters, query.offset(), PAGE_ROWS).await?;
+        let (rows, none) = (
+            lists::services(&list.rows),
+            lists::nothing_runs("No services yet"),
+        );
+        Ok(lists::page("Services", &query, &list, rows, none))
+    })
+    .await
+}
+
+pub(super) async fn tasks(visit: Visit, query: PageQuery) -> Response {
+    let page = LivePage::new(Section::Tasks, "Tasks", &[Kind::Task]);
+    page.show_with(visit, query, |visit, query| async move {
+        let (list, hosts) = tokio::join!(
+            reads::task_page(&visit.daemon, &query, None),
+            reads::hosts(&visit.daemon)
+        );
+        let list = lists::task_browser(&query, &list?, &hosts, now());
+        Ok(vec![("head", heading(&[], "Tasks", html! {})), ("list", list)])
+    })
+    .await
+}
+
+pub(super) async fn nodes(visit: Visit, query: PageQuery) -> Response {
+    let page = LivePage::new(Section::Nodes, "Nodes", &[Kind::Node]);
+    page.show_with(visit, query, |visit, query| async move {
+        let list = query.select(visit.daemon.nodes(&[]).await?, |(node, _)| {
+            node.description.hostname.clone()
+        });
+        let none = empty(
+            "No nodes to show",
+            html! { p { "Your role does not include the nodes." } },
+        );
+        Ok(lists::page("Nodes", &query, &list, node::list(&list.rows), none))
+    })
+    .await
+}
+
+pub(super) async fn routes(visit: Visit, query: PageQuery) -> Response {
+    let page = LivePage::new(
+        Section::Routes,
+        "Routes",
+        &[Kind::Service, Kind::Task, Kind::Certificate],
+    );
+    let page = page.every(TRAFFIC_REFRESH);
+    page.show_with(visit, query, |visit, query| async move {
+        let list = query.select(
+            client::routes::list(&visit.daemon, &[]).await?.routes,
+            client::routes::name,
+        );
+        let help = html! {
+            p { "A route sends the requests for a host name to a service, with a certificate." }
+            (command("rswarm service update --route-add shop.example.com shop_web"))
+        };
+        let (rows, none) = (lists::routes(&list.rows, now()), empty("No routes yet", help));
+        Ok(lists::page("Routes", &query, &list, rows, none))
+    })
+    .await
+}
+
+pub(super) async fn volumes(visit: Visit, query: PageQuery) -> Response {
+    let page = LivePage::new(
+        Section::Volumes,
+        "Volumes",
+        &[Kind::Volume, Kind::Node, Kind::Task],
+    );
+    page.show_with(visit, query, |visit, query| async move {
+        let list = query.select(reads::volumes(&visit.daemon).await?, |volume| volume.name.clone());
+        let none = empty(
+            "No volumes yet",
+            html! { p { "A volume appears here when a service mounts it by its name." } },
+        );
+        Ok(lists::page(
+            "Volumes",
+            &query,
+            &list,
+            lists::volumes(&list.rows),
+            none,
+        ))
+    })
+    .await
+}

@@ -1,0 +1,193 @@
+//! The calls that several pages make.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use client::calls::read_filters;
+use model::object::{Object, Task};
+use proto::control::{
+    ClusterVolume, ListClusterVolumesRequest, ListRequest, UsageHistoryReply, UsageHistoryRequest,
+};
+use proto::types::{self, Kind};
+
+use crate::error::PageError;
+use crate::view::health::{CountedService, HostNames, host_names};
+use crate::view::lists::TASK_CHOICES;
+use crate::view::paging::{ListPage, PAGE_ROWS, PageQuery};
+use crate::visit::Daemon;
+
+/// Time limit of a call without which a page is still useful.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the answer of a call; absent if it fails, is refused or takes too long. If an earlier call has found no quorum, this one is
+/// not made, because it would hold up the page.
+pub(super) async fn optional<T, E>(daemon: &Daemon, call: impl Future<Output = Result<T, E>>) -> Option<T> {
+    if daemon.has_read_old() {
+        return None;
+    }
+    tokio::time::timeout(OPTIONAL_TIMEOUT, call).await.ok()?.ok()
+}
+
+/// Lists at most `limit` objects after the first `offset`; with the limit 0, all.
+async fn list(
+    daemon: &Daemon,
+    kind: Kind,
+    filters: &[String],
+    offset: u32,
+    limit: u32,
+) -> Result<ListPage<types::Object>, PageError> {
+    let (kind, filters) = (kind.into(), read_filters(filters)?);
+    let request = daemon.read_request(ListRequest {
+        kind,
+        filters,
+        offset,
+        limit,
+    });
+    let reply = daemon.reply(daemon.control().list(request).await).await?;
+    // An older manager tells no total.
+    let total = reply
+        .total
+        .max(u32::try_from(reply.objects.len()).unwrap_or(u32::MAX));
+    Ok(ListPage {
+        rows: reply.objects,
+        total,
+    })
+}
+
+fn counted(object: types::Object) -> Result<CountedService, PageError> {
+    let (status, tally) = match &object.object {
+        Some(types::object::Object::Service(service)) => (service.status.unwrap_or_default(), service.tally),
+        _ => Default::default(),
+    };
+    let object = Object::try_from(object)?;
+    let stack = object.stack().map(str::to_owned);
+    match object {
+        Object::Service(service) => Ok(CountedService {
+            service,
+            stack,
+            status,
+            tally,
+        }),
+        _ => Err(PageError::not_found("The object is no service.")),
+    }
+}
+
+/// Returns one service.
+pub(super) async fn service(daemon: &Daemon, reference: &str) -> Result<CountedService, PageError> {
+    counted(daemon.get_wire(Kind::Service, reference).await?)
+}
+
+/// Lists services; see [`list`].
+pub(super) async fn services(
+    daemon: &Daemon,
+    filters: &[String],
+    offset: u32,
+    limit: u32,
+) -> Result<ListPage<CountedService>, PageError> {
+    let ListPage { rows, total } = list(daemon, Kind::Service, filters, offset, limit).await?;
+    let rows = rows.into_iter().map(counted).collect::<Result<_, _>>()?;
+    Ok(ListPage { rows, total })
+}
+
+/// Lists tasks by their slots, the newest of each slot first; see [`list`].
+pub(super) async fn tasks(
+    daemon: &Daemon,
+    filters: &[String],
+    offset: u32,
+    limit: u32,
+) -> Result<ListPage<Arc<Task>>, PageError> {
+    let ListPage { rows: objects, total } = list(daemon, Kind::Task, filters, offset, limit).await?;
+    let mut rows = Vec::new();
+    for object in objects {
+        if let Object::Task(task) = object.try_into()? {
+            rows.push(task);
+        }
+    }
+    rows.sort_by_cached_key(|task| {
+        (
+            task.service_name.clone(),
+            task.slot,
+            std::cmp::Reverse(task.meta.created_at),
+        )
+    });
+    Ok(ListPage { rows, total })
+}
+
+/// Returns the filters for a choice of [`TASK_CHOICES`], and `more`.
+pub(super) fn task_filters(show: &str, more: impl IntoIterator<Item = String>) -> Vec<String> {
+    let (.., filters) = TASK_CHOICES
+        .iter()
+        .find(|choice| choice.0 == show)
+        .unwrap_or(&TASK_CHOICES[0]);
+    filters
+        .iter()
+        .map(|filter| (*filter).to_owned())
+        .chain(more)
+        .collect()
+}
+
+/// Returns the filter for the search of a query, if it has one.
+pub(super) fn search_filter(query: &PageQuery) -> Option<String> {
+    (!query.search.is_empty()).then(|| format!("search={}", query.search))
+}
+
+/// Returns the page of tasks that a query names, among those that match `filter`.
+pub(super) async fn task_page(
+    daemon: &Daemon,
+    query: &PageQuery,
+    filter: Option<String>,
+) -> Result<ListPage<Arc<Task>>, PageError> {
+    let filters = task_filters(&query.show, filter.into_iter().chain(search_filter(query)));
+    tasks(daemon, &filters, query.offset(), PAGE_ROWS).await
+}
+
+/// Returns the host names of the nodes that the visitor may see.
+pub(super) async fn hosts(daemon: &Daemon) -> HostNames {
+    host_names(&daemon.nodes(&[]).await.unwrap_or_default())
+}
+
+/// Returns one task.
+pub(crate) async fn task(daemon: &Daemon, reference: &str) -> Result<Arc<Task>, PageError> {
+    match daemon.get(Kind::Task, reference).await {
+        Ok(Object::Task(task)) => Ok(task),
+        Err(error) if error.status != StatusCode::NOT_FOUND => Err(error),
+        _ => Err(PageError::not_found(format!(
+            "There is no task {reference}. The cluster keeps only the last few tasks of each replica."
+        ))),
+    }
+}
+
+/// Returns the stack of the service of a task; absent if it has none, or the service is removed.
+pub(crate) async fn stack_of_task(daemon: &Daemon, task: &Task) -> Option<String> {
+    service(daemon, &task.service.to_string()).await.ok()?.stack
+}
+
+/// Lists the volumes of the cluster.
+pub(super) async fn volumes(daemon: &Daemon) -> Result<Vec<ClusterVolume>, PageError> {
+    let reply = daemon
+        .control()
+        .list_cluster_volumes(ListClusterVolumesRequest::default())
+        .await;
+    Ok(daemon.reply(reply).await?.volumes)
+}
+
+/// Returns the figures for the charts of an object, if the visitor may see them.
+pub(super) async fn usage(
+    daemon: &Daemon,
+    kind: Kind,
+    reference: &str,
+    is_day: bool,
+) -> Option<UsageHistoryReply> {
+    let (kind, reference) = (kind.into(), reference.into());
+    let request = UsageHistoryRequest {
+        kind,
+        reference,
+        is_day,
+    };
+    Some(
+        optional(daemon, daemon.usage().usage_history(request))
+            .await?
+            .into_inner(),
+    )
+}

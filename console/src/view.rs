@@ -1,0 +1,26 @@
+//! Turns objects into HTML. These functions call nothing and read no clock, and maud escapes every text in them.
+
+pub(crate) mod access;
+pub(crate) mod actions;
+pub(crate) mod audit;
+pub(crate) mod chart;
+pub(crate) mod health;
+pub(crate) mod hosts;
+pub(crate) mod layout;
+pub(crate) mod lists;
+pub(crate) mod login;
+pub(crate) mod node;
+pub(crate) mod overview;
+pub(crate) mod paging;
+pub(crate) mod parts;
+pub(crate) mod rollout;
+pub(crate) mod service;
+pub(crate) mod stack;
+pub(crate) mod task;
+pub(crate) mod trouble;
+
+#[cfg(test)]
+mod tests;
+
+/// The parts of a live page from top to bottom, each with a name that is unique in the page. Empty parts are left out.
+pub(crate) type PageParts = Vec<(&'static str, maud::Markup)>;

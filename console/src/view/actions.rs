@@ -1,0 +1,326 @@
+//! The buttons that change something. Each opens a form that says what will happen, and shows the command that does the same.
+//!
+//! Rights and states decide only which buttons appear. The daemon decides whether an action is carried out.
+
+use maud::{Markup, html};
+use model::access::{Rights, Role};
+use model::object::{Availability, Node, Service, UpdateState};
+use model::spec::ServiceMode;
+use proto::control::Steer;
+
+use super::parts;
+
+/// Something that a visitor can do with one object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PageAction {
+    Scale,
+    Restart,
+    RollBackService,
+    Steer(Steer),
+    RunJob,
+    RollBackStack,
+    Drain,
+    Activate,
+    Revoke,
+}
+
+/// The URL and the words of an action. `{}` stands for the name of the object.
+pub(crate) struct ActionWords {
+    pub(crate) action: PageAction,
+    /// The path of the action is `/SECTION/NAME/VERB`.
+    pub(crate) section: &'static str,
+    pub(crate) verb: &'static str,
+    pub(crate) label: &'static str,
+    /// Whether the action stops tasks or shuts somebody out.
+    is_disruptive: bool,
+    command: &'static str,
+    effect: &'static str,
+    done: &'static str,
+}
+
+/// All actions.
+#[rustfmt::skip]
+pub(crate) static ACTIONS: [ActionWords; 12] = [
+    ActionWords { action: PageAction::Scale, section: "services", verb: "scale", label: "Scale", is_disruptive: false,
+        command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} was scaled." },
+    ActionWords { action: PageAction::Restart, section: "services", verb: "restart", label: "Restart", is_disruptive: true,
+        command: "service update --force {}", effect: "A rollout replaces all tasks of {}.", done: "The restart of {} has begun." },
+    ActionWords { action: PageAction::RollBackService, section: "services", verb: "rollback", label: "Roll back", is_disruptive: true,
+        command: "service rollback {}", effect: "A rollout returns the tasks of {} to an earlier revision.", done: "The rollback of {} has begun." },
+    ActionWords { action: PageAction::Steer(Steer::Pause), section: "services", verb: "pause", label: "Pause", is_disruptive: false,
+        command: "service pause {}", effect: "The rollout of {} replaces no further task.", done: "The rollout of {} is paused." },
+    ActionWords { action: PageAction::Steer(Steer::Resume), section: "services", verb: "resume", label: "Resume", is_disruptive: false,
+        command: "service resume {}", effect: "The rollout of {} continues. Earlier failures do not count.", done: "The rollout of {} continues." },
+    ActionWords { action: PageAction::Steer(Steer::Promote), section: "services", verb: "promote", label: "Promote", is_disruptive: false,
+        command: "service promote {}", effect: "All other tasks of {} get the revision of the canaries.", done: "The canaries of {} were promoted." },
+    ActionWords { action: PageAction::Steer(Steer::Abort), section: "services", verb: "abort", label: "Abort", is_disruptive: true,
+        command: "service abort {}", effect: "The rollout ends, and {} returns to its previous revision.", done: "The rollout of {} was aborted." },
+    ActionWords { action: PageAction::RunJob, section: "services", verb: "run", label: "Run now", is_disruptive: false,
+        command: "service run {}", effect: "A further run of the job {} starts.", done: "A run of {} has started." },
+    ActionWords { action: PageAction::RollBackStack, section: "stacks", verb: "rollback", label: "Roll back", is_disruptive: true,
+        command: "stack rollback {}", effect: "All services, networks, secrets and configs of {} return to an earlier revision. The data in volumes stays as it is.",
+        done: "The rollback of {} has begun." },
+    ActionWords { action: PageAction::Drain, section: "nodes", verb: "drain", label: "Drain", is_disruptive: true,
+        command: "node drain {}", effect: "The tasks of {} move to other nodes, and it gets no new ones.", done: "The tasks of {} are moving to other nodes." },
+    ActionWords { action: PageAction::Activate, section: "nodes", verb: "activate", label: "Activate", is_disruptive: false,
+        command: "node update --availability active {}", effect: "The node {} takes new tasks again. Running tasks do not move back.", done: "The node {} takes tasks again." },
+    ActionWords { action: PageAction::Revoke, section: "tokens", verb: "revoke", label: "Revoke", is_disruptive: true,
+        command: "token rm {}", effect: "The token ends at once, with its open connections and all tokens that were made from it.", done: "The token was revoked." },
+];
+
+/// An action on one object.
+pub(crate) struct ActionOrder {
+    pub(crate) words: &'static ActionWords,
+    /// The name or ID by which the daemon finds the object.
+    pub(crate) reference: String,
+    /// The name by which people know the object.
+    pub(crate) name: String,
+    /// The number of replicas, or the revision; absent: it is not chosen yet, or the revision is the previous one.
+    pub(crate) number: Option<u64>,
+}
+
+/// Quotes a word for a shell, because visitors paste the commands.
+pub(crate) fn quoted(word: &str) -> String {
+    if !word.is_empty()
+        && word
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:@+=,".contains(&byte))
+    {
+        return word.into();
+    }
+    format!("'{}'", client::words::one_line(word).replace('\'', r"'\''"))
+}
+
+impl ActionOrder {
+    /// Describes an action on the object with this name.
+    pub(crate) fn new(action: PageAction, name: &str, number: Option<u64>) -> Self {
+        let words = ACTIONS.iter().find(|words| words.action == action);
+        Self {
+            words: words.expect("each action has a row"),
+            reference: name.into(),
+            name: name.into(),
+            number,
+        }
+    }
+
+    /// The name of the form's field with [`ActionOrder::number`].
+    pub(crate) fn field(&self) -> &'static str {
+        if self.words.action == PageAction::Scale {
+            "replicas"
+        } else {
+            "to"
+        }
+    }
+
+    /// The path of the page that shows the object.
+    pub(crate) fn page(&self) -> String {
+        match self.words.action {
+            PageAction::Revoke => "/access".into(),
+            _ => parts::path(self.words.section, &self.reference),
+        }
+    }
+
+    fn path(&self) -> String {
+        format!(
+            "{}/{}",
+            parts::path(self.words.section, &self.reference),
+            self.words.verb
+        )
+    }
+
+    /// The command that does the same.
+    pub(crate) fn command(&self) -> Markup {
+        let name = quoted(if self.words.action == PageAction::Revoke {
+            &self.reference
+        } else {
+            &self.name
+        });
+        let object = match (self.words.action, self.number) {
+            (PageAction::Scale, None) => format!("{name}=REPLICAS"),
+            (PageAction::Scale, Some(replicas)) => format!("{name}={replicas}"),
+            (PageAction::RollBackService | PageAction::RollBackStack, Some(to)) => {
+                format!("--to {to} {name}")
+            }
+            _ => name,
+        };
+        parts::command(&format!("rswarm {}", self.words.command.replace("{}", &object)))
+    }
+
+    /// The form that confirms the action, with further fields or explanations.
+    pub(crate) fn form(&self, more: Markup) -> Markup {
+        html! {
+            form method="post" action=(self.path()) {
+                p { (self.words.effect.replace("{}", &self.name)) }
+                @if let Some(number) = self.number { input type="hidden" name=(self.field()) value=(number); }
+                (more)
+                (self.command())
+                button class=(if self.words.is_disruptive { "danger" } else { "primary" }) { (self.words.label) }
+            }
+        }
+    }
+
+    /// The message that the action was carried out.
+    pub(crate) fn receipt(&self, warnings: &[String]) -> Markup {
+        let done = html! { p { (self.words.done.replace("{}", &self.name)) } (self.command()) };
+        html! {
+            #receipt role="status" {
+                (parts::notice(parts::Tone::Good, done))
+                @for warning in warnings { (parts::notice(parts::Tone::Warn, parts::sentence(warning))) }
+            }
+        }
+    }
+
+    /// A button that opens the form.
+    fn button(&self, more: Markup) -> Markup {
+        html! {
+            details.action id={ "action-" (self.words.verb) } name="action" { summary.button { (self.words.label) } (self.form(more)) }
+        }
+    }
+
+    /// A link to a page with the form. It is for tables, which would cut an opened form off.
+    pub(crate) fn link(&self) -> Markup {
+        let query = self.number.map(|number| format!("?{}={number}", self.field()));
+        html! { a href={ (self.path()) (query.unwrap_or_default()) } { (self.words.label) "…" } }
+    }
+}
+
+/// The field for the number of replicas.
+pub(crate) fn replicas_field(present: Option<u32>) -> Markup {
+    html! { label.field { "Replicas" input type="number" name="replicas" min="0" required value=[present]; } }
+}
+
+/// The actions that fit the mode of a service and the state of its rollout.
+fn offered(service: &Service) -> Vec<PageAction> {
+    if service.spec.mode.is_job() {
+        return vec![PageAction::RunJob];
+    }
+    let mut actions: Vec<_> = match service
+        .update
+        .as_ref()
+        .map(|update| (update.state, &update.verdict))
+    {
+        Some((UpdateState::Updating, _)) => vec![Steer::Pause, Steer::Abort],
+        Some((UpdateState::Canary, _)) => vec![Steer::Promote, Steer::Abort],
+        Some((UpdateState::Paused, verdict)) if verdict.is_empty() => vec![Steer::Resume, Steer::Abort],
+        Some((UpdateState::Paused, _)) => vec![Steer::Resume, Steer::Promote, Steer::Abort],
+        Some((UpdateState::RollbackStarted, _)) => vec![Steer::Pause],
+        Some((UpdateState::RollbackPaused, _)) => vec![Steer::Resume],
+        Some((UpdateState::Completed | UpdateState::RollbackCompleted, _)) | None => Vec::new(),
+    }
+    .into_iter()
+    .map(PageAction::Steer)
+    .collect();
+    actions.extend(matches!(service.spec.mode, ServiceMode::Replicated { .. }).then_some(PageAction::Scale));
+    actions.push(PageAction::Restart);
+    if service.previous_spec.is_some() && !service.is_between_specs() {
+        actions.push(PageAction::RollBackService);
+    }
+    actions
+}
+
+/// The buttons of a service.
+pub(crate) fn of_service(service: &Service, rights: &Rights) -> Markup {
+    let more = |action| match (action, &service.spec.mode) {
+        (PageAction::Scale, ServiceMode::Replicated { replicas }) => replicas_field(Some(*replicas)),
+        _ => html! {},
+    };
+    html! {
+        @if rights.has(Role::Operate, service.owner.as_deref()) {
+            .actions { @for action in offered(service) { (ActionOrder::new(action, &service.spec.name, None).button(more(action))) } }
+        }
+    }
+}
+
+/// The link that returns a service to one of its revisions.
+pub(crate) fn to_service_revision(service: &Service, number: u64, rights: &Rights) -> Markup {
+    let is_possible = number != service.spec_version && !service.spec.mode.is_job();
+    html! {
+        @if is_possible && rights.has(Role::Operate, service.owner.as_deref()) {
+            (ActionOrder::new(PageAction::RollBackService, &service.spec.name, Some(number)).link())
+        }
+    }
+}
+
+/// The buttons of a stack. A rollback has a page of its own, which shows its plan.
+pub(crate) fn of_stack(name: &str, rights: &Rights) -> Markup {
+    let order = ActionOrder::new(PageAction::RollBackStack, name, None);
+    html! { @if rights.has(Role::Deploy, Some(name)) { .actions { a.button href=(order.path()) { (order.words.label) } } } }
+}
+
+/// The link that returns a stack to one of its revisions.
+pub(crate) fn to_stack_revision(name: &str, number: u64, rights: &Rights) -> Markup {
+    let order = ActionOrder::new(PageAction::RollBackStack, name, Some(number));
+    html! { @if rights.has(Role::Deploy, Some(name)) { (order.link()) } }
+}
+
+/// The buttons of a node.
+pub(crate) fn of_node(node: &Node, rights: &Rights) -> Markup {
+    let button = |action| {
+        let reference = node.id.to_string();
+        ActionOrder {
+            reference,
+            ..ActionOrder::new(action, &node.description.hostname, None)
+        }
+        .button(html! {})
+    };
+    html! {
+        @if rights.is_admin() {
+            .actions {
+                @if node.spec.availability != Availability::Active { (button(PageAction::Activate)) }
+                @if node.spec.availability != Availability::Drain { (button(PageAction::Drain)) }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::object::{Meta, UpdateStatus};
+    use model::spec::ServiceSpec;
+
+    use super::*;
+
+    #[test]
+    fn a_service_has_the_buttons_that_fit_its_state_and_the_role() {
+        let mut service = Service::new(model::ServiceId(1), Meta::default(), ServiceSpec::default());
+        (service.owner, service.previous_spec) = (Some("shop".into()), Some(service.spec.clone()));
+        for (grant, state, wanted) in [
+            ("read:*", None, ""),
+            ("deploy:blog", None, ""),
+            ("operate:shop", None, "scale restart rollback"),
+            ("admin", Some(UpdateState::Updating), "pause abort scale restart"),
+            ("admin", Some(UpdateState::Canary), "promote abort scale restart"),
+            ("admin", Some(UpdateState::RollbackPaused), "resume scale restart"),
+        ] {
+            service.update = state.map(|state| UpdateStatus::begun(state, model::Timestamp(1), ""));
+            let html = of_service(&service, &Rights(vec![grant.parse().unwrap()])).into_string();
+            let verbs = html
+                .split("id=\"action-")
+                .skip(1)
+                .filter_map(|rest| rest.split('"').next());
+            assert_eq!(Vec::from_iter(verbs).join(" "), wanted, "{grant} {state:?}");
+        }
+    }
+
+    #[test]
+    fn a_command_can_be_pasted_into_a_shell() {
+        for (action, name, number, wanted) in [
+            (PageAction::Scale, "web", Some(3), "rswarm service scale web=3<"),
+            (
+                PageAction::RollBackStack,
+                "shop",
+                Some(2),
+                "rswarm stack rollback --to 2 shop<",
+            ),
+            (
+                PageAction::Drain,
+                "a'; b\n<c>",
+                None,
+                r"rswarm node drain 'a'\''; b &lt;c&gt;'<",
+            ),
+        ] {
+            let html = ActionOrder::new(action, name, number).command().into_string();
+            assert!(html.contains(wanted), "{html}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Sums up the state of a service, task or node in one tone and one word.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use client::docker;
+use model::NodeId;
+use model::job::RunState;
+use model::object::{Availability, Node, NodeRole, NodeState, Service, Task, UpdateState};
+use model::task_state::TaskState;
+use proto::types::{JobTally, ManagerStatus, ServiceStatus};
+
+use super::parts::Tone;
+
+/// A service with the numbers of its tasks.
+#[derive(Clone)]
+pub(crate) struct CountedService {
+    pub(crate) service: Arc<Service>,
+    pub(crate) stack: Option<String>,
+    pub(crate) status: ServiceStatus,
+    pub(crate) tally: Option<JobTally>,
+}
+
+/// A node with its status as a manager; absent for a worker.
+pub(crate) type ListedNode = (Arc<Node>, Option<ManagerStatus>);
+
+/// The host name of each node.
+pub(crate) type HostNames = BTreeMap<NodeId, String>;
+
+/// Returns the host names of these nodes.
+pub(crate) fn host_names(nodes: &[ListedNode]) -> HostNames {
+    (nodes
+        .iter()
+        .map(|(node, _)| (node.id, node.description.hostname.clone())))
+    .collect()
+}
+
+impl CountedService {
+    /// Whether fewer tasks are ready, or have done their work, than the service wants.
+    pub(crate) fn lacks_tasks(&self) -> bool {
+        let done = self.tally.map_or(0, |tally| u64::from(tally.completed));
+        self.service.job.is_none() && self.status.running + done < self.status.desired
+    }
+
+    /// The tone and the word for the service.
+    pub(crate) fn health(&self) -> (Tone, &'static str) {
+        if let Some(job) = &self.service.job {
+            return match job.runs.last().map(|run| run.state) {
+                Some(RunState::Active) => (Tone::Busy, "Running"),
+                Some(RunState::Completed) => (Tone::Good, "Completed"),
+                Some(RunState::Failed) => (Tone::Bad, "Run failed"),
+                Some(RunState::Replaced) | None => (Tone::Idle, "Scheduled"),
+            };
+        }
+        let rollout = self
+            .service
+            .update
+            .as_ref()
+            .filter(|_| self.service.is_between_specs());
+        match (rollout.map(|update| update.state), self.status.running) {
+            (Some(state), _) if state.is_active() => rollout_health(state),
+            (_, 0) if self.lacks_tasks() => (Tone::Bad, "Not ready"),
+            (Some(state), _) => rollout_health(state),
+            _ if self.lacks_tasks() => (Tone::Warn, "Partly ready"),
+            _ if self.service.is_asleep => (Tone::Idle, "Asleep"),
+            _ if self.status.desired == 0 => (Tone::Idle, "No replicas"),
+            (None, 0) => (Tone::Good, "Completed"),
+            (None, _) => (Tone::Good, "Running"),
+        }
+    }
+}
+
+/// The tone and the word for a rollout.
+pub(crate) fn rollout_health(state: UpdateState) -> (Tone, &'static str) {
+    match state {
+        UpdateState::Updating => (Tone::Busy, "Updating"),
+        UpdateState::Canary => (Tone::Busy, "Canary"),
+        UpdateState::Paused => (Tone::Warn, "Rollout paused"),
+        UpdateState::Completed => (Tone::Good, "Updated"),
+        UpdateState::RollbackStarted => (Tone::Warn, "Rolling back"),
+        UpdateState::RollbackPaused => (Tone::Bad, "Rollback paused"),
+        UpdateState::RollbackCompleted => (Tone::Warn, "Rolled back"),
+    }
+}
+
+/// The tone and the word for a task.
+pub(crate) fn task_health(task: &Task) -> (Tone, &'static str) {
+    let state = task.status.state;
+    let tone = match state {
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Tone::Bad,
+        _ if state.is_terminal() => Tone::Idle,
+        _ if !task.desired.is_live() => return (Tone::Busy, "stopping"),
+        TaskState::Running if task.status.unready => return (Tone::Warn, "not ready"),
+        TaskState::Running => Tone::Good,
+        // This state means that the container exists and waits for its start.
+        TaskState::Ready => return (Tone::Busy, "prepared"),
+        TaskState::Pending if !task.status.error.is_empty() => Tone::Warn,
+        _ => Tone::Busy,
+    };
+    (tone, state.as_str())
+}
+
+/// The tone and the word for a node.
+pub(crate) fn node_health((node, manager): &ListedNode) -> (Tone, &'static str) {
+    let is_silent =
+        node.spec.role == NodeRole::Manager && manager.as_ref().is_some_and(|status| !status.reachable);
+    match (node.status.state, node.spec.availability) {
+        (NodeState::Down, _) => (Tone::Bad, docker::state(node)),
+        _ if is_silent => (Tone::Bad, "Unreachable"),
+        (NodeState::Unknown, _) => (Tone::Warn, docker::state(node)),
+        _ if node.description.disk_is_short => (Tone::Warn, "Disk nearly full"),
+        _ if !node.status.unreached.is_empty() => (Tone::Warn, "Network degraded"),
+        (NodeState::Ready, Availability::Active) => (Tone::Good, docker::state(node)),
+        (NodeState::Ready, _) => (Tone::Idle, docker::availability(node)),
+    }
+}

@@ -1,0 +1,175 @@
+//! The pieces of which all pages are made.
+
+use client::time;
+use maud::{Markup, Render, html};
+use model::Timestamp;
+use model::units::rough_duration;
+
+/// Maximum length of a text from a user or a container in a table, in characters. A longer one would hide the page.
+const TEXT_MAX: usize = 400;
+
+/// How good a state is. Each tone has a colour and a shape.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tone {
+    Bad,
+    Warn,
+    /// Something is in progress.
+    Busy,
+    Good,
+    /// Nothing happens, and that is right.
+    Idle,
+}
+
+impl Tone {
+    /// The class in the style sheet.
+    pub(crate) fn class(self) -> &'static str {
+        match self {
+            Self::Bad => "bad",
+            Self::Warn => "warn",
+            Self::Busy => "busy",
+            Self::Good => "good",
+            Self::Idle => "idle",
+        }
+    }
+}
+
+/// Loads a script of `assets`, as a module. It may stand anywhere in a page.
+pub(crate) fn script(name: &str) -> Markup {
+    html! { script type="module" src={ "/assets/" (name) } {} }
+}
+
+/// Loads a style sheet of `assets`. It may stand anywhere in a page.
+pub(crate) fn style_sheet(name: &str) -> Markup {
+    html! { link rel="stylesheet" href={ "/assets/" (name) }; }
+}
+
+/// Escapes a text for a segment of a path, or for a value in a query.
+pub(crate) fn encoded(text: &str) -> String {
+    String::from_iter(form_urlencoded::byte_serialize(text.as_bytes())).replace('+', "%20")
+}
+
+/// Returns the path of an object, such as `/services/web` for `services` and `web`.
+pub(crate) fn path(section: &str, name: &str) -> String {
+    format!("/{section}/{}", encoded(name))
+}
+
+/// A link to the object `name` of a section.
+pub(crate) fn link(section: &str, name: &str) -> Markup {
+    html! { a href=(path(section, name)) { (name) } }
+}
+
+/// The top of a page: the names and paths of the pages above it, its title, and its state and buttons.
+pub(crate) fn heading(above: &[(&str, &str)], title: &str, beside: Markup) -> Markup {
+    html! {
+        header.heading {
+            @if !above.is_empty() {
+                nav.crumbs aria-label="Pages above" { @for (name, path) in above { a href=(path) { (name) } } }
+            }
+            h1 { (title) }
+            (beside)
+        }
+    }
+}
+
+/// Links to the views of one object, each as its name and path. `current` is one of the names.
+pub(crate) fn tabs(tabs: &[(&str, String)], current: &str) -> Markup {
+    html! {
+        nav.tabs aria-label="Views" {
+            @for (name, path) in tabs { a href=(path) aria-current=[(*name == current).then_some("page")] { (name) } }
+        }
+    }
+}
+
+/// A box with a heading.
+pub(crate) fn card(title: &str, content: Markup) -> Markup {
+    html! { section.card { h2 { (title) } (content) } }
+}
+
+/// A table with these `tr` elements. A heading that begins with `>` stands above numbers, whose cells have the class `num`.
+pub(crate) fn table(headings: &[&str], rows: Markup) -> Markup {
+    html! {
+        .scroll { table {
+            thead { tr { @for heading in headings {
+                @match heading.strip_prefix('>') {
+                    Some(heading) => th.num { (heading) },
+                    None => th { (heading) },
+                }
+            } } }
+            tbody { (rows) }
+        } }
+    }
+}
+
+/// Names with their values. Empty values are left out.
+pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
+    html! {
+        dl.facts { @for (name, value) in facts.iter().filter(|(_, value)| !value.0.is_empty()) { dt { (name) } dd { (value) } } }
+    }
+}
+
+/// Labels, as `key=value` each.
+pub(crate) fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> Markup {
+    html! { @for (key, value) in labels { code { (cut(&format!("{key}={value}"))) } " " } }
+}
+
+/// A state, by its colour, its shape and its word.
+pub(crate) fn badge(tone: Tone, word: &str) -> Markup {
+    html! { span class={ "badge " (tone.class()) } { (word) } }
+}
+
+/// A message that stands out.
+pub(crate) fn notice(tone: Tone, content: impl Render) -> Markup {
+    html! { div class={ "notice " (tone.class()) } { div { (content) } } }
+}
+
+/// Stands in place of content that does not exist. `help` says how to get some.
+pub(crate) fn empty(title: &str, help: Markup) -> Markup {
+    html! { .empty { h2 { (title) } (help) } }
+}
+
+/// A command line, with a button that copies it.
+pub(crate) fn command(line: &str) -> Markup {
+    html! { .command { code { (line) } button type="button" data-copy { "Copy" } } }
+}
+
+/// A field that filters the list of a live page while the visitor types. Its value is the parameter `q`.
+pub(crate) fn search(label: &str, value: &str) -> Markup {
+    html! {
+        form.search role="search" data-filter {
+            input type="search" name="q" value=(value) placeholder=(label) aria-label=(label) autocomplete="off";
+            kbd aria-hidden="true" { "/" }
+        }
+    }
+}
+
+/// Cuts a text that may be long.
+pub(crate) fn cut(text: &str) -> String {
+    client::words::shorten(text, TEXT_MAX)
+}
+
+/// A message of the daemon as a sentence: with a capital letter, and with its commands as code.
+pub(crate) fn sentence(message: &str) -> Markup {
+    let mut message = client::words::shorten(message, 10 * TEXT_MAX);
+    // A first word with other signs is a name.
+    let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase()) && word != "rswarm";
+    if message.split(' ').next().is_some_and(is_word)
+        && let Some(first) = message.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
+    }
+    html! { @for (number, piece) in message.split('`').enumerate() { @if number % 2 == 1 { code { (piece) } } @else { (piece) } } }
+}
+
+/// How long ago a time was. Seconds are not counted, so that the text stays right between two updates.
+pub(crate) fn ago(at: Timestamp, now: Timestamp) -> Markup {
+    let text = match now.since(at).as_secs() {
+        0..60 => "just now".into(),
+        seconds => format!("{} ago", rough_duration(seconds).to_lowercase()),
+    };
+    html! { @if at.0 != 0 { time title=(time::shown(at.0)) { (text) } } }
+}
+
+/// A number with its noun, such as `1 task` or `2 tasks`.
+pub(crate) fn counted(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

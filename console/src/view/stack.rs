@@ -1,0 +1,88 @@
+//! The list of stacks, and the page of one stack.
+
+use std::collections::BTreeMap;
+
+use client::status;
+use maud::{Markup, html};
+use model::Timestamp;
+use model::access::{Rights, Role};
+use proto::control::StackHistoryReply;
+
+use super::actions;
+use super::health::CountedService;
+use super::parts::{Tone, ago, badge, card, counted, cut, encoded, heading, link, table};
+use super::service::author;
+
+/// Groups services by their stacks. Services outside of stacks are left out.
+pub(crate) fn grouped(services: Vec<CountedService>) -> Vec<(String, Vec<CountedService>)> {
+    let mut stacks = BTreeMap::<String, Vec<CountedService>>::new();
+    for service in services {
+        if let Some(stack) = service.stack.clone() {
+            stacks.entry(stack).or_default().push(service);
+        }
+    }
+    stacks.into_iter().collect()
+}
+
+/// The state of a stack, which is that of its worst service.
+fn state(services: &[CountedService]) -> Markup {
+    let troubled = services
+        .iter()
+        .filter(|counted| counted.health().0 < Tone::Busy)
+        .count();
+    match services.iter().map(|counted| counted.health().0).min() {
+        Some(tone @ (Tone::Bad | Tone::Warn)) => badge(tone, &counted(troubled, "problem")),
+        Some(Tone::Busy) => badge(Tone::Busy, "In progress"),
+        Some(Tone::Good) => badge(Tone::Good, "Running"),
+        Some(Tone::Idle) => badge(Tone::Idle, "Idle"),
+        None => badge(Tone::Idle, "No services"),
+    }
+}
+
+/// The table of stacks.
+pub(crate) fn list(stacks: &[(String, Vec<CountedService>)], now: Timestamp) -> Markup {
+    let rows = html! {
+        @for (name, services) in stacks {
+            @let changed = services.iter().filter_map(|counted| Some(counted.service.origin.as_ref()?.at)).max();
+            tr id={ "k-" (name) } {
+                td { (link("stacks", name)) }
+                td { (state(services)) }
+                td.num { (services.len()) }
+                td.num { (services.iter().map(|counted| counted.status.running).sum::<u64>()) }
+                td { (ago(changed.unwrap_or_default(), now)) }
+            }
+        }
+    };
+    table(&["Stack", "State", ">Services", ">Tasks ready", "Changed"], rows)
+}
+
+/// The top of the page of a stack.
+pub(crate) fn head(name: &str, services: &[CountedService], rights: &Rights) -> Markup {
+    let beside = html! {
+        (state(services))
+        .actions { @if rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Deploy a file" } } (actions::of_stack(name, rights)) }
+    };
+    heading(&[("Stacks", "/stacks")], name, beside)
+}
+
+/// The revisions of a stack, the newest first.
+pub(crate) fn history(history: &StackHistoryReply, rights: &Rights, now: Timestamp) -> Markup {
+    let rows = html! {
+        @for (age, revision) in history.revisions.iter().rev().enumerate() {
+            @let made = revision.made.clone().unwrap_or_default();
+            tr id={ "r-" (revision.number) } {
+                td {
+                    strong { (revision.number) } " "
+                    @if age == 0 { (badge(Tone::Good, "current")) }
+                    @else if revision.number == history.target { (badge(Tone::Idle, "rollback target")) }
+                }
+                td { (ago(Timestamp(made.at_ms), now)) }
+                td { (author(&made.by)) }
+                td { (made.cause) }
+                td.wrap.mono { (cut(&status::stack_changes(revision))) }
+                td.num { @if age > 0 { (actions::to_stack_revision(&revision.namespace, revision.number, rights)) } }
+            }
+        }
+    };
+    html! { @if !history.revisions.is_empty() { (card("History", table(&["Revision", "Made", "By", "Cause", "Changes", ""], rows))) } }
+}
