@@ -65,6 +65,7 @@ pub(crate) async fn wait_for_all(
         kinds: vec![Kind::Service.into(), Kind::Task.into()],
         service,
         services,
+        without_objects: false,
     };
     let mut events = client.control().watch(request).await?.into_inner();
     let mut waiting = Waiting::new(by_id, output, on_crashes);

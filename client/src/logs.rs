@@ -198,7 +198,7 @@ impl<E: CallError> Follower<E> {
             .watch(WatchRequest {
                 kinds,
                 service,
-                services: Vec::new(),
+                ..WatchRequest::default()
             })
             .await;
         let mut changes = self.client.reply(opened).await?;
@@ -230,6 +230,15 @@ impl<E: CallError> Follower<E> {
                     self.merge
                         .push(stream, time, (LogItem::Line(*node, entry), permit));
                 }
+            }
+            // Another attempt would be refused too.
+            Event::Ended(_, Err(status))
+                if matches!(
+                    status.code(),
+                    tonic::Code::PermissionDenied | tonic::Code::Unauthenticated
+                ) =>
+            {
+                return Err(status.into());
             }
             Event::Ended(stream, result) => {
                 self.merge.end(stream);

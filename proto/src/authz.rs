@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 
 use model::NodeId;
+use model::access::Role;
+use model::object::TokenDigest;
 
 use crate::roles::{self, AnsweredBy, Permission};
 
@@ -25,6 +27,8 @@ pub struct Rpc {
     pub answered_by: AnsweredBy,
     /// Present if viewers may call the method.
     pub hide_secrets: Option<HideSecrets>,
+    /// Whether the request or the reply is a stream.
+    pub is_stream: bool,
 }
 
 /// Finds a gRPC method by its HTTP/2 path.
@@ -32,29 +36,15 @@ pub fn rpc(path: &str) -> Option<&'static Rpc> {
     TABLE.iter().find(|rpc| rpc.path == path)
 }
 
-/// The role of a user. The socket through which a call arrives decides it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UserRole {
-    /// Changes nothing, and sees no secrets.
-    Viewer,
-    /// May do everything, and so is root on all nodes.
-    Admin,
-}
-
-impl UserRole {
-    /// Whether users with this role have a permission.
-    pub fn has(self, permission: Permission) -> bool {
-        match permission {
-            Permission::View => true,
-            Permission::ReadLogs
-            | Permission::OperateServices
-            | Permission::Deploy
-            | Permission::ContainerExec
-            | Permission::ContainerFiles
-            | Permission::ManageImages
-            | Permission::ManageHost
-            | Permission::ManageCluster => self == Self::Admin,
-            Permission::NoPermission | Permission::NodeProtocol => false,
+impl Permission {
+    /// The weakest role with this permission; `None`: no role has it.
+    pub fn least_role(self) -> Option<Role> {
+        match self {
+            Self::View | Self::LogIn | Self::OwnToken => Some(Role::Read),
+            Self::ReadLogs | Self::OperateServices => Some(Role::Operate),
+            Self::Deploy | Self::ContainerExec | Self::ContainerFiles => Some(Role::Deploy),
+            Self::ManageImages | Self::ManageHost | Self::ManageCluster => Some(Role::Admin),
+            Self::NoPermission | Self::NodeProtocol => None,
         }
     }
 }
@@ -83,6 +73,13 @@ pub enum User {
         /// IP address of the client.
         address: IpAddr,
     },
+    /// A client of the port for users. Only the gateway decides whether its token is valid.
+    Visitor {
+        /// Digest of the token or of the key that the client showed; absent: it showed none.
+        token: Option<TokenDigest>,
+        /// IP address of the client.
+        address: IpAddr,
+    },
 }
 
 /// Permissions of a caller.
@@ -94,25 +91,41 @@ pub enum Standing {
     Worker,
     /// A manager of the cluster.
     Manager,
-    /// An operator of this host.
-    Operator(UserRole),
+    /// A user with this role, in at least one stack. The users of the full socket are administrators.
+    Operator(Role),
+    /// A user of the socket that only reads.
+    Viewer,
+    /// A client of the port for users who has no token yet.
+    Visitor,
 }
 
 impl Rpc {
+    /// The weakest role with all permissions of this method; `None`: no user may call it.
+    pub fn least_role(&self) -> Option<Role> {
+        let mut roles = self.permissions.iter().map(|needed| needed.least_role());
+        let first = roles.next()??;
+        roles.try_fold(first, |strongest, role| Some(strongest.max(role?)))
+    }
+
+    /// Whether this is the only permission of the method.
+    pub fn needs_only(&self, permission: Permission) -> bool {
+        self.permissions == [permission]
+    }
+
     /// Whether a caller with the permissions `standing` may call this method. A manager that forwards the call of a user has
     /// already checked the role of that user.
     pub fn allows(&self, standing: Standing) -> bool {
-        let has_all = |role: UserRole| self.permissions.iter().all(|needed| role.has(*needed));
-        let caller = match standing {
-            Standing::Anyone => roles::Caller::Anyone,
-            Standing::Worker => roles::Caller::Worker,
-            Standing::Manager => roles::Caller::Manager,
-            Standing::Operator(role) if !self.permissions.is_empty() && has_all(role) => {
-                roles::Caller::Operator
+        let names = |caller| self.allow.contains(&caller);
+        match standing {
+            Standing::Anyone => names(roles::Caller::Anyone),
+            Standing::Worker => names(roles::Caller::Worker) || names(roles::Caller::Anyone),
+            Standing::Manager => names(roles::Caller::Manager) || names(roles::Caller::Anyone),
+            Standing::Operator(role) => {
+                names(roles::Caller::Operator) && self.least_role().is_some_and(|least| role >= least)
             }
-            Standing::Operator(_) => return false,
-        };
-        self.allow.contains(&caller) || self.allow.contains(&roles::Caller::Anyone)
+            Standing::Viewer => names(roles::Caller::Operator) && self.needs_only(Permission::View),
+            Standing::Visitor => names(roles::Caller::Visitor) && self.needs_only(Permission::LogIn),
+        }
     }
 }
 
@@ -143,7 +156,7 @@ mod tests {
                 (
                     rpc.permissions
                         .iter()
-                        .all(|p| is_for_users == UserRole::Admin.has(*p)),
+                        .all(|p| is_for_users == p.least_role().is_some()),
                     "has a permission for other callers",
                 ),
                 (
@@ -183,7 +196,7 @@ mod tests {
                 permissions,
                 ..*rpc("/rswarm.host.Host/Prune").unwrap()
             };
-            let found = call.allows(Standing::Operator(UserRole::Viewer));
+            let found = call.allows(Standing::Operator(Role::Deploy));
             assert_eq!(found, wanted, "{permissions:?}");
         }
     }
@@ -205,15 +218,14 @@ mod tests {
 
     #[test]
     fn viewers_may_call_only_what_changes_nothing() {
-        let allowed = TABLE
-            .iter()
-            .filter(|rpc| rpc.allows(Standing::Operator(UserRole::Viewer)));
+        let allowed = TABLE.iter().filter(|rpc| rpc.allows(Standing::Viewer));
         let mut names: Vec<&str> = allowed.filter_map(|rpc| rpc.path.rsplit('/').next()).collect();
         names.sort_unstable();
         assert_eq!(
             names.join(" "),
             "CompareStack DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage InspectProxy List ListClusterVolumes \
-             ListContainers ListHostNetworks ListImages ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top Watch"
+             ListContainers ListHostNetworks ListImages ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top \
+             UsageHistory Watch"
         );
     }
 
@@ -223,7 +235,7 @@ mod tests {
             Standing::Anyone,
             Standing::Worker,
             Standing::Manager,
-            Standing::Operator(UserRole::Admin),
+            Standing::Operator(Role::Admin),
         ] {
             assert!(!allows("/rswarm.control.Control/Unknown", standing));
         }

@@ -11,9 +11,11 @@ pub mod listener;
 pub mod own_address;
 pub mod parts;
 pub mod release;
-mod secrets;
+pub mod secrets;
 pub mod status;
+pub mod token;
 pub mod unlock_key;
+pub mod user_port;
 
 #[allow(
     missing_docs,

@@ -16,8 +16,9 @@ use crate::{control, host, types};
 const HIDDEN: &str = "(hidden)";
 
 /// A message, or a part of one, in which each field is classified.
-pub(crate) trait Classified {
+pub trait Classified {
     /// Returns what a viewer may see.
+    #[must_use]
     fn for_viewer(self) -> Self;
 }
 
@@ -241,7 +242,7 @@ classify! {
         active, node_id, cluster_id, leader, nodes, managers, services, tasks, engine_version, index, hostname, data_dir,
         raft_term, node_address, manager, locked, known_managers, error, warnings, level, level_known, ingress
     }
-    control::ListReply { objects, index }
+    control::ListReply { objects, index, total }
     control::ServiceHistoryReply { revisions, previous }
     control::StackHistoryReply { revisions, target }
     control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms }
@@ -249,7 +250,7 @@ classify! {
     control::CompareStackReply { revision, objects }
     control::ObjectVersions { before, after }
     control::ListClusterVolumesReply { volumes }
-    control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes }
+    control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes, is_blocked }
     control::WatchEvent { index, snapshot, changed, removed }
     control::ListRoutesReply { routes, nodes, authority }
     control::ServingNode { id, hostname, address, is_down }
@@ -315,7 +316,19 @@ classify_oneof! {
     types::mount::Kind { Volume, Bind, Tmpfs }
     types::healthcheck::Net { Http, Tcp }
     types::slot::Slot { Replica, Node }
-    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume, Stack, Certificate, Issuers }
+    types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume, Stack, Certificate, Issuers, Access }
+}
+
+/// Only the calls about access return such a record.
+impl Classified for types::Access {
+    fn for_viewer(self) -> Self {
+        Self::default()
+    }
+}
+
+classify! {
+    control::UsageHistoryReply { step_ms, first_ms, points }
+    control::UsagePoint { is_known, cpus, memory_bytes, requests_per_second, errors_per_second }
 }
 
 #[cfg(test)]
@@ -327,7 +340,13 @@ mod tests {
 
     fn object(object: Object) -> Vec<u8> {
         let objects = vec![types::Object { object: Some(object) }];
-        control::ListReply { objects, index: 1 }.encode_to_vec()
+        let (index, total) = (1, 1);
+        control::ListReply {
+            objects,
+            index,
+            total,
+        }
+        .encode_to_vec()
     }
 
     fn driver_options() -> BTreeMap<String, String> {

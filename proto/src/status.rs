@@ -7,10 +7,14 @@ use tonic::Status;
 const LEADER: &str = "rswarm-leader";
 /// Key of the gRPC metadata with the ID of the node that must answer a call of the Host service.
 pub const NODE: &str = "rswarm-node";
+/// Key of the gRPC metadata with the user of a socket who makes a call, as `user@host`. A node accepts it only from managers.
+pub const OPERATOR: &str = "rswarm-operator";
 /// Key of the gRPC metadata that tells the client to try the same request again.
 pub const RETRY: &str = "rswarm-retry";
 /// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.
 pub const ACCEPT_OLD: &str = "rswarm-accept-old";
+/// Key of the gRPC metadata that marks an error as one of the caller's token. A registry or a wrong key cause the same code.
+pub const BAD_TOKEN: &str = "rswarm-bad-token";
 /// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.
 pub const OLD: &str = "rswarm-old";
 

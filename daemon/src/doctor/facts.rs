@@ -210,7 +210,7 @@ async fn nodes(socket: &Path) -> Result<Vec<(String, bool)>, Box<dyn std::error:
     let own = control.get_info(GetInfoRequest {}).await?.into_inner().node_id;
     let request = ListRequest {
         kind: Kind::Node.into(),
-        filters: Vec::new(),
+        ..ListRequest::default()
     };
     let mut found = Vec::new();
     for object in control.list(request).await?.into_inner().objects {

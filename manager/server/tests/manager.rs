@@ -203,6 +203,7 @@ fn list(kind: types::Kind, filters: &[(&str, &str)]) -> control::ListRequest {
     control::ListRequest {
         kind: kind.into(),
         filters: filters.collect(),
+        ..control::ListRequest::default()
     }
 }
 
@@ -213,6 +214,7 @@ async fn running(control: &mut ControlClient<Channel>, n: usize) -> (Vec<String>
         kinds: vec![types::Kind::Task.into()],
         service: String::new(),
         services: Vec::new(),
+        without_objects: false,
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut tasks: BTreeMap<String, types::Task> = BTreeMap::new();
@@ -439,6 +441,7 @@ async fn a_silent_node_is_down_and_is_ready_again_when_it_registers() {
         kinds: vec![types::Kind::Node.into()],
         service: String::new(),
         services: Vec::new(),
+        without_objects: false,
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut states = Vec::new();
@@ -464,5 +467,31 @@ async fn a_silent_node_is_down_and_is_ready_again_when_it_registers() {
         panic!("no node")
     };
     assert_eq!(node.status.unwrap().state(), types::NodeState::Ready);
+    daemon.stop().await;
+}
+
+#[tokio::test]
+async fn a_repeated_request_for_a_token_replaces_the_one_whose_reply_was_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(dir.path()).await;
+    daemon.init().await;
+    let mut tokens = control::tokens_client::TokensClient::new(daemon.channel.clone());
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        let mut request = tonic::Request::new(control::CreateTokenRequest {
+            name: "ci".into(),
+            grants: vec!["admin".into()],
+            ..control::CreateTokenRequest::default()
+        });
+        (request.metadata_mut()).insert(manager_server::REQUEST, "7-7".parse().unwrap());
+        let text = tokens.create_token(request).await.unwrap().into_inner().token;
+        ids.push(proto::token::digest_of(&text).unwrap().id().to_string());
+    }
+    let listed = tokens.list_access(control::ListAccessRequest {}).await.unwrap();
+    let [record] = &listed.get_ref().records[..] else {
+        panic!("{listed:?}")
+    };
+    assert!(record.id == ids[1] && ids[0] != ids[1]);
+    assert!(matches!(&record.entry, Some(types::access::Entry::Token(token)) if token.digest == [0; 32]));
     daemon.stop().await;
 }

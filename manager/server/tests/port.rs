@@ -1,6 +1,8 @@
 //! Tests of the port of a manager: permissions, certificates, tokens, and malformed messages.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first unexpected result")]
 
+mod users;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use manager_server::{ListenerKind, Manager, ManagerConfig};
 use model::NodeId;
 use model::ids::IdSource;
 use prost::Message;
-use proto::authz::{self, Caller, Standing, User, UserRole};
+use proto::authz::{self, Caller, Standing, User};
 use proto::ca::ca_client::CaClient;
 use proto::channel::{self, Expect};
 use proto::control::control_client::ControlClient;
@@ -184,6 +186,7 @@ async fn call(channel: &Channel, path: &str) -> Code {
     let request = http::Request::post(format!("http://x{path}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
+        .header(USER, "root@h9")
         .body(Body::new(http_body_util::Full::new(bytes::Bytes::from_static(
             &[0; 5],
         ))))
@@ -237,8 +240,8 @@ async fn every_rpc_permits_exactly_the_roles_in_its_table() {
             let code = call(channel, path).await;
             let allowed = rpc.allows(*standing);
             // A permitted call may still be refused for its content. The status differs except here: an empty token
-            // belongs to no node.
-            let content = allowed && path.ends_with("Ca/Issue");
+            // belongs to no node and to no user.
+            let content = allowed && (path.ends_with("Ca/Issue") || rpc.allows(Standing::Visitor));
             assert!(
                 content || allowed != refused(code),
                 "{name} calls {path}: {code:?}"
@@ -348,7 +351,7 @@ async fn the_user_travels_with_a_call_and_a_viewer_gets_no_secrets_from_any_host
     }
     let others = authz::TABLE
         .iter()
-        .filter(|rpc| !rpc.permissions.iter().all(|p| UserRole::Viewer.has(*p)));
+        .filter(|rpc| !rpc.needs_only(proto::roles::Permission::View));
     for rpc in others {
         let answer = through_gateway(&node, viewer, rpc.path, None).await;
         assert_eq!(answer, Err(Code::PermissionDenied), "{}", rpc.path);

@@ -196,6 +196,7 @@ impl Prune {
         let request = self.as_caller(ListRequest {
             kind: Kind::Network.into(),
             filters: self.rule.network_filters.clone(),
+            ..ListRequest::default()
         });
         let objects = match control(&self.host)?.list(request).await {
             Ok(reply) => reply.into_inner().objects,

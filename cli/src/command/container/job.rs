@@ -205,7 +205,7 @@ async fn wait_for_state(client: &Client, id: &str, state: TaskState) -> Result<T
     let request = WatchRequest {
         kinds: vec![Kind::Service.into(), Kind::Task.into()],
         service: id.to_owned(),
-        services: Vec::new(),
+        ..WatchRequest::default()
     };
     let mut events = client.control().watch(request).await?.into_inner();
     while let Some(event) = events.message().await? {

@@ -35,24 +35,36 @@ impl State {
     /// # Errors
     /// [`FindError`] if no object or several objects match.
     pub fn find(&self, kind: Kind, reference: &str) -> Result<Key, FindError> {
+        self.find_among(kind, reference, &|_| true)
+    }
+
+    /// The same as [`Self::find`], as if only the objects existed for which `counts` is true.
+    pub(crate) fn find_among(
+        &self,
+        kind: Kind,
+        reference: &str,
+        counts: &dyn Fn(&Object) -> bool,
+    ) -> Result<Key, FindError> {
+        let exists = |key: &Key| self.object(*key).is_some_and(|object| counts(&object));
         let missing = || FindError::Missing {
             kind,
             reference: reference.chars().take(80).collect(),
         };
-        if let Some(key) = self.by_full_id(kind, reference) {
+        if let Some(key) = self.by_full_id(kind, reference).filter(exists) {
             return Ok(key);
         }
-        if let Some(key) = self.named(kind, reference) {
+        if let Some(key) = self.named(kind, reference).filter(exists) {
             return Ok(key);
         }
         if reference.is_empty() {
             return Err(missing());
         }
         let keys = |is_meant: &dyn Fn(&Object) -> bool| -> Vec<Key> {
-            self.objects_of(kind).filter(is_meant).map(|o| o.key()).collect()
+            let meant = self.objects_of(kind).filter(is_meant);
+            meant.filter(counts).map(|o| o.key()).collect()
         };
         let mut matches = if kind == Kind::Volume {
-            Vec::from_iter(self.volume(reference).map(|v| Key::Volume(v.id)))
+            Vec::from_iter(self.volume(reference).map(|v| Key::Volume(v.id)).filter(exists))
         } else if kind == Kind::Task {
             keys(&|o| matches!(o, Object::Task(task) if task.container_name() == reference))
         } else {

@@ -144,6 +144,10 @@ async fn demote_and_sign_off(manager: &Manager) -> Result<(), String> {
                 }
                 Some((leader, address)) => {
                     let mut client = ControlClient::new(manager.shared.connections.shared(leader, &address));
+                    // The leader refuses a call that names no user.
+                    let mut request = tonic::Request::new(request);
+                    let user = tonic::metadata::MetadataValue::from_static("swarm-leave");
+                    request.metadata_mut().insert(proto::status::OPERATOR, user);
                     let call = tokio::time::timeout(CALL_LIMIT, client.update(request)).await;
                     match call {
                         Ok(reply) => reply.map(drop).map_err(|e| e.message().to_owned()),

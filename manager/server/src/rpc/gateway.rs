@@ -2,34 +2,58 @@
 //! another host must answer it.
 
 mod forward;
+mod host_calls;
+mod host_replies;
 mod identity;
+mod messages;
 mod permission;
+mod token_watch;
+mod tokens;
+mod visitor_limit;
 
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use proto::authz::{Standing, UserRole};
+use model::access::{Rights, Role};
+use proto::authz::{Rpc, Standing, User};
 use proto::channel::HOST_REQUEST_MAX;
+use proto::roles::AnsweredBy;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::{Layer, Service};
 
 use super::REQUEST_MAX;
+use super::writes::{REQUEST, RequestOrigin};
 use crate::node::Manager;
 use crate::timings::{CALLS, Timer};
 
+use token_watch::TokenWatch;
+use visitor_limit::VisitorLimit;
+
 /// Maximum size of an answer that the gateway keeps in memory, in bytes. A list of 20,000 tasks has about 30 MB.
 const ANSWER_MAX: usize = 256 << 20;
-/// Key of the gRPC metadata with the user who makes a call, as `user@host`. The gateway sets this value for the calls
-/// that it forwards, and accepts it only from managers.
-pub(crate) const OPERATOR: &str = "rswarm-operator";
-/// Key of the gRPC metadata with the ID of a request. All repetitions of a request have the same ID.
-pub const REQUEST: &str = "rswarm-request";
+/// The calls that change the cluster or hand out its secrets, and write no entry of the log.
+const AUDITED: [&str; 2] = [
+    "/rswarm.control.Control/Backup",
+    "/rswarm.control.Control/LeaveCluster",
+];
 
 type Request = http::Request<Body>;
 type Response = http::Response<Body>;
+
+/// The gRPC services of this node.
+trait Handlers:
+    Service<Request, Response = Response, Error = Infallible, Future: Send> + Clone + Send + 'static
+{
+}
+
+impl<S> Handlers for S where
+    S: Service<Request, Response = Response, Error = Infallible, Future: Send> + Clone + Send + 'static
+{
+}
 
 /// Listener through which a call arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +64,8 @@ pub enum ListenerKind {
     ReadSocket,
     /// The TCP port, for other nodes.
     Port,
+    /// The port for users. Each call carries a [`User::Visitor`].
+    Api,
 }
 
 /// Wraps gRPC services in a [`GatewayService`].
@@ -47,6 +73,8 @@ pub enum ListenerKind {
 pub struct Gateway {
     manager: Manager,
     listener: ListenerKind,
+    tokens: Arc<TokenWatch>,
+    visitors: Arc<VisitorLimit>,
 }
 
 /// gRPC service whose calls pass the gateway first.
@@ -57,11 +85,13 @@ pub struct GatewayService<S> {
 }
 
 impl Manager {
-    /// Creates the gateway for one listener of this node.
+    /// Creates the gateway for one listener of this node. Its clones share the limits for visitors.
     pub fn gateway(&self, listener: ListenerKind) -> Gateway {
         Gateway {
             manager: self.clone(),
             listener,
+            tokens: Arc::default(),
+            visitors: Arc::default(),
         }
     }
 }
@@ -108,33 +138,73 @@ where
 }
 
 impl Gateway {
-    async fn pass<S>(&self, mut request: Request, mut inner: S) -> Result<Response, Status>
-    where
-        S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
-        S::Future: Send,
-    {
+    async fn pass(&self, mut request: Request, inner: impl Handlers) -> Result<Response, Status> {
         let _timer = Timer::start(&CALLS);
         let caller = self.caller(&request);
+        request.extensions_mut().insert(caller);
+        if self.listener == ListenerKind::Port {
+            return self.pass_node(caller, request, inner).await;
+        }
+        identity::drop_claimed_user(&mut request);
+        if let Some(&User::Visitor { token, address }) = request.extensions().get() {
+            return self.pass_visitor((token, address), request, inner).await;
+        }
         let standing = self.standing(caller, request.uri().path())?;
         let rpc = permission::check(request.uri().path(), standing)?;
-        request.extensions_mut().insert(caller);
-        identity::drop_claimed_user(&mut request, standing);
-        let Standing::Operator(role) = standing else {
-            // A call is forwarded only once.
-            let Ok(response) = inner.call(request).await;
+        let is_admin = standing == Standing::Operator(Role::Admin);
+        let rights = Rights::everywhere(if is_admin { Role::Admin } else { Role::Read });
+        let origin = RequestOrigin::new(self.socket_user(&request), rights, rpc);
+        let response = self.pass_user(rpc, origin, request, inner).await?;
+        if is_admin {
             return Ok(response);
-        };
-        let response = self.forward(rpc, request, inner).await?;
-        match (role, rpc.hide_secrets) {
-            (UserRole::Admin, _) => Ok(response),
-            (UserRole::Viewer, Some(hide)) => {
-                Ok(response.map(|body| permission::without_secrets(body, hide)))
-            }
-            (UserRole::Viewer, None) => Err(Status::internal(format!(
-                "the reply of {} is not classified",
-                rpc.path
-            ))),
         }
+        // This node hides the secrets in the replies of other nodes too, because they may run a release without viewers.
+        let hide = (rpc.hide_secrets)
+            .ok_or_else(|| Status::internal(format!("the reply of {} is not classified", rpc.path)))?;
+        Ok(response.map(|body| messages::rewritten(body, Box::new(move |message| hide(message).map(Some)))))
+    }
+
+    /// Answers the call of another node. A call is forwarded only once.
+    async fn pass_node(
+        &self,
+        caller: proto::authz::Caller,
+        mut request: Request,
+        mut inner: impl Handlers,
+    ) -> Result<Response, Status> {
+        let standing = self.standing(caller, request.uri().path())?;
+        let rpc = permission::check(request.uri().path(), standing)?;
+        if standing == Standing::Manager && rpc.least_role().is_some() {
+            let origin = self.forwarded_user(rpc, request.headers()).await?;
+            request.extensions_mut().insert(origin);
+        } else {
+            identity::drop_claimed_user(&mut request);
+        }
+        let Ok(response) = inner.call(request).await;
+        Ok(response)
+    }
+
+    /// Answers the call of a user who has the role for it in some stack.
+    async fn pass_user(
+        &self,
+        rpc: &'static Rpc,
+        origin: RequestOrigin,
+        mut request: Request,
+        inner: impl Handlers,
+    ) -> Result<Response, Status> {
+        if rpc.answered_by != AnsweredBy::Leader {
+            request.headers_mut().remove(REQUEST);
+        }
+        if AUDITED.contains(&rpc.path) {
+            self.manager
+                .audit_start(&origin.actor, rpc.path, Vec::new())
+                .await?;
+        }
+        if rpc.answered_by == AnsweredBy::NamedHost {
+            request.extensions_mut().insert(origin.clone());
+            return self.pass_host_call(rpc, &origin, request, inner).await;
+        }
+        request.extensions_mut().insert(origin);
+        self.forward(rpc, request, inner).await
     }
 }
 

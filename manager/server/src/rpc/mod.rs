@@ -4,17 +4,31 @@
 pub(crate) mod gateway;
 
 // One module for each service.
+mod audit;
 pub(crate) mod certificates;
 pub(crate) mod control;
 pub(crate) mod dispatcher;
+pub(crate) mod tokens;
+mod usage;
+mod logins;
+mod policies;
+
+// The user behind a call, and the way of changes into the log.
+pub(crate) mod writes;
 
 mod join_rate_limit;
+mod route_secrets;
 mod status;
 
 use std::sync::Arc;
 
 use proto::ca::ca_server::CaServer;
+use proto::control::audit_server::AuditServer;
 use proto::control::control_server::ControlServer;
+use proto::control::logins_server::LoginsServer;
+use proto::control::policies_server::PoliciesServer;
+use proto::control::tokens_server::TokensServer;
+use proto::control::usage_server::UsageServer;
 use proto::dispatch::dispatcher_server::DispatcherServer;
 use proto::raft::raft_server::RaftServer;
 use tonic::service::Routes;
@@ -36,7 +50,13 @@ type RpcResult<T> = Result<Response<T>, Status>;
 impl Manager {
     /// Returns the gRPC services for the operators of this host.
     pub fn socket_services(&self) -> Routes {
-        Routes::new(self.control())
+        let control = ControlServer::new(ControlRpc::new(self.clone()));
+        Routes::new(control.max_decoding_message_size(REQUEST_MAX))
+            .add_service(TokensServer::new(tokens::TokensRpc::new(self.clone())))
+            .add_service(LoginsServer::new(logins::LoginsRpc::new(self.clone())))
+            .add_service(PoliciesServer::new(policies::PoliciesRpc::new(self.clone())))
+            .add_service(AuditServer::new(audit::AuditRpc::new(self.clone())))
+            .add_service(UsageServer::new(usage::UsageRpc::new(self.clone())))
     }
 
     /// Returns the gRPC services for other nodes, and for the operators of their hosts.
@@ -47,14 +67,10 @@ impl Manager {
             .max_decoding_message_size(MESSAGE_MAX)
             .max_encoding_message_size(MESSAGE_MAX);
         let dispatcher = DispatcherServer::new(DispatcherRpc::new(self.clone()));
-        Routes::new(CaServer::new(CaRpc::new(self.clone())))
+        self.socket_services()
+            .add_service(CaServer::new(CaRpc::new(self.clone())))
             .add_service(raft)
             .add_service(dispatcher.max_decoding_message_size(REQUEST_MAX))
-            .add_service(self.control())
-    }
-
-    fn control(&self) -> ControlServer<ControlRpc> {
-        ControlServer::new(ControlRpc::new(self.clone())).max_decoding_message_size(REQUEST_MAX)
     }
 
     /// Returns the manager's parts. If no manager runs on this node, the error tells the user why.

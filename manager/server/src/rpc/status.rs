@@ -19,7 +19,8 @@ impl From<WriteError> for Status {
     }
 }
 
-fn refused(refusal: &Refusal) -> Status {
+/// Converts a refusal.
+pub(super) fn refused(refusal: &Refusal) -> Status {
     let text = refusal.to_string();
     match refusal.kind() {
         RefusalKind::NotFound => Status::not_found(text),
@@ -27,6 +28,7 @@ fn refused(refusal: &Refusal) -> Status {
         RefusalKind::Invalid => Status::invalid_argument(text),
         RefusalKind::InUse => Status::failed_precondition(text),
         RefusalKind::Conflict => Status::aborted(text),
+        RefusalKind::Forbidden | RefusalKind::Policy => Status::permission_denied(text),
         RefusalKind::Denied => Status::unauthenticated(text),
     }
 }

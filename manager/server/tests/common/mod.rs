@@ -18,6 +18,7 @@ pub(crate) async fn serve(manager: &Manager, socket: &Path) -> (Channel, JoinHan
         let incoming = tokio_stream::wrappers::UnixListenerStream::new(listener);
         let own = tonic::service::InterceptorLayer::new(move |mut request: tonic::Request<()>| {
             request.extensions_mut().insert(Caller::Node(node.node_id()));
+            manager_server::as_administrator(request.extensions_mut());
             Ok(request)
         });
         let router = proto::listener::server().layer(own).add_routes(services);

@@ -1,4 +1,4 @@
-//! Changes the settings for ACME, and keeps the keys of certificates from clients.
+//! Changes the settings for ACME.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use manager_core::Admitted;
 use manager_core::certificates::{self, AcmeChanges};
 use model::object::Confidential;
 use proto::control as wire;
-use proto::types::{self, object::Object};
 use tonic::{Request, Status};
 
 use super::{ControlRpc, RequestOrigin};
@@ -15,24 +14,6 @@ use crate::raft::Log;
 
 /// Longest time for which a change of the settings waits for the registration, so that the operator sees a wrong setting at once.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(5);
-
-/// Leaves only the id, the version and the name of a certificate or of the issuers.
-pub(super) fn hide_keys(object: &mut types::Object) {
-    object.object = match object.object.take() {
-        Some(Object::Certificate(all)) => Some(Object::Certificate(types::Certificate {
-            id: all.id,
-            meta: all.meta,
-            name: all.name,
-            ..types::Certificate::default()
-        })),
-        Some(Object::Issuers(all)) => Some(Object::Issuers(types::Issuers {
-            id: all.id,
-            meta: all.meta,
-            ..types::Issuers::default()
-        })),
-        other => other,
-    };
-}
 
 impl ControlRpc {
     pub(super) async fn change_acme(

@@ -144,6 +144,7 @@ impl ControlRpc {
         info.ingress = state.cluster().map(|cluster| (&cluster.ingress).into());
         info.warnings.extend(admit::level::advice(&state));
         info.warnings.extend(admit::network_advice(&state));
+        info.warnings.extend(self.manager.user_port_warnings(&state));
         info
     }
 
@@ -438,20 +439,6 @@ impl ControlRpc {
                     address: address.clone(),
                 });
             }
-        }
-    }
-}
-
-/// Removes all secret keys from a cluster object before a client gets it.
-pub(super) fn hide_keys(object: &mut types::Object) {
-    if let Some(types::object::Object::Cluster(cluster)) = &mut object.object
-        && let Some(security) = &mut cluster.security
-    {
-        security.token_key.clear();
-        security.unlock_key.clear();
-        security.former_unlock_keys.clear();
-        for authority in security.authority.iter_mut().chain(security.next.iter_mut()) {
-            authority.key.clear();
         }
     }
 }

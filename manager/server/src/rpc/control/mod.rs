@@ -6,8 +6,9 @@ mod dependencies;
 mod filter;
 mod image_pins;
 pub(crate) mod old_state;
-mod route_secrets;
+mod reads;
 mod routes;
+mod shown;
 mod stack_plan;
 mod stacks;
 mod watch;
@@ -15,29 +16,23 @@ mod watch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use manager_core::admit;
-use manager_core::orchestrate::shortfall;
-use manager_core::schedule::explain;
-use manager_core::volumes::listing;
-use manager_core::{Admitted, Kind, Refusal, RequestId, State};
+use manager_core::access::{self, Sight};
+use manager_core::{Admitted, Kind, Refusal, State, admit};
 use model::Timestamp;
-use model::object::{Key, NodeRole, Object, Revision, Service};
+use model::access::Role;
+use model::object::{Key, NodeRole};
 use proto::control as wire;
 use proto::control::control_server::Control;
 use proto::convert::WireError;
-use proto::status;
 use proto::types;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::RpcResult;
-use super::gateway::{OPERATOR, REQUEST};
-use super::status::not_found;
+use super::writes::RequestOrigin;
 use crate::dispatcher::ResponseStream;
-use crate::leader::write_queue::WriteError;
-use crate::membership::NOT_IN_CLUSTER;
 use crate::node::Manager;
-use crate::raft::{ProposeError, UnlockKeyError};
+use crate::raft::UnlockKeyError;
 use crate::random::RandomIds;
 
 use old_state::StateRead;
@@ -64,102 +59,16 @@ impl ControlRpc {
 
     async fn write(
         &self,
-        asked: RequestOrigin,
-        mut decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
+        origin: RequestOrigin,
+        decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
     ) -> Result<(Admitted, u64), Status> {
-        let cluster = self.manager.require_cluster()?;
-        let by = asked.by;
-        cluster
-            .writer
-            .write_once(asked.id, move |state, now, ids| {
-                Ok(route_secrets::checked(state, decide(state, now, ids)?)?.signed(&by, now))
-            })
-            .await
-            .map_err(|e| match e {
-                WriteError::Log(ProposeError::NotLeader { .. }) => {
-                    status::not_leader(e.to_string(), cluster.log.leader())
-                }
-                e => e.into(),
-            })
+        self.manager.write(origin, decide).await
     }
-}
-
-/// ID of a request, and the user who sent it.
-#[derive(Clone)]
-pub(crate) struct RequestOrigin {
-    id: Option<RequestId>,
-    by: String,
-}
-
-impl RequestOrigin {
-    fn of<T>(request: &Request<T>) -> Self {
-        let by = request.metadata().get(OPERATOR).and_then(|by| by.to_str().ok());
-        Self {
-            id: request_id(request),
-            by: by.unwrap_or_default().to_owned(),
-        }
-    }
-}
-
-/// Returns the ID of a request, which is the same in all repetitions of the request. None if the metadata contains no
-/// ID.
-fn request_id<T>(request: &Request<T>) -> Option<RequestId> {
-    let text = request.metadata().get(REQUEST)?.to_str().ok()?;
-    let (id, digest) = text.split_once('-')?;
-    let id = u128::from_str_radix(id, 16).ok().filter(|id| *id != 0)?;
-    Some(RequestId {
-        id,
-        digest: u64::from_str_radix(digest, 16).ok()?,
-    })
 }
 
 fn kind_of(number: i32) -> Result<types::Kind, Status> {
     types::Kind::try_from(number)
         .map_err(|_| Status::invalid_argument(format!("this manager does not know the object kind {number}")))
-}
-
-/// Converts an object to a message for clients, without the data of secrets and without keys. Only the nodes whose
-/// tasks use a secret get its data.
-fn without_secrets(object: &Object) -> types::Object {
-    let mut wire = types::Object::from(object);
-    if let Some(types::object::Object::Secret(secret)) = &mut wire.object
-        && let Some(spec) = &mut secret.spec
-    {
-        spec.data.clear();
-    }
-    if let Some(types::object::Object::Service(service)) = &mut wire.object {
-        service.history.clear();
-    }
-    if let Some(types::object::Object::Stack(stack)) = &mut wire.object {
-        stack.history.clear();
-    }
-    cluster::hide_keys(&mut wire);
-    acme::hide_keys(&mut wire);
-    wire
-}
-
-/// Adds the numbers of running and desired tasks to a service, so that clients need not request all tasks.
-fn count_tasks(state: &State, object: &mut types::Object) {
-    if let Some(types::object::Object::Service(shown)) = &mut object.object
-        && let Some(service) = shown.id.parse().ok().and_then(|id| state.service(id))
-    {
-        let (running, desired) = service.count(state.tasks_of_service(service.id).map(|t| &**t));
-        shown.status = Some(types::ServiceStatus {
-            running: running as u64,
-            desired: desired as u64,
-        });
-        let tally = service.completion(state.tasks_of_service(service.id).map(|t| &**t));
-        shown.tally = tally.map(|(completed, total)| types::JobTally { completed, total });
-    }
-}
-
-fn service_named<'a>(state: &'a State, reference: &str) -> Result<&'a Arc<Service>, Status> {
-    let key = (state.find(Kind::Service, reference)).map_err(|e| not_found(&e))?;
-    let service = match key {
-        Key::Service(id) => state.service(id),
-        _ => None,
-    };
-    service.ok_or_else(|| Status::not_found(format!("service {reference} not found")))
 }
 
 fn expected(version: u64) -> Option<u64> {
@@ -191,6 +100,19 @@ enum ObjectSpec {
     Node(model::object::NodeSpec),
 }
 
+impl ObjectSpec {
+    /// The kind and the name; a node has no name in its spec.
+    fn heading(&self) -> (Kind, Option<&String>) {
+        match self {
+            Self::Service(spec) => (Kind::Service, Some(&spec.name)),
+            Self::Network(spec) => (Kind::Network, Some(&spec.name)),
+            Self::Secret(spec) => (Kind::Secret, Some(&spec.name)),
+            Self::Config(spec) => (Kind::Config, Some(&spec.name)),
+            Self::Node(_) => (Kind::Node, None),
+        }
+    }
+}
+
 fn spec_of(spec: Option<wire::Spec>) -> Result<ObjectSpec, Status> {
     use wire::spec::Spec as W;
     let spec = spec
@@ -209,8 +131,16 @@ impl Control for ControlRpc {
     type WatchStream = ResponseStream<wire::WatchEvent>;
     type BackupStream = ResponseStream<wire::BackupPiece>;
 
-    async fn get_info(&self, _request: Request<wire::GetInfoRequest>) -> RpcResult<wire::Info> {
-        Ok(Response::new(self.info()))
+    async fn get_info(&self, request: Request<wire::GetInfoRequest>) -> RpcResult<wire::Info> {
+        let (mut info, rights) = (self.info(), RequestOrigin::of(&request).rights);
+        if let Some(state) = self
+            .manager
+            .known_state()
+            .filter(|_| !rights.has(Role::Read, None))
+        {
+            reads::confine_info(Sight::new(&state, &rights), &mut info);
+        }
+        Ok(Response::new(info))
     }
 
     async fn init_cluster(
@@ -282,47 +212,11 @@ impl Control for ControlRpc {
     }
 
     async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListReply> {
-        let read = self.read_or_old(request.metadata()).await?;
-        let (request, state) = (request.into_inner(), read.state.clone());
-        let objects = filter::list(&state, kind_of(request.kind)?, &request.filters)
-            .map_err(|e| Status::invalid_argument(e.to_string()))?;
-        let mut objects: Vec<types::Object> = objects.iter().map(without_secrets).collect();
-        objects
-            .iter_mut()
-            .for_each(|o| dependencies::add_reason(&state, o));
-        match request.kind() {
-            types::Kind::Node => self.with_managers(&mut objects, read.is_confirmed()).await,
-            types::Kind::Service => objects.iter_mut().for_each(|o| count_tasks(&state, o)),
-            _ => {}
-        }
-        Ok(read.reply(wire::ListReply {
-            objects,
-            index: state.index(),
-        }))
+        self.list_objects(request).await
     }
 
     async fn get(&self, request: Request<wire::GetRequest>) -> RpcResult<types::Object> {
-        let read = self.read_or_old(request.metadata()).await?;
-        let (request, state) = (request.into_inner(), read.state.clone());
-        let key = match kind_of(request.kind)?.in_model() {
-            None => Key::Cluster,
-            // As in Docker, "self" is the node that answers.
-            Some(Kind::Node) if request.reference == "self" => Key::Node(self.manager.node_id()),
-            Some(kind) => state.find(kind, &request.reference).map_err(|e| not_found(&e))?,
-        };
-        let object = state
-            .object(key)
-            .ok_or_else(|| Status::not_found(NOT_IN_CLUSTER))?;
-        let mut objects = [without_secrets(&object)];
-        if matches!(object, Object::Node(_)) {
-            self.with_managers(&mut objects, read.is_confirmed()).await;
-        }
-        objects.iter_mut().for_each(|o| {
-            count_tasks(&state, o);
-            dependencies::add_reason(&state, o);
-        });
-        let [object] = objects;
-        Ok(read.reply(object))
+        self.get_object(request).await
     }
 
     async fn create(&self, request: Request<wire::CreateRequest>) -> RpcResult<wire::CreateReply> {
@@ -335,11 +229,13 @@ impl Control for ControlRpc {
             ));
         }
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
+        let ((kind, name), rights) = (spec.heading(), id.rights.clone());
         let written = self
-            .write(id, move |state, now, ids| match &spec {
+            .write(id.naming(kind, name), move |state, now, ids| match &spec {
                 ObjectSpec::Service(spec) => {
                     let mut spec = (**spec).clone();
                     let warning = pinning.as_ref().and_then(|p| p.apply(state, &mut spec));
+                    access::confine(state, &rights, None, &mut spec);
                     image_pins::with_warnings(admit::create_service(state, spec, now, ids), warning)
                 }
                 ObjectSpec::Network(spec) => admit::create_network(state, spec.clone(), now, ids),
@@ -362,22 +258,36 @@ impl Control for ControlRpc {
         let (reference, version) = (request.reference, expected(request.version));
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
         let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
-        let mut written = self
-            .write(id, move |state, now, _| match &spec {
+        let (kind, rights) = (spec.heading().0, id.rights.clone());
+        let id = id.naming(kind, [&reference]);
+        let decide = move |state: &State, now, _: &mut RandomIds| {
+            let sight = Sight::new(state, &rights);
+            let role = if kind == Kind::Service {
+                Role::Operate
+            } else {
+                Role::Deploy
+            };
+            let reference = &sight.target(kind, &reference, role)?;
+            match &spec {
                 ObjectSpec::Service(spec) => {
+                    if let Some(spec) = shown::with_hidden_values(sight, reference, spec)? {
+                        return admit::update_service(state, reference, version, spec, now);
+                    }
                     let mut spec = (**spec).clone();
                     let warning = pinning.as_ref().and_then(|p| p.apply(state, &mut spec));
-                    let admitted = admit::update_service(state, &reference, version, spec, now);
+                    access::confine(state, &rights, None, &mut spec);
+                    let admitted = admit::update_service(state, reference, version, spec, now);
                     image_pins::with_warnings(admitted, warning)
                 }
-                ObjectSpec::Secret(spec) => admit::relabel_file(state, &reference, version, spec),
-                ObjectSpec::Config(spec) => admit::relabel_file(state, &reference, version, spec),
+                ObjectSpec::Secret(spec) => admit::relabel_file(state, reference, version, spec),
+                ObjectSpec::Config(spec) => admit::relabel_file(state, reference, version, spec),
                 ObjectSpec::Node(spec) => {
-                    admit::update_node(state, &reference, version, spec.clone(), &reached, now)
+                    admit::update_node(state, reference, version, spec.clone(), &reached, now)
                 }
-                ObjectSpec::Network(spec) => admit::update_network(state, &reference, version, spec, now),
-            })
-            .await?;
+                ObjectSpec::Network(spec) => admit::update_network(state, reference, version, spec, now),
+            }
+        };
+        let mut written = self.write(id, decide).await?;
         if may_promote {
             let late = self.manager.wait_for_new_locks(&written.0.keys).await;
             written.0.warnings.extend(late);
@@ -389,7 +299,7 @@ impl Control for ControlRpc {
         let id = RequestOrigin::of(&request);
         let request = request.into_inner();
         let kind = match kind_of(request.kind)?.in_model() {
-            Some(Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers) | None => {
+            Some(Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers | Kind::Access) | None => {
                 return Err(Status::invalid_argument(
                     "only nodes, services, networks, secrets, configs and volumes can be removed",
                 ));
@@ -397,14 +307,18 @@ impl Control for ControlRpc {
             Some(kind) => kind,
         };
         let (refs, force) = (request.references, request.force);
+        let (rights, id) = (id.rights.clone(), id.naming(kind, &refs));
         let (admitted, _) = self
             .write(id, move |state, _, _| match kind {
+                Kind::Node if !rights.is_admin() => Err(access::lacks_role(&rights, Role::Admin, None)),
                 Kind::Node => admit::remove_nodes(state, &refs, force),
                 Kind::Service => admit::remove_services(state, &refs),
                 Kind::Network => admit::remove_networks(state, &refs),
                 Kind::Secret | Kind::Config => admit::remove_unused(state, kind, &refs),
                 Kind::Volume => admit::remove_volumes(state, &refs),
-                Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers => Ok(Admitted::default()),
+                Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers | Kind::Access => {
+                    Ok(Admitted::default())
+                }
             })
             .await?;
         Ok(Response::new(wire::RemoveReply {
@@ -423,6 +337,7 @@ impl Control for ControlRpc {
             .into_iter()
             .map(|s| (s.reference, s.replicas))
             .collect();
+        let id = id.naming(Kind::Service, scales.iter().map(|(reference, _)| reference));
         Ok(updated(
             self.write(id, move |state, _, _| admit::scale_services(state, &scales))
                 .await?,
@@ -433,7 +348,7 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::RollbackServiceRequest>,
     ) -> RpcResult<wire::UpdateReply> {
-        let id = RequestOrigin::of(&request);
+        let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
         let request = request.into_inner();
         let version = expected(request.version);
         let written = self
@@ -449,7 +364,7 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::RebalanceServiceRequest>,
     ) -> RpcResult<wire::RebalanceServiceReply> {
-        let id = RequestOrigin::of(&request);
+        let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
         let wanted = request.into_inner();
         let (admitted, _) = self
             .write(id, move |state, _, _| {
@@ -465,7 +380,7 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::SteerRolloutRequest>,
     ) -> RpcResult<wire::UpdateReply> {
-        let id = RequestOrigin::of(&request);
+        let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
         let request = request.into_inner();
         let version = expected(request.version);
         let steer = match request.steer() {
@@ -500,39 +415,19 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::ListClusterVolumesRequest>,
     ) -> RpcResult<wire::ListClusterVolumesReply> {
-        let wanted = select::volumes::cluster_selection(&request.get_ref().filters)?;
-        let state = self.read().await?;
-        let volumes = listing::list(&state).into_iter().map(|row| {
-            let (home_id, home) = row
-                .home
-                .map(|(id, host)| (id.to_string(), host))
-                .unwrap_or_default();
-            wire::ClusterVolume {
-                name: row.name,
-                scope: row.scope.as_str().into(),
-                home,
-                home_id,
-                state: row.state.into(),
-                services: row.services,
-                copies: row.copies,
-                size_bytes: row.size.0,
-            }
-        });
-        Ok(Response::new(wire::ListClusterVolumesReply {
-            volumes: volumes.filter(|volume| wanted.matches(volume)).collect(),
-        }))
+        self.read_as(request, reads::cluster_volumes).await
     }
 
     async fn list_routes(
         &self,
         request: Request<wire::ListRoutesRequest>,
     ) -> RpcResult<wire::ListRoutesReply> {
-        let state = self.read().await?;
         let traffic = self.manager.require_cluster()?.dispatcher.traffic.routes();
-        let listed = routes::list(&state, &traffic, &request.get_ref().filters);
-        Ok(Response::new(
-            listed.map_err(|e| Status::invalid_argument(e.to_string()))?,
-        ))
+        self.read_as(request, |sight, request| {
+            routes::list(sight, &traffic, &request.filters)
+                .map_err(|e| Status::invalid_argument(e.to_string()))
+        })
+        .await
     }
 
     async fn renew_certificate(
@@ -546,7 +441,7 @@ impl Control for ControlRpc {
     }
 
     async fn run_job(&self, request: Request<wire::RunJobRequest>) -> RpcResult<wire::UpdateReply> {
-        let id = RequestOrigin::of(&request);
+        let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
         let reference = request.into_inner().reference;
         let written = self
             .write(id, move |state, now, _| admit::run_job(state, &reference, now))
@@ -558,135 +453,68 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::GetRequest>,
     ) -> RpcResult<wire::ServiceHistoryReply> {
-        let state = self.read().await?;
-        let service = service_named(&state, &request.get_ref().reference)?;
-        let present = Revision {
-            number: service.spec_version,
-            spec: service.spec.clone(),
-            origin: service.origin.clone().unwrap_or_default(),
-        };
-        let kept = service.history.iter().map(|r| types::Revision::from(&**r));
-        let previous = service.previous_spec.as_ref().map(|_| service.previous_number());
-        Ok(Response::new(wire::ServiceHistoryReply {
-            revisions: kept.chain([(&present).into()]).collect(),
-            previous: previous.unwrap_or(0),
-        }))
+        self.read_as(request, reads::service_history).await
     }
 
     async fn deploy_stack(
         &self,
         request: Request<wire::DeployStackRequest>,
     ) -> RpcResult<wire::DeployStackReply> {
-        let origin = RequestOrigin::of(&request);
-        self.change_stacks(origin, self.deploy_decision(request.into_inner())?)
-            .await
+        let origin = RequestOrigin::of(&request).naming(
+            Kind::Stack,
+            request.get_ref().stack.as_ref().map(|stack| &stack.namespace),
+        );
+        let decision = self.deploy_decision(request.into_inner(), origin.rights.clone())?;
+        self.change_stacks(origin, decision).await
     }
 
     async fn remove_stacks(
         &self,
         request: Request<wire::RemoveStacksRequest>,
     ) -> RpcResult<wire::DeployStackReply> {
-        let origin = RequestOrigin::of(&request);
-        self.change_stacks(origin, stacks::removal_decision(request.into_inner()))
-            .await
+        let origin = RequestOrigin::of(&request).naming(Kind::Stack, &request.get_ref().namespaces);
+        let decision = stacks::removal_decision(request.into_inner(), origin.rights.clone());
+        self.change_stacks(origin, decision).await
     }
 
     async fn rollback_stack(
         &self,
         request: Request<wire::RollbackStackRequest>,
     ) -> RpcResult<wire::DeployStackReply> {
-        let origin = RequestOrigin::of(&request);
-        self.change_stacks(origin, self.rollback_decision(request.into_inner())?)
-            .await
+        let origin = RequestOrigin::of(&request).naming(Kind::Stack, [&request.get_ref().namespace]);
+        let decision = self.rollback_decision(request.into_inner(), origin.rights.clone())?;
+        self.change_stacks(origin, decision).await
     }
 
     async fn stack_history(
         &self,
         request: Request<wire::StackHistoryRequest>,
     ) -> RpcResult<wire::StackHistoryReply> {
-        stacks::history(&*self.read().await?, request.get_ref()).map(Response::new)
+        self.read_as(request, stacks::history).await
     }
 
     async fn compare_stack(
         &self,
         request: Request<wire::CompareStackRequest>,
     ) -> RpcResult<wire::CompareStackReply> {
-        stacks::compare(&*self.read().await?, request.get_ref()).map(Response::new)
+        self.read_as(request, stacks::compare).await
     }
 
     async fn plan_stack(&self, request: Request<wire::PlanStackRequest>) -> RpcResult<wire::StackPlan> {
-        self.preview(request.into_inner()).await.map(Response::new)
+        let origin = RequestOrigin::of(&request);
+        self.preview(origin, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn watch(&self, request: Request<wire::WatchRequest>) -> RpcResult<Self::WatchStream> {
-        let request = request.into_inner();
-        let cluster = self.manager.require_cluster()?;
+        let log = &self.manager.require_cluster()?.log;
         // With this read the first event contains everything that the caller has written before.
-        let state = self.read().await?;
-        let kinds = request
-            .kinds
-            .iter()
-            .map(|k| kind_of(*k))
-            .collect::<Result<Vec<_>, _>>()?;
-        let service = match request.service.as_str() {
-            "" => None,
-            reference => match state.find(Kind::Service, reference).map_err(|e| not_found(&e))? {
-                Key::Service(id) => Some(id),
-                _ => None,
-            },
-        };
-        let more = request.services.iter().map(|id| {
-            id.parse()
-                .map_err(|_| Status::invalid_argument(format!("{id} is not the ID of a service")))
-        });
-        let services = more.chain(service.map(Ok)).collect::<Result<_, _>>()?;
-        let wanted = watch::WatchSelection { kinds, services };
-        Ok(Response::new(watch::start(&cluster.log, wanted)))
+        self.read_as(request, |sight, request| watch::start(log, sight, request))
+            .await
     }
 
     async fn service_why(&self, request: Request<wire::GetRequest>) -> RpcResult<wire::ServiceWhyReply> {
-        let state = self.read().await?;
-        let id = service_named(&state, &request.get_ref().reference)?.id;
-        let node = |n: explain::NodeReason| wire::NodeWhy {
-            node: n.node.to_string(),
-            hostname: n.hostname,
-            reason: n.reason,
-        };
-        let (said, waiting) = explain::service_why(&state, id);
-        let held = state.service(id).and_then(|s| {
-            Some(wire::TaskWhy {
-                message: dependencies::reason(&state, s)?,
-                name: s.spec.name.clone(),
-                ..wire::TaskWhy::default()
-            })
-        });
-        // A service that waits for another one has no other reason.
-        let lacking = state
-            .service(id)
-            .filter(|_| held.is_none())
-            .map(|s| shortfall::reasons(&state, s));
-        let lacking = lacking.unwrap_or_default();
-        // The room for one more task is no answer while tasks are missing.
-        let is_asked = waiting > 0 || lacking.is_empty();
-        let said = said.into_iter().filter(|_| is_asked);
-        let lacking = lacking.into_iter().map(|(name, message)| wire::TaskWhy {
-            name,
-            message,
-            ..wire::TaskWhy::default()
-        });
-        let tasks = said.map(|(task, nodes)| wire::TaskWhy {
-            task: task.id.to_string(),
-            name: task.name(),
-            message: if task.status.error.is_empty() {
-                task.status.message
-            } else {
-                task.status.error
-            },
-            nodes: nodes.into_iter().map(node).collect(),
-        });
-        Ok(Response::new(wire::ServiceWhyReply {
-            tasks: held.into_iter().chain(tasks).chain(lacking).collect(),
-            waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
-        }))
+        self.read_as(request, reads::service_why).await
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use manager_core::State;
+use manager_core::access::Sight;
 use manager_core::routes::serves_routes;
 use manager_core::traffic::RouteFigures;
 use model::object::{Node, NodeState, Service};
@@ -18,7 +19,7 @@ const FILTER_KEYS: [&str; 4] = ["name", "host", "service", "stack"];
 
 /// Returns the routes that match each key of the filters with one of its values.
 pub(super) fn list(
-    state: &State,
+    sight: Sight<'_>,
     traffic: &BTreeMap<String, RouteFigures>,
     filters: &[Filter],
 ) -> Result<ListRoutesReply, FilterError> {
@@ -32,8 +33,9 @@ pub(super) fn list(
             known: FILTER_KEYS.join(", "),
         });
     }
+    let state = sight.state;
     let (mut routes, mut certificates) = (BTreeMap::new(), RouteCertificates::new(state));
-    for service in state.services() {
+    for service in (state.services()).filter(|service| sight.role_for_service(service).is_some()) {
         for route in service.spec.effective_routes().iter() {
             if is_wanted(filters, service, route) {
                 let status = RouteStatus {

@@ -1,9 +1,11 @@
 //! Answers what a change of a stack, or the loss of a host, would do. Nothing is written.
 
+use manager_core::access::Sight;
 use manager_core::preview::{
     self, Effect, ObjectChange, Preview, Risk, RiskKind, StackRequest, Survival, TaskEffects, TasksByHost,
 };
 use manager_core::{Admitted, Refusal};
+use model::access::Role;
 use model::object::Object;
 use proto::control as wire;
 use proto::control::plan_stack_request::Subject;
@@ -11,7 +13,8 @@ use proto::types;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use super::{ControlRpc, without_secrets};
+use super::shown::without_secrets;
+use super::{ControlRpc, RequestOrigin};
 use crate::leader::write_queue::WriteError;
 use crate::random::RandomIds;
 
@@ -22,7 +25,11 @@ static TURN: Semaphore = Semaphore::const_new(1);
 const DATA_MAX: usize = proto::channel::MESSAGE_MAX / 2;
 
 impl ControlRpc {
-    pub(super) async fn preview(&self, request: wire::PlanStackRequest) -> Result<wire::StackPlan, Status> {
+    pub(super) async fn preview(
+        &self,
+        origin: RequestOrigin,
+        request: wire::PlanStackRequest,
+    ) -> Result<wire::StackPlan, Status> {
         let of = |namespace: &str| StackRequest {
             namespace: namespace.into(),
             ..StackRequest::default()
@@ -35,11 +42,12 @@ impl ControlRpc {
                     services: stack.map(|stack| stack.services.iter().map(|s| s.name.clone()).collect()),
                     built: deploy.built.clone(),
                 };
-                (asked, Some(self.deploy_decision(deploy)?))
+                (asked, Some(self.deploy_decision(deploy, origin.rights.clone())?))
             }
-            Some(Subject::Rollback(rollback)) => {
-                (of(&rollback.namespace), Some(self.rollback_decision(rollback)?))
-            }
+            Some(Subject::Rollback(rollback)) => (
+                of(&rollback.namespace),
+                Some(self.rollback_decision(rollback, origin.rights.clone())?),
+            ),
             Some(Subject::Running(namespace)) => (of(&namespace), None),
             None => return Err(Status::invalid_argument("the request has no stack")),
         };
@@ -49,10 +57,14 @@ impl ControlRpc {
             // The turn ends with the work, also if the caller has left before.
             let _turn = turn;
             let ids = &mut RandomIds;
-            let admitted =
-                decide.map_or_else(|| Ok(Admitted::default()), |mut decide| decide(&state, now, ids))?;
-            let admitted = super::route_secrets::checked(&state, admitted)?;
-            let plan = match request.survive {
+            let rights = origin.rights_in(&state)?;
+            let sight = Sight::new(&state, &rights);
+            sight.require(Role::Deploy, Some(&asked.namespace))?;
+            let admitted = match decide {
+                Some(mut decide) => origin.decide(&state, |state| decide(state, now, ids))?,
+                None => Admitted::default(),
+            };
+            let mut plan = match request.survive {
                 Some(label) => wire::StackPlan {
                     survival: Some(survival(preview::survive(
                         &state,
@@ -65,6 +77,10 @@ impl ControlRpc {
                 },
                 None => plan(preview::change(&state, &admitted, &asked, now, ids)),
             };
+            plan.tasks.retain(|tasks| {
+                sight.sees_service(&tasks.service)
+                    || asked.services.iter().flatten().any(|own| *own == tasks.service)
+            });
             Ok(wire::StackPlan {
                 namespace: asked.namespace,
                 warnings: admitted.warnings,

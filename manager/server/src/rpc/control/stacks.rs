@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use manager_core::access::{self, Sight};
 use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
 use manager_core::{Admitted, Change, Refusal, State, preview, stacks};
 use model::Timestamp;
+use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, Stack, StackPoint, StackRevision};
 use model::spec::StackSpec;
 use proto::control as wire;
+use proto::secrets::Classified;
 use proto::types;
 use tonic::{Response, Status};
 
-use super::{ControlRpc, RequestOrigin, image_pins, without_secrets};
+use super::shown::without_secrets;
+use super::{ControlRpc, RequestOrigin, image_pins};
 use crate::leader::write_queue::WriteError;
 use crate::random::RandomIds;
 use crate::rpc::RpcResult;
@@ -41,7 +45,11 @@ impl ControlRpc {
         }))
     }
 
-    pub(super) fn deploy_decision(&self, request: wire::DeployStackRequest) -> Result<Decision, Status> {
+    pub(super) fn deploy_decision(
+        &self,
+        request: wire::DeployStackRequest,
+        rights: Rights,
+    ) -> Result<Decision, Status> {
         let when = image_pins::resolve_image(request.resolve_image());
         let stack = (request.stack).ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
         let stack = StackSpec::try_from(stack)?;
@@ -57,6 +65,7 @@ impl ControlRpc {
             admit::deploy_stack_in_its_reading
         };
         Ok(Box::new(move |state, now, ids| {
+            Sight::new(state, &rights).require(Role::Deploy, Some(&stack.namespace))?;
             let (mut wanted, mut warnings) = (stack.clone(), Vec::new());
             for spec in &mut wanted.services {
                 let pinning = if keep_images.contains(&spec.name) {
@@ -66,6 +75,7 @@ impl ControlRpc {
                 };
                 // In a preview, no node has the images that the deploy builds.
                 warnings.extend((pinning.apply(state, spec)).filter(|_| !request.built.contains(&spec.name)));
+                access::confine(state, &rights, Some(&stack.namespace), spec);
             }
             let admitted =
                 image_pins::with_warnings(deploy(state, wanted, request.prune, now, ids), warnings)?;
@@ -76,10 +86,15 @@ impl ControlRpc {
         }))
     }
 
-    pub(super) fn rollback_decision(&self, request: wire::RollbackStackRequest) -> Result<Decision, Status> {
+    pub(super) fn rollback_decision(
+        &self,
+        request: wire::RollbackStackRequest,
+        rights: Rights,
+    ) -> Result<Decision, Status> {
         self.manager.require_cluster()?;
         let to = request.to.map(StackPoint::try_from).transpose()?;
         Ok(Box::new(move |state, now, ids| {
+            Sight::new(state, &rights).require(Role::Deploy, Some(&request.namespace))?;
             let admitted = admit::rollback_stack(state, &request.namespace, to, now, ids)?;
             if let Some(shown) = request.check_index {
                 preview::check(state, &admitted, &request.namespace, &[], shown)?;
@@ -89,13 +104,17 @@ impl ControlRpc {
     }
 }
 
-pub(super) fn removal_decision(request: wire::RemoveStacksRequest) -> Decision {
+pub(super) fn removal_decision(request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
     let remove = if request.purge {
         admit::purge_stacks
     } else {
         admit::remove_stacks
     };
-    Box::new(move |state, _, _| remove(state, &request.namespaces))
+    Box::new(move |state, _, _| {
+        let sight = Sight::new(state, &rights);
+        (request.namespaces.iter()).try_for_each(|name| sight.require(Role::Deploy, Some(name)))?;
+        remove(state, &request.namespaces)
+    })
 }
 
 fn stack_change(key: Key, name: String, verdict: StackVerdict) -> wire::StackChange {
@@ -115,6 +134,15 @@ fn stack_change(key: Key, name: String, verdict: StackVerdict) -> wire::StackCha
 
 fn refused(refusal: Refusal) -> Status {
     WriteError::Refused(refusal).into()
+}
+
+/// The record of a stack. A foreign stack gets the refusal of one that does not exist.
+fn record<'a>(sight: Sight<'a>, name: &str) -> Result<&'a Stack, Status> {
+    let nothing = State::from_objects(0, sight.state.object(Key::Cluster));
+    if !sight.sees_stack(Some(name)) {
+        admit::stack_record(&nothing, name).map_err(refused)?;
+    }
+    Ok(admit::stack_record(sight.state, name).map_err(refused)?)
 }
 
 fn summary(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> wire::StackRevisionSummary {
@@ -144,18 +172,21 @@ fn summary(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> wire:
 
 /// The revisions of a stack, or the last revision of each removed stack.
 pub(super) fn history(
-    state: &State,
+    sight: Sight<'_>,
     request: &wire::StackHistoryRequest,
 ) -> Result<wire::StackHistoryReply, Status> {
+    let state = sight.state;
     if request.namespace.is_empty() {
         admit::require_stack_history(state).map_err(refused)?;
-        let removed = state.stacks().filter(|stack| stack.removed_at().is_some());
+        let removed = state
+            .stacks()
+            .filter(|stack| stack.removed_at().is_some() && sight.sees_stack(Some(&stack.name)));
         let last = removed.filter_map(|stack| Some(summary(stack, stack.history.last()?, &[])));
         let mut revisions: Vec<_> = last.collect();
         revisions.sort_by_key(|r| r.kept_until_ms);
         return Ok(wire::StackHistoryReply { revisions, target: 0 });
     }
-    let stack = admit::stack_record(state, &request.namespace).map_err(refused)?;
+    let stack = record(sight, &request.namespace)?;
     let target = match request.to.map(StackPoint::try_from).transpose()? {
         None => stack.previous(),
         to => Some(admit::find_revision(stack, to).map_err(refused)?),
@@ -174,15 +205,23 @@ pub(super) fn history(
 
 /// The objects that a revision changed, or those that have changed since.
 pub(super) fn compare(
-    state: &State,
+    sight: Sight<'_>,
     request: &wire::CompareStackRequest,
 ) -> Result<wire::CompareStackReply, Status> {
-    let stack = admit::stack_record(state, &request.namespace).map_err(refused)?;
+    let (state, sees_values) = (
+        sight.state,
+        sight.rights.has(Role::Deploy, Some(&request.namespace)),
+    );
+    let stack = record(sight, &request.namespace)?;
     let point = request.point.map(StackPoint::try_from).transpose()?;
     let at = |number| stacks::objects_at(state, stack, number).into_values();
+    let shown = |object: &Object| {
+        let wire = without_secrets(object);
+        if sees_values { wire } else { wire.for_viewer() }
+    };
     let versions = |change: &Change| wire::ObjectVersions {
-        before: change.before.as_ref().map(without_secrets),
-        after: change.after.as_ref().map(without_secrets),
+        before: change.before.as_ref().map(shown),
+        after: change.after.as_ref().map(shown),
     };
     // A first revision without changes only records a stack that is older than its history.
     let birth = stack
@@ -285,14 +324,16 @@ mod tests {
             point: Some(StackPoint::Revision(3).into()),
             with_present: false,
         };
-        let compared = compare(&state, &compared).unwrap();
+        let rights = Rights::everywhere(Role::Admin);
+        let sight = Sight::new(&state, &rights);
+        let compared = compare(sight, &compared).unwrap();
         assert_eq!(compared.objects.len(), 2);
         assert!(!has_secret(compared.encode_to_vec()));
         let listed = wire::StackHistoryRequest {
             namespace: "shop".into(),
             to: None,
         };
-        let listed = history(&state, &listed).unwrap();
+        let listed = history(sight, &listed).unwrap();
         let last = listed.revisions.last().unwrap();
         assert_eq!(
             (listed.target, last.changes.len(), last.more_changes),

@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
+use manager_core::access::Sight;
 use manager_core::{Changes, State};
 use model::ServiceId;
+use model::access::Rights;
 use model::object::Object;
-use proto::control::WatchEvent;
+use proto::control::{WatchEvent, WatchRequest};
 use proto::types;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{dependencies, filter, without_secrets};
+use super::reads::service_named;
+use super::shown::for_user;
+use super::{dependencies, filter, kind_of};
 use crate::dispatcher::ResponseStream;
 use crate::raft::{Log, LogEvent, Subscription};
 
@@ -21,11 +25,17 @@ use crate::raft::{Log, LogEvent, Subscription};
 const EVENTS_QUEUED: usize = 64;
 
 /// Selects the objects that a client wants to watch.
-pub(super) struct WatchSelection {
+struct WatchSelection {
     /// Kinds of objects to watch. An empty list means all kinds.
-    pub(super) kinds: Vec<types::Kind>,
+    kinds: Vec<types::Kind>,
     /// If there are any, only these services and their tasks are watched.
-    pub(super) services: BTreeSet<ServiceId>,
+    services: BTreeSet<ServiceId>,
+    /// Whether an event says only that something has changed.
+    is_bare: bool,
+    /// The gateway ends the stream when the user loses one of them.
+    rights: Rights,
+    /// The services of the user that were removed during the stream and still have tasks. The state no longer knows their stack.
+    removed: BTreeSet<ServiceId>,
 }
 
 impl WatchSelection {
@@ -44,8 +54,10 @@ impl WatchSelection {
     }
 
     fn snapshot(&self, state: &State) -> WatchEvent {
-        let mut kinds = self.kinds.clone();
-        if kinds.is_empty() {
+        let (sight, mut kinds) = (Sight::new(state, &self.rights), self.kinds.clone());
+        if self.is_bare {
+            kinds.clear();
+        } else if kinds.is_empty() {
             kinds.push(types::Kind::Cluster);
             let others = model::object::Kind::ALL
                 .iter()
@@ -54,61 +66,101 @@ impl WatchSelection {
         }
         let objects = kinds
             .iter()
-            .flat_map(|kind| filter::all(state, *kind))
+            .flat_map(|kind| filter::all(sight, *kind))
             .filter(|o| self.takes(o));
         WatchEvent {
             index: state.index(),
             snapshot: true,
-            changed: objects.map(|o| client_view(state, &o)).collect(),
+            changed: objects.map(|o| for_user(sight, &o)).collect(),
             removed: Vec::new(),
         }
     }
 
-    fn changes(&self, state: &State, changes: &Changes) -> Option<WatchEvent> {
-        let mut event = WatchEvent {
-            index: changes.index,
-            ..WatchEvent::default()
+    /// Updates [`Self::removed`]. `state` may be newer than the changes.
+    fn note_removed(&mut self, state: &State, changes: &Changes) {
+        let sight = Sight::new(state, &self.rights);
+        if sight.sees_all() {
+            return;
+        }
+        for object in changes.items.iter().filter_map(|change| change.before.as_ref()) {
+            if let Object::Service(service) = object
+                && state.service(service.id).is_none()
+                && sight.sees(object)
+            {
+                self.removed.insert(service.id);
+            }
+        }
+    }
+
+    fn changes(&mut self, state: &State, changes: &Changes) -> Option<WatchEvent> {
+        self.note_removed(state, changes);
+        let sight = Sight::new(state, &self.rights);
+        let takes = |object: &Object| {
+            let was_own = matches!(object, Object::Task(task) if self.removed.contains(&task.service));
+            self.takes(object) && (was_own || sight.sees(object))
         };
+        let (mut changed, mut removed) = (Vec::new(), Vec::new());
         for change in &changes.items {
             match (&change.before, &change.after) {
-                (_, Some(after)) if self.takes(after) => event.changed.push(client_view(state, after)),
-                (Some(before), after)
-                    if self.takes(before) && after.as_ref().is_none_or(Object::is_earlier) =>
-                {
-                    event.removed.push(change.key.into())
+                (_, Some(after)) if takes(after) => changed.push(after.clone()),
+                (Some(before), after) if takes(before) && after.as_ref().is_none_or(Object::is_earlier) => {
+                    removed.push(change.key.into());
                 }
                 _ => {}
             }
         }
         let again =
             (self.services.iter()).flat_map(|id| dependencies::with_changed_reason(state, changes, *id));
-        event
-            .changed
-            .extend(again.filter(|o| self.takes(o)).map(|o| client_view(state, &o)));
-        (!event.changed.is_empty() || !event.removed.is_empty()).then_some(event)
+        changed.extend(again.filter(takes));
+        if state.index() == changes.index {
+            (self.removed).retain(|id| state.tasks_of_service(*id).next().is_some());
+        }
+        if changed.is_empty() && removed.is_empty() {
+            return None;
+        }
+        if self.is_bare {
+            (changed, removed) = (Vec::new(), Vec::new());
+        }
+        Some(WatchEvent {
+            index: changes.index,
+            snapshot: false,
+            changed: changed.iter().map(|object| for_user(sight, object)).collect(),
+            removed,
+        })
     }
 }
 
-/// Converts an object to a message for clients, and adds the reason if the object waits for another service.
-fn client_view(state: &State, object: &Object) -> types::Object {
-    let mut object = without_secrets(object);
-    dependencies::add_reason(state, &mut object);
-    object
-}
-
 /// Starts a stream of events for a client. The stream ends when the client disconnects or the Raft log is closed.
-pub(super) fn start(log: &Arc<Log>, wanted: WatchSelection) -> ResponseStream<WatchEvent> {
+pub(super) fn start(
+    log: &Arc<Log>,
+    sight: Sight<'_>,
+    request: &WatchRequest,
+) -> Result<ResponseStream<WatchEvent>, Status> {
+    let kinds = (request.kinds.iter().map(|kind| kind_of(*kind))).collect::<Result<_, _>>()?;
+    let named = Some(&request.service).filter(|reference| !reference.is_empty());
+    let named = named.map(|reference| service_named(sight, reference).map(|service| service.id));
+    let more = request.services.iter().map(|id| {
+        id.parse()
+            .map_err(|_| Status::invalid_argument(format!("{id} is not the ID of a service")))
+    });
+    let wanted = WatchSelection {
+        kinds,
+        services: named.into_iter().chain(more).collect::<Result<_, _>>()?,
+        is_bare: request.without_objects,
+        rights: sight.rights.clone(),
+        removed: BTreeSet::new(),
+    };
     let (send, stream) = mpsc::channel(EVENTS_QUEUED);
     let subscription = log.subscribe();
     // A weak reference, because a watching client must not keep a closed log in memory.
     tokio::spawn(follow(Arc::downgrade(log), subscription, wanted, send));
-    ReceiverStream::new(stream)
+    Ok(ReceiverStream::new(stream))
 }
 
 async fn follow(
     log: Weak<Log>,
     mut subscription: Subscription,
-    wanted: WatchSelection,
+    mut wanted: WatchSelection,
     send: mpsc::Sender<Result<WatchEvent, Status>>,
 ) {
     let mut next = Some(wanted.snapshot(&subscription.state));

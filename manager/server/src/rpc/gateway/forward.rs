@@ -1,6 +1,5 @@
 //! Sends the call of a user to the node that must answer it: the leader, or the host that the call names.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,9 +12,10 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::Service;
 
-use super::{ANSWER_MAX, Gateway, REQUEST, Request, Response, has_code, too_large};
+use super::{ANSWER_MAX, Gateway, Handlers, Request, Response, has_code, identity, too_large};
 use crate::random::RandomIds;
 use crate::rpc::REQUEST_MAX;
+use crate::rpc::writes::{REQUEST, RequestOrigin};
 
 /// Maximum time that a write request waits for a leader. Several elections fit into this time.
 const WRITE_LIMIT: Duration = Duration::from_secs(15);
@@ -24,24 +24,20 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(6);
 
 impl Gateway {
     /// Returns the answer to the call of a user. `inner` has the services of this node.
-    pub(super) async fn forward<S>(
+    pub(super) async fn forward(
         &self,
         rpc: &Rpc,
         mut request: Request,
-        mut inner: S,
-    ) -> Result<Response, Status>
-    where
-        S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
-        S::Future: Send,
-    {
+        mut inner: impl Handlers,
+    ) -> Result<Response, Status> {
         let other = node_in_metadata(&request)?.filter(|node| *node != self.manager.node_id());
         match (rpc.answered_by, other) {
             (AnsweredBy::NamedHost, Some(node)) => {
-                self.add_user(&mut request);
+                identity::add_user(&mut request);
                 self.pass_to_host(request, node).await
             }
             (AnsweredBy::Leader, None) => {
-                self.add_user(&mut request);
+                identity::add_user(&mut request);
                 self.pass_to_leader(request, inner).await
             }
             (AnsweredBy::Receiver | AnsweredBy::NamedHost | AnsweredBy::Undeclared, None) => {
@@ -95,16 +91,16 @@ impl Gateway {
 
     /// Forwards a call to the leader. If the leader changes before it has answered, forwards the call to the new
     /// leader.
-    async fn pass_to_leader<S>(&self, request: Request, inner: S) -> Result<Response, Status>
-    where
-        S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
-        S::Future: Send,
-    {
+    async fn pass_to_leader(&self, request: Request, inner: impl Handlers) -> Result<Response, Status> {
         let (mut parts, body) = request.into_parts();
         let body = Limited::new(body, REQUEST_MAX + 1024).collect().await;
         let body = body.map_err(|_| too_large(REQUEST_MAX))?;
         let body = body.to_bytes();
-        let id = identify(parts.headers.get(REQUEST), parts.uri.path(), &body)?;
+        // The stored answer to a request belongs to the token that sent it.
+        let token = (parts.extensions.get::<RequestOrigin>()).and_then(|origin| origin.actor.token);
+        let token = token.map(|id| id.to_string()).unwrap_or_default();
+        let content = [token.as_bytes(), parts.uri.path().as_bytes(), &body];
+        let id = identify(parts.headers.get(REQUEST), content)?;
         parts.headers.insert(REQUEST, id);
         let began = Instant::now();
         loop {
@@ -144,7 +140,7 @@ impl Gateway {
 }
 
 /// Returns the node that must answer a call, if the metadata of the call contains its ID.
-fn node_in_metadata(request: &Request) -> Result<Option<NodeId>, Status> {
+pub(super) fn node_in_metadata(request: &Request) -> Result<Option<NodeId>, Status> {
     let Some(value) = request.headers().get(NODE) else {
         return Ok(None);
     };
@@ -156,11 +152,7 @@ fn node_in_metadata(request: &Request) -> Result<Option<NodeId>, Status> {
 
 /// Returns the value that identifies a request: its ID, and a digest of its content. If the client sent no ID, the ID
 /// is new.
-fn identify(
-    given: Option<&http::HeaderValue>,
-    path: &str,
-    body: &Bytes,
-) -> Result<http::HeaderValue, Status> {
+fn identify(given: Option<&http::HeaderValue>, content: [&[u8]; 3]) -> Result<http::HeaderValue, Status> {
     use model::ids::IdSource;
     let id = match given {
         None => RandomIds.next_id(),
@@ -172,8 +164,7 @@ fn identify(
             })?,
     };
     let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-    context.update(path.as_bytes());
-    context.update(body);
+    content.iter().for_each(|part| context.update(part));
     let digest = context.finish();
     let digest = digest
         .as_ref()

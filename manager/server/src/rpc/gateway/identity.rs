@@ -2,13 +2,25 @@
 
 use std::time::{Duration, Instant};
 
+use manager_core::{State, access};
+use model::Level;
+use model::access::{Rights, Role};
+use model::audit::Actor;
 use parking_lot::Mutex;
-use proto::authz::{Caller, Standing, User};
+use proto::authz::{Caller, Rpc, Standing, User};
 use proto::listener::Remote;
+use proto::roles::AnsweredBy;
+use proto::status::OPERATOR;
+use tonic::Status;
 use tonic::transport::server::UdsConnectInfo;
 
-use super::{Gateway, ListenerKind, OPERATOR, Request};
+use super::{Gateway, ListenerKind, Request, tokens};
+use crate::clock::wall_clock;
+use crate::rpc::writes::RequestOrigin;
 
+/// Key of the gRPC metadata with the client of the port for users who makes a call: its address and, after a space, the ID of its
+/// token. Such a call never has [`OPERATOR`], so a call that loses this value has no rights.
+const CLIENT: &str = "rswarm-client";
 /// Time for which the name of the last user is kept, so that a series of writes reads `/etc/passwd` once.
 const NAME_KEPT: Duration = Duration::from_secs(1);
 
@@ -16,30 +28,92 @@ impl Gateway {
     /// Returns the caller, which only the connection shows.
     pub(super) fn caller(&self, request: &Request) -> Caller {
         match self.listener {
-            ListenerKind::Socket | ListenerKind::ReadSocket => Caller::Operator,
+            ListenerKind::Socket | ListenerKind::ReadSocket | ListenerKind::Api => Caller::Operator,
             ListenerKind::Port => (request.extensions().get::<Remote>()).map_or(Caller::Anyone, |r| r.caller),
         }
     }
 
-    /// Adds the name of the user of a socket to the metadata of a request. The history of changes shows this name.
-    pub(super) fn add_user(&self, request: &mut Request) {
-        let by = match user(request.extensions()) {
+    /// Returns the user of a socket. The history of changes shows this name.
+    pub(super) fn socket_user(&self, request: &Request) -> Actor {
+        let name = match user(request.extensions()) {
             Some(User::Local(id)) => format!("{}@{}", user_name(id), self.manager.shared.config.hostname),
             Some(User::Remote { name, address }) => format!("{name}@{address}"),
-            None => return,
+            // A prune that another host has forwarded removes networks in the name of its user.
+            Some(User::Visitor { .. }) | None => {
+                let origin = request.extensions().get::<RequestOrigin>();
+                return origin.map(|origin| origin.actor.clone()).unwrap_or_default();
+            }
         };
-        // Headers have no other characters.
-        let by = by.replace(|c: char| !c.is_ascii_graphic(), "?");
-        if let Ok(by) = http::HeaderValue::from_str(&by) {
-            request.headers_mut().insert(OPERATOR, by);
+        Actor {
+            // Headers have no other characters.
+            name: name.replace(|c: char| !c.is_ascii_graphic(), "?"),
+            ..Actor::default()
+        }
+    }
+
+    /// Returns the user whose call a manager has forwarded. The rights of a token come from the state of this node.
+    pub(super) async fn forwarded_user(
+        &self,
+        rpc: &'static Rpc,
+        headers: &http::HeaderMap,
+    ) -> Result<RequestOrigin, Status> {
+        let text = |key| headers.get(key).map(|value| value.to_str().unwrap_or_default());
+        let state = self.manager.known_state();
+        let nameless = || Status::permission_denied(format!("the forwarded call {} names no user", rpc.path));
+        let Some(client) = text(CLIENT) else {
+            // A manager of an earlier release names no user in calls to hosts, and when it leaves the cluster.
+            let is_old = rpc.answered_by == AnsweredBy::NamedHost
+                || state.is_some_and(|state| state.level() < Level::ACCESS);
+            let actor = Actor {
+                name: text(OPERATOR)
+                    .or(is_old.then_some(""))
+                    .ok_or_else(nameless)?
+                    .into(),
+                ..Actor::default()
+            };
+            return Ok(RequestOrigin::new(actor, Rights::everywhere(Role::Admin), rpc));
+        };
+        let (address, token) = client.split_once(' ').unwrap_or((client, ""));
+        let address = address.parse().map_err(|_| nameless())?;
+        let token = token.parse().ok();
+        let without_rights = RequestOrigin::new(
+            tokens::actor(state.as_deref(), token, address),
+            Rights::default(),
+            rpc,
+        );
+        match token {
+            // The sender has checked the call to a host, because workers have no state.
+            Some(_) if rpc.answered_by == AnsweredBy::NamedHost => Ok(without_rights),
+            Some(token) => {
+                let check = |state: &State| access::rights(state, token, wall_clock());
+                self.authorize(rpc, (token, address), check).await
+            }
+            None if rpc.allows(Standing::Visitor) => Ok(without_rights),
+            None => Err(nameless()),
         }
     }
 }
 
-/// Removes the name of a user from a request, unless a manager sent it. Only managers forward the calls of users.
-pub(super) fn drop_claimed_user(request: &mut Request, standing: Standing) {
-    if standing != Standing::Manager {
-        request.headers_mut().remove(OPERATOR);
+/// Names the user in the metadata of a request that goes to another node.
+pub(super) fn add_user(request: &mut Request) {
+    let Some(RequestOrigin { actor, .. }) = request.extensions().get() else {
+        return;
+    };
+    let (key, text) = match (actor.address, actor.token) {
+        (None, None) => (OPERATOR, actor.name.clone()),
+        (Some(address), None) => (CLIENT, address.to_string()),
+        (Some(address), Some(token)) => (CLIENT, format!("{address} {token}")),
+        (None, Some(_)) => return,
+    };
+    if let Ok(value) = http::HeaderValue::from_str(&text) {
+        request.headers_mut().insert(key, value);
+    }
+}
+
+/// Removes from a request what only managers may say about its user, and the token, which no other node must see.
+pub(super) fn drop_claimed_user(request: &mut Request) {
+    for key in [OPERATOR, CLIENT, "authorization", "cookie"] {
+        request.headers_mut().remove(key);
     }
 }
 

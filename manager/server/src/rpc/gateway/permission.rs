@@ -1,17 +1,11 @@
-//! Decides whether a caller may make a call, and hides the secrets in the replies to a viewer.
+//! Decides whether a node or the user of a socket may make a call.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use futures::StreamExt;
-use http_body_util::{BodyStream, StreamBody};
+use model::access::Role;
 use model::object::NodeRole;
-use proto::authz::{self, Caller, HideSecrets, Rpc, Standing, UserRole};
+use proto::authz::{self, Caller, Rpc, Standing};
 use tonic::Status;
-use tonic::body::Body;
 
-use super::{ANSWER_MAX, Gateway, ListenerKind};
-
-/// Size of the head of a gRPC message: one byte that marks compression, and four with the length.
-const HEAD: usize = 5;
+use super::{Gateway, ListenerKind};
 
 impl Gateway {
     /// Returns the permissions of a caller for the gRPC method `path`. The permissions of a node depend on its role in
@@ -23,9 +17,10 @@ impl Gateway {
         let node = match caller {
             Caller::Anyone => return Ok(Standing::Anyone),
             Caller::Operator if self.listener == ListenerKind::Socket => {
-                return Ok(Standing::Operator(UserRole::Admin));
+                return Ok(Standing::Operator(Role::Admin));
             }
-            Caller::Operator => return Ok(Standing::Operator(UserRole::Viewer)),
+            Caller::Operator if self.listener == ListenerKind::ReadSocket => return Ok(Standing::Viewer),
+            Caller::Operator => return Err(Status::unauthenticated("this call does not name its client")),
             Caller::Node(node) => node,
         };
         let is_named_by_session =
@@ -68,69 +63,9 @@ fn refusal(path: &str, standing: Standing) -> Status {
         Standing::Anyone => return Status::unauthenticated("this call needs the certificate of a node"),
         Standing::Worker => "a worker",
         Standing::Manager => "a manager",
-        Standing::Operator(UserRole::Admin) => "an operator",
-        Standing::Operator(UserRole::Viewer) => "a viewer",
+        Standing::Operator(_) => "an operator",
+        Standing::Viewer => "a viewer",
+        Standing::Visitor => "a visitor",
     };
     Status::permission_denied(format!("{path} may not be called by {who}"))
-}
-
-/// Hides the secrets in each message of a reply. This node does it for the replies of other nodes too, because they may run a
-/// release without viewers.
-pub(super) fn without_secrets(reply: Body, hide: HideSecrets) -> Body {
-    let mut pending = BytesMut::new();
-    let frames = BodyStream::new(reply).map(move |frame| {
-        let mut frame = frame?;
-        if let Some(data) = frame.data_mut() {
-            pending.extend_from_slice(data);
-            *data = take_messages(&mut pending, hide)?;
-        }
-        Ok::<_, Status>(frame)
-    });
-    Body::new(StreamBody::new(frames))
-}
-
-/// Takes the complete messages from `pending`, and returns them without their secrets.
-fn take_messages(pending: &mut BytesMut, hide: HideSecrets) -> Result<Bytes, Status> {
-    let unreadable =
-        |why: &str| Status::internal(format!("the reply cannot be shown without its secrets: {why}"));
-    let mut shown = Vec::new();
-    while let Some(&[compressed, ref length @ ..]) = pending.first_chunk::<HEAD>() {
-        let length = u32::from_be_bytes(*length) as usize;
-        if compressed != 0 || length > ANSWER_MAX {
-            return Err(unreadable(&format!(
-                "it is compressed, or has more than {ANSWER_MAX} bytes"
-            )));
-        }
-        if pending.len() < HEAD + length {
-            break;
-        }
-        let message =
-            hide(&pending.split_to(HEAD + length)[HEAD..]).map_err(|e| unreadable(&e.to_string()))?;
-        shown.put_u8(0);
-        shown.put_u32(u32::try_from(message.len()).map_err(|e| unreadable(&e.to_string()))?);
-        shown.extend(message);
-    }
-    Ok(shown.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_whole_messages_reach_a_viewer_however_a_stream_is_cut() {
-        let first_byte: HideSecrets = |message| Ok(message.iter().copied().take(1).collect());
-        let stream = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02de\0\0\0\0\x09cut";
-        for size in 1..=stream.len() {
-            let (mut pending, mut shown) = (BytesMut::new(), Vec::new());
-            for piece in stream.chunks(size) {
-                pending.extend_from_slice(piece);
-                shown.extend(take_messages(&mut pending, first_byte).unwrap());
-            }
-            assert_eq!(shown, b"\0\0\0\0\x01a\0\0\0\0\0\0\0\0\0\x01d", "{size}");
-        }
-        for head in [b"\x01\0\0\0\0", b"\0\xff\0\0\0"] {
-            assert!(take_messages(&mut head[..].into(), first_byte).is_err());
-        }
-    }
 }

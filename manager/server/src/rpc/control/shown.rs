@@ -1,0 +1,122 @@
+//! Converts the objects of the state to what one user gets of them.
+
+use manager_core::access::Sight;
+use manager_core::{Kind, Refusal, State, access};
+use model::access::Role;
+use model::object::{Key, Object};
+use model::spec::{ServiceMode, ServiceSpec};
+use proto::secrets::Classified;
+use proto::types::{self, object::Object as Wire};
+
+use super::dependencies;
+
+/// Converts an object to a message for clients, without the data of secrets and without keys. Only the nodes whose
+/// tasks use a secret get its data.
+pub(super) fn without_secrets(object: &Object) -> types::Object {
+    let mut wire = types::Object::from(object);
+    match &mut wire.object {
+        Some(Wire::Secret(secret)) => secret.spec.iter_mut().for_each(|spec| spec.data.clear()),
+        Some(Wire::Service(service)) => service.history.clear(),
+        Some(Wire::Stack(stack)) => stack.history.clear(),
+        Some(Wire::Cluster(cluster)) => cluster.security.iter_mut().for_each(hide_keys),
+        Some(Wire::Certificate(all)) => {
+            *all = types::Certificate {
+                id: std::mem::take(&mut all.id),
+                meta: all.meta,
+                name: std::mem::take(&mut all.name),
+                ..types::Certificate::default()
+            };
+        }
+        Some(Wire::Issuers(all)) => {
+            *all = types::Issuers {
+                id: std::mem::take(&mut all.id),
+                meta: all.meta,
+                ..types::Issuers::default()
+            };
+        }
+        Some(Wire::Access(_)) => wire.object = None,
+        Some(Wire::Node(_) | Wire::Task(_) | Wire::Network(_) | Wire::Config(_) | Wire::Volume(_)) | None => {
+        }
+    }
+    wire
+}
+
+fn hide_keys(security: &mut types::Security) {
+    security.token_key.clear();
+    security.unlock_key.clear();
+    security.former_unlock_keys.clear();
+    for authority in security.authority.iter_mut().chain(security.next.iter_mut()) {
+        authority.key.clear();
+    }
+}
+
+/// Converts an object that the user sees, and adds the reason if it waits for another service.
+pub(super) fn for_user(sight: Sight<'_>, object: &Object) -> types::Object {
+    let mut wire = without_secrets(object);
+    dependencies::add_reason(sight.state, &mut wire);
+    if let Some(Wire::Node(node)) = &mut wire.object
+        && let Some(description) = node.description.as_mut().filter(|_| !sight.sees_all())
+    {
+        description.ports_in_use = None;
+        if let Some(volumes) = &mut description.volumes {
+            volumes.files.retain(|name| sight.sees_volume(name));
+            volumes.mounts.retain(|name| sight.sees_volume(name));
+        }
+    }
+    if sight.sees_values(object) {
+        wire
+    } else {
+        wire.for_viewer()
+    }
+}
+
+/// Adds the numbers of running and desired tasks to a service, so that clients need not request all tasks.
+pub(super) fn count_tasks(state: &State, object: &mut types::Object) {
+    if let Some(Wire::Service(shown)) = &mut object.object
+        && let Some(service) = shown.id.parse().ok().and_then(|id| state.service(id))
+    {
+        let (running, desired) = service.count(state.tasks_of_service(service.id).map(|t| &**t));
+        shown.status = Some(types::ServiceStatus {
+            running: running as u64,
+            desired: desired as u64,
+        });
+        let tally = service.completion(state.tasks_of_service(service.id).map(|t| &**t));
+        shown.tally = tally.map(|(completed, total)| types::JobTally { completed, total });
+    }
+}
+
+/// Clients scale and restart a service by sending back the spec that they got. For a user who got it without its values, this returns
+/// the real spec with the new numbers; for other users, `None`.
+///
+/// # Errors
+/// Such a user has changed more. The answer does not depend on the hidden values, so it cannot confirm a guess.
+pub(super) fn with_hidden_values(
+    sight: Sight<'_>,
+    reference: &str,
+    sent: &ServiceSpec,
+) -> Result<Option<ServiceSpec>, Refusal> {
+    let Ok(key @ Key::Service(id)) = sight.find(Kind::Service, reference) else {
+        return Ok(None);
+    };
+    let is_hidden = |service: &&std::sync::Arc<_>| sight.role_for_service(service) < Some(Role::Deploy);
+    let Some(service) = sight.state.service(id).filter(is_hidden) else {
+        return Ok(None);
+    };
+    let mut wanted = ServiceSpec::clone(&service.spec);
+    wanted.task.force_update = sent.task.force_update;
+    if let (ServiceMode::Replicated { replicas }, ServiceMode::Replicated { replicas: new }) =
+        (&mut wanted.mode, &sent.mode)
+    {
+        *replicas = *new;
+    }
+    if types::ServiceSpec::from(&wanted).for_viewer() == types::ServiceSpec::from(sent) {
+        return Ok(Some(wanted));
+    }
+    let object = sight.state.object(key);
+    let stack = object.as_ref().and_then(Object::stack);
+    Err(access::lacks_role(
+        sight.rights,
+        Role::Deploy,
+        stack.or(Some("*")),
+    ))
+}

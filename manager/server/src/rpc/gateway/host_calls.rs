@@ -1,0 +1,398 @@
+//! Checks the calls of users to hosts, and writes their audit records.
+//!
+//! Only managers know the stack of a task. So the manager that receives a call finds the container in its state, and gives the host the
+//! ID of the task in place of the user's text.
+
+use std::sync::Arc;
+
+use manager_core::access::{self, Sight};
+use manager_core::{Refusal, State};
+use model::NodeId;
+use model::access::Role;
+use model::audit::AuditedObject;
+use model::object::{Object, Task};
+use prost::Message;
+use proto::authz::{self, Rpc};
+use proto::channel::HOST_REQUEST_MAX;
+use proto::roles::Permission;
+use proto::{control, host as w};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::{Gateway, Handlers, Request, Response, host_replies, messages};
+use crate::rpc::status::refused;
+use crate::rpc::writes::RequestOrigin;
+
+const HOST: &str = "/rswarm.host.Host/";
+/// Maximum number of objects that the audit record of one call names.
+const NAMED_MAX: usize = 16;
+
+/// A request whose first field has the names of its objects.
+#[derive(Message)]
+struct FirstField {
+    #[prost(string, repeated, tag = "1")]
+    names: Vec<String>,
+}
+
+/// Whether a call gets an audit record, and the kind of the objects in the first field of its request.
+fn audited(name: &str, rpc: &Rpc) -> Option<Option<&'static str>> {
+    Some(Some(match name {
+        _ if rpc.needs_only(Permission::View) => return None,
+        // They change nothing, or belong to another call that has a record.
+        "CreateExec" | "InspectExec" | "ResizeTerminal" | "WaitContainer" | "ResolveImage" | "CheckLogin"
+        | "SearchImages" | "ImageHistory" | "CompareContext" | "ForwardSshAgent" => return None,
+        "Exec" | "CopyTo" | "CopyFrom" | "Logs" | "ContainerChanges" | "CreateContainer"
+        | "ChangeContainer" | "RemoveContainer" | "CommitContainer" => "container",
+        "PullImage" | "PushImage" | "SaveImages" | "TagImage" | "RemoveImages" => "image",
+        "CreateVolume" | "RemoveVolumes" => "volume",
+        "CreateHostNetwork" | "RemoveHostNetwork" | "ConnectContainer" | "DisconnectContainer" => "network",
+        "RouteLogs" => "route",
+        _ => return Some(None),
+    }))
+}
+
+fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Status> {
+    M::decode(message).map_err(|e| Status::invalid_argument(format!("the request cannot be read: {e}")))
+}
+
+/// Decodes a message, lets `change` check or change it, and encodes it again.
+fn edit<M: Message + Default>(
+    message: &[u8],
+    change: impl FnOnce(&mut M) -> Result<(), Status>,
+) -> Result<Vec<u8>, Status> {
+    let mut decoded = decode(message)?;
+    change(&mut decoded)?;
+    Ok(decoded.encode_to_vec())
+}
+
+/// The ID of the prepared process that a request is about; empty: none.
+fn prepared_id(name: &str, message: &[u8]) -> Result<String, Status> {
+    Ok(match name {
+        "Exec" => decode::<w::ExecInput>(message)?.start.unwrap_or_default().exec,
+        "InspectExec" => decode::<w::ExecRequest>(message)?.id,
+        "ResizeTerminal" => decode::<w::ResizeTerminalRequest>(message)?.exec,
+        _ => String::new(),
+    })
+}
+
+/// One call to a host, as its user sees it.
+struct HostCall<'a> {
+    name: &'static str,
+    sight: Sight<'a>,
+    node: NodeId,
+    needs: Role,
+    /// The prepared process that the call is about.
+    prepared: Option<w::ExecStart>,
+    /// The volumes of the host, if the call removes some.
+    volumes: Vec<w::Volume>,
+}
+
+impl Gateway {
+    /// Answers the call of a user to a host.
+    pub(super) async fn pass_host_call(
+        &self,
+        rpc: &'static Rpc,
+        origin: &RequestOrigin,
+        request: Request,
+        inner: impl Handlers,
+    ) -> Result<Response, Status> {
+        let name = rpc.path.strip_prefix(HOST).unwrap_or_default();
+        let is_confined = origin.actor.token.is_some() && !origin.rights.is_admin();
+        let audited = audited(name, rpc);
+        if !is_confined && audited.flatten().is_none() {
+            if audited.is_some() {
+                (self.manager.audit_start(&origin.actor, rpc.path, Vec::new())).await?;
+            }
+            return self.forward(rpc, request, inner).await;
+        }
+        let node = super::forward::node_in_metadata(&request)?.unwrap_or_else(|| self.manager.node_id());
+        let (parts, body) = request.into_parts();
+        let (first, rest) = messages::split_first(body, HOST_REQUEST_MAX).await?;
+        let prepared = match prepared_id(name, &first)? {
+            id if id.is_empty() => None,
+            id => {
+                let asked = self.ask_host(
+                    &parts,
+                    ("InspectExec", w::ExecRequest { id }.encode_to_vec()),
+                    inner.clone(),
+                );
+                Some(decode::<w::ExecDetails>(&asked.await?)?.start.unwrap_or_default())
+            }
+        };
+        let mut volumes = Vec::new();
+        if is_confined && name == "RemoveVolumes" {
+            let asked = self.ask_host(&parts, ("ListVolumes", Vec::new()), inner.clone());
+            volumes = decode::<w::ListVolumesReply>(&asked.await?)?.volumes;
+        }
+        let state = self.manager.known_state().unwrap_or_default();
+        let call = HostCall {
+            name,
+            sight: Sight::new(&state, &origin.rights),
+            node,
+            needs: rpc.least_role().unwrap_or(Role::Admin),
+            prepared,
+            volumes,
+        };
+        let confined = is_confined.then(|| call.confine(&first)).transpose();
+        let confined = confined.inspect_err(|status| {
+            // Clients look for a container on one host after the other.
+            if audited.is_some() || status.code() == tonic::Code::PermissionDenied {
+                let objects = call.objects(audited.flatten().unwrap_or("container"), &first);
+                (self.manager).audit_refusal(&origin.actor, rpc.path, objects, status.message());
+            }
+        })?;
+        let message = confined.as_deref().unwrap_or(&first);
+        if let Some(Some(kind)) = audited {
+            let objects = call.objects(kind, message);
+            self.manager.audit_start(&origin.actor, rpc.path, objects).await?;
+        }
+        let request = Request::from_parts(parts, messages::join(message, rest));
+        let response = self.forward(rpc, request, inner).await?;
+        Ok(match rpc.hide_secrets.filter(|_| is_confined) {
+            Some(hide) => {
+                let filter = host_replies::filter(name, self.manager.clone(), origin.rights.clone(), hide);
+                response.map(|body| messages::rewritten(body, filter))
+            }
+            None => response,
+        })
+    }
+
+    /// Makes another call to the host of a call, for facts that only the host has. Returns the encoded reply.
+    async fn ask_host(
+        &self,
+        call: &http::request::Parts,
+        (name, message): (&str, Vec<u8>),
+        inner: impl Handlers,
+    ) -> Result<bytes::Bytes, Status> {
+        let rpc = authz::rpc(&format!("{HOST}{name}")).expect("host.proto has this rpc");
+        let body = messages::join(&message, Body::empty());
+        let mut request = Request::from_parts(call.clone(), body);
+        *request.uri_mut() = http::Uri::from_static(rpc.path);
+        request.headers_mut().remove(http::header::CONTENT_LENGTH);
+        let response = self.forward(rpc, request, inner).await?;
+        if let Some(status) = Status::from_header_map(response.headers()) {
+            return Err(status);
+        }
+        Ok(messages::split_first(response.into_body(), super::ANSWER_MAX)
+            .await?
+            .0)
+    }
+}
+
+impl HostCall<'_> {
+    /// Returns the request with which the call stays inside the stacks of its user. A call that is not named here needs an administrator.
+    fn confine(&self, message: &[u8]) -> Result<Vec<u8>, Status> {
+        let same = |checked: Result<(), Status>| checked.map(|()| message.to_vec());
+        if let Some(start) = &self.prepared {
+            return same(self.enter(&mut start.clone()));
+        }
+        match self.name {
+            _ if self.needs == Role::Read && self.sight.sees_all() => same(Ok(())),
+            // The reply is filtered.
+            "ListContainers" | "ListImages" | "ListHostNetworks" | "Events" => same(Ok(())),
+            "InspectImage" | "DiskUse" => same(self.require(Role::Read, None)),
+            "FindContainer" | "InspectContainer" | "Top" | "ContainerChanges" => {
+                edit(message, |r: &mut w::ContainerRequest| {
+                    self.name_task(&mut r.container)
+                })
+            }
+            "Stats" => edit(message, |r: &mut w::StatsRequest| {
+                r.containers.iter_mut().try_for_each(|name| self.name_task(name))
+            }),
+            "Logs" => edit(message, |r: &mut w::LogsRequest| self.name_logs(r)),
+            "CopyFrom" => edit(message, |r: &mut w::CopyFromRequest| {
+                self.name_task(&mut r.container)
+            }),
+            "CopyTo" => edit(message, |r: &mut w::CopyInput| {
+                self.name_task(&mut r.start.get_or_insert_default().container)
+            }),
+            "Exec" => edit(message, |r: &mut w::ExecInput| {
+                self.enter(r.start.get_or_insert_default())
+            }),
+            "CreateExec" => edit(message, |start: &mut w::ExecStart| self.enter(start)),
+            "ListVolumes" => same(self.check_volumes(&decode::<w::ListVolumesRequest>(message)?.names)),
+            "RemoveVolumes" => same(self.check_volumes(&decode::<w::RemoveVolumesRequest>(message)?.names)),
+            "InspectProxy" => same(self.check_route(&decode::<control::InspectProxyRequest>(message)?.route)),
+            "RouteLogs" => edit(message, |r: &mut control::RouteLogsRequest| {
+                self.name_routes(&mut r.routes)
+            }),
+            "ResolveImage" => {
+                let image = decode::<w::ResolveImageRequest>(message)?.reference;
+                same(access::check_lookup(self.sight, &image).map_err(|refusal| refused(&refusal)))
+            }
+            "CheckLogin" => {
+                let registry = decode::<w::CheckLoginRequest>(message)?.registry;
+                same(access::check_registry(self.sight, &registry).map_err(|refusal| refused(&refusal)))
+            }
+            _ => same(self.require(Role::Admin, None)),
+        }
+    }
+
+    fn require(&self, role: Role, stack: Option<&str>) -> Result<(), Status> {
+        self.sight
+            .require(role, stack)
+            .map_err(|refusal| refused(&refusal))
+    }
+
+    /// Replaces the user's name for a container by the ID of its task, if the user may make the call there.
+    fn name_task(&self, reference: &mut String) -> Result<(), Status> {
+        let task = match self.sight.containers(self.node, reference).as_slice() {
+            [] => return Err(Status::not_found(format!("No such container: {reference:.200}"))),
+            [task] => Arc::clone(task),
+            many => {
+                return Err(Status::invalid_argument(format!(
+                    "container {reference} is ambiguous: {} containers match, so give a longer part of the ID or name",
+                    many.len()
+                )));
+            }
+        };
+        *reference = task.id.to_string();
+        let (state, object) = (self.sight.state, Object::Task(task.clone()));
+        self.require(self.needs, access::stack_of(state, &object))?;
+        if self.needs == Role::Deploy {
+            access::check_entry(state, &task).map_err(|refusal| refused(&refusal))?;
+        }
+        Ok(())
+    }
+
+    fn enter(&self, start: &mut w::ExecStart) -> Result<(), Status> {
+        self.name_task(&mut start.container)?;
+        if start.privileged || start.attach {
+            return Err(refused(&Refusal::forbidden(
+                "E_ROLE: attach and exec --privileged need the role admin: use exec without --privileged",
+            )));
+        }
+        Ok(())
+    }
+
+    fn name_logs(&self, request: &mut w::LogsRequest) -> Result<(), Status> {
+        let mut kept = Vec::new();
+        for mut name in std::mem::take(&mut request.containers) {
+            match self.name_task(&mut name) {
+                Ok(()) => kept.push(name),
+                // The task has just been removed.
+                Err(status) if request.lenient && status.code() == tonic::Code::NotFound => {}
+                Err(status) => return Err(status),
+            }
+        }
+        request.containers = kept;
+        Ok(())
+    }
+
+    fn check_volumes(&self, names: &[String]) -> Result<(), Status> {
+        for name in names {
+            let mut on_host = self.volumes.iter().filter(|volume| volume.name == *name);
+            let is_foreign = |volume| host_replies::role_for_volume(self.sight, volume) < Some(self.needs);
+            if !self.sight.sees_volume(name) {
+                return Err(Status::not_found(format!("get {name:.200}: no such volume")));
+            }
+            if self.needs > Role::Read {
+                self.require(self.needs, access::stack_by_name(self.sight.state, name))?;
+            }
+            if on_host.any(is_foreign) {
+                return Err(Status::not_found(format!("get {name:.200}: no such volume")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of the routes for which the user may make the call.
+    fn routes(&self) -> impl Iterator<Item = String> {
+        let services = self.sight.state.services();
+        let own = services.filter(|service| self.sight.role_for_service(service) >= Some(self.needs));
+        own.flat_map(|service| {
+            Vec::from_iter(service.spec.effective_routes().iter().map(|route| route.name()))
+        })
+    }
+
+    fn check_route(&self, name: &str) -> Result<(), Status> {
+        if self.routes().any(|own| own == name) {
+            return Ok(());
+        }
+        Err(Status::not_found(format!(
+            "route {name:.200} not found: `rswarm route ls` shows those that exist"
+        )))
+    }
+
+    fn name_routes(&self, names: &mut Vec<String>) -> Result<(), Status> {
+        if self.sight.rights.has(self.needs, None) {
+            return Ok(());
+        }
+        let own: std::collections::BTreeSet<String> = self.routes().collect();
+        if let Some(foreign) = names.iter().find(|name| !own.contains(*name)) {
+            return self.check_route(foreign);
+        }
+        // For the host, an empty list means all routes.
+        if names.is_empty() {
+            names.extend(own);
+        }
+        if names.is_empty() {
+            return Err(Status::not_found("your stacks have no route"));
+        }
+        Ok(())
+    }
+
+    /// The objects of the call, for its audit record. Arguments of a command may be secret, so the record has only its name.
+    fn objects(&self, kind: &str, message: &[u8]) -> Vec<AuditedObject> {
+        let start = || {
+            self.prepared
+                .clone()
+                .or_else(|| decode::<w::ExecInput>(message).ok()?.start)
+        };
+        let (names, detail) = match self.name {
+            "Exec" => {
+                let w::ExecStart { container, argv, .. } = start().unwrap_or_default();
+                (
+                    vec![container],
+                    argv.first().map(|program| format!("Command: {program:.200}")),
+                )
+            }
+            "CopyTo" => {
+                let start = decode::<w::CopyInput>(message)
+                    .unwrap_or_default()
+                    .start
+                    .unwrap_or_default();
+                (vec![start.container], Some(format!("Path: {:.200}", start.path)))
+            }
+            "CopyFrom" => {
+                let request = decode::<w::CopyFromRequest>(message).unwrap_or_default();
+                (
+                    vec![request.container],
+                    Some(format!("Path: {:.200}", request.path)),
+                )
+            }
+            _ => (decode::<FirstField>(message).unwrap_or_default().names, None),
+        };
+        let describe = |name: &String| AuditedObject {
+            changes: Vec::from_iter(detail.clone()),
+            ..audited_object(self.sight.state, self.node, kind, name)
+        };
+        names.iter().take(NAMED_MAX).map(describe).collect()
+    }
+}
+
+fn audited_object(state: &State, node: NodeId, kind: &str, name: &str) -> AuditedObject {
+    let all = model::access::Rights::everywhere(Role::Admin);
+    let tasks: Vec<&Arc<Task>> = match kind {
+        "container" => Sight::new(state, &all).containers(node, name),
+        _ => Vec::new(),
+    };
+    let (kind, name, stack) = match (kind, tasks.as_slice()) {
+        (_, [task]) => {
+            let stack = access::stack_of(state, &Object::Task(Arc::clone(task))).map(str::to_owned);
+            ("task", task.name(), stack)
+        }
+        ("volume", _) => (
+            kind,
+            format!("{name:.200}"),
+            access::stack_by_name(state, name).map(str::to_owned),
+        ),
+        _ => (kind, format!("{name:.200}"), None),
+    };
+    AuditedObject {
+        kind: kind.into(),
+        name,
+        stack,
+        changes: Vec::new(),
+    }
+}

@@ -1,0 +1,139 @@
+//! Removes from the replies of hosts what the user of a token may not see.
+
+use std::collections::BTreeSet;
+
+use manager_core::Kind;
+use manager_core::access::{self, Sight};
+use model::access::{Rights, Role};
+use model::policy::VOLUME_OWNER_LABEL;
+use model::spec::{ImageRef, STACK_LABEL};
+use prost::{DecodeError, Message};
+use proto::authz::HideSecrets;
+use proto::host as w;
+use proto::secrets::Classified;
+
+use super::messages::Rewrite;
+use crate::node::Manager;
+
+/// The attributes by which an agent names the service of a container in an event. Labels of users cannot replace them.
+const SERVICE_OF_EVENT: [&str; 2] = ["com.docker.swarm.service.id", "com.docker.swarm.service.name"];
+
+/// Returns the filter for the replies of the call `name`. It takes the state anew for each message, so that a stream shows new services.
+pub(super) fn filter(name: &'static str, manager: Manager, rights: Rights, hide: HideSecrets) -> Rewrite {
+    Box::new(move |message| {
+        let state = manager.known_state().unwrap_or_default();
+        let sight = Sight::new(&state, &rights);
+        match name {
+            "InspectContainer" => edit(message, |details: w::ContainerDetails| {
+                let task = details.container.as_ref().map_or("", |container| &container.task);
+                let may_deploy = role_for_task(sight, task) >= Some(Role::Deploy);
+                Some(if may_deploy { details } else { details.for_viewer() })
+            }),
+            "ListVolumes" => edit(message, |reply: w::ListVolumesReply| {
+                let volumes = reply
+                    .volumes
+                    .into_iter()
+                    .filter_map(|volume| shown_volume(sight, volume));
+                let volumes = volumes.collect();
+                Some(w::ListVolumesReply { volumes, ..reply })
+            }),
+            _ if sight.sees_all() => hide(message).map(Some),
+            "ListContainers" => edit(message, |mut reply: w::ListContainersReply| {
+                (reply.containers).retain(|container| role_for_task(sight, &container.task).is_some());
+                Some(reply.for_viewer())
+            }),
+            "Stats" => edit(message, |mut reply: w::StatsReply| {
+                // The name of a task's container ends with the ID of the task.
+                let task = |name: &str| role_for_task(sight, name.rsplit('.').next().unwrap_or_default());
+                reply
+                    .containers
+                    .retain(|container| task(&container.name).is_some());
+                Some(reply.for_viewer())
+            }),
+            "ListImages" => edit(message, |mut reply: w::ListImagesReply| {
+                let used = images_of_services(sight);
+                let names = |image: &w::Image| {
+                    let digests = image
+                        .digests
+                        .iter()
+                        .filter_map(|name| ImageRef::parse(name).digest);
+                    let mut all = (image.references.iter().map(String::as_str)).chain(digests);
+                    used.contains(image.id.as_str()) || all.any(|name| used.contains(name))
+                };
+                reply.images.retain(names);
+                Some(reply.for_viewer())
+            }),
+            "ListHostNetworks" => Ok(Some(w::ListHostNetworksReply::default().encode_to_vec())),
+            "Events" => edit(message, |event| {
+                sees_event(sight, &event).then(|| event.for_viewer())
+            }),
+            _ => hide(message).map(Some),
+        }
+    })
+}
+
+fn edit<M: Message + Default>(
+    message: &[u8],
+    change: impl FnOnce(M) -> Option<M>,
+) -> Result<Option<Vec<u8>>, DecodeError> {
+    Ok(change(M::decode(message)?).map(|changed| changed.encode_to_vec()))
+}
+
+fn role_for_task(sight: Sight<'_>, id: &str) -> Option<Role> {
+    sight.role_for_task(sight.state.task(id.parse().ok()?)?)
+}
+
+/// The role of a user for a volume of a host. Its name may fit the stack `shop`, although a removed stack `shop_db` has made it.
+pub(super) fn role_for_volume(sight: Sight<'_>, volume: &w::Volume) -> Option<Role> {
+    let by_name = access::stack_by_name(sight.state, &volume.name);
+    let maker = [VOLUME_OWNER_LABEL, STACK_LABEL]
+        .iter()
+        .find_map(|label| volume.labels.get(*label));
+    let maker = maker.map(String::as_str).or(by_name);
+    sight.rights.role_in(by_name).min(sight.rights.role_in(maker))
+}
+
+fn shown_volume(sight: Sight<'_>, volume: w::Volume) -> Option<w::Volume> {
+    let role = role_for_volume(sight, &volume);
+    if role >= Some(Role::Deploy) {
+        return Some(volume);
+    }
+    let is_seen = role.is_some() || sight.borrows_volume(&volume.name);
+    // Containers of other stacks may use it too.
+    let users = if sight.sees_all() {
+        volume.users
+    } else {
+        Vec::new()
+    };
+    is_seen.then(|| w::Volume { users, ..volume }.for_viewer())
+}
+
+/// The digests of the images that the user's services name, or their names if they have no digest.
+fn images_of_services(sight: Sight<'_>) -> BTreeSet<&str> {
+    let own = (sight.state.services()).filter(|service| sight.role_for_service(service).is_some());
+    let images = own.map(|service| service.spec.task.container.image.as_str());
+    images
+        .map(|image| ImageRef::parse(image).digest.unwrap_or(image))
+        .collect()
+}
+
+fn sees_event(sight: Sight<'_>, event: &w::Event) -> bool {
+    let attribute = |key: &str| event.attributes.get(key).map_or("", String::as_str);
+    let named = [Kind::Service, Kind::Network, Kind::Secret, Kind::Config];
+    match (event.kind.as_str(), event.cluster) {
+        ("container", _) => {
+            let [id, name] = SERVICE_OF_EVENT.map(attribute);
+            match id.parse().map(|id| sight.state.service(id)) {
+                Ok(Some(service)) => sight.role_for_service(service).is_some(),
+                Ok(None) => sight.sees_service(name),
+                Err(_) => false,
+            }
+        }
+        ("volume", _) => sight.sees_volume(&event.id) && !event.attributes.contains_key("container"),
+        ("node", true) => true,
+        (word, true) => {
+            (named.iter()).any(|kind| kind.as_str() == word && sight.sees_named(*kind, attribute("name")))
+        }
+        (_, false) => false,
+    }
+}

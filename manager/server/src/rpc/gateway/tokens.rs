@@ -1,0 +1,160 @@
+//! The calls of the port for users: finds the rights of a token, and lets visitors without one log in.
+
+use std::net::IpAddr;
+
+use manager_core::{Refusal, RefusalKind, State, access};
+use model::AccessId;
+use model::access::Rights;
+use model::audit::Actor;
+use model::object::TokenDigest;
+use proto::authz::{self, Rpc, Standing};
+use proto::roles::{AnsweredBy, Permission};
+use proto::status::{ACCEPT_OLD, BAD_TOKEN, NODE};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::MetadataValue;
+
+use super::messages::{self, Rewrite};
+use super::visitor_limit::VISITOR_REQUEST_MAX;
+use super::{Gateway, Handlers, Request, Response};
+use crate::clock::wall_clock;
+use crate::rpc::status::refused;
+use crate::rpc::writes::RequestOrigin;
+
+/// The name of a visitor in the audit log.
+const ANONYMOUS: &str = "anonymous";
+/// The calls whose handlers hide the values in each object by the role in its stack. The gateway hides them in all other replies.
+const HIDE_BY_STACK: [&str; 5] = ["List", "Get", "Watch", "ServiceHistory", "CompareStack"];
+
+/// The user with a token, or a visitor without one.
+pub(super) fn actor(state: Option<&State>, token: Option<AccessId>, address: IpAddr) -> Actor {
+    let known = token.and_then(|id| state?.token(id));
+    Actor {
+        name: known.map_or(ANONYMOUS, |token| &token.name).to_owned(),
+        token,
+        address: Some(address),
+    }
+}
+
+fn turned_away(refusal: &Refusal) -> Status {
+    let mut status = refused(refusal);
+    if refusal.kind() == RefusalKind::Denied {
+        (status.metadata_mut()).insert(BAD_TOKEN, MetadataValue::from_static("1"));
+    }
+    status
+}
+
+impl Gateway {
+    /// Answers a call of a client of the port for users.
+    pub(super) async fn pass_visitor(
+        &self,
+        (token, address): (Option<TokenDigest>, IpAddr),
+        mut request: Request,
+        inner: impl Handlers,
+    ) -> Result<Response, Status> {
+        let rpc = authz::rpc(request.uri().path());
+        let rpc = rpc.ok_or_else(|| Status::unimplemented("this manager does not know the call"))?;
+        // A manager without a quorum does not know whether a token is still valid.
+        request.headers_mut().remove(ACCEPT_OLD);
+        if rpc.allows(Standing::Visitor) {
+            return self.pass_login(rpc, address, request, inner).await;
+        }
+        let digest = token.ok_or_else(|| {
+            Status::unauthenticated("E_TOKEN_MISSING: this call needs a token: log in with rswarm auth login")
+        })?;
+        let check = |state: &State| Ok(access::authenticate(state, &digest, wall_clock())?.1);
+        let origin = self.authorize(rpc, (digest.id(), address), check).await?;
+        self.manager.audit_ready()?;
+        let end = (rpc.is_stream)
+            .then(|| {
+                self.tokens
+                    .follow(&self.manager, digest.id(), origin.rights.clone())
+            })
+            .transpose()?;
+        if let Some(end) = &end {
+            request = request.map(|body| messages::until(body, end.clone(), false));
+        }
+        let name = rpc.path.strip_prefix("/rswarm.control.Control/");
+        let hides_itself = rpc.answered_by == AnsweredBy::NamedHost
+            || name.is_some_and(|name| HIDE_BY_STACK.contains(&name));
+        let hide = (rpc.hide_secrets).filter(|_| !origin.rights.is_admin() && !hides_itself);
+        let mut response = self.pass_user(rpc, origin, request, inner).await?;
+        // An error has its status in the head, and no body.
+        if response.headers().contains_key("grpc-status") {
+            return Ok(response);
+        }
+        self.manager.note_use(digest.id());
+        if let Some(hide) = hide {
+            let hide: Rewrite = Box::new(move |message| hide(message).map(Some));
+            response = response.map(|body| messages::rewritten(body, hide));
+        }
+        Ok(match end {
+            Some(end) => response.map(|body| messages::until(body, end, true)),
+            None => response,
+        })
+    }
+
+    /// Answers a call that needs no token. A token that comes with it may have ended, and means nothing.
+    async fn pass_login(
+        &self,
+        rpc: &'static Rpc,
+        address: IpAddr,
+        request: Request,
+        inner: impl Handlers,
+    ) -> Result<Response, Status> {
+        if !self.visitors.admits(address) {
+            return Err(Status::resource_exhausted(
+                "too many calls without a token came from your address: wait for a second, and try again",
+            ));
+        }
+        let (mut parts, body) = request.into_parts();
+        parts.headers.remove(NODE);
+        let (message, _) = messages::split_first(body, VISITOR_REQUEST_MAX).await?;
+        let request = Request::from_parts(parts, messages::join(&message, Body::empty()));
+        let origin = RequestOrigin::new(actor(None, None, address), Rights::default(), rpc);
+        self.pass_user(rpc, origin, request, inner).await
+    }
+
+    /// Returns the origin of a call, if its token is valid and has the role for it in some stack. `check` finds the rights of the token.
+    pub(super) async fn authorize(
+        &self,
+        rpc: &'static Rpc,
+        (token, address): (AccessId, IpAddr),
+        check: impl Fn(&State) -> Result<Rights, Refusal>,
+    ) -> Result<RequestOrigin, Status> {
+        let log = &self.manager.require_cluster()?.log;
+        let permitted = |state: &State| {
+            let rights = check(state)?;
+            match (rights.strongest(), rpc.least_role()) {
+                (Some(role), _) if rpc.allows(Standing::Operator(role)) => Ok(rights),
+                (_, Some(least)) => Err(access::lacks_role(&rights, least, None)),
+                (_, None) => Err(Refusal::forbidden(format!(
+                    "{} may be called only by nodes",
+                    rpc.path
+                ))),
+            }
+        };
+        // The token may be newer than the state of this manager. But few refusals reach the other managers and the disk.
+        let is_doubtful = match permitted(&log.read()) {
+            Err(refusal) if !self.visitors.admits(address) => return Err(turned_away(&refusal)),
+            known => known.is_err(),
+        };
+        // The leader knows each revocation. Reads of the state wait for the newest one, and check again.
+        let is_checked_again = rpc.answered_by == AnsweredBy::Leader || rpc.needs_only(Permission::View);
+        let is_exact = is_doubtful || !(is_checked_again || log.role().borrow().leader);
+        let state = self.tokens.state(&self.manager, is_exact).await?;
+        match permitted(&state) {
+            Ok(rights) => Ok(RequestOrigin::new(
+                actor(Some(&state), Some(token), address),
+                rights,
+                rpc,
+            )),
+            Err(refusal) => {
+                let known = Some(token).filter(|id| state.token(*id).is_some());
+                let actor = actor(Some(&state), known, address);
+                (self.manager).audit_refusal(&actor, rpc.path, Vec::new(), &refusal.to_string());
+                Err(turned_away(&refusal))
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The user behind a call, and the one way on which the changes of users reach the log.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use manager_core::access::{self, Sight};
+use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, audit};
+use model::Timestamp;
+use model::access::{Rights, Role};
+use model::audit::{Actor, AuditedObject};
+use model::object::{Key, Object};
+use proto::authz::Rpc;
+use proto::roles::Permission;
+use proto::status;
+use tonic::{Request, Status};
+
+use super::route_secrets;
+use crate::clock::wall_clock;
+use crate::leader::write_queue::WriteError;
+use crate::node::Manager;
+use crate::raft::ProposeError;
+use crate::random::RandomIds;
+
+/// Key of the gRPC metadata with the ID of a request. All repetitions of a request have the same ID.
+pub const REQUEST: &str = "rswarm-request";
+/// Maximum number of objects that the audit record of a refusal names.
+const NAMED_MAX: usize = 16;
+
+/// The user who sent a request. The gateway adds it to each call of a user; a call without it has no rights.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RequestOrigin {
+    /// The user.
+    pub(crate) actor: Actor,
+    /// The rights of the user when the call arrived.
+    pub(crate) rights: Rights,
+    /// HTTP/2 path of the gRPC method.
+    pub(crate) path: &'static str,
+    /// The least role for the method; absent: the method may change only records about access.
+    needs: Option<Role>,
+    id: Option<RequestId>,
+    /// The objects that the request names, for the audit record of a refusal.
+    named: Vec<(Kind, String)>,
+}
+
+impl RequestOrigin {
+    /// The origin of a call of `rpc`.
+    pub(super) fn new(actor: Actor, rights: Rights, rpc: &Rpc) -> Self {
+        let is_personal = rpc.needs_only(Permission::LogIn) || rpc.needs_only(Permission::OwnToken);
+        Self {
+            actor,
+            rights,
+            path: rpc.path,
+            needs: (!is_personal).then(|| rpc.least_role().unwrap_or(Role::Admin)),
+            ..Self::default()
+        }
+    }
+
+    /// The origin of a call that has passed the gateway.
+    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+        Self {
+            id: request_id(request),
+            ..request.extensions().get().cloned().unwrap_or_default()
+        }
+    }
+
+    /// The same origin for a request that is carried out again when the client repeats it.
+    #[must_use]
+    pub(crate) fn without_id(self) -> Self {
+        Self { id: None, ..self }
+    }
+
+    /// Adds objects that the request names.
+    #[must_use]
+    pub(crate) fn naming<'a>(mut self, kind: Kind, references: impl IntoIterator<Item = &'a String>) -> Self {
+        let named = references.into_iter().take(NAMED_MAX);
+        (self.named).extend(named.map(|text| (kind, text.chars().take(128).collect())));
+        self
+    }
+
+    /// The rights of the user in a state, which may be newer than the one that the gateway has seen.
+    ///
+    /// # Errors
+    /// The token of the user has ended.
+    pub(crate) fn rights_in(&self, state: &State) -> Result<Cow<'_, Rights>, Refusal> {
+        match self.actor.token {
+            Some(token) => access::rights(state, token, wall_clock()).map(Cow::Owned),
+            None => Ok(Cow::Borrowed(&self.rights)),
+        }
+    }
+
+    /// Makes a decision for this user: completes its changes, and refuses those that the user may not make.
+    pub(crate) fn decide(
+        &self,
+        state: &State,
+        mut decide: impl FnMut(&State) -> Result<Admitted, Refusal>,
+    ) -> Result<Admitted, Refusal> {
+        let rights = self.rights_in(state)?;
+        let Some(needs) = self.needs else {
+            let admitted = decide(state)?;
+            let is_about_access = |action: &Action| {
+                matches!(
+                    action,
+                    Action::Put(Object::Access(_)) | Action::Delete(Key::Access(_))
+                )
+            };
+            if self.path.is_empty() || !admitted.txn.actions.iter().all(is_about_access) {
+                return Err(Refusal::forbidden("this call may change only tokens"));
+            }
+            return Ok(admitted);
+        };
+        if rights.strongest() < Some(needs) {
+            return Err(access::lacks_role(&rights, needs, None));
+        }
+        access::decide_as(state, &rights, needs, |state| {
+            route_secrets::checked(state, decide(state)?)
+        })
+    }
+
+    /// The objects that the request names, as the audit log shows them.
+    pub(super) fn objects(&self, state: &State) -> Vec<AuditedObject> {
+        let all = Rights::everywhere(Role::Admin);
+        let describe = |(kind, reference): &(Kind, String)| {
+            let found = Sight::new(state, &all).find(*kind, reference).ok();
+            let object = found.and_then(|key| state.object(key));
+            let stack = match &object {
+                _ if *kind == Kind::Stack => Some(reference.as_str()),
+                Some(object) => access::stack_of(state, object),
+                None => access::stack_by_name(state, reference),
+            };
+            AuditedObject {
+                kind: kind.as_str().into(),
+                name: object.as_ref().map_or(reference.as_str(), Object::name).into(),
+                stack: stack.map(str::to_owned),
+                changes: Vec::new(),
+            }
+        };
+        self.named.iter().map(describe).collect()
+    }
+}
+
+/// Gives a call the rights of a socket's user. It is for tests that serve a manager without its gateway.
+pub fn as_administrator(call: &mut tonic::Extensions) {
+    call.insert(RequestOrigin {
+        rights: Rights::everywhere(Role::Admin),
+        needs: Some(Role::Admin),
+        ..RequestOrigin::default()
+    });
+}
+
+/// Returns the ID of a request, which is the same in all repetitions of the request. None if the metadata contains no
+/// ID.
+fn request_id<T>(request: &Request<T>) -> Option<RequestId> {
+    let text = request.metadata().get(REQUEST)?.to_str().ok()?;
+    let (id, digest) = text.split_once('-')?;
+    let id = u128::from_str_radix(id, 16).ok().filter(|id| *id != 0)?;
+    Some(RequestId {
+        id,
+        digest: u64::from_str_radix(digest, 16).ok()?,
+    })
+}
+
+impl Manager {
+    /// Calls `decide` with the newest state, and writes its changes together with their audit record, if the user may make them.
+    /// Returns the result of `decide`, and the index of the log entry.
+    pub(crate) async fn write(
+        &self,
+        origin: RequestOrigin,
+        mut decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
+    ) -> Result<(Admitted, u64), Status> {
+        let cluster = self.require_cluster()?;
+        let origin = Arc::new(origin);
+        let user = origin.clone();
+        let written = cluster.writer.write_once(origin.id, move |state, now, ids| {
+            let admitted = user.decide(state, |state| decide(state, now, ids))?;
+            let mut admitted = admitted.signed(&user.actor.name, now);
+            if !admitted.txn.is_empty() {
+                let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());
+                admitted.txn.actions.extend(record);
+            }
+            Ok(admitted)
+        });
+        written.await.map_err(|error| match error {
+            WriteError::Log(ProposeError::NotLeader { .. }) => {
+                status::not_leader(error.to_string(), cluster.log.leader())
+            }
+            WriteError::Refused(refusal) => {
+                // A foreign object is "not found", so such a refusal counts too.
+                let is_about_rights = match refusal.kind() {
+                    RefusalKind::Forbidden | RefusalKind::Policy | RefusalKind::Denied => true,
+                    RefusalKind::NotFound => !origin.rights.is_admin(),
+                    _ => false,
+                };
+                if is_about_rights {
+                    let objects = origin.objects(&cluster.log.read());
+                    self.audit_refusal(&origin.actor, origin.path, objects, &refusal.to_string());
+                }
+                WriteError::Refused(refusal).into()
+            }
+            error @ WriteError::Log(_) => error.into(),
+        })
+    }
+}
