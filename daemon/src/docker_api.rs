@@ -7,8 +7,8 @@ use std::os::unix::net;
 use std::path::{Path, PathBuf};
 
 use axum::serve::Listener;
-use engine_api::Services;
-use proto::authz::{User, UserRole};
+use engine_api::{Entrance, Services};
+use proto::authz::User;
 use proto::identity::common_name;
 use tokio::net::{TcpStream, UnixListener, UnixStream, unix};
 use tokio::sync::watch;
@@ -81,10 +81,10 @@ pub(crate) async fn serve(
     let mut kept = KeptSockets::take();
     let group = group(options.docker_group.as_deref())?;
     let sockets = [
-        (options.docker_socket, FULL, full, UserRole::Admin),
-        (options.docker_read_socket, READING, reading, UserRole::Viewer),
+        (options.docker_socket, FULL, full, Entrance::Full),
+        (options.docker_read_socket, READING, reading, Entrance::ReadOnly),
     ];
-    for (asked, usual, services, role) in sockets {
+    for (asked, usual, services, entrance) in sockets {
         let Some(path) = socket(asked, usual, daemon) else {
             continue;
         };
@@ -102,7 +102,7 @@ pub(crate) async fn serve(
         let link = (path == Path::new(FULL))
             .then(|| link_usual_place(&path))
             .flatten();
-        let served = run(listener, services, role, local_user, stopping.clone());
+        let served = run(listener, services, entrance, local_user, stopping.clone());
         tokio::spawn(async move {
             served.await;
             // The next daemon continues with a kept socket.
@@ -116,13 +116,7 @@ pub(crate) async fn serve(
     }
     if let Some(address) = options.docker_tls_addr {
         let listener = TLS.bind(address, &options.docker_tls_folder).await?;
-        tokio::spawn(run(
-            listener,
-            full,
-            UserRole::Admin,
-            remote_user,
-            stopping.clone(),
-        ));
+        tokio::spawn(run(listener, full, Entrance::Full, remote_user, stopping.clone()));
     }
     Ok(())
 }
@@ -143,7 +137,7 @@ fn remote_user(client: &TlsStream<TcpStream>, address: &SocketAddr) -> Option<Us
 fn run<L>(
     listener: L,
     services: &Services,
-    role: UserRole,
+    entrance: Entrance,
     user: fn(&L::Io, &L::Addr) -> Option<User>,
     mut stopping: watch::Receiver<bool>,
 ) -> impl Future<Output = ()> + Send + 'static
@@ -156,7 +150,7 @@ where
         let stop = async move {
             let _ = stopping.wait_for(|s| *s).await;
         };
-        if let Err(error) = engine_api::serve(listener, services, role, user, stop).await {
+        if let Err(error) = engine_api::serve(listener, services, entrance, user, stop).await {
             tracing::error!(%error, "the Docker Engine API has stopped");
         }
     }

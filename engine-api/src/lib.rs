@@ -22,5 +22,6 @@ mod sys;
 mod system;
 mod volumes;
 
+pub use access::Entrance;
 pub use daemon::Services;
 pub use server::serve;

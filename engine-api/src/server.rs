@@ -4,16 +4,16 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 
+use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::serve::{IncomingStream, Listener};
-use axum::{Extension, Router};
-use proto::authz::{User, UserRole};
+use proto::authz::User;
 
-use crate::access::answer_as;
+use crate::access::{Entrance, answer_as};
 use crate::cluster::files::{CONFIGS, SECRETS};
 use crate::cluster::service_texts::ServiceTexts;
 use crate::cluster::{files, nodes, services, swarm, tasks};
@@ -27,7 +27,7 @@ use crate::{buildkit, containers, images, networks, streams, system, volumes};
 /// Maximum size of a body that is read before its request is handled, in bytes.
 const SHORT_BODY: usize = 64 << 10;
 
-/// Serves the Docker Engine API until `stop` ends. `services` do the work, and their gateway gives `role` to the clients. `user` finds
+/// Serves the Docker Engine API until `stop` ends. `services` do the work, and their gateway must fit `entrance`. `user` finds
 /// the user at the other end of a connection, by the connection and the address there.
 ///
 /// # Errors
@@ -35,7 +35,7 @@ const SHORT_BODY: usize = 64 << 10;
 pub async fn serve<L>(
     listener: L,
     services: Services,
-    role: UserRole,
+    entrance: Entrance,
     user: fn(&L::Io, &L::Addr) -> Option<User>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()>
@@ -51,7 +51,7 @@ where
         let hijack = hijack.clone();
         let answer = move |mut request: Request<Body>| {
             request.extensions_mut().insert(hijack.clone());
-            answer(router.clone(), daemon.clone(), role, request)
+            answer(router.clone(), daemon.clone(), entrance, request)
         };
         std::future::ready(Ok::<_, Infallible>(tower::service_fn(answer)))
     });
@@ -110,9 +110,19 @@ fn router() -> Router {
         .fallback(missing)
         .method_not_allowed_fallback(missing)
         .layer(DefaultBodyLimit::max(BODY_MAX))
-        .layer(Extension(ServiceTexts::default()))
+        .layer(axum::middleware::map_request_with_state(
+            ServiceTexts::default(),
+            add_texts,
+        ))
         // Without this call, axum wraps the handler in its layers again for each request.
         .with_state(())
+}
+
+/// Gives a request the kept texts of services. Users with tokens see one service in different forms, so they share no texts.
+async fn add_texts(State(shared): State<ServiceTexts>, mut request: Request<Body>) -> Request<Body> {
+    let is_alone = request.extensions().get() == Some(&Entrance::Tokens);
+    (request.extensions_mut()).insert(if is_alone { ServiceTexts::default() } else { shared });
+    request
 }
 
 /// The answer for all endpoints that rswarm does not have.
@@ -140,7 +150,7 @@ fn inspected_object(path: &str) -> Option<(&str, &str)> {
 async fn answer(
     router: Router,
     daemon: Daemon,
-    role: UserRole,
+    entrance: Entrance,
     request: Request<Body>,
 ) -> Result<Response, Infallible> {
     let response = match prepare(request).await {
@@ -150,7 +160,7 @@ async fn answer(
                 Some(old_state) => daemon.accepting_old(move |warning| old_state.note(warning)),
                 None => daemon,
             });
-            let mut response = answer_as(role, router, request).await;
+            let mut response = answer_as(entrance, router, request).await;
             if let Some(old_state) = old_state {
                 old_state.mark(&mut response);
             }

@@ -2,9 +2,8 @@
 
 use axum::Router;
 use axum::routing::{get, post};
-use proto::roles::Permission;
 
-use crate::access::needs;
+use crate::access::not_for_viewers;
 use crate::cluster::service_logs;
 use crate::containers::archive;
 use crate::containers::attach;
@@ -21,7 +20,7 @@ pub(crate) fn routes() -> Router {
         .route("/containers/{id}/attach", post(attach::attach))
         .route(
             "/containers/{id}/attach/ws",
-            needs(Permission::ContainerExec, get(attach::websocket)),
+            not_for_viewers(get(attach::websocket)),
         )
         .route("/containers/{id}/resize", post(exec::resize_container))
         .route("/containers/{id}/wait", post(wait::wait))
@@ -37,13 +36,7 @@ pub(crate) fn routes() -> Router {
         .route("/exec/{id}/start", post(exec::start))
         .route("/exec/{id}/resize", post(exec::resize))
         .route("/exec/{id}/json", get(exec::inspect))
-        .route(
-            "/services/{id}/logs",
-            needs(Permission::ReadLogs, get(service_logs::service)),
-        )
-        .route(
-            "/tasks/{id}/logs",
-            needs(Permission::ReadLogs, get(service_logs::task)),
-        )
+        .route("/services/{id}/logs", not_for_viewers(get(service_logs::service)))
+        .route("/tasks/{id}/logs", not_for_viewers(get(service_logs::task)))
         .route("/events", get(events::events))
 }

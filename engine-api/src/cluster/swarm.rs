@@ -12,6 +12,7 @@ use proto::types::{self, Kind};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::access::Entrance;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params};
@@ -39,9 +40,16 @@ pub(crate) async fn describe(daemon: &Daemon) -> Result<(Arc<Cluster>, Value), A
     Ok((found, shown))
 }
 
-/// `GET /swarm`.
-pub(crate) async fn inspect(Extension(daemon): Extension<Daemon>) -> Result<Json<Value>, ApiError> {
+/// `GET /swarm`. Only administrators get the join tokens.
+pub(crate) async fn inspect(
+    Extension(daemon): Extension<Daemon>,
+    Extension(entrance): Extension<Entrance>,
+) -> Result<Json<Value>, ApiError> {
     let (_, mut shown) = describe(&daemon).await?;
+    if entrance == Entrance::Tokens && !entrance.is_admin(&daemon).await? {
+        shown["JoinTokens"] = json!({"Worker": "", "Manager": ""});
+        return Ok(Json(shown));
+    }
     let token = |manager| {
         let request = JoinTokenRequest {
             manager,
@@ -99,6 +107,12 @@ pub(crate) async fn leave(
     let Err(refusal) = daemon.control().leave_cluster(request).await else {
         return Ok(StatusCode::OK);
     };
+    if matches!(
+        refusal.code(),
+        tonic::Code::PermissionDenied | tonic::Code::Unauthenticated
+    ) {
+        return Err(refusal.into());
+    }
     let is_member = daemon.info().await.is_ok_and(|info| info.active);
     let message = if is_member {
         refusal.message()

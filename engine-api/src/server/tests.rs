@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tonic::service::Routes;
 
-use super::{Daemon, Services, UserRole, answer, router};
+use super::{Daemon, Entrance, Services, answer, router};
 
 /// Sends a request with JSON, and returns the status and the message of the answer.
 async fn send(method: &str, path: &str, body: &str) -> (StatusCode, String) {
@@ -29,7 +29,7 @@ async fn send_as(kind: &str, method: &str, path: &str, body: &str) -> (StatusCod
     let answer = answer(
         router(),
         Daemon::inside(services, None),
-        UserRole::Admin,
+        Entrance::Full,
         request.expect("the request is valid"),
     )
     .await;
@@ -51,7 +51,7 @@ async fn a_client_can_send_its_whole_request_before_the_answer() {
     let server = super::serve(
         listener,
         services,
-        UserRole::Admin,
+        Entrance::Full,
         |_, _| None,
         std::future::pending(),
     );
@@ -296,7 +296,7 @@ async fn without_a_quorum_lists_are_marked_as_old_and_changes_are_refused() {
             Daemon::inside(services, None),
             request.expect("the request is valid"),
         );
-        let Ok(response) = answer(router(), daemon, UserRole::Admin, request).await;
+        let Ok(response) = answer(router(), daemon, Entrance::Full, request).await;
         let warning = response.headers().get(header::WARNING);
         let warning = warning.and_then(|value| value.to_str().ok());
         assert_eq!((response.status().as_u16(), warning), expected, "{method} {path}");
@@ -317,7 +317,7 @@ async fn a_viewer_is_refused_before_an_endpoint_works_or_answers() {
     ] {
         let daemon = Daemon::inside(Services::new(Routes::default()), None);
         let request = Request::builder().method(method).uri(path).body(Body::empty());
-        let Ok(response) = answer(router(), daemon, UserRole::Viewer, request.unwrap()).await;
+        let Ok(response) = answer(router(), daemon, Entrance::ReadOnly, request.unwrap()).await;
         assert_eq!(response.status(), StatusCode::FORBIDDEN, "{method} {path}");
     }
 }
