@@ -1,13 +1,15 @@
 //! The fields in which two specs differ. Every command that compares specs uses this module.
 
-mod flatten;
 mod lines;
-mod service;
+mod shown;
 #[cfg(test)]
 mod tests;
 
+use model::fields::{Difference, Flatten, differences};
 use model::object::Object;
 use model::spec::{ConfigSpec, FileSpec, NetworkSpec, SecretSpec, ServiceSpec};
+
+pub use shown::{field_lines, summary};
 
 /// The path of the data of a secret or config.
 const CONTENT: &str = "content";
@@ -39,6 +41,16 @@ impl FieldChange {
     }
 }
 
+fn named_changes<T: Flatten>(before: &T, after: &T) -> Vec<FieldChange> {
+    let change = |Difference { path, old, new }| FieldChange {
+        path,
+        old,
+        new,
+        lines: Vec::new(),
+    };
+    differences(before, after).into_iter().map(change).collect()
+}
+
 /// A spec whose fields can be compared.
 pub trait Spec {
     /// Returns the fields that differ in `after`.
@@ -47,19 +59,19 @@ pub trait Spec {
 
 impl Spec for ServiceSpec {
     fn changes(&self, after: &Self) -> Vec<FieldChange> {
-        flatten::changes(self, after)
+        named_changes(self, after)
     }
 }
 
 impl Spec for NetworkSpec {
     fn changes(&self, after: &Self) -> Vec<FieldChange> {
-        flatten::changes(self, after)
+        named_changes(self, after)
     }
 }
 
 impl<const IS_SECRET: bool> Spec for FileSpec<IS_SECRET> {
     fn changes(&self, after: &Self) -> Vec<FieldChange> {
-        let mut all = flatten::changes(self, after);
+        let mut all = named_changes(self, after);
         if self.data != after.data {
             all.push(if IS_SECRET {
                 FieldChange::hidden_content()

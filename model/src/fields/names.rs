@@ -1,7 +1,7 @@
 //! The name of every field of the specs. The tables take each struct and enum apart without `..`, so a new field does
 //! not compile until it is listed here.
 
-use model::spec::{
+use crate::spec::{
     Autoscale, Concurrency, ConfigRef, ContainerOptions, ContainerSpec, Dependency, DependencyCondition,
     Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, FailureAction, FileSpec, FileTarget,
     Healthcheck, Hook, ImageMount, Limits, LogDriver, Mount, MountKind, NetProbe, NetworkAttachment,
@@ -10,7 +10,7 @@ use model::spec::{
     RouteTls, Schedule, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace,
     TaskSpec, TmpfsMount, Ulimit, UpdateConfig, UpdateOrder,
 };
-use model::{ConfigId, NetworkId, SecretId};
+use crate::{ConfigId, NetworkId, SecretId};
 
 use super::flatten::{Fields, Flatten, below, one_line};
 
@@ -20,6 +20,11 @@ macro_rules! field {
     ($field:ident, $path:ident, $into:ident; $($name:literal)?; $($with:ident)?) => {{
         let path = below($path, [$($name,)? stringify!($field)][0]);
         field!(@add $field, &path, $into; $($with)?);
+    }};
+    (@both $before:expr, $after:expr, $path:expr, $old:ident, $new:ident;) => { $before.flatten_both($after, $path, $old, $new) };
+    (@both $before:expr, $after:expr, $path:expr, $old:ident, $new:ident; $with:ident) => {{
+        $with($before, $path, $old);
+        $with($after, $path, $new);
     }};
     (@add $field:ident, $path:expr, $into:ident;) => { $field.flatten($path, $into) };
     (@add $field:ident, $path:expr, $into:ident; $with:ident) => { $with($field, $path, $into) };
@@ -31,6 +36,13 @@ macro_rules! structs {
             fn flatten(&self, path: &str, into: &mut Fields) {
                 let Self { $($field),* } = self;
                 $(field!($field, path, into; $($name)?; $($with)?);)*
+            }
+
+            fn flatten_both(&self, after: &Self, path: &str, old: &mut Fields, new: &mut Fields) {
+                $(if self.$field != after.$field {
+                    let path = below(path, [$($name,)? stringify!($field)][0]);
+                    field!(@both &self.$field, &after.$field, &path, old, new; $($with)?);
+                })*
             }
         }
     )*};
@@ -162,7 +174,7 @@ lists! {
 
 impl<const IS_SECRET: bool> Flatten for FileSpec<IS_SECRET> {
     fn flatten(&self, path: &str, into: &mut Fields) {
-        // The parent module compares the data.
+        // The data may be secret, so the caller compares it.
         let Self {
             name,
             labels,

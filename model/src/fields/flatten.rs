@@ -6,20 +6,36 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use model::units::format_duration;
-use model::{Bytes, NanoCpus};
 
-use super::FieldChange;
+use crate::units::format_duration;
+use crate::{Bytes, NanoCpus};
+
+/// One field that differs between two specs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    /// Name of the field, such as `image` or `environment.PORT`. The names follow the keys of stack files.
+    pub path: String,
+    /// The earlier value; absent: the field was not set.
+    pub old: Option<String>,
+    /// The later value; absent: the field is not set any more.
+    pub new: Option<String>,
+}
 
 /// A part of a spec. Two parts that differ give different fields.
-pub(super) trait Flatten {
+pub trait Flatten: PartialEq {
     /// Adds the values of this part, with `path` as the beginning of their names.
     fn flatten(&self, path: &str, into: &mut Fields);
+
+    /// Adds the values of two parts that differ. Structs leave out their equal fields, so a small change costs little.
+    fn flatten_both(&self, after: &Self, path: &str, old: &mut Fields, new: &mut Fields) {
+        self.flatten(path, old);
+        after.flatten(path, new);
+    }
 }
 
 /// The values of a spec.
 #[derive(Default)]
-pub(super) struct Fields {
+pub struct Fields {
     values: Vec<Field>,
     /// The names of the entries of each list, in their order.
     orders: BTreeMap<String, Vec<String>>,
@@ -106,11 +122,10 @@ pub(super) fn one_line(part: &impl Flatten) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the fields that differ, ordered by path.
-pub(super) fn changes<T: Flatten>(before: &T, after: &T) -> Vec<FieldChange> {
+/// Returns the fields that differ, ordered by path. The data of secrets and configs is not compared.
+pub fn differences<T: Flatten>(before: &T, after: &T) -> Vec<Difference> {
     let (mut old, mut new) = (Fields::default(), Fields::default());
-    before.flatten("", &mut old);
-    after.flatten("", &mut new);
+    before.flatten_both(after, "", &mut old, &mut new);
     let mut pairs: BTreeMap<&str, [Option<&Field>; 2]> = BTreeMap::new();
     for (side, fields) in [&old, &new].into_iter().enumerate() {
         for field in &fields.values {
@@ -121,18 +136,17 @@ pub(super) fn changes<T: Flatten>(before: &T, after: &T) -> Vec<FieldChange> {
         [Some(old), Some(new)] => old.text != new.text,
         pair => pair.iter().flatten().any(|field| !field.is_default),
     });
-    let values = differing.map(|(path, [old, new])| FieldChange {
+    let values = differing.map(|(path, [old, new])| Difference {
         path: path.into(),
         old: old.map(|field| field.text.clone()),
         new: new.map(|field| field.text.clone()),
-        lines: Vec::new(),
     });
     let orders = (old.orders.iter()).filter_map(|(path, was)| reordered(path, was, new.orders.get(path)?));
     values.chain(orders).collect()
 }
 
 /// The change of a list whose remaining entries have another order. It replaces tasks like any other change.
-fn reordered(path: &str, old: &[String], new: &[String]) -> Option<FieldChange> {
+fn reordered(path: &str, old: &[String], new: &[String]) -> Option<Difference> {
     let common = |of: &[String], other: &[String]| {
         let other: BTreeSet<&String> = other.iter().collect();
         let names: Vec<&str> = (of.iter().filter(|name| other.contains(name)))
@@ -141,11 +155,10 @@ fn reordered(path: &str, old: &[String], new: &[String]) -> Option<FieldChange> 
         Some(names.join(", "))
     };
     let (old, new) = (common(old, new), common(new, old));
-    (old != new).then(|| FieldChange {
+    (old != new).then(|| Difference {
         path: format!("{path} (order)"),
         old,
         new,
-        lines: Vec::new(),
     })
 }
 

@@ -1,0 +1,22 @@
+//! The fields in which two specs differ. The commands that compare specs and the audit log use this module.
+
+mod names;
+
+mod flatten;
+
+pub use flatten::{Difference, Fields, Flatten, differences};
+
+/// Number of digits of a digest that tell two images apart.
+const DIGEST_DIGITS: usize = 12;
+
+/// Shortens two images. If their names differ, the digests are removed; otherwise they are shortened.
+pub fn short_images(old: &str, new: &str) -> [String; 2] {
+    let [old, new] = [old, new].map(|image| image.split_once("@sha256:").unwrap_or((image, "")));
+    [old, new].map(|(name, digest)| {
+        if old.0 == new.0 && !digest.is_empty() {
+            format!("{name}@sha256:{digest:.DIGEST_DIGITS$}")
+        } else {
+            name.to_owned()
+        }
+    })
+}
