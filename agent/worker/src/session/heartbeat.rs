@@ -168,6 +168,7 @@ pub(super) async fn run(
             ports_in_use: ports,
             disk_is_short: Some(context.images.disk_is_short()),
             volumes: reported,
+            usage: context.usage.take_news(),
         };
         let (mut client, connection) = (connections[turn].clone(), turn);
         waiting.push(Box::pin(async move {

@@ -1,5 +1,5 @@
-//! Measures how much CPU and memory the tasks of this host use. The managers use this for autoscaling and for the
-//! placement of tasks.
+//! Measures how much CPU and memory the tasks of this host use. The managers use this for autoscaling, for the
+//! placement of tasks, and for charts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,6 +24,8 @@ const REPORT_MAX: usize = 10_000;
 const NODE_EVERY: Duration = Duration::from_secs(10);
 /// The resource use of the node is computed from two samples that are this many intervals apart: half a minute.
 const NODE_SAMPLES: usize = 3;
+/// Maximum number of tasks whose use a heartbeat carries, so that it stays below 100 KB.
+const HEARTBEAT_TASKS_MAX: usize = 2_000;
 
 /// Measures the resource use of the tasks on this host.
 pub(crate) struct UsageMeter {
@@ -32,6 +34,8 @@ pub(crate) struct UsageMeter {
     is_asked: watch::Sender<bool>,
     /// Resource use of all tasks together. `None` until the first result.
     node: watch::Sender<Option<NodeUse>>,
+    /// Resource use of each task between the last two samples of the node, until a heartbeat takes it.
+    news: watch::Sender<Option<w::UsageOfTasks>>,
 }
 
 impl UsageMeter {
@@ -40,6 +44,7 @@ impl UsageMeter {
             runtime,
             is_asked: watch::Sender::new(false),
             node: watch::Sender::new(None),
+            news: watch::Sender::new(None),
         }
     }
 
@@ -54,6 +59,11 @@ impl UsageMeter {
         *self.node.borrow()
     }
 
+    /// Resource use of each task, once after each sample of the node. So charts need no call and no sample of their own.
+    pub(super) fn take_news(&self) -> Option<w::UsageOfTasks> {
+        self.news.send_replace(None)
+    }
+
     /// Reports the resource use of each task, while the managers need these reports.
     pub(super) async fn report_tasks(&self, mut manager: ManagerSession) {
         let mut asked = self.is_asked.subscribe();
@@ -63,17 +73,9 @@ impl UsageMeter {
             let (now, samples) = (boottime(), self.sample().await);
             let usage = usage_since(&before, &samples, now);
             before = with_time(samples, now);
-            let usage = usage
-                .into_iter()
-                .take(REPORT_MAX)
-                .map(|(task, cpu, memory)| w::TaskUsage {
-                    task: task.to_string(),
-                    nano_cpus: cpu,
-                    memory_bytes: memory,
-                });
             let request = w::ReportUsageRequest {
                 session: manager.session.clone(),
-                usage: usage.collect(),
+                usage: to_wire(usage, REPORT_MAX),
             };
             // If the session is over, its heartbeats end it. Otherwise the next report follows soon.
             if let Err(status) = manager.client.report_usage(request).await {
@@ -89,6 +91,14 @@ impl UsageMeter {
         let mut earlier = VecDeque::new();
         loop {
             let (now, samples) = (boottime(), self.sample().await);
+            if let Some(last) = earlier.back() {
+                let mut each = usage_since(last, &samples, now);
+                // A new task has no CPU use yet. Without its memory, each rollout would look like an outage.
+                let new = samples.iter().filter(|(task, _)| !last.contains_key(task));
+                each.extend(new.map(|(task, sample)| (*task, 0, sample.memory)));
+                let tasks = to_wire(each, HEARTBEAT_TASKS_MAX);
+                self.news.send_replace(Some(w::UsageOfTasks { tasks }));
+            }
             if earlier.len() == NODE_SAMPLES
                 && let Some(before) = earlier.pop_front()
             {
@@ -119,6 +129,15 @@ impl UsageMeter {
         });
         samples.await.unwrap_or_default()
     }
+}
+
+fn to_wire(usage: Vec<(TaskId, u64, u64)>, limit: usize) -> Vec<w::TaskUsage> {
+    let one = |(task, nano_cpus, memory_bytes): (TaskId, u64, u64)| w::TaskUsage {
+        task: task.to_string(),
+        nano_cpus,
+        memory_bytes,
+    };
+    usage.into_iter().take(limit).map(one).collect()
 }
 
 /// Adds the present time to samples, so that they can be compared with later ones.

@@ -19,6 +19,7 @@ mod sessions;
 mod task_reports;
 mod task_usage;
 mod traffic;
+mod usage;
 
 use std::sync::Arc;
 
@@ -35,6 +36,7 @@ use images::ClusterImages;
 use node_use::NodeUseReports;
 use task_reports::TaskReports;
 use task_usage::TaskUsageReports;
+use usage::UsageHistory;
 
 pub(crate) use assignments::Assignments;
 pub(crate) use cluster_info::managers;
@@ -53,6 +55,7 @@ pub(crate) struct Dispatcher {
     pub(crate) task_usage: Arc<TaskUsageReports>,
     pub(crate) traffic: Arc<TrafficReports>,
     pub(crate) node_use: Arc<NodeUseReports>,
+    pub(crate) usage: Arc<UsageHistory>,
     pub(crate) data_plane: Arc<DataPlaneReports>,
     pub(crate) descriptions: Arc<DescriptionReports>,
     pub(crate) images: Arc<ClusterImages>,
@@ -78,6 +81,7 @@ impl Dispatcher {
             )),
             traffic,
             node_use: Arc::new(NodeUseReports::new(log.clone())),
+            usage: Arc::new(UsageHistory::new(log.clone())),
             data_plane: Arc::new(DataPlaneReports::new(log.clone(), sessions.clone())),
             descriptions: Arc::new(DescriptionReports::new(log.clone())),
             images: Arc::new(ClusterImages::new(log.clone(), sessions.clone())),
@@ -95,6 +99,7 @@ impl Dispatcher {
         tasks.spawn(dispatcher.assignments.clone().run(subscription));
         tasks.spawn(dispatcher.data_plane.clone().run());
         tasks.spawn(dispatcher.node_use.clone().run());
+        tasks.spawn(dispatcher.usage.clone().run());
         tasks.spawn(dispatcher.descriptions.clone().run());
         tasks.spawn(dispatcher.task_usage.clone().run());
         dispatcher

@@ -42,8 +42,8 @@ impl TrafficReports {
         *self.idle.lock() = IdleWatch::default();
     }
 
-    /// Adds the report of a node.
-    pub(crate) fn report(&self, request: wire::ReportTrafficRequest) {
+    /// Adds the report of a node, and returns its content.
+    pub(crate) fn report(&self, request: wire::ReportTrafficRequest) -> TrafficReport {
         let report = TrafficReport {
             routes: (request.routes.into_iter())
                 .map(|route| (route.name, counts(route.requests)))
@@ -54,6 +54,7 @@ impl TrafficReports {
         self.traffic.lock().take(&state, &report, now);
         self.judge.lock().take(&state, &report, now);
         self.reported.notify_one();
+        report
     }
 
     /// The figures of the routes that had a request in the last minute, by their names.

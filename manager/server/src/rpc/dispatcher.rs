@@ -61,6 +61,9 @@ impl Dispatcher for DispatcherRpc {
         if let Some(used) = request.used {
             dispatcher.node_use.report(node, used.into());
         }
+        if let Some(usage) = &request.usage {
+            dispatcher.usage.report_tasks(node, of_tasks(&usage.tasks));
+        }
         if let Some(ports) = &request.ports_in_use {
             dispatcher
                 .descriptions
@@ -90,14 +93,7 @@ impl Dispatcher for DispatcherRpc {
         let request = request.into_inner();
         let dispatcher = &self.manager.require_cluster()?.dispatcher;
         dispatcher.sessions.check(node, &request.session)?;
-        let usage = request.usage.into_iter().filter_map(|used| {
-            let usage = TaskUsage {
-                cpu: NanoCpus(used.nano_cpus),
-                memory: Bytes(used.memory_bytes),
-            };
-            Some((used.task.parse().ok()?, usage))
-        });
-        dispatcher.task_usage.report(node, usage);
+        dispatcher.task_usage.report(node, of_tasks(&request.usage));
         Ok(Response::new(wire::ReportUsageReply {}))
     }
 
@@ -109,7 +105,8 @@ impl Dispatcher for DispatcherRpc {
         let request = request.into_inner();
         let dispatcher = &self.manager.require_cluster()?.dispatcher;
         dispatcher.sessions.check(node, &request.session)?;
-        dispatcher.traffic.report(request);
+        let report = dispatcher.traffic.report(request);
+        dispatcher.usage.report_traffic(node, &report);
         Ok(Response::new(wire::ReportTrafficReply {}))
     }
 
@@ -287,4 +284,14 @@ impl Dispatcher for DispatcherRpc {
         let member = images.is_member(node, &request.session, other).await?;
         Ok(Response::new(wire::VouchReply { member }))
     }
+}
+
+fn of_tasks(usage: &[wire::TaskUsage]) -> impl Iterator<Item = (model::TaskId, TaskUsage)> {
+    usage.iter().filter_map(|used| {
+        let usage = TaskUsage {
+            cpu: NanoCpus(used.nano_cpus),
+            memory: Bytes(used.memory_bytes),
+        };
+        Some((used.task.parse().ok()?, usage))
+    })
 }

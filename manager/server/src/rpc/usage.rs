@@ -1,0 +1,133 @@
+//! The calls about the past use of services and nodes.
+
+use std::collections::BTreeSet;
+
+use manager_core::access::Sight;
+use manager_core::usage::{SeriesId, UsageSpan};
+use manager_core::{Kind, Refusal, State};
+use model::access::{Rights, Role};
+use model::object::{Key, Object};
+use proto::control::usage_server::Usage;
+use proto::control::{
+    CopyUsageReply, CopyUsageRequest, UsageFrame, UsageHistoryReply, UsageHistoryRequest, UsagePoint,
+};
+use proto::types;
+use tonic::{Request, Response, Status};
+
+use super::RpcResult;
+use super::writes::RequestOrigin;
+use crate::clock::wall_clock;
+use crate::leader::write_queue::WriteError;
+use crate::node::Manager;
+
+/// A reply to another manager ends after this many values, which take 256 KiB.
+const COPIED_VALUES_MAX: usize = 16_384;
+
+/// The service `Usage`.
+pub(crate) struct UsageRpc {
+    manager: Manager,
+}
+
+impl UsageRpc {
+    pub(crate) fn new(manager: Manager) -> Self {
+        Self { manager }
+    }
+}
+
+impl Usage for UsageRpc {
+    async fn usage_history(&self, request: Request<UsageHistoryRequest>) -> RpcResult<UsageHistoryReply> {
+        let (rights, request) = (RequestOrigin::of(&request).rights, request.into_inner());
+        let cluster = self.manager.require_cluster()?;
+        let wanted = wanted_series(&cluster.log.read(), &rights, &request)?;
+        let is_wanted = |id: SeriesId| wanted.as_ref().map_or(id.is_service(), |all| all.contains(&id));
+        let span = span(request.is_day);
+        let (first, means) = cluster
+            .dispatcher
+            .usage
+            .past()
+            .chart(span, is_wanted, wall_clock());
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "a sum of memory is far below 2^64"
+        )]
+        let points = means.into_iter().map(|mean| {
+            let [cpus, memory, requests_per_second, errors_per_second] = mean.unwrap_or_default().0;
+            UsagePoint {
+                is_known: mean.is_some(),
+                cpus,
+                memory_bytes: memory as u64,
+                requests_per_second,
+                errors_per_second,
+            }
+        });
+        Ok(Response::new(UsageHistoryReply {
+            step_ms: span.step_ms(),
+            first_ms: first.0,
+            points: points.collect(),
+        }))
+    }
+
+    async fn copy_usage(&self, request: Request<CopyUsageRequest>) -> RpcResult<CopyUsageReply> {
+        let CopyUsageRequest { is_day, after_step } = request.into_inner();
+        let (past, mut count) = (self.manager.require_cluster()?.dispatcher.usage.past(), 0);
+        let fitting = past.frames(span(is_day), after_step).take_while(|(_, frame)| {
+            let earlier = count;
+            count += frame.values.len();
+            earlier < COPIED_VALUES_MAX
+        });
+        let frames = fitting.map(|(step, frame)| UsageFrame {
+            step,
+            series: frame.series.iter().map(|id| id.0).collect(),
+            values: frame.values.to_vec(),
+        });
+        let frames = frames.collect();
+        Ok(Response::new(CopyUsageReply { frames }))
+    }
+}
+
+fn span(is_day: bool) -> UsageSpan {
+    if is_day { UsageSpan::Day } else { UsageSpan::Hour }
+}
+
+/// The series that a request means; `None`: those of all services, also of removed ones.
+fn wanted_series(
+    state: &State,
+    rights: &Rights,
+    request: &UsageHistoryRequest,
+) -> Result<Option<BTreeSet<SeriesId>>, Status> {
+    let (sight, name) = (Sight::new(state, rights), request.reference.as_str());
+    let refused = |refusal: Refusal| Status::from(WriteError::Refused(refusal));
+    let services = |stack: Option<&str>| {
+        let all = state.services().filter(|service| {
+            let service = Object::Service((*service).clone());
+            sight.sees(&service) && stack.is_none_or(|stack| service.stack() == Some(stack))
+        });
+        Some(all.map(|service| SeriesId::of_service(service.id)).collect())
+    };
+    let kind = match types::Kind::try_from(request.kind) {
+        Ok(types::Kind::Cluster) if sight.sees_all() => return Ok(None),
+        Ok(types::Kind::Cluster) => return Ok(services(None)),
+        Ok(types::Kind::Stack) => {
+            sight.require(Role::Read, Some(name)).map_err(refused)?;
+            return Ok(services(Some(name)));
+        }
+        Ok(types::Kind::Service) => Kind::Service,
+        // The use of a node is that of all stacks on it.
+        Ok(types::Kind::Node) => sight
+            .require(Role::Read, None)
+            .map(|()| Kind::Node)
+            .map_err(refused)?,
+        _ => {
+            return Err(Status::invalid_argument(
+                "only services, nodes, stacks and the cluster have a history of their use",
+            ));
+        }
+    };
+    Ok(Some(
+        match sight.find(kind, name).map_err(|error| refused(error.into()))? {
+            Key::Service(id) => [SeriesId::of_service(id)].into(),
+            Key::Node(id) => [SeriesId::of_node(id)].into(),
+            _ => BTreeSet::new(),
+        },
+    ))
+}
