@@ -4,14 +4,22 @@
 
 #[path = "cluster/adding.rs"]
 mod adding;
+#[path = "cluster/audit.rs"]
+mod audit;
 #[path = "cluster/autoscale.rs"]
 mod autoscale;
 #[path = "cluster/bed.rs"]
 mod bed;
 #[path = "common/begins.rs"]
 mod begins;
+#[path = "cluster/browser.rs"]
+mod browser;
 #[path = "cluster/certificates.rs"]
 mod certificates;
+#[path = "cluster/console_pages.rs"]
+mod console_pages;
+#[path = "cluster/console_sessions.rs"]
+mod console_sessions;
 #[path = "cluster/crashes.rs"]
 mod crashes;
 #[path = "cluster/drain.rs"]
@@ -34,6 +42,8 @@ mod jobs;
 mod joining;
 #[path = "cluster/keys.rs"]
 mod keys;
+#[path = "cluster/laptop.rs"]
+mod laptop;
 #[path = "cluster/levels.rs"]
 mod levels;
 #[path = "cluster/log_drivers.rs"]
@@ -64,8 +74,12 @@ mod preview;
 mod project;
 #[path = "cluster/recovery.rs"]
 mod recovery;
+#[path = "cluster/policies.rs"]
+mod policies;
 #[path = "cluster/registry.rs"]
 mod registry;
+#[path = "cluster/roles.rs"]
+mod roles;
 #[path = "cluster/rolling.rs"]
 mod rolling;
 #[path = "cluster/rollouts.rs"]
@@ -80,6 +94,8 @@ mod run_once;
 mod secret_drivers;
 #[path = "cluster/silence.rs"]
 mod silence;
+#[path = "cluster/single_sign_on.rs"]
+mod single_sign_on;
 #[path = "cluster/stack_history.rs"]
 mod stack_history;
 #[path = "cluster/strain.rs"]
@@ -92,6 +108,8 @@ mod traefik;
 mod traffic;
 #[path = "cluster/volumes.rs"]
 mod volumes;
+#[path = "cluster/webdriver.rs"]
+mod webdriver;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -118,6 +136,21 @@ type Scenario = fn(&Bed) -> Outcome;
 
 const ALL: &[(&str, Start, Scenario)] = &[
     (
+        "a browser uses the console",
+        Start::Cluster(1, 1),
+        browser::a_browser_uses_the_console,
+    ),
+    (
+        "a page of the console follows its cluster",
+        Start::Hosts(2),
+        console_pages::a_page_follows_its_cluster,
+    ),
+    (
+        "people log in to the console and act within their roles",
+        Start::Cluster(2, 0),
+        console_sessions::people_act_within_their_roles,
+    ),
+    (
         "writes go on while leaders die",
         Start::Cluster(3, 2),
         failover::writes_while_leaders_die,
@@ -133,9 +166,29 @@ const ALL: &[(&str, Start, Scenario)] = &[
         certificates::one_certificate_is_issued_wherever_the_leader_dies,
     ),
     (
+        single_sign_on::SCENARIO,
+        Start::Hosts(2),
+        single_sign_on::people_and_pipelines_log_in,
+    ),
+    (
         "certificates come by each method and are renewed",
         Start::Cluster(1, 0),
         certificates::certificates_come_by_each_method_and_are_renewed,
+    ),
+    (
+        "the port for users gets its certificate",
+        Start::Cluster(1, 0),
+        certificates::the_port_for_users_gets_its_certificate,
+    ),
+    (
+        "deploying does not give root",
+        Start::Cluster(2, 1),
+        policies::deploying_does_not_give_root,
+    ),
+    (
+        "a token works from a laptop until it is revoked",
+        Start::Cluster(2, 0),
+        laptop::a_token_works_from_a_laptop_until_it_is_revoked,
     ),
     (
         "a daemon dies anywhere while it gets tasks",
@@ -151,6 +204,16 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a daemon dies anywhere while a cluster forms",
         Start::Hosts(2),
         crashes::a_cluster_forms_although_a_daemon_dies,
+    ),
+    (
+        "each role stays in its stack",
+        Start::Cluster(2, 1),
+        roles::each_role_stays_in_its_stack,
+    ),
+    (
+        "each change has one audit record",
+        Start::Cluster(3, 0),
+        audit::each_change_has_one_record,
     ),
     (
         "a host is added over ssh",
@@ -610,7 +673,8 @@ fn main() -> ExitCode {
         ]
         .iter()
         .any(|(needy, program)| needy == name && traefik::program(program).is_none());
-        trial.with_ignored_flag(!can_run || lacks_program || BEFORE_A_RELEASE.contains(name))
+        let lacks_provider = *name == single_sign_on::SCENARIO && !single_sign_on::packages().exists();
+        trial.with_ignored_flag(!can_run || lacks_program || lacks_provider || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }

@@ -43,11 +43,13 @@ mod stops_have_a_reason;
 mod task_is_fixed;
 mod tasks_have_a_service;
 mod tasks_run_at_home;
+mod tokens_stay_inside;
 mod transition_by_owner;
 mod verdicts_are_just;
 mod versions_grow;
 mod views_are_whole;
 mod writers_leave_first;
+mod writes_have_one_record;
 
 use std::collections::BTreeMap;
 
@@ -137,11 +139,13 @@ const ALWAYS: &[Always] = &[
     ("stops_have_a_reason", "I41", stops_have_a_reason::check),
     ("task_is_fixed", "I14, I15", task_is_fixed::check),
     ("tasks_run_at_home", "I50", tasks_run_at_home::check),
+    ("tokens_stay_inside", "I57", tokens_stay_inside::check),
     ("transition_by_owner", "I16, I19", transition_by_owner::check),
     ("verdicts_are_just", "I55", verdicts_are_just::check),
     ("versions_grow", "I11", versions_grow::check),
     ("views_are_whole", "I10", views_are_whole::check),
     ("writers_leave_first", "I52", writers_leave_first::check),
+    ("writes_have_one_record", "I58", writes_have_one_record::check),
 ];
 
 /// Properties that must hold when the leader has no more changes to plan.

@@ -56,12 +56,18 @@ pub struct Cluster {
     pub heard: BTreeMap<NodeId, Timestamp>,
     /// Objects that a user has changed → index of the log entry with the last acknowledged change.
     pub acked: BTreeMap<Key, u64>,
+    /// The requests that have an audit record, by the name of their user.
+    pub audited: BTreeSet<String>,
+    /// A request whose answer was lost with the leader. Its client sends it to the next leader.
+    pub(super) unanswered: Option<Txn>,
     /// IDs of all tasks that ever existed.
     pub ids: BTreeSet<TaskId>,
     /// The last entry of the Raft log: its term, its own time, and the simulated time at which it was written.
     pub last_entry: Option<(u64, Timestamp, Timestamp)>,
     /// The node and session whose report the leader is writing to the Raft log at this moment.
     pub reporting: Option<(NodeId, String)>,
+    /// The grants of the token whose request the leader is writing to the Raft log at this moment.
+    pub token: Option<Vec<model::access::Grant>>,
     /// Services that were healthy when their rollout began, and that no fault or user has disturbed since then.
     pub healthy_updates: BTreeSet<ServiceId>,
     /// Services that were healthy when their tasks began to move to other nodes, and that no fault or user has
@@ -112,9 +118,12 @@ impl Cluster {
             streams: BTreeMap::new(),
             heard: BTreeMap::new(),
             acked: BTreeMap::new(),
+            audited: BTreeSet::new(),
+            unanswered: None,
             ids: BTreeSet::new(),
             last_entry: None,
             reporting: None,
+            token: None,
             healthy_updates: BTreeSet::new(),
             healthy_moves: BTreeSet::new(),
             start_first: BTreeSet::new(),

@@ -2,12 +2,14 @@
 //! lost when the leader fails, before or after the entry is committed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::assignments as agent;
-use manager_core::{Action, Changes, Entry, State, Txn, assignments};
+use manager_core::{Action, Answer, Changes, Entry, RequestId, State, Txn, assignments, audit};
 use model::NodeId;
 use model::assignment::AssignmentSet;
+use model::audit::Actor;
 use model::object::{Object, Task};
 use model::spec::UpdateOrder;
 use model::task_state::TaskState;
@@ -43,14 +45,23 @@ impl Cluster {
         if self.managers.lead.is_none() {
             return Ok(false);
         }
+        if let Some(again) = self.unanswered.take() {
+            self.note("requests repeated", "a request reaches the next leader".into());
+            self.apply(Source::Admit, again)?;
+        }
+        let txn = if source == Source::Admit {
+            self.as_request(txn)
+        } else {
+            txn
+        };
         if self.faults && self.rng.percent(3) {
             self.note("proposals refused", format!("{source:?} proposal refused"));
             return Ok(false);
         }
         if self.faults && self.rng.below(1_000) < 3 {
             let written = self.rng.percent(50);
-            if written {
-                self.apply(source, txn)?;
+            if written && self.apply(source, txn.clone())? && source == Source::Admit {
+                self.unanswered = Some(txn);
             }
             let how = self.fall();
             self.depose(how);
@@ -65,6 +76,24 @@ impl Cluster {
             self.apply(source, txn)?;
         }
         Ok(applied)
+    }
+
+    /// Adds the audit record and the stored answer, as the leader does. Each request has a user of its own.
+    fn as_request(&self, mut txn: Txn) -> Txn {
+        let id = self.managers.log.len() as u128 + 1;
+        let actor = Actor {
+            name: format!("request {id}"),
+            ..Actor::default()
+        };
+        let record = audit::record(&self.state, &txn, &actor, "", self.now);
+        let answer = Answer {
+            request: RequestId { id, digest: 0 },
+            keys: Vec::new(),
+            warnings: Vec::new(),
+            changes: Vec::new(),
+        };
+        (txn.actions).extend(record.into_iter().chain([Action::Answer(Arc::new(answer))]));
+        txn
     }
 
     /// Chooses at random how the leader loses its leadership.
@@ -124,6 +153,7 @@ impl Cluster {
     fn remember(&mut self, source: Source, entry: &Entry, changes: &Changes) {
         let leader = self.managers.lead.as_ref().map(|l| l.term);
         self.last_entry = Some((leader.unwrap_or(0), entry.now, self.now));
+        (self.audited).extend(audit::records_in(&entry.txn).map(|record| record.actor.name.clone()));
         for change in &changes.items {
             match (&change.before, &change.after) {
                 (_, None) => {

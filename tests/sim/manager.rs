@@ -34,6 +34,8 @@ pub struct Manager {
     applied: usize,
     /// The snapshot on the disk of the manager: number of applied entries, index, time and objects.
     snapshot: (usize, u64, Timestamp, Vec<Object>),
+    /// The stored answers in the snapshot.
+    snapshot_answers: Vec<(u64, std::sync::Arc<manager_core::Answer>)>,
     clock: LogClock,
 }
 
@@ -46,6 +48,7 @@ impl Manager {
             state: State::new(),
             applied: 0,
             snapshot: (0, 0, Timestamp(0), Vec::new()),
+            snapshot_answers: Vec::new(),
             clock: LogClock::new(now, now),
         }
     }
@@ -68,7 +71,8 @@ impl Manager {
     /// Starts the manager again. Its state comes from the snapshot, and its time from its wall clock.
     fn restart(&mut self, now: Timestamp) {
         let (applied, index, time, objects) = &self.snapshot;
-        self.state = State::from_snapshot(*index, *time, objects.iter().cloned());
+        self.state = State::from_snapshot(*index, *time, objects.iter().cloned())
+            .with_answers(self.snapshot_answers.clone());
         self.applied = *applied;
         self.clock = LogClock::new(set(now, self.wall), now);
         self.clock.applied(*time, now);
@@ -76,6 +80,7 @@ impl Manager {
     }
 
     fn take_snapshot(&mut self) {
+        self.snapshot_answers = self.state.answers().collect();
         self.snapshot = (
             self.applied,
             self.state.index(),
@@ -289,7 +294,8 @@ impl Cluster {
             if self.plant == Some(Plant::ShortSnapshot) {
                 objects.pop();
             }
-            manager.state = State::from_snapshot(self.state.index(), self.state.time(), objects);
+            manager.state = State::from_snapshot(self.state.index(), self.state.time(), objects)
+                .with_answers(self.state.answers());
             manager.clock.applied(self.state.time(), now);
             manager.applied = end;
             manager.take_snapshot();

@@ -1,7 +1,10 @@
 //! The commands. Each object of the command line, such as `node`, has its own file.
 
+mod auth;
+pub(crate) mod audit;
 pub(crate) mod build;
 pub(crate) mod check_flags;
+mod console;
 pub(crate) mod container;
 mod container_options;
 mod context;
@@ -13,11 +16,13 @@ mod file_versions;
 mod given;
 pub(crate) mod image;
 pub(crate) mod inspect;
+mod issuer;
 pub(crate) mod job;
 pub(crate) mod logs;
 mod migrate;
 pub(crate) mod network;
 pub(crate) mod node;
+mod policy;
 mod prune;
 pub(crate) mod registry;
 mod remove;
@@ -34,6 +39,7 @@ pub(crate) mod stack;
 pub(crate) mod stats;
 pub(crate) mod swarm;
 pub(crate) mod system;
+mod token;
 pub(crate) mod top;
 pub(crate) mod unlock;
 mod up;
@@ -46,6 +52,7 @@ use crate::client::{Client, Fail};
 pub(crate) enum Command {
     Up(Box<up::UpArgs>),
     Down(up::DownArgs),
+    Console(console::Args),
     /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Command),
@@ -110,6 +117,19 @@ pub(crate) enum Command {
     #[command(flatten)]
     OfContainer(container::ShortCommand),
     Events(events::Args),
+    Audit(audit::Args),
+    #[command(subcommand)]
+    Issuer(issuer::IssuerCommand),
+    #[command(subcommand)]
+    Grant(issuer::GrantCommand),
+    #[command(subcommand)]
+    Policy(policy::Command),
+    #[command(subcommand)]
+    Auth(auth::Command),
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+    #[command(subcommand)]
+    User(token::UserCommand),
     #[command(subcommand)]
     Context(context::Command),
     Completion(crate::completion::Args),
@@ -142,6 +162,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Up(a) => up::up(client, *a).await,
         Command::Down(a) => up::down(client, a).await,
+        Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,
         Command::Info(a) => swarm::info(client, a).await,
         Command::Version(a) => swarm::version(client, a).await,
@@ -174,7 +195,14 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Container(c) => container::run(client, c).await,
         Command::Ps(a) => container::ps(client, a).await,
         Command::OfContainer(c) => c.run(client).await,
+        Command::Audit(a) => audit::run(client, a).await,
         Command::Events(a) => events::run(client, a).await,
+        Command::Issuer(c) => issuer::run_issuer(client, c).await,
+        Command::Grant(c) => issuer::run_grant(client, c).await,
+        Command::Policy(c) => policy::run(client, c).await,
+        Command::Auth(c) => auth::run(client, c).await,
+        Command::Token(c) => c.run(client).await,
+        Command::User(c) => c.run(client).await,
         Command::Context(c) => context::run(c),
         Command::Completion(a) => crate::completion::run(&a),
     }

@@ -294,7 +294,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             }
             let mut known = Vec::new();
             for scale in &list {
-                known.push(last_rollout(&*get(client, &scale.reference).await?));
+                // The request below reports a missing service, so that the audit log shows what was refused.
+                known.push(match get(client, &scale.reference).await {
+                    Err(fail) if fail.code == Some(tonic::Code::NotFound) => None,
+                    service => last_rollout(&*service?),
+                });
             }
             let request = ScaleServicesRequest { scales: list.clone() };
             let reply = client.control().scale_services(request).await?;

@@ -8,6 +8,12 @@
 // A copy of the state shows what a request would do.
 pub mod preview;
 
+// A transaction gets the record that says who asked for it.
+pub mod audit;
+
+// Who may use the cluster, and what each user may do.
+pub mod access;
+
 // The names of routes get their certificates.
 pub mod certificates;
 
@@ -32,6 +38,7 @@ pub mod images;
 pub mod judge;
 pub mod node_use;
 pub mod traffic;
+pub mod usage;
 
 // The three steps of a plan: which tasks exist, on which node each one runs, and which addresses it has.
 pub mod orchestrate;

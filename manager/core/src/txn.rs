@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use model::audit::AuditRecord;
 use model::object::{Key, NodeDescription, NodeStatus, Object, TaskStatus};
 use model::{NodeId, TaskId, Timestamp};
 
@@ -36,6 +37,9 @@ pub enum Action {
     /// Stores the answer to a request. If the client repeats the request because the answer was lost, it gets the same
     /// answer and nothing is done twice. A log entry whose answer is already stored changes nothing.
     Answer(Arc<Answer>),
+    /// Says who asked for the other actions. It changes no object: each manager that applies the entry appends the record to its
+    /// audit log. So a change has a record exactly if it took effect.
+    Audit(Arc<AuditRecord>),
 }
 
 /// The stored answer to a request that was carried out.

@@ -7,6 +7,10 @@ mod rpc;
 // The metrics of a manager.
 mod metrics;
 
+// What a manager does for users with tokens, beside their calls.
+mod token_uses;
+mod user_port;
+
 // The node creates, joins and leaves a cluster, and runs a manager if it is one.
 mod node;
 
@@ -17,12 +21,25 @@ mod leader;
 // Agents get their tasks and report what happens on their nodes.
 mod dispatcher;
 
+// The leader asks the providers of logins, and verifies their tokens.
+mod oidc;
+
+// A manager gets the audit records that it lacks from the others.
+mod audit_copy;
+
 // The replicated log makes writes durable and applies them to the state.
 mod raft;
+
+// The keys by which managers and their users know each other.
+mod user_authority;
+
+// The files of the audit log.
+mod audit;
 
 // Small modules that many others need.
 mod ca;
 mod clock;
+mod https_client;
 mod membership;
 mod random;
 mod restart_counts;
@@ -40,4 +57,6 @@ pub use random::RandomIds;
 pub use rpc::certificates::CaRpc;
 pub use rpc::control::ControlRpc;
 pub use rpc::dispatcher::DispatcherRpc;
-pub use rpc::gateway::{Gateway, GatewayService, ListenerKind, REQUEST};
+pub use rpc::gateway::{Gateway, GatewayService, ListenerKind};
+pub use rpc::writes::{REQUEST, as_administrator};
+pub use user_port::UserPort;

@@ -15,10 +15,12 @@
     reason = "a test stops at the first unexpected result, and checks processes regularly"
 )]
 
+mod audit;
 mod clients;
 mod lines;
 mod poor;
 mod site;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

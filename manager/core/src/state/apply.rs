@@ -90,6 +90,7 @@ impl State {
                 self.remember(entry.index, answer.clone());
                 None
             }
+            Action::Audit(_) => None,
             Action::TaskStatus { node, task, status } => {
                 let old = self.tasks.get(task).filter(|t| t.node == Some(*node)).cloned()?;
                 let new = reported(&old, status, entry)?;

@@ -161,6 +161,10 @@ pub(crate) struct ManagerInner {
     agent_is_starting: watch::Sender<bool>,
     /// Whether this node has an agent, which registers with the leader.
     has_agent: AtomicBool,
+    /// Why the daemon cannot open the port for users.
+    pub(crate) user_port_problem: Mutex<Option<String>>,
+    /// The tokens whose use the leader has not been told yet.
+    pub(crate) used_tokens: Mutex<BTreeSet<model::AccessId>>,
 }
 
 /// Keys that a locked manager must decrypt before it can start.
@@ -178,6 +182,7 @@ pub(crate) struct ManagedCluster {
     pub(crate) log: Arc<Log>,
     pub(crate) writer: Arc<WriteQueue>,
     pub(crate) dispatcher: Dispatcher,
+    pub(crate) logins: crate::oidc::LoginMemory,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -212,6 +217,8 @@ impl Manager {
                 stopped: watch::Sender::new(false),
                 agent_is_starting: watch::Sender::new(false),
                 has_agent: AtomicBool::new(false),
+                user_port_problem: Mutex::default(),
+                used_tokens: Mutex::default(),
             }),
         };
         let dir = manager.dir();
@@ -517,6 +524,10 @@ impl Manager {
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
         tasks.spawn(log.clone().watch_leaders());
+        tasks.spawn(crate::audit_copy::run(log.clone()));
+        let audited = log.clone();
+        let progress = move || (audited.read().index(), audited.now());
+        tasks.spawn(log.audit().clone().run(progress));
         tasks.spawn(lock::follow_unlock_key(self.clone(), log.clone()));
         let stopped = self.shared.stopped.clone();
         let mut role = log.role();
@@ -530,6 +541,7 @@ impl Manager {
             log,
             writer,
             dispatcher,
+            logins: crate::oidc::LoginMemory::default(),
             tasks: Mutex::new(tasks),
         };
         self.shared.cluster.store(Some(Arc::new(cluster)));

@@ -52,6 +52,7 @@ use transport::RaftPeers;
 use transport::connections::member;
 use types::{EntryOutcome, LogId, Proposal, TypeConfig};
 
+use crate::audit::AuditLog;
 use crate::timings::{Timer, WRITES};
 
 pub(crate) use crypto::backup::BackupError;
@@ -307,6 +308,11 @@ impl Log {
         if let Some(torn) = &torn {
             tracing::warn!(path = %torn.path.display(), offset = torn.offset, "removed the incomplete last write of the raft log, which a crash had interrupted");
         }
+        if let Some(identity) = connections.keychain().identity()
+            && let Err(error) = AuditLog::claim_folder(dir, identity.subject.cluster)
+        {
+            tracing::warn!(%error, "cannot prepare the folder of the audit log");
+        }
         let (machine, published) = StateMachine::open(dir, &keys)?;
         machine.check_reaches(store.purged())?;
         connections.use_addresses_of(published.clone());
@@ -435,6 +441,11 @@ impl Log {
         self.store.disk()
     }
 
+    /// The audit log, which gets the records of the applied entries.
+    pub(crate) fn audit(&self) -> &Arc<AuditLog> {
+        &self.published.audit
+    }
+
     /// The connections of this manager to other nodes.
     pub(crate) fn connections(&self) -> &NodeConnections {
         &self.connections
@@ -475,9 +486,13 @@ impl Log {
         self.store.give_up();
         // An error means that the core of openraft has panicked, and then there is nothing to stop.
         let _ = self.raft.shutdown().await;
-        let store = self.store.clone();
+        let (store, audit) = (self.store.clone(), self.audit().clone());
+        let closed = tokio::task::spawn_blocking(move || {
+            audit.flush();
+            store.close();
+        });
         // This fails only while the runtime shuts down.
-        let _ = tokio::task::spawn_blocking(move || store.close()).await;
+        let _ = closed.await;
     }
 }
 

@@ -73,7 +73,10 @@ impl Log {
                 let (now, txn) = codec::decode_txn(&proposal.0)?;
                 let index = entry.log_id.index;
                 // A stale transaction changes nothing, here as in normal operation.
-                let _ = state.apply(&Entry { index, now, txn });
+                let entry = Entry { index, now, txn };
+                if state.apply(&entry).is_ok() {
+                    self.audit().applied(index, &entry.txn);
+                }
             }
         }
         Ok(state)

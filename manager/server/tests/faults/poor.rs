@@ -26,7 +26,7 @@ const SENT: std::ops::Range<u64> = 4_000_000..6_000_000;
 const CAUGHT_UP: Duration = Duration::from_secs(180);
 
 /// Forms a cluster on lines that can be made slow.
-fn formed(seed: u64) -> (Runtime, Grid, Vec<Arc<Site>>) {
+pub(super) fn formed(seed: u64) -> (Runtime, Grid, Vec<Arc<Site>>) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -160,6 +160,7 @@ fn heartbeats_arrive_in_time_beside_large_messages_on_a_slow_line() {
                 ports_in_use: None,
                 disk_is_short: None,
                 volumes: None,
+                usage: None,
             };
             let beat = async { tokio::time::timeout(PERIOD, client.heartbeat(request)).await };
             // The agent reads its assignments at the same time.

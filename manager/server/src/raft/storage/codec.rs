@@ -40,7 +40,7 @@ struct ExpectRecord {
 
 #[derive(Clone, PartialEq, Message)]
 struct ActionRecord {
-    #[prost(oneof = "ActionKind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "ActionKind", tags = "1, 2, 3, 4, 5, 6")]
     kind: Option<ActionKind>,
 }
 
@@ -60,6 +60,8 @@ enum ActionKind {
     NodeSeen(NodeSeenRecord),
     #[prost(message, tag = "5")]
     Answer(AnswerRecord),
+    #[prost(message, tag = "6")]
+    Audit(types::AuditRecord),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -98,6 +100,7 @@ pub(crate) fn encode_txn(now: Timestamp, txn: &Txn) -> Vec<u8> {
                 status: Some(status.into()),
             }),
             Action::Answer(answer) => ActionKind::Answer(AnswerRecord::new(0, answer)),
+            Action::Audit(record) => ActionKind::Audit((&**record).into()),
             Action::NodeSeen {
                 node,
                 description,
@@ -158,6 +161,7 @@ fn decode_action(record: ActionRecord) -> Result<Action, String> {
                     .map_err(wire)?,
             },
             ActionKind::Answer(r) => Action::Answer(Arc::new(r.into_answer()?.1)),
+            ActionKind::Audit(r) => Action::Audit(Arc::new(r.try_into().map_err(wire)?)),
             ActionKind::NodeSeen(r) => Action::NodeSeen {
                 node: r.node.parse().map_err(|e: model::IdError| e.to_string())?,
                 description: r.description.map(|d| Box::new(d.into())),

@@ -20,6 +20,7 @@ use super::level;
 use super::log_clock::SystemLogClock;
 use super::record::SnapshotHeader;
 use super::snapshot::{self, Snapshot, SnapshotFile};
+use crate::audit::AuditLog;
 use crate::raft::types::{EntryOutcome, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Maximum number of events that wait for a slow subscriber. A subscriber that misses events gets the complete cluster
@@ -40,6 +41,7 @@ pub(crate) struct PublishedState {
     pub(crate) state: ArcSwap<State>,
     pub(crate) events: broadcast::Sender<LogEvent>,
     pub(crate) clock: SystemLogClock,
+    pub(crate) audit: Arc<AuditLog>,
 }
 
 /// Last log entry in the installed snapshot. This value is locked during an installation, so that a snapshot that took
@@ -94,6 +96,7 @@ impl StateMachine {
             state: ArcSwap::from_pointee(state.clone()),
             events: broadcast::Sender::new(EVENTS_MAX),
             clock: SystemLogClock::new(),
+            audit: Arc::new(AuditLog::open(dir, state.index())),
         });
         published.clock.applied(state.time());
         Ok((
@@ -133,7 +136,11 @@ impl StateMachine {
             io::Error::other(format!("entry {index} of the raft log is not readable: {why}"))
         })?;
         self.published.clock.applied(now);
-        let result = self.state.apply(&Entry { index, now, txn });
+        let entry = Entry { index, now, txn };
+        let result = self.state.apply(&entry);
+        if result.is_ok() {
+            self.published.audit.applied(index, &entry.txn);
+        }
         self.level.follow(&self.state);
         // The state is published before the proposer gets its answer, so the proposer can read its own write.
         self.published.state.store(Arc::new(self.state.clone()));
@@ -182,6 +189,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         StateSnapshotBuilder {
             dir: self.dir.clone(),
             keys: self.keys.clone(),
+            audit: self.published.audit.clone(),
             installed: Arc::downgrade(&self.installed),
             state: self.state.clone(),
             applied: self.applied,
@@ -197,6 +205,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (dir, keys, installed) = (self.dir.clone(), self.keys.clone(), self.installed.clone());
         let announced = meta.last_log_id;
         let mut level = self.level.clone();
+        let (audit, next) = (self.published.audit.clone(), self.state.index() + 1);
         let (state, level) = tokio::task::spawn_blocking(move || {
             // The whole snapshot is checked before it replaces the present one.
             let (header, state) = codec::read_snapshot(&mut snapshot).map_err(io::Error::other)?;
@@ -205,6 +214,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let mut installed = installed.lock();
             level.follow(&state);
+            if state.level() >= model::Level::ACCESS && next <= state.index() {
+                audit.skip(next, state.index());
+            }
+            audit.secure(state.index())?;
             snapshot.install(&dir, &keys)?;
             *installed = announced;
             Ok((state, level))
@@ -249,6 +262,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 pub(crate) struct StateSnapshotBuilder {
     dir: PathBuf,
     keys: KeyRing,
+    audit: Arc<AuditLog>,
     /// Refers to the last installed snapshot. The reference is dead after the log was closed.
     installed: Weak<InstalledSnapshot>,
     state: State,
@@ -268,8 +282,10 @@ impl StateSnapshotBuilder {
             answers: self.state.answers().count() as u64,
         };
         let (dir, keys, state) = (self.dir.clone(), self.keys.clone(), self.state.clone());
-        let (installed, applied) = (self.installed.clone(), self.applied);
+        let (installed, applied, audit) = (self.installed.clone(), self.applied, self.audit.clone());
         move || {
+            // After a restart, the entries in the snapshot are not applied again.
+            (audit.secure(state.index())).map_err(io_error("note the missing audit records in", &dir))?;
             let path = snapshot::path_in(&dir);
             let mut file = codec::write_snapshot(&dir, &keys, &header, &state)
                 .map_err(io_error("write the snapshot", &path))?;

@@ -1,0 +1,204 @@
+//! The words of the command line for requests and for kinds of objects.
+
+use model::audit::AuditedObject;
+use model::object::{AccessEntry, Object, UpdateState};
+
+/// The command of all ways to log in.
+pub(super) const LOGIN: &str = "auth login";
+
+/// The command that calls each rpc. `*` stands for the kind of the object.
+const COMMANDS: &[(&str, &str)] = &[
+    ("Create", "* create"),
+    ("Update", "* update"),
+    ("Remove", "* rm"),
+    ("List", "* ls"),
+    ("Get", "* inspect"),
+    ("Watch", "events"),
+    ("ScaleServices", "service scale"),
+    ("RollbackService", "service rollback"),
+    ("RebalanceService", "service rebalance"),
+    ("SteerRollout", "service pause|resume|promote|abort"),
+    ("RunJob", "service run"),
+    ("ServiceHistory", "service history"),
+    ("ServiceWhy", "service why"),
+    ("DeployStack", "stack deploy"),
+    ("RemoveStacks", "stack rm"),
+    ("RollbackStack", "stack rollback"),
+    ("StackHistory", "stack history"),
+    ("CompareStack", "stack diff"),
+    ("PlanStack", "stack diff"),
+    ("RehomeVolume", "volume adopt|reset"),
+    ("RenewCertificate", "route renew"),
+    ("RouteLogs", "route logs"),
+    ("InitCluster", "swarm init"),
+    ("JoinCluster", "swarm join"),
+    ("LeaveCluster", "swarm leave"),
+    ("UpdateCluster", "swarm update"),
+    ("UpdateAcme", "swarm update"),
+    ("UpdateApi", "swarm update"),
+    ("JoinToken", "swarm join-token"),
+    ("Unlock", "swarm unlock"),
+    ("UnlockKey", "swarm unlock-key"),
+    ("RotateAuthority", "swarm ca"),
+    ("Backup", "swarm backup"),
+    ("RestoreCluster", "swarm restore"),
+    ("CreateToken", "token create"),
+    ("RevokeTokens", "token revoke"),
+    ("ListAccess", "token ls"),
+    ("AcceptInvitation", LOGIN),
+    ("FinishLogin", LOGIN),
+    ("ApproveDeviceLogin", LOGIN),
+    ("PollDeviceLogin", LOGIN),
+    ("ExchangeIdToken", LOGIN),
+    ("LogOut", "auth logout"),
+    ("SignClientKey", "auth docker-context"),
+    ("PutProvider", "issuer add"),
+    ("RemoveProviders", "issuer rm"),
+    ("AddBinding", "grant add"),
+    ("RemoveBindings", "grant rm"),
+    ("UpdatePolicy", "policy allow|deny|enforce"),
+    ("GetInfo", "info"),
+    ("WhoAmI", "auth status"),
+    ("ListClusterVolumes", "volume ls"),
+    ("ListVolumes", "volume ls"),
+    ("ListRoutes", "route ls"),
+    ("InspectProxy", "route check"),
+    ("ListPolicies", "policy ls"),
+    ("UsageHistory", "console"),
+    ("ListLoginProviders", LOGIN),
+    ("BeginLogin", LOGIN),
+    ("BeginDeviceLogin", LOGIN),
+    ("ListContainers", "container ls"),
+    ("FindContainer", "container inspect"),
+    ("InspectContainer", "container inspect"),
+    ("WaitContainer", "container wait"),
+    ("ContainerChanges", "container diff"),
+    ("Stats", "stats"),
+    ("Top", "top"),
+    ("Events", "events"),
+    ("InspectExec", "exec"),
+    ("ResizeTerminal", "exec"),
+    ("ListImages", "image ls"),
+    ("InspectImage", "image inspect"),
+    ("ImageHistory", "image history"),
+    ("ResolveImage", "image resolve"),
+    ("SearchImages", "search"),
+    ("CheckLogin", "login"),
+    ("CompareContext", "image build"),
+    ("ForwardSshAgent", "image build"),
+    ("DiskUse", "system df"),
+    ("ListHostNetworks", "network ls"),
+    ("ListAudit", "audit"),
+    ("Exec", "exec"),
+    ("CreateExec", "exec"),
+    ("CopyFrom", "cp from"),
+    ("CopyTo", "cp to"),
+    ("Logs", "logs"),
+    ("CreateContainer", "container create"),
+    ("ChangeContainer", "container change"),
+    ("RemoveContainer", "container rm"),
+    ("CommitContainer", "container commit"),
+    ("BuildImage", "image build"),
+    ("LoadImage", "image load"),
+    ("SaveImages", "image save"),
+    ("ImportImage", "image import"),
+    ("PullImage", "image pull"),
+    ("PushImage", "image push"),
+    ("TagImage", "image tag"),
+    ("RemoveImages", "image rm"),
+    ("PruneImages", "image prune"),
+    ("PruneBuilds", "builder prune"),
+    ("Prune", "prune"),
+    ("CreateVolume", "volume create"),
+    ("RemoveVolumes", "volume rm"),
+    ("CreateHostNetwork", "network create"),
+    ("RemoveHostNetwork", "network rm"),
+    ("ConnectContainer", "network connect"),
+    ("DisconnectContainer", "network disconnect"),
+];
+
+/// The command for the rpc at `path`. An rpc without a command of its own keeps its name.
+pub(super) fn action(path: &str, objects: &[AuditedObject]) -> String {
+    let rpc = path.rsplit('/').next().unwrap_or_default();
+    let known = COMMANDS.iter().find(|(name, _)| *name == rpc);
+    let command = known.map_or(rpc, |(_, command)| command);
+    let has = |kind: &str| objects.iter().any(|object| object.kind == kind);
+    if rpc == "CreateToken" && has("invitation") {
+        return "user invite".into();
+    }
+    let Some(verb) = command.strip_prefix("* ") else {
+        return command.into();
+    };
+    // A new version of a secret changes services, and a change of a service can store the login of a registry.
+    let kinds = ["node", "network", "config", "secret", "service"];
+    let is_meant = |kind: &&str| {
+        let mut of_kind = objects.iter().filter(|object| object.kind == *kind);
+        of_kind.any(|object| !object.name.contains(model::spec::LOGIN_PREFIX))
+    };
+    let first = objects.first().map(|object| object.kind.as_str());
+    match kinds.into_iter().find(is_meant).or(first) {
+        Some(kind) => format!("{kind} {verb}"),
+        None => verb.into(),
+    }
+}
+
+/// Several commands share some rpcs. This is the one that changes an object from one version to the other.
+pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Option<&'static str> {
+    match (path.rsplit('/').next()?, versions) {
+        ("UpdatePolicy", _) => policy_command(versions),
+        ("RehomeVolume", [_, Some(Object::Volume(new))]) => {
+            Some(new.home.map_or("volume reset", |_| "volume adopt"))
+        }
+        ("SteerRollout", [Some(Object::Service(old)), Some(Object::Service(new))]) => {
+            let (was, is) = (old.update.as_ref()?, new.update.as_ref()?);
+            Some(if old.spec_version != new.spec_version {
+                "service abort"
+            } else if matches!(is.state, UpdateState::Paused | UpdateState::RollbackPaused) {
+                "service pause"
+            } else if is.promoted && !was.promoted {
+                "service promote"
+            } else {
+                "service resume"
+            })
+        }
+        _ => None,
+    }
+}
+
+fn policy_command(versions: &[Option<Object>; 2]) -> Option<&'static str> {
+    let [old, new] = versions.each_ref().map(|version| {
+        if let Some(Object::Access(access)) = version
+            && let AccessEntry::Policy(policy) = &access.entry
+        {
+            return Some(&policy.allowed[..]);
+        }
+        None
+    });
+    old.or(new)?;
+    let [old, new] = [old, new].map(Option::unwrap_or_default);
+    Some(if old == new {
+        "policy enforce"
+    } else if new.iter().all(|one| old.contains(one)) {
+        "policy deny"
+    } else {
+        "policy allow"
+    })
+}
+
+/// The kind of an object, as the command line calls it.
+pub(super) fn kind(object: &Object) -> &'static str {
+    let Object::Access(access) = object else {
+        return match object.key().parts() {
+            Some((kind, _)) if !matches!(object, Object::Issuers(_)) => kind.as_str(),
+            Some(_) | None => "swarm",
+        };
+    };
+    match &access.entry {
+        AccessEntry::Api(_) => "swarm",
+        AccessEntry::Token(token) if token.kind == model::object::TokenKind::Invitation => "invitation",
+        AccessEntry::Token(_) | AccessEntry::Spent(_) => "token",
+        AccessEntry::Provider(_) => "issuer",
+        AccessEntry::Binding(_) => "grant",
+        AccessEntry::Policy(_) => "policy",
+    }
+}
