@@ -24,7 +24,7 @@ pub use endpoint::{KnownNetwork, assignable, can_be_given, endpoint, is_of_node,
 pub use file::file;
 pub use network::{added_subnets, network, overlap, predefined_network};
 pub use placement::is_label;
-pub use route::{cannot_answer, routes};
+pub use route::{cannot_answer, host as route_host, routes};
 pub use route_claims::RouteClaims;
 pub use service::{reserved_label, service};
 pub use stack::{StackObject, stack};

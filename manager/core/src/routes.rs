@@ -21,6 +21,12 @@ pub fn serves_routes(state: &State, node: &Node) -> bool {
     (state.cluster()).is_some_and(|cluster| constraint::all_hold(node, &cluster.ingress.constraints))
 }
 
+/// Whether a route with the host `pattern` gets the requests for the name `host`.
+pub(crate) fn covers(pattern: &str, host: &str) -> bool {
+    let domain = host.split_once('.').map(|(_, domain)| domain);
+    pattern == host || (domain.is_some() && pattern.strip_prefix("*.") == domain)
+}
+
 /// The present version of the secret that a route names.
 pub fn secret_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Secret>> {
     let Key::Secret(id) = state.named(Kind::Secret, name)? else {
@@ -77,6 +83,8 @@ pub(crate) enum Lack {
     DnsJob,
     #[error("the tasks have no address, because the network ingress is missing: give the service a network")]
     Network,
+    #[error("users reach the cluster at {0}, and the route would get their logins: choose another host name")]
+    OwnName(String),
 }
 
 /// Checks that the `changed` services of `after` can have their routes and ports. A problem that `before` has already
@@ -108,6 +116,9 @@ pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
 }
 
 fn lack(state: &State, spec: &ServiceSpec, route: &Route) -> Option<Lack> {
+    if let Some(api) = state.api().filter(|api| covers(&route.host, &api.host)) {
+        return Some(Lack::OwnName(api.host.clone()));
+    }
     for name in route.secrets() {
         let Some(secret) = secret_named(state, name) else {
             return Some(Lack::Secret(name.to_owned()));

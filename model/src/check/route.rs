@@ -165,7 +165,11 @@ fn one(spec: &ServiceSpec, route: &Route) -> Result<(), String> {
     }
 }
 
-fn host(host: &str) -> Result<(), String> {
+/// Checks the host name, wildcard or IP address of a route.
+///
+/// # Errors
+/// Why it is none, and what to write.
+pub fn host(host: &str) -> Result<(), String> {
     let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     if let Ok(address) = bare.unwrap_or(host).parse::<IpAddr>() {
         // Requests are matched by the text of their `Host` header.

@@ -265,6 +265,10 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
     let mut cluster = (**cluster).clone();
     cluster.security.epoch += 1;
     scratch.put(Object::Cluster(Arc::new(cluster)));
+    // A backup does not know which of its tokens were revoked later, and which of its invitations were used.
+    for (id, _) in state.tokens().filter(|_| !request.keep_nodes) {
+        scratch.delete(Key::Access(id));
+    }
     for other in state.nodes().filter(|n| n.id != request.node) {
         if request.keep_nodes {
             let mut other = (**other).clone();

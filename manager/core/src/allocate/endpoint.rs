@@ -112,7 +112,11 @@ fn check_not_of_cluster(state: &State, spec: &ServiceSpec, wanted: &PortSpec) ->
             port,
         });
     }
-    let listens = |n: &&Arc<Node>| n.description.at().is_some_and(|at| at.port() == port);
+    let is_for_users = state.api().is_some_and(|api| api.port == port);
+    let listens = |n: &&Arc<Node>| {
+        n.description.at().is_some_and(|at| at.port() == port)
+            || (is_for_users && n.spec.role == model::object::NodeRole::Manager)
+    };
     match state
         .nodes()
         .find(listens)

@@ -30,7 +30,8 @@ impl Routing {
     /// Computes it from a newer state. Unchanged parts stay the same objects in memory.
     pub(super) fn renewed(&self, state: &State) -> Self {
         let routed = || state.services().filter(|s| s.spec.has_routes());
-        let (Some(cluster), Some(_)) = (state.cluster(), routed().next()) else {
+        let is_needed = routed().next().is_some() || state.has_api_challenge();
+        let Some(cluster) = state.cluster().filter(|_| is_needed) else {
             return Self::default();
         };
         // Routes from labels have no secret and no login.

@@ -83,6 +83,7 @@ impl CertificatePlanner {
     /// Collects the names that need a certificate. Call this after the routes or the level have changed.
     pub fn read_routes(&mut self, state: &State) {
         self.wanted.clear();
+        self.wanted.extend(state.api().map(|api| api.host.clone()));
         for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
             let routes = service.spec.effective_routes();
             let automatic = routes.iter().filter(|route| route.tls == RouteTls::Auto);

@@ -771,3 +771,29 @@ fn each_need_gets_one_certificate_wherever_leaders_die() {
         assert!(deaths.contains(step), "no leader died at {step}");
     }
 }
+
+#[test]
+fn the_nodes_get_the_challenge_for_the_api_host_but_never_its_key() {
+    let mut world = World::with_acme(&[SHOP]);
+    world.after(MINUTE);
+    let served = |world: &World| world.sim.state.served_certificates().remove(SHOP);
+    assert!(served(&world).is_some_and(|served| !served.chain.is_empty()));
+    world.route(&[]);
+    let move_api = |world: &mut World, host| {
+        world
+            .sim
+            .admit(crate::access::update_api(&world.sim.state, Some(host), None));
+        world.planner.read_routes(&world.sim.state);
+        assert!(world.sim.state.certificate(SHOP).is_none());
+    };
+    move_api(&mut world, SHOP);
+    world.confirmed = Some(BTreeSet::new());
+    world.after(Duration::ZERO);
+    let waiting = served(&world).unwrap();
+    assert!(waiting.challenge.is_some() && waiting.key.is_empty() && waiting.chain.is_empty());
+    assert!(world.sim.state.has_api_challenge());
+    world.confirmed = None;
+    world.after(Duration::from_secs(1));
+    assert_eq!((world.issues(SHOP), served(&world)), (2, None));
+    move_api(&mut world, "");
+}

@@ -30,10 +30,26 @@ impl State {
     pub(crate) fn certificate_id(name: &str) -> CertificateId {
         CertificateId(u128::from_be_bytes(name_key(Kind::Certificate, name).1))
     }
-    /// The certificates and challenges that the nodes serve, by host name.
+    /// The certificates and challenges that the nodes serve, by host name. Only managers have the key for the port for users.
     pub fn served_certificates(&self) -> BTreeMap<String, Arc<ServedCertificate>> {
         let used = self.certificates().filter(|c| c.unused_since.is_none());
-        used.map(|c| (c.name.clone(), Arc::new(served(c)))).collect()
+        let for_nodes = |certificate: &Certificate| {
+            let mut served = served(certificate);
+            if self.api().is_some_and(|api| api.host == certificate.name) {
+                served = ServedCertificate {
+                    chain: String::new(),
+                    key: String::new(),
+                    challenge: Some(served.challenge?),
+                };
+            }
+            Some((certificate.name.clone(), Arc::new(served)))
+        };
+        used.filter_map(|c| for_nodes(c)).collect()
+    }
+    /// Whether the nodes must answer a challenge for the host name of the port for users, also if no service has a route.
+    pub fn has_api_challenge(&self) -> bool {
+        let certificate = self.api().and_then(|api| self.certificate(&api.host));
+        certificate.is_some_and(|certificate| certificate.challenge().is_some())
     }
     /// Index of a log entry after which [`State::served_certificates`] has not changed. It grows with each such change.
     pub fn certificates_changed(&self) -> u64 {

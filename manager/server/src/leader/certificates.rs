@@ -206,7 +206,7 @@ fn changes_routes(event: &LogEvent) -> bool {
             (Some(Object::Service(only)), None) | (None, Some(Object::Service(only))) => {
                 only.spec.has_routes()
             }
-            _ => change.key == Key::Cluster,
+            _ => [Key::Cluster, Key::Access(manager_core::state::API_ID)].contains(&change.key),
         })
 }
 

@@ -1,0 +1,50 @@
+//! Decides who may use the cluster, and what each user may do.
+//!
+//! Tokens end by the wall clock, which the caller passes in as `now`.
+
+mod api;
+pub mod logins;
+mod tokens;
+#[cfg(test)]
+mod tokens_tests;
+
+#[cfg(test)]
+mod violations_tests;
+
+#[cfg(test)]
+mod check_write_tests;
+
+mod decide;
+mod policy_update;
+
+mod confine;
+
+mod check_write;
+
+mod registries;
+
+mod verdict;
+
+mod violations;
+
+mod neighbours;
+mod rights;
+mod visible;
+#[cfg(test)]
+mod visible_tests;
+
+mod policy;
+
+pub use api::{api_url, update_api};
+pub use check_write::check_write;
+pub use confine::confine;
+pub use decide::decide_as;
+pub use policy_update::{PolicyChanges, update_policy};
+pub use registries::{check_lookup, check_registry};
+pub use verdict::{check_entry, check_image};
+pub use visible::{Sight, lacks_role, stack_by_name, stack_of};
+pub use rights::{authenticate, rights};
+pub use tokens::{
+    TokenOrder, accept_invitation, certificate_token, command_line_token, log_out, is_use_news,
+    issue_token, note_uses, ordered_token, replace_secret, revoke_tokens,
+};

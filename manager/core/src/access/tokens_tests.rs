@@ -1,0 +1,399 @@
+//! Tests of tokens, invitations and the settings of the port for users.
+
+use std::time::Duration;
+
+use model::object::{NodeDescription, NodeIdentity, Subject, Token, TokenDigest, TokenKind};
+use model::spec::{PortSpec, Protocol, PublishMode, Route, ServiceSpec};
+use model::{AccessId, Level, NodeId, Timestamp};
+
+use super::tokens::{INVITED_LIFETIME, PER_HOLDER_MAX, TOKENS_MAX};
+use super::*;
+use crate::admit::{self, Admitted, Refusal, Revival};
+use crate::orchestrate_tests::{Sim, spec};
+use crate::state::State;
+
+const NOW: Timestamp = Timestamp(1_900_000_000_000);
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn digest(number: usize) -> TokenDigest {
+    let mut digest = TokenDigest([7; 32]);
+    digest.0[..8].copy_from_slice(&(number as u64).to_le_bytes());
+    digest
+}
+
+fn id(number: usize) -> AccessId {
+    digest(number).id()
+}
+
+fn order(name: &str) -> TokenOrder {
+    TokenOrder {
+        name: name.into(),
+        grants: vec!["deploy:shop".into()],
+        ..TokenOrder::default()
+    }
+}
+
+fn token(number: usize, name: &str, kind: TokenKind) -> Token {
+    Token {
+        digest: digest(number),
+        kind,
+        ..ordered_token(&order(name), NOW).unwrap()
+    }
+}
+
+fn cluster(tokens: &[Token]) -> Sim {
+    let mut sim = Sim::new(1);
+    sim.admit(update_api(&sim.state, Some("prod.example.com"), None));
+    for token in tokens {
+        sim.admit(issue_token(&sim.state, token.clone(), NOW));
+    }
+    sim
+}
+
+/// Asserts that there is no refusal if `wanted` is empty, and otherwise that it has these words.
+#[track_caller]
+fn assert_says<T>(answer: Result<T, Refusal>, wanted: &str) {
+    let said = answer
+        .err()
+        .map(|refusal| refusal.to_string())
+        .unwrap_or_default();
+    assert!(
+        said.contains(wanted) && said.is_empty() == wanted.is_empty(),
+        "wanted {wanted:?}, got {said:?}"
+    );
+}
+
+/// Which of the tokens with the numbers below 10 give rights.
+fn valid(sim: &Sim, now: Timestamp) -> Vec<usize> {
+    (0..10)
+        .filter(|n| authenticate(&sim.state, &digest(*n), now).is_ok())
+        .collect()
+}
+
+#[test]
+fn an_order_needs_a_plain_name_a_grant_and_an_end() {
+    for (name, grants, days, is_invitation, wanted) in [
+        ("ann@example.com", "read:* deploy:shop", 3650, false, ""),
+        ("", "admin", 0, false, "cannot be the name"),
+        ("corp:ann", "admin", 0, false, "cannot be the name"),
+        ("a\u{1b}[2J", "admin", 0, false, "\"a\\u{1b}[2J\" cannot"),
+        (&"a".repeat(65), "admin", 0, false, "cannot be the name"),
+        ("ci", "", 0, false, "needs 1 to 100 grants"),
+        ("ci", &"admin ".repeat(101), 0, false, "needs 1 to 100 grants"),
+        ("ci", "owner:shop", 0, false, "there is no role"),
+        ("ci", "admin", 3651, false, "between 1s and 3650d"),
+        ("ann", "admin", 8, true, "between 1s and 7d"),
+    ] {
+        let order = TokenOrder {
+            grants: grants.split_whitespace().map(Into::into).collect(),
+            lifetime: DAY * days,
+            is_invitation,
+            ..order(name)
+        };
+        assert_says(ordered_token(&order, NOW), wanted);
+    }
+}
+
+#[test]
+fn only_the_whole_digest_of_a_living_token_gives_rights() {
+    let unbound = Token {
+        grants: Vec::new(),
+        bindings: vec![AccessId(9)],
+        ..token(3, "bob", TokenKind::Session)
+    };
+    let sim = cluster(&[
+        token(1, "ci", TokenKind::Created),
+        token(2, "ann", TokenKind::Invitation),
+        unbound,
+    ]);
+    let mut half = digest(1);
+    half.0[31] = 0;
+    for (digest, age, wanted) in [
+        (digest(1), DAY * 89, ""),
+        (
+            digest(1),
+            DAY * 90,
+            "the token of ci expired at 2030-06-15 17:46 UTC",
+        ),
+        (half, HOUR, "E_TOKEN_UNKNOWN"),
+        (digest(2), HOUR, "E_INVITATION"),
+        (digest(3), HOUR, "the grants of bob were removed"),
+    ] {
+        assert_says(authenticate(&sim.state, &digest, NOW + age), wanted);
+    }
+}
+
+#[test]
+fn a_created_token_has_its_name_alone_until_it_ends() {
+    use TokenKind::{Created, Invitation, Session};
+    for (old, new, age, wanted, left) in [
+        (Created, Created, HOUR, "is taken", 1),
+        (Created, Invitation, HOUR, "is taken", 1),
+        (Session, Created, HOUR, "is taken", 1),
+        (Created, Created, DAY * 90, "", 1),
+        (Invitation, Invitation, HOUR, "", 1),
+        (Session, Invitation, HOUR, "", 2),
+    ] {
+        let mut sim = cluster(&[token(1, "ann", old)]);
+        let expires_at = NOW + DAY * 100;
+        let answer = issue_token(
+            &sim.state,
+            Token {
+                expires_at,
+                ..token(2, "ann", new)
+            },
+            NOW + age,
+        );
+        assert_says(answer.map(|admitted| sim.commit(admitted.txn)), wanted);
+        assert_eq!(sim.state.token_count(), left, "{old:?} {new:?}");
+    }
+}
+
+#[test]
+fn ended_tokens_go_with_the_next_new_one() {
+    for (age, left) in [(DAY * 90, 3), (DAY * 91, 2), (DAY * 97, 1)] {
+        let mut sim = cluster(&[
+            token(1, "ci", TokenKind::Created),
+            token(2, "ann", TokenKind::Session),
+        ]);
+        let new = Token {
+            expires_at: NOW + DAY * 100,
+            ..token(3, "bob", TokenKind::Session)
+        };
+        sim.admit(issue_token(&sim.state, new, NOW + age));
+        assert_eq!(sim.state.token_count(), left, "{age:?}");
+    }
+}
+
+#[test]
+fn the_tokens_of_one_holder_and_of_the_cluster_are_bounded() {
+    let login = |n: usize| Token {
+        expires_at: NOW + HOUR * u32::try_from(n + 1).unwrap(),
+        ..token(n, "ann", TokenKind::Session)
+    };
+    let sim = cluster(&(0..=PER_HOLDER_MAX).map(login).collect::<Vec<_>>());
+    assert_eq!(
+        (sim.state.token_count(), valid(&sim, NOW)[0]),
+        (PER_HOLDER_MAX, 1)
+    );
+
+    let record = sim.state.access(id(1)).unwrap();
+    let copy = |n| {
+        let id = AccessId(n as u128 + 2);
+        model::object::Object::Access(
+            model::object::Access {
+                id,
+                ..(**record).clone()
+            }
+            .into(),
+        )
+    };
+    let full = State::from_objects(
+        1,
+        sim.state.objects().chain((PER_HOLDER_MAX..TOKENS_MAX).map(copy)),
+    );
+    assert_says(
+        issue_token(&full, token(0, "ci", TokenKind::Created), NOW),
+        "which is the maximum",
+    );
+}
+
+#[test]
+fn an_invitation_gives_one_token_once() {
+    let invitation = Token {
+        expires_at: NOW + DAY,
+        ..token(1, "ann", TokenKind::Invitation)
+    };
+    let mut sim = cluster(&[invitation, token(2, "ci", TokenKind::Created)]);
+    let accept = |sim: &Sim, of, new, now| {
+        accept_invitation(&sim.state, &digest(of), (TokenKind::Session, digest(new)), now)
+    };
+    assert_says(accept(&sim, 1, 3, NOW + DAY), "E_INVITATION");
+    assert_says(accept(&sim, 2, 3, NOW), "E_INVITATION");
+    sim.admit(accept(&sim, 1, 3, NOW));
+    assert_says(accept(&sim, 1, 4, NOW), "E_INVITATION");
+    assert_eq!(valid(&sim, NOW + DAY * 2), [2, 3]);
+    assert_eq!(valid(&sim, NOW + INVITED_LIFETIME), [2]);
+}
+
+#[test]
+fn a_certificate_ends_with_its_login_and_a_command_line_outlives_its_browser() {
+    let subject = Some(Subject {
+        provider: "corp".into(),
+        id: "1".into(),
+    });
+    let session = Token {
+        subject,
+        expires_at: NOW + HOUR,
+        ..token(1, "ann", TokenKind::Session)
+    };
+    let mut sim = cluster(&[session, token(5, "ci", TokenKind::Created)]);
+    type Derive = fn(&State, AccessId, Timestamp) -> Result<Token, Refusal>;
+    let line: [(usize, Derive, usize); 4] = [
+        (1, command_line_token, 2),
+        (2, certificate_token, 3),
+        (2, command_line_token, 4),
+        (5, certificate_token, 6),
+    ];
+    for (from, derive, new) in line {
+        let now = NOW + Duration::from_secs(new as u64);
+        let draft = derive(&sim.state, id(from), now).unwrap();
+        sim.admit(issue_token(
+            &sim.state,
+            Token {
+                digest: digest(new),
+                ..draft
+            },
+            now,
+        ));
+    }
+    assert_eq!(
+        sim.state.token(id(4)).unwrap().expires_at,
+        sim.state.token(id(2)).unwrap().expires_at
+    );
+    assert_eq!(valid(&sim, NOW + HOUR * 2), [2, 3, 4, 5, 6]);
+    for (ending, left) in [(1, &[2, 3, 4, 5, 6][..]), (5, &[2, 3, 4, 5, 6]), (2, &[5, 6])] {
+        sim.admit(Ok(log_out(&sim.state, id(ending))));
+        assert_eq!(
+            (valid(&sim, NOW), sim.state.token_count()),
+            (left.to_vec(), left.len())
+        );
+    }
+}
+
+#[test]
+fn a_revocation_ends_all_tokens_of_a_name_or_one_by_its_id_or_none() {
+    let tokens = [(1, "ann"), (2, "ann"), (3, "bob")].map(|(n, name)| token(n, name, TokenKind::Session));
+    let (whole, common) = (id(2).to_string(), id(2).to_string()[..1].to_owned());
+    for (references, wanted, left) in [
+        (&["ann"][..], "", &[3][..]),
+        (&[&whole[..12], "bob"], "", &[1]),
+        (&["ann", "cy"], "token cy not found", &[1, 2, 3]),
+        (&[""], "not found", &[1, 2, 3]),
+        (&[&common], "give more of the ID", &[1, 2, 3]),
+    ] {
+        let mut sim = cluster(&tokens);
+        let references: Vec<String> = references.iter().map(|text| (*text).into()).collect();
+        assert_says(
+            revoke_tokens(&sim.state, &references).map(|a| sim.commit(a.txn)),
+            wanted,
+        );
+        assert_eq!(valid(&sim, NOW), left);
+    }
+}
+
+#[test]
+fn a_use_is_written_once_an_hour_and_a_used_token_keeps_its_secret() {
+    let mut sim = cluster(&[token(1, "ci", TokenKind::Created)]);
+    sim.admit(replace_secret(&sim.state, id(1), digest(2), NOW));
+    assert_eq!(valid(&sim, NOW), [2]);
+    for (minutes, is_written) in [(0, true), (59, false), (60, true)] {
+        let Admitted { txn, .. } = note_uses(&sim.state, &[id(1), id(2)], NOW + HOUR / 60 * minutes);
+        assert_eq!(!txn.is_empty(), is_written, "{minutes}");
+        sim.commit(txn);
+    }
+    for earlier in [1, 2] {
+        assert_says(
+            replace_secret(&sim.state, id(earlier), digest(3), NOW),
+            "cannot be shown again",
+        );
+    }
+}
+
+#[test]
+fn a_restored_backup_has_no_token_but_a_surviving_manager_keeps_them() {
+    for (keep_nodes, left) in [(false, 0), (true, 1)] {
+        let mut sim = cluster(&[token(1, "ci", TokenKind::Created)]);
+        let revival = Revival {
+            node: NodeId(1),
+            identity: NodeIdentity::default(),
+            description: NodeDescription::default(),
+            keep_nodes,
+        };
+        sim.admit(admit::revive(&sim.state, &revival, sim.now));
+        assert_eq!((sim.state.token_count(), sim.state.api().is_some()), (left, true));
+    }
+}
+
+#[test]
+fn the_api_host_is_one_name_that_no_route_has() {
+    let routed = |host: &str| ServiceSpec {
+        routes: vec![Route {
+            host: host.into(),
+            port: 80,
+            ..Route::default()
+        }],
+        ..spec("a", 1)
+    };
+    let mut sim = cluster(&[]);
+    for (host, wanted) in [
+        ("prod.example.com", "their logins"),
+        ("*.example.com", "their logins"),
+        ("*.prod.example.com", ""),
+    ] {
+        assert_says(
+            admit::create_service(&sim.state, routed(host), sim.now, &mut sim.ids),
+            wanted,
+        );
+    }
+    sim.create(routed("*.apps.test"));
+    for (host, port, wanted) in [
+        (Some("Other.Test."), None, Ok(Some("https://other.test:2378"))),
+        (Some("[fd00::1]"), Some(443), Ok(Some("https://[fd00::1]"))),
+        (None, Some(8443), Ok(Some("https://prod.example.com:8443"))),
+        (Some(""), None, Ok(None)),
+        (Some(""), Some(1), Err("needs a host name")),
+        (None, Some(65_536), Err("not between")),
+        (Some("a.apps.test"), None, Err("has a route for *.apps.test")),
+        (Some("*.test"), None, Err("wildcard")),
+        (Some("a.test:2378"), None, Err("--api-port")),
+        (Some("a b"), None, Err("not a DNS name")),
+    ] {
+        let (answer, mut after) = (update_api(&sim.state, host, port), cluster(&[]));
+        match wanted {
+            Ok(url) => {
+                after.admit(answer);
+                assert_eq!(api_url(&after.state).as_deref(), url);
+            }
+            Err(words) => assert_says(answer, words),
+        }
+    }
+}
+
+#[test]
+fn an_older_level_gets_no_record() {
+    let mut sim = Sim::new(1);
+    assert_says(
+        issue_token(&sim.state, token(1, "ann", TokenKind::Invitation), NOW),
+        "--api-host",
+    );
+    sim.write_at(Level::new(Level::ACCESS.number() - 1));
+    assert_says(
+        issue_token(&sim.state, token(1, "ci", TokenKind::Created), NOW),
+        "E_LEVEL",
+    );
+    assert_says(update_api(&sim.state, Some("a.test"), None), "E_LEVEL");
+}
+
+#[test]
+fn no_service_publishes_the_port_for_users() {
+    let publishing = |published| {
+        let mut spec = spec("a", 1);
+        spec.endpoint.ports.push(PortSpec {
+            name: String::new(),
+            protocol: Protocol::Tcp,
+            target: 80,
+            published,
+            mode: PublishMode::Ingress,
+            host_ip: String::new(),
+            proxy: false,
+        });
+        spec
+    };
+    let mut sim = cluster(&[]);
+    let created = admit::create_service(&sim.state, publishing(2378), sim.now, &mut sim.ids);
+    assert_says(created, "used by the rswarm daemon");
+    sim.create(publishing(8443));
+    assert_says(update_api(&sim.state, None, Some(8443)), "service web publishes");
+}
