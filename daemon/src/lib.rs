@@ -10,6 +10,7 @@ mod metrics;
 mod panics;
 mod settings;
 mod tls_listener;
+mod user_port;
 
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -300,6 +301,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     let behind = |listener| engine_api::Services::new(manager.gateway(listener).layer(services.clone()));
     let (full, reading) = (behind(ListenerKind::Socket), behind(ListenerKind::ReadSocket));
     docker_api::serve(args.docker, &socket, &full, &reading, &stopping).await?;
+    let users = tokio::spawn(user_port::run(manager.clone(), behind(ListenerKind::Api)));
     if args.metrics.is_asked() || docker_api::is_default(&socket) {
         metrics::serve(args.metrics, manager.clone(), agent.clone(), stopping.clone()).await?;
     }
@@ -342,6 +344,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         _ = int.recv() => 0,
         () = manager.stopped() => 1,
     };
+    users.abort();
     manager.hand_over().await;
     let _ = stop.send(true);
     manager.close().await;

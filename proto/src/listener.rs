@@ -73,14 +73,18 @@ pub struct Accepted {
     _slots: Vec<ConnectionSlot>,
 }
 
+/// The number of connections of each IP address.
+pub type ConnectionCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
+
 /// Counts one connection of an IP address. The count decreases when this value is dropped.
-struct ConnectionSlot {
-    counts: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
+pub struct ConnectionSlot {
+    counts: ConnectionCounts,
     address: IpAddr,
 }
 
 impl ConnectionSlot {
-    fn take(counts: &Arc<Mutex<BTreeMap<IpAddr, usize>>>, address: IpAddr, limit: usize) -> Option<Self> {
+    /// Counts a connection, unless the address has `limit` connections already.
+    pub fn take(counts: &ConnectionCounts, address: IpAddr, limit: usize) -> Option<Self> {
         let mut all = counts.lock();
         let count = all.entry(address).or_default();
         if *count >= limit {

@@ -178,19 +178,11 @@ pub(crate) fn issuer(authority: &Authority) -> Result<Issuer<'static, KeyPair>, 
     Issuer::from_ca_cert_pem(&authority.certificate, key).map_err(authority_error)
 }
 
-/// Signs a certificate for a node. The request provides only the public key. The names, the role and the cluster in the
-/// certificate come from the other arguments.
+/// Reads the public key in a request for a certificate, and checks that the sender has the private one.
 ///
 /// # Errors
 /// [`CaError`] when the request is malformed, or its key is neither P-256 nor Ed25519.
-pub(crate) fn sign(
-    security: &Security,
-    csr: &[u8],
-    node: NodeId,
-    role: NodeRole,
-    cluster: ClusterId,
-    now: Timestamp,
-) -> Result<IssuedCertificate, CaError> {
+pub(crate) fn requested_key(csr: &[u8]) -> Result<rcgen::PublicKey, CaError> {
     if csr.is_empty() || csr.len() > REQUEST_MAX {
         return Err(CaError::Request(format!(
             "it has {} bytes; 1 to {REQUEST_MAX} are allowed",
@@ -209,6 +201,23 @@ pub(crate) fn sign(
     if *algorithm != rcgen::PKCS_ECDSA_P256_SHA256 && *algorithm != rcgen::PKCS_ED25519 {
         return Err(CaError::Request("its key is neither P-256 nor Ed25519".into()));
     }
+    Ok(request.public_key)
+}
+
+/// Signs a certificate for a node. The request provides only the public key. The names, the role and the cluster in the
+/// certificate come from the other arguments.
+///
+/// # Errors
+/// [`CaError`] when the request is malformed, or its key is neither P-256 nor Ed25519.
+pub(crate) fn sign(
+    security: &Security,
+    csr: &[u8],
+    node: NodeId,
+    role: NodeRole,
+    cluster: ClusterId,
+    now: Timestamp,
+) -> Result<IssuedCertificate, CaError> {
+    let key = requested_key(csr)?;
     let (authority, between) = match &security.next {
         Some(next) => (&next.authority, next.cross_signed.as_str()),
         None => (&security.authority, ""),
@@ -237,11 +246,11 @@ pub(crate) fn sign(
     params.not_before = backdated(now);
     params.not_after = date(expires_at);
     let certificate = params
-        .signed_by(&request.public_key, &issuer(authority)?)
+        .signed_by(&key, &issuer(authority)?)
         .map_err(authority_error)?;
     Ok(IssuedCertificate {
         certificates: format!("{}{between}", certificate.pem()),
-        key: hex(digest(&SHA256, &request.public_key.subject_public_key_info()).as_ref()),
+        key: hex(digest(&SHA256, &key.subject_public_key_info()).as_ref()),
         issuer: identity::digest(&authority.certificate),
         expires_at,
     })
