@@ -74,6 +74,12 @@ impl From<proto::channel::ConnectError> for Fail {
     }
 }
 
+impl From<proto::user_port::PortError> for Fail {
+    fn from(error: proto::user_port::PortError) -> Self {
+        Self::new(error.0)
+    }
+}
+
 impl From<proto::convert::WireError> for Fail {
     fn from(error: proto::convert::WireError) -> Self {
         Self::new(format!("the daemon answered what cannot be read: {error}"))

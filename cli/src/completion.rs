@@ -106,7 +106,11 @@ fn with_names(mut command: Command) -> Command {
 fn candidates(named: Named, begin: &OsStr) -> Vec<CompletionCandidate> {
     let begin = begin.to_string_lossy().into_owned();
     let socket = std::env::var_os("RSWARM_SOCKET").unwrap_or_else(|| "/run/rswarm/rswarm.sock".into());
-    let client = Client::new(PathBuf::from(socket));
+    let address = std::env::var("RSWARM_SOCKET")
+        .ok()
+        .or_else(|| crate::contexts::address().ok());
+    let port = address.and_then(|address| crate::contexts::port_route(&address).ok());
+    let client = port.map_or_else(|| Client::new(PathBuf::from(socket)), Client::at_port);
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
+use client::calls::PortRoute;
+use proto::token::TokenText;
+use proto::user_port::{PortError, PortUrl};
 use serde::{Deserialize, Serialize};
 
 use crate::client::Fail;
@@ -14,16 +17,40 @@ pub(crate) const DEFAULT: &str = "default";
 pub(crate) const LOCAL: &str = "unix:///run/rswarm/rswarm.sock";
 
 /// A daemon that commands can use.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Context {
-    /// Address of the daemon: `ssh://[USER@]HOST[:PORT]`, or `unix://` and a path.
+    /// Address of the daemon: `ssh://[USER@]HOST[:PORT]`, `https://HOST:PORT`, or `unix://` and a path.
     pub(crate) host: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) description: String,
+    /// The token of the login at an address with `https://`; empty: none. No command shows it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) token: String,
+    /// The file with the authorities that the last login has trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ca_file: Option<PathBuf>,
+}
+
+impl Context {
+    /// Whether the context stands for this port for users.
+    pub(crate) fn is_at(&self, url: &PortUrl) -> bool {
+        self.host.parse::<PortUrl>().is_ok_and(|own| own == *url)
+    }
+}
+
+/// Checks the name of a new context.
+pub(crate) fn check_name(name: &str) -> Result<(), Fail> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if name.is_empty() || name == DEFAULT || !name.chars().all(is_plain) {
+        return Err(Fail::new(format!(
+            "\"{name}\" is no name for a context: use letters, digits, \"-\", \"_\" and \".\""
+        )));
+    }
+    Ok(())
 }
 
 /// All contexts of a user.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Contexts {
     /// Name of the context that commands use; empty: the daemon of this host.
     #[serde(default)]
@@ -70,11 +97,37 @@ impl Contexts {
         files::replace(
             &path,
             aside,
-            files::ORDINARY,
+            files::PRIVATE,
             text.as_bytes(),
             files::AfterPowerCut::Anything,
         )
         .map_err(failed)
+    }
+
+    /// The name of the context for a port for users: the one in use if it has this address, or else any that has it.
+    pub(crate) fn name_at(&self, url: &PortUrl) -> Option<String> {
+        let used = std::env::var("RSWARM_CONTEXT").unwrap_or_else(|_| self.current.clone());
+        let mut all = self
+            .contexts
+            .get_key_value(&used)
+            .into_iter()
+            .chain(&self.contexts);
+        all.find(|(_, context)| context.is_at(url))
+            .map(|(name, _)| name.clone())
+    }
+
+    /// The name of the context that keeps a login at `url`. `asked` is the wish of the user.
+    pub(crate) fn name_for(&self, url: &PortUrl, asked: Option<String>) -> Result<String, Fail> {
+        let of_host = || url.host.trim_matches(['[', ']']).replace(':', "-");
+        let name = asked.or_else(|| self.name_at(url)).unwrap_or_else(of_host);
+        check_name(&name)?;
+        match self.contexts.get(&name).filter(|known| !known.is_at(url)) {
+            Some(known) => Err(Fail::new(format!(
+                "the context {name} has the address {}: choose another name, or remove that context",
+                known.host
+            ))),
+            None => Ok(name),
+        }
     }
 
     /// The address of the daemon that a command uses. `asked` names a context; without it, the current one counts.
@@ -99,6 +152,33 @@ impl Contexts {
 pub fn address() -> Result<String, Fail> {
     let asked = std::env::var("RSWARM_CONTEXT").ok();
     Contexts::read()?.address(asked.as_deref())
+}
+
+/// The token in the variable `RSWARM_TOKEN`.
+pub(crate) fn token_variable() -> Option<String> {
+    let value = std::env::var_os("RSWARM_TOKEN").filter(|value| !value.is_empty());
+    value.map(|value| value.to_string_lossy().into_owned())
+}
+
+/// The way to the port for users at `address`, with the token in `RSWARM_TOKEN`, or else with that of a context.
+pub(crate) fn port_route(address: &str) -> Result<PortRoute, Fail> {
+    let url: PortUrl = address.parse()?;
+    let text = match token_variable() {
+        Some(text) => text,
+        None => {
+            let mut all = Contexts::read()?;
+            let context = all.name_at(&url).and_then(|name| all.contexts.remove(&name));
+            context.unwrap_or_default().token
+        }
+    };
+    let why = match text.parse::<TokenText>() {
+        Ok(token) => return Ok(PortRoute::with_token(url, &token)),
+        Err(_) if text.is_empty() => {
+            format!("you are not logged in: run `rswarm auth login {url}`, or set RSWARM_TOKEN")
+        }
+        Err(error) => error.to_string(),
+    };
+    Ok(PortRoute::without_token(url, Err(PortError(why))))
 }
 
 #[cfg(test)]

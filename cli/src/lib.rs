@@ -9,7 +9,6 @@ mod command;
 mod completion;
 mod contexts;
 mod credentials;
-mod field_changes;
 mod filters;
 mod locate;
 pub mod oci;
@@ -18,7 +17,6 @@ mod prefix;
 mod pretty;
 mod process_streams;
 mod progress;
-mod readiness;
 mod remote;
 mod render;
 mod settings_file;
@@ -74,6 +72,14 @@ impl Subcommand for Command {
 pub async fn run(command: Command, socket: &Path, is_remote: bool) -> Result<u8, Fail> {
     let connect = if is_remote { Client::remote } else { Client::new };
     command::run(&connect(socket.to_owned()), *command.0).await
+}
+
+/// Runs a command at the port for users with the address `https://HOST:PORT`, and returns its exit code.
+///
+/// # Errors
+/// [`Fail`] with one line for the user.
+pub async fn run_at_port(command: Command, address: &str) -> Result<u8, Fail> {
+    command::run(&Client::at_port(contexts::port_route(address)?), *command.0).await
 }
 
 /// Prints rows as a table, or in another `format`. Each column is a pair of its heading and its field in the rows.

@@ -26,8 +26,8 @@ const SOCKET: &str = "/run/rswarm/rswarm.sock";
     after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 5 a preview found changes, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command."
 )]
 struct Cli {
-    /// Socket of the daemon, or ssh://[USER@]HOST[:PORT] for the daemon of another host [default: that of the current context, or else
-    /// /run/rswarm/rswarm.sock]
+    /// Socket of the daemon, ssh://[USER@]HOST[:PORT] for the daemon of another host, or https://HOST:PORT with the token in
+    /// RSWARM_TOKEN [default: that of the current context, or else /run/rswarm/rswarm.sock]
     #[arg(
         long,
         short = 'H',
@@ -131,6 +131,7 @@ async fn run(cli: Cli) -> Result<u8, Fail> {
             .await
             .map_err(|e| Fail::new(e.to_string())),
         Command::Doctor(args) => examine(args, &socket).await,
+        Command::Ask(command) if address.starts_with("https://") => cli::run_at_port(command, &address).await,
         Command::Ask(command) => cli::run(command, &socket, remote.is_some()).await,
         Command::Demo(args) => demo::run(args).await.map_err(|e| Fail::new(e.to_string())),
         Command::ManualPages { folder } => {

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::client::Fail;
-use crate::contexts::{Context, Contexts, DEFAULT, LOCAL};
+use crate::contexts::{Context, Contexts, DEFAULT, LOCAL, check_name};
 use crate::remote::Remote;
 use crate::render::{self, ListArgs};
 
@@ -12,7 +12,8 @@ use crate::render::{self, ListArgs};
 pub(crate) enum Command {
     /// Create a context
     Create {
-        /// Address of the daemon: ssh://[USER@]HOST[:PORT] or unix:///PATH. The other host needs the program rswarm
+        /// Address of the daemon: ssh://[USER@]HOST[:PORT], where the other host needs the program rswarm; https://HOST:PORT, which needs
+        /// `rswarm auth login`; or unix:///PATH
         #[arg(long, value_name = "ADDRESS", required_unless_present = "docker")]
         host: Option<String>,
         /// The same, as the docker command writes it: host=ADDRESS
@@ -48,7 +49,7 @@ fn endpoint(text: &str) -> Result<String, Fail> {
     let host = text.strip_prefix("host=").filter(|host| !host.contains(','));
     host.map(str::to_owned).ok_or_else(|| {
         Fail::new(format!(
-            "--docker {text} is not valid: write --docker host=ADDRESS, without certificates: rswarm reaches other hosts over ssh"
+            "--docker {text} is not valid: write --docker host=ADDRESS, without certificates: rswarm reaches other hosts over ssh, or with `rswarm auth login`"
         ))
     })
 }
@@ -66,19 +67,23 @@ pub(crate) fn run(command: Command) -> Result<u8, Fail> {
                 (Some(host), _) => host,
                 (None, docker) => endpoint(docker.as_deref().unwrap_or_default())?,
             };
-            let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-            if name.is_empty() || name == DEFAULT || !name.chars().all(is_plain) {
-                return Err(Fail::new(format!(
-                    "\"{name}\" is no name for a context: use letters, digits, \"-\", \"_\" and \".\""
-                )));
-            }
-            if !host.starts_with("unix://") {
+            check_name(&name)?;
+            if host.starts_with("https://") {
+                host.parse::<proto::user_port::PortUrl>()?;
+            } else if !host.starts_with("unix://") {
                 Remote::check(&host)?;
             }
             if all.contexts.contains_key(&name) {
                 return Err(Fail::new(format!("the context {name} exists already")));
             }
-            all.contexts.insert(name.clone(), Context { host, description });
+            all.contexts.insert(
+                name.clone(),
+                Context {
+                    host,
+                    description,
+                    ..Context::default()
+                },
+            );
             all.write()?;
             render::line(name);
         }
@@ -86,6 +91,7 @@ pub(crate) fn run(command: Command) -> Result<u8, Fail> {
             let local = Context {
                 host: LOCAL.into(),
                 description: "The daemon of this host".into(),
+                ..Context::default()
             };
             let current = if all.current.is_empty() {
                 DEFAULT

@@ -52,7 +52,13 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             daemon,
             docker_socket,
         } => {
-            let socket = client.socket().filter(|_| daemon).unwrap_or(&docker_socket);
+            // The current context of this host's user may be a login at another cluster, which has no socket.
+            let local = std::path::Path::new(crate::contexts::LOCAL.trim_start_matches("unix://"));
+            let socket = if daemon {
+                client.socket().unwrap_or(local)
+            } else {
+                &docker_socket
+            };
             dial(socket).await?;
             Ok(0)
         }

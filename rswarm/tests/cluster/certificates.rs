@@ -243,3 +243,22 @@ pub(crate) fn certificates_come_by_each_method_and_are_renewed(bed: &Bed) -> Out
     until("the certificate is renewed", PATIENCE, renewed)?;
     pebble.verifies("root.pem", "shop.invalid")
 }
+
+/// No service has a route, so the proxy runs only for the challenge.
+pub(crate) fn the_port_for_users_gets_its_certificate(bed: &Bed) -> Outcome {
+    let pebble = Pebble::start(bed, 80, 3600)?;
+    let address = bed.host(1).address();
+    let verifies = |root: &str| {
+        pebble.eventually(&format!(
+            "curl -sSf -m 10 --cacert {root} --connect-to ::{address}: https://prod.test:2378/login"
+        ))
+    };
+    bed.ok(1, "swarm update --api-host prod.test")?;
+    until("the cluster has an authority", PATIENCE, || {
+        Ok(is(bed.types(1, "route ca")?.ok(), true))
+    })?;
+    fs::write(pebble.dir.join("cluster.pem"), bed.ok(1, "route ca")?)?;
+    verifies("cluster.pem")?;
+    bed.ok(1, &(pebble.update() + " --acme-check-dns=false"))?;
+    verifies("root.pem")
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::Level;
 use model::units::parse_duration;
-use proto::control::{TextList, UpdateClusterRequest};
+use proto::control::{TextList, UpdateApiRequest, UpdateClusterRequest};
 
 use super::acme_flags::{self, AcmeFlags};
 use crate::client::{Client, Fail};
@@ -38,6 +38,12 @@ pub(crate) struct UpdateArgs {
     /// list replaces the earlier one; none clears it, so that all nodes serve
     #[arg(long, value_name = "CONSTRAINT")]
     ingress_constraint: Option<Vec<String>>,
+    /// Let all managers accept users with tokens, and serve the console, under this host name or IP address; none closes the port
+    #[arg(long, value_name = "HOST")]
+    api_host: Option<String>,
+    /// TCP port at which the managers accept users [default: 2378]
+    #[arg(long, value_name = "PORT")]
+    api_port: Option<u16>,
     #[command(flatten)]
     acme: AcmeFlags,
 }
@@ -72,6 +78,19 @@ fn list(mut items: Vec<String>) -> TextList {
     TextList { items }
 }
 
+/// Opens, moves or closes the port for users, if a flag asks for it.
+async fn update_api(client: &Client, host: Option<String>, port: Option<u16>) -> Result<(), Fail> {
+    if host.is_some() || port.is_some() {
+        let host = host.map(|host| if host == "none" { String::new() } else { host });
+        let port = port.map(u32::from);
+        client
+            .tokens()
+            .update_api(UpdateApiRequest { host, port })
+            .await?;
+    }
+    Ok(())
+}
+
 pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     let acme = args.acme.request()?;
     let sets_ingress = args.trusted_proxies.is_some() || args.ingress_constraint.is_some();
@@ -94,6 +113,10 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         ))
     } else {
         acme_flags::apply(client, acme).await
+    };
+    let applied = match applied {
+        Ok(()) => update_api(client, args.api_host, args.api_port).await,
+        failed => failed,
     };
     if applied.is_ok() {
         render::line("Swarm updated.");
