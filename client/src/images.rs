@@ -1,6 +1,7 @@
 //! Registries, logins and platforms of images.
 
-use model::spec::{ImageId, ImageRef, SecretSpec};
+use model::Level;
+use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
 use prost::Message;
 use proto::control::{CreateRequest, Spec, spec};
 use proto::host::{RegistryAuth, ResolveImageReply, ResolveImageRequest};
@@ -116,14 +117,24 @@ pub async fn resolve<E: CallError>(
     })
 }
 
-/// Keeps the login for the registry of an image in the cluster, because all nodes need it to fetch the image. It replaces an earlier one.
+/// Keeps the login for the registry of a service's image in the cluster, because all nodes need it to fetch the image. It replaces an
+/// earlier one of the same stack. Nodes find the login by the stack label of the container, so the service gets that label.
 pub async fn share_login<E: CallError>(
     client: &Client<E>,
-    image: &str,
+    service: &mut ServiceSpec,
     login: &RegistryAuth,
 ) -> Result<(), E> {
+    let container = &mut service.task.container;
+    let image = ImageRef::parse(&container.image);
+    let name = match service.labels.get(STACK_LABEL) {
+        Some(stack) if client.info().await?.level >= Level::ACCESS.number() => {
+            container.labels.insert(STACK_LABEL.to_owned(), stack.clone());
+            image.login_secret_of(stack)
+        }
+        _ => image.login_secret(),
+    };
     let secret = SecretSpec {
-        name: ImageRef::parse(image).login_secret(),
+        name,
         data: login.encode_to_vec(),
         ..SecretSpec::default()
     };

@@ -103,7 +103,7 @@ pub(crate) async fn prepare<'a>(
     let mut shared = BTreeSet::new();
     for service in services {
         let resolve = resolves(service);
-        let image = &mut service.task.container.image;
+        let image = &service.task.container.image.clone();
         let is_open = images::is_open(image);
         if !(share_login || resolve && is_open) {
             continue;
@@ -113,7 +113,7 @@ pub(crate) async fn prepare<'a>(
             && let Some(auth) = &auth
             && shared.insert(ImageRef::parse(image).login_secret())
         {
-            images::share_login(client, image, auth).await?;
+            images::share_login(client, service, auth).await?;
         }
         if !resolve || !is_open {
             continue;
@@ -122,7 +122,7 @@ pub(crate) async fn prepare<'a>(
         if let Some(warning) = found.warning {
             render::warn(&format!("service {}: {warning}", service.name));
         }
-        *image = found.image;
+        service.task.container.image = found.image;
     }
     Ok(())
 }

@@ -336,7 +336,7 @@ impl<F: Frontend> Deploy<'_, F> {
                 continue;
             };
             if shares {
-                images::share_login(self.client, image, &login).await?;
+                images::share_login(self.client, &mut service.clone(), &login).await?;
                 continue;
             }
             self.frontend.note(&format!(
@@ -350,7 +350,16 @@ impl<F: Frontend> Deploy<'_, F> {
                 platform: super::platform(service).unwrap_or_default(),
                 all_tags: false,
             };
-            let events = self.client.host().pull_image(request).await?;
+            let events = match self.client.host().pull_image(request).await {
+                // A pull changes the images of a host, which all stacks share.
+                Err(status) if status.code() == tonic::Code::PermissionDenied => {
+                    let advice = "only an administrator may pull it: add --with-registry-auth, so that the nodes pull it with your login";
+                    return Err(
+                        StackError::Refused(format!("image {}: {advice}", ImageRef::shown(image))).into(),
+                    );
+                }
+                events => events?,
+            };
             self.frontend.follow_pull(events.into_inner()).await?;
         }
         Ok(())

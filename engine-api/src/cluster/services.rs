@@ -143,12 +143,22 @@ async fn known(daemon: &Daemon, spec: &Value) -> Result<Known, ApiError> {
 }
 
 /// Keeps the login that came with a service in the cluster, because all nodes need it to fetch the image.
-async fn share_login(daemon: &Daemon, headers: &HeaderMap, image: &str) -> Result<(), ApiError> {
+async fn share_login(
+    daemon: &Daemon,
+    headers: &HeaderMap,
+    spec: &mut model::spec::ServiceSpec,
+) -> Result<(), ApiError> {
     let Some(login) = images::login(headers) else {
         return Ok(());
     };
-    let (daemon, image) = (daemon.clone(), image.to_owned());
-    uninterrupted(async move { client::images::share_login(&daemon, &image, &login).await }).await
+    let (daemon, mut own) = (daemon.clone(), spec.clone());
+    let shared = async move {
+        client::images::share_login(&daemon, &mut own, &login)
+            .await
+            .map(|()| own)
+    };
+    *spec = uninterrupted(shared).await?;
+    Ok(())
 }
 
 /// The first version of the API with the seccomp filter, the AppArmor profile and `NoNewPrivileges` of a service.
@@ -184,9 +194,9 @@ pub(crate) async fn create(
     headers: HeaderMap,
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
+    let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
     check_managers_know(&daemon, &wanted).await?;
-    share_login(&daemon, &headers, &wanted.task.container.image).await?;
+    share_login(&daemon, &headers, &mut wanted).await?;
     let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
     reply.warnings.extend(wanted.task.log.warning());
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
@@ -218,7 +228,7 @@ pub(crate) async fn update(
             client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
         keep_newer_settings(api, &stored.spec.task.container, &mut wanted.task.container);
         check_managers_know(&daemon, &wanted).await?;
-        share_login(&daemon, &headers, &wanted.task.container.image).await?;
+        share_login(&daemon, &headers, &mut wanted).await?;
         let spec = spec::Spec::Service((&wanted).into());
         let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
         reply.warnings.extend(wanted.task.log.warning());

@@ -10,7 +10,7 @@ use model::assignment::{
     AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceEndpoints, ServiceNetwork,
 };
 use model::object::{Key, Node, NodeState, Object, Service, Task};
-use model::spec::{EndpointMode, ImageRef, PortSpec, PublishMode, STACK_LABEL, ServiceMode, ServiceSpec};
+use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
@@ -266,8 +266,8 @@ pub fn for_node_by(
                     set.secrets.insert(s.id, s.clone());
                 }
             }
-            let login = ImageRef::parse(&task.spec.container.image).login_secret();
-            if let Some(Key::Secret(id)) = state.named(Kind::Secret, &login)
+            let mut logins = task.spec.container.login_secrets();
+            if let Some(Key::Secret(id)) = logins.find_map(|name| state.named(Kind::Secret, &name))
                 && let Some(s) = state.secret(id)
             {
                 set.secrets.insert(id, s.clone());
@@ -526,7 +526,7 @@ pub fn affected(changes: &Changes) -> Affected {
                 }
                 Object::Task(t) => affected.nodes.extend(t.node),
                 Object::Cluster(_) | Object::Node(_) | Object::Volume(_) | Object::Stack(_) => {}
-                Object::Certificate(_) | Object::Issuers(_) => {}
+                Object::Certificate(_) | Object::Issuers(_) | Object::Access(_) => {}
             }
         }
         affected.everyone |= match (&change.before, &change.after) {

@@ -11,6 +11,18 @@ pub const IMAGES_HELD_MAX: usize = 10_000;
 /// request.
 pub const IMAGE_NAMES_MAX: usize = 20_000;
 
+/// The part of a secret's name that marks it as the login for a registry.
+pub const LOGIN_PREFIX: &str = "registry-login.";
+
+impl super::ContainerSpec {
+    /// Names of the secrets that may have the login for the registry of the image. The first one that exists counts.
+    pub fn login_secrets(&self) -> impl Iterator<Item = String> + use<> {
+        let image = ImageRef::parse(&self.image);
+        let own = (self.labels.get(super::STACK_LABEL)).map(|stack| image.login_secret_of(stack));
+        own.into_iter().chain([image.login_secret()])
+    }
+}
+
 /// The id of an image: the SHA-256 of its config.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ImageId(pub [u8; 32]);
@@ -101,7 +113,20 @@ impl<'a> ImageRef<'a> {
     pub fn login_secret(&self) -> String {
         let host = self.registry().to_ascii_lowercase();
         let plain = host.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '-', "_");
-        format!("registry-login.{plain}")
+        format!("{LOGIN_PREFIX}{plain}")
+    }
+
+    /// Name of the secret with the login of one stack for the image's registry. It comes before that of the cluster.
+    pub fn login_secret_of(&self, stack: &str) -> String {
+        let name = format!("{stack}_{}", self.login_secret());
+        if name.len() <= super::NAME_MAX {
+            return name;
+        }
+        // FNV-1a. Only the registries of one stack must differ in it.
+        let hash = (name.bytes()).fold(0x811c_9dc5_u32, |hash, byte| {
+            (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+        });
+        format!("{stack}_{LOGIN_PREFIX}{hash:08x}")
     }
 
     /// Name and tag in a uniform way, so that references to the same image are equal: Docker's short form with a tag.

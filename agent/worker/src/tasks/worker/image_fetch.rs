@@ -3,7 +3,7 @@
 use image::{Image, RegistryLogin, StoreError};
 use model::assignment::AssignmentSet;
 use model::object::Activity;
-use model::spec::ImageRef;
+use model::spec::ContainerSpec;
 use prost::Message;
 use proto::host::RegistryAuth;
 
@@ -32,7 +32,7 @@ impl Worker {
             Err(error) => return Preparation::Failed(error.into()),
         }
         let failed = |why: &str| Preparation::Failed(format!("cannot fetch image {reference}: {why}"));
-        let login = registry_login(&self.order.borrow().set, &reference);
+        let login = registry_login(&self.order.borrow().set, &self.task.spec.container);
         let mut status = self.context.images.fetcher.start_or_join(&reference, login);
         loop {
             let current = status.borrow_and_update().clone();
@@ -64,10 +64,10 @@ impl Worker {
     }
 }
 
-/// The login for the registry of an image, if the cluster stores one as a secret.
-fn registry_login(set: &AssignmentSet, reference: &str) -> Option<RegistryLogin> {
-    let name = ImageRef::parse(reference).login_secret();
-    let secret = set.secrets.values().find(|s| s.spec.name == name)?;
+/// The login for the registry of a container's image, if the cluster stores one as a secret.
+fn registry_login(set: &AssignmentSet, container: &ContainerSpec) -> Option<RegistryLogin> {
+    let named = |name: String| set.secrets.values().find(|s| s.spec.name == name);
+    let secret = container.login_secrets().find_map(named)?;
     credentials(RegistryAuth::decode(secret.spec.data.as_slice()).ok())
 }
 
