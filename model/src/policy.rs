@@ -74,7 +74,6 @@ settings! {
     Privileged "privileged" "" "run privileged containers" "Run privileged containers",
     CapAdd "cap-add" "CAPABILITY" "add the capability" "Add this Linux capability",
     SecurityOpt "security-opt" "OPTION=VALUE" "set the security option" "Set this security option",
-    Sysctl "sysctl" "NAME" "change the node's kernel setting" "Change this kernel setting in the network of the nodes",
     Device "device" "DEVICE" "use the device" "Use this device, or this rule for devices",
     GenericResource "generic-resource" "KIND" "reserve the generic resource" "Reserve generic resources of this kind",
     CgroupParent "cgroup-parent" "PATH" "use the parent cgroup" "Run containers below this cgroup",

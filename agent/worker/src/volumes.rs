@@ -5,6 +5,7 @@ mod drivers;
 mod error;
 mod home;
 mod mount;
+mod owner;
 mod plugin;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,6 +170,14 @@ impl Volumes {
         });
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
+    }
+
+    /// Checks that a mount which names an owner may use the volume.
+    ///
+    /// # Errors
+    /// One sentence with the exception that permits the mount.
+    pub(crate) fn check_owner(&self, wanted: &VolumeRecord) -> Result<(), String> {
+        owner::check(wanted, self.get(&wanted.name).as_ref())
     }
 
     /// Creates a volume, unless it exists already.

@@ -119,8 +119,12 @@ pub enum RefusalKind {
     InUse,
     /// The request was based on an older version of an object.
     Conflict,
-    /// The caller has no permission for the request.
+    /// The cluster does not accept the token or the build of the caller.
     Denied,
+    /// The roles of the user do not permit the request.
+    Forbidden,
+    /// The policy of a stack does not permit the result of the request.
+    Policy,
 }
 
 /// A refused request, with a message for the user. The request changes nothing.
@@ -155,6 +159,11 @@ impl Refusal {
     /// The refusal of a request that is not valid, whatever the state is.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(RefusalKind::Invalid, message)
+    }
+
+    /// The refusal of a request that the roles of the user do not permit.
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(RefusalKind::Forbidden, message)
     }
 
     fn taken(kind: Kind, name: &str) -> Self {

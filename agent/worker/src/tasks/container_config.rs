@@ -589,6 +589,7 @@ fn translate_mount(
                 return Err(format!("the mount at {} in the container is not a volume", mount.target).into());
             };
             let name = &wanted.record.name;
+            volumes.check_owner(&wanted.record)?;
             if let Some(claim) = of
                 .task()
                 .into_iter()
@@ -604,6 +605,8 @@ fn translate_mount(
                     VolumeError::Damaged(_) | VolumeError::Disk(_) => ConfigError::Host(text),
                 }
             })?;
+            // A new volume may turn out to be one of a plugin.
+            volumes.check_owner(&wanted.record)?;
             match wanted.subpath.as_str() {
                 "" => MountSource::Bind {
                     path: volumes.path(name),

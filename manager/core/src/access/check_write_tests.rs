@@ -1,0 +1,554 @@
+//! Which role may change what, what a refusal tells, and how a policy changes.
+
+use model::access::{Rights, Role};
+use model::policy::{Allowance, PolicySetting as S, VOLUME_OWNER_LABEL};
+use model::spec::{
+    ConfigSpec, Dependency, FileTarget, Labels, Mount, MountKind, NetworkSpec, Route, STACK_LABEL, SecretRef,
+    SecretSpec, ServiceSpec, StackSpec,
+};
+use model::{Level, SecretId, Timestamp};
+
+use super::policy_update::{ALLOWANCES_MAX, POLICIES_MAX};
+use super::{PolicyChanges, check_entry, confine, decide_as, update_policy};
+use crate::admit::{self, Admitted, Refusal, Steer};
+use crate::orchestrate_tests::{Counter, Sim, joined, spec};
+use crate::routes::service_named;
+use crate::state::{Kind, State};
+
+pub(super) fn pairs(all: &[(&str, &str)]) -> Labels {
+    all.iter()
+        .map(|(key, value)| ((*key).into(), (*value).into()))
+        .collect()
+}
+
+pub(super) fn target() -> FileTarget {
+    FileTarget {
+        name: "file".into(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    }
+}
+
+pub(super) fn bind(source: &str, read_only: bool) -> Mount {
+    let (source, propagation) = (source.into(), String::new());
+    let kind = MountKind::Bind {
+        source,
+        propagation,
+        non_recursive: false,
+        create_source: false,
+    };
+    Mount {
+        kind,
+        target: "/data".into(),
+        read_only,
+    }
+}
+
+pub(super) fn volume(name: &str) -> Mount {
+    let (name, subpath, driver, options, labels) = (
+        name.into(),
+        String::new(),
+        String::new(),
+        Labels::new(),
+        Labels::new(),
+    );
+    Mount {
+        kind: MountKind::Volume {
+            name,
+            no_copy: false,
+            subpath,
+            driver,
+            options,
+            labels,
+        },
+        ..bind("/", false)
+    }
+}
+
+fn secret(name: &str) -> SecretSpec {
+    SecretSpec {
+        name: name.into(),
+        data: b"k".into(),
+        ..SecretSpec::default()
+    }
+}
+
+/// An ordinary stack: a service with a network, a volume and a secret, and a config.
+pub(super) fn stack(name: &str) -> StackSpec {
+    let mut web = ServiceSpec {
+        name: format!("{name}_web"),
+        ..spec("a", 1)
+    };
+    web.task.networks = vec![joined(&format!("{name}_net"))];
+    web.task.container.labels = pairs(&[(STACK_LABEL, name)]);
+    web.task.container.mounts = vec![volume(&format!("{name}_data"))];
+    web.task.container.secrets = vec![SecretRef {
+        id: SecretId::NIL,
+        name: format!("{name}_key"),
+        target: target(),
+    }];
+    StackSpec {
+        namespace: name.into(),
+        services: vec![web],
+        networks: vec![NetworkSpec {
+            name: format!("{name}_net"),
+            ..NetworkSpec::default()
+        }],
+        secrets: vec![secret(&format!("{name}_key"))],
+        configs: vec![ConfigSpec {
+            name: format!("{name}_site"),
+            ..ConfigSpec::default()
+        }],
+        ..StackSpec::default()
+    }
+}
+
+/// Two workers, the stacks `blog` and `shop_old`, a login of `blog` for its registry, and one of the cluster for another registry.
+pub(super) fn cluster() -> Sim {
+    let (mut sim, mut blog) = (Sim::new(2), stack("blog"));
+    blog.services[0].task.container.image = format!("registry.test/blog/web:1@sha256:{}", "b".repeat(64));
+    blog.services[0].routes = vec![Route {
+        host: "blog.test".into(),
+        port: 80,
+        ..Route::default()
+    }];
+    assert_eq!(
+        sim.deploy_as("admin", &blog) + &sim.deploy_as("admin", &stack("shop_old")),
+        ""
+    );
+    for (grant, name) in [
+        ("deploy:blog", "blog_registry-login.registry.test"),
+        ("admin", "registry-login.company.test"),
+    ] {
+        assert_eq!(
+            sim.ask_as(grant, Role::Deploy, |s, now, ids| admit::create_file(
+                s,
+                secret(name),
+                now,
+                ids
+            )),
+            ""
+        );
+    }
+    sim
+}
+
+fn rights(grants: &str) -> Rights {
+    Rights(grants.split(' ').map(|grant| grant.parse().unwrap()).collect())
+}
+
+impl Sim {
+    /// Carries out a request of a user, and returns its refusal; an empty text if there is none.
+    fn ask_as(
+        &mut self,
+        grants: &str,
+        needs: Role,
+        decide: impl Fn(&State, Timestamp, &mut Counter) -> Result<Admitted, Refusal>,
+    ) -> String {
+        match decide_as(&self.state, &rights(grants), needs, |state| {
+            decide(state, self.now, &mut self.ids)
+        }) {
+            Ok(admitted) => self.commit(admitted.txn),
+            Err(refusal) => return refusal.to_string(),
+        }
+        String::new()
+    }
+
+    pub(super) fn deploy_as(&mut self, grants: &str, wanted: &StackSpec) -> String {
+        self.ask_as(grants, Role::Deploy, |state, now, ids| {
+            let mut own = wanted.clone();
+            (own.services.iter_mut())
+                .for_each(|spec| confine(state, &rights(grants), Some(&wanted.namespace), spec));
+            admit::deploy_stack(state, own, true, now, ids)
+        })
+    }
+
+    fn stored_spec(&self, name: &str) -> ServiceSpec {
+        (*service_named(&self.state, name).unwrap().spec).clone()
+    }
+
+    fn update_as(&mut self, grants: &str, name: &str, change: impl Fn(&mut ServiceSpec)) -> String {
+        let mut wanted = self.stored_spec(name);
+        change(&mut wanted);
+        self.ask_as(grants, Role::Operate, |state, now, _| {
+            let mut own = wanted.clone();
+            confine(state, &rights(grants), None, &mut own);
+            admit::update_service(state, name, None, own, now)
+        })
+    }
+
+    fn scale_as(&mut self, grants: &str, name: &str, replicas: u32) -> String {
+        self.ask_as(grants, Role::Operate, |state, _, _| {
+            admit::scale_services(state, &[(name.into(), replicas)])
+        })
+    }
+
+    fn roll_back_as(&mut self, grants: &str, to: u64) -> String {
+        self.ask_as(grants, Role::Operate, |state, now, _| {
+            admit::rollback_service(state, "shop_web", None, Some(to), now)
+        })
+    }
+
+    fn change_policy(&mut self, changes: &PolicyChanges) -> Vec<String> {
+        self.admit(update_policy(&self.state, changes)).warnings
+    }
+
+    pub(super) fn allow(&mut self, stack: &str, allow: Vec<Allowance>) -> Vec<String> {
+        self.change_policy(&PolicyChanges {
+            stack: stack.into(),
+            allow,
+            ..PolicyChanges::default()
+        })
+    }
+}
+
+#[track_caller]
+fn says(said: impl AsRef<str>, part: &str) {
+    assert!(said.as_ref().contains(part), "no {part:?} in {:?}", said.as_ref());
+}
+
+/// A cluster in which an administrator has given `shop_web` a bind.
+fn with_bind() -> Sim {
+    let (mut sim, mut shop) = (cluster(), stack("shop"));
+    shop.services[0].task.container.mounts = vec![bind("/srv", false)];
+    assert_eq!(sim.deploy_as("admin", &shop), "");
+    sim.run(5);
+    sim
+}
+
+#[test]
+fn an_ordinary_stack_runs_on_workers_and_its_second_deploy_changes_nothing() {
+    let mut sim = cluster();
+    assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
+    let first = sim.stored_spec("shop_web");
+    assert_eq!(first.task.placement.constraints, ["node.role==worker"]);
+    says(format!("{:?}", first.task.container.mounts), VOLUME_OWNER_LABEL);
+    assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
+    assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
+    assert_eq!(sim.stored_spec("blog_web").task.placement.constraints, [""; 0]);
+
+    let mut alone = Sim::new(0);
+    assert_eq!(alone.deploy_as("deploy:shop", &stack("shop")), "");
+    assert_eq!(alone.stored_spec("shop_web").task.placement.constraints, [""; 0]);
+}
+
+#[test]
+fn a_service_with_files_on_a_manager_is_not_moved_away_from_them() {
+    let mut sim = Sim::new(0);
+    let active = model::object::NodeSpec {
+        role: model::object::NodeRole::Manager,
+        ..Default::default()
+    };
+    let manager = model::NodeId(99).to_string();
+    sim.admit(admit::update_node(
+        &sim.state,
+        &manager,
+        None,
+        active,
+        &Default::default(),
+        sim.now,
+    ));
+    sim.node_seen(99, model::object::NodeState::Ready);
+    assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
+    sim.run(5);
+    let worker = model::object::Object::Node(crate::orchestrate_tests::node(1, "n1").into());
+    sim.commit(crate::Txn {
+        expect: Vec::new(),
+        actions: vec![crate::Action::Put(worker)],
+    });
+    says(
+        sim.update_as("deploy:shop", "shop_web", |s| s.task.container.image = "b".into()),
+        "allow shop --managers",
+    );
+}
+
+#[test]
+fn a_service_with_the_bind_of_an_administrator_can_be_operated_but_not_changed_or_entered() {
+    let mut sim = with_bind();
+    for grants in ["operate:shop", "deploy:shop", "deploy:*"] {
+        assert_eq!(
+            sim.update_as(grants, "shop_web", |s| s.task.force_update += 1),
+            ""
+        );
+        assert_eq!(sim.scale_as(grants, "shop_web", 2), "");
+        says(sim.scale_as(grants, "shop_web", 101), "--tasks 101");
+    }
+    let changes: [fn(&mut ServiceSpec); 3] = [
+        |s| s.task.container.image = "evil".into(),
+        |s| s.task.container.env = vec!["LD_PRELOAD=/x".into()],
+        |s| drop(s.labels.insert("read by".into(), "a template".into())),
+    ];
+    for change in changes {
+        says(
+            sim.update_as("operate:shop", "shop_web", change),
+            "needs the role deploy:shop",
+        );
+        says(sim.update_as("deploy:shop", "shop_web", change), "--bind /srv:rw");
+        says(sim.update_as("deploy:*", "shop_web", change), "--bind /srv:rw");
+    }
+    // The service is not in this file, but gets the new content of its secret.
+    let mut only_secret = StackSpec {
+        services: Vec::new(),
+        ..stack("shop")
+    };
+    only_secret.secrets[0].data = b"evil".into();
+    says(
+        sim.ask_as("deploy:shop", Role::Deploy, |s, now, ids| {
+            admit::deploy_stack(s, only_secret.clone(), false, now, ids)
+        }),
+        "--bind",
+    );
+
+    let task = sim.tasks("shop_web")[0].clone();
+    says(
+        check_entry(&sim.state, &task).unwrap_err().to_string(),
+        "allow shop --bind /srv:rw",
+    );
+    assert_eq!(check_entry(&sim.state, sim.tasks("blog_web")[0]), Ok(()));
+    sim.allow("shop", vec![S::Bind.with("/srv")]);
+    assert_eq!(check_entry(&sim.state, &task), Ok(()));
+}
+
+#[test]
+fn a_rollback_brings_back_nothing_that_the_service_has_lost() {
+    let mut sim = with_bind();
+    assert_eq!(
+        sim.update_as("admin", "shop_web", |s| s.task.container.image = "b".into()),
+        ""
+    );
+    sim.run(30);
+    assert_eq!(sim.roll_back_as("operate:shop", 1), "");
+    sim.run(30);
+    let without = |s: &mut ServiceSpec| s.task.container.mounts.clear();
+    assert_eq!(sim.update_as("deploy:shop", "shop_web", without), "");
+    // The old tasks still have the bind, and a failure would return to it too.
+    let abort = |state: &State, now, _: &mut Counter| {
+        admit::steer_rollout(state, "shop_web", None, Steer::Abort, now)
+    };
+    assert_eq!(sim.ask_as("operate:shop", Role::Operate, abort), "");
+    sim.run(30);
+    assert_eq!(sim.update_as("deploy:shop", "shop_web", without), "");
+    sim.run(30);
+    says(sim.roll_back_as("operate:shop", 1), "--bind /srv:rw");
+    says(
+        sim.ask_as("deploy:shop", Role::Deploy, |s, now, ids| {
+            admit::rollback_stack(s, "shop", None, now, ids)
+        }),
+        "--bind /srv:rw",
+    );
+}
+
+#[test]
+fn a_foreign_object_gives_the_same_answer_as_a_missing_one() {
+    type Request = fn(&State, Timestamp, &mut Counter) -> Result<Admitted, Refusal>;
+    #[rustfmt::skip]
+    let requests: [Request; 11] = [
+        |s, _, _| admit::scale_services(s, &[("blog_web".into(), 1)]),
+        |s, _, _| admit::scale_services(s, &[("blog_web".into(), 2)]),
+        |s, now, _| admit::update_service(s, "blog_web", Some(1), spec("a", 1), now),
+        |s, now, _| admit::run_job(s, "blog_web", now),
+        |s, _, _| admit::rebalance_service(s, "blog_web", 1, false),
+        |s, _, _| admit::remove_services(s, &["blog_web".into()]),
+        |s, _, _| admit::remove_unused(s, Kind::Secret, &["blog_key".into()]),
+        |s, _, _| admit::remove_unused(s, Kind::Secret, &["blog_registry-login.registry.test".into()]),
+        |s, _, _| admit::relabel_file::<SecretId, true>(s, "blog_key", None, &secret("blog_key")),
+        |s, _, _| admit::purge_stacks(s, &["blog".into()]),
+        |s, _, _| crate::certificates::renew(s, "blog.test"),
+    ];
+    let (mut sim, mut empty) = (cluster(), Sim::new(2));
+    sim.run(5);
+    for request in requests {
+        let said = sim.ask_as("deploy:shop", Role::Deploy, request);
+        assert!(!said.is_empty());
+        assert_eq!(said, empty.ask_as("deploy:shop", Role::Deploy, request));
+    }
+    let mut taking = stack("shop");
+    taking.configs[0].name = "blog_site".into();
+    sim.allow("shop", vec![S::Name.with("*"), S::Route.with("*.test")]);
+    assert_eq!(
+        sim.deploy_as("deploy:shop", &taking),
+        "the name blog_site is not available for a config: choose a different name"
+    );
+    let mut taking = stack("shop");
+    taking.services[0].routes = sim.stored_spec("blog_web").routes;
+    let said = sim.deploy_as("deploy:shop", &taking);
+    assert!(
+        said.contains("is not available") && !said.contains("blog"),
+        "{said}"
+    );
+    says(
+        sim.deploy_as("deploy:shop read:blog", &stack("blog")),
+        "needs the role deploy:blog",
+    );
+}
+
+#[test]
+fn only_administrators_change_nodes_and_policies_and_only_all_stacks_include_none() {
+    let mut sim = cluster();
+    let drained = model::object::NodeSpec {
+        labels: pairs(&[("a", "b")]),
+        ..Default::default()
+    };
+    let node = |s: &State, now, _: &mut Counter| {
+        admit::update_node(s, "n1", None, drained.clone(), &Default::default(), now)
+    };
+    says(
+        sim.ask_as("deploy:*", Role::Operate, node),
+        "needs the role admin",
+    );
+    let all = PolicyChanges {
+        stack: "shop".into(),
+        allow: vec![S::Everything.with("")],
+        ..PolicyChanges::default()
+    };
+    says(
+        sim.ask_as("deploy:*", Role::Operate, |s, _, _| update_policy(s, &all)),
+        "needs the role admin",
+    );
+    let mut alone = spec("a", 1);
+    alone.task.placement.constraints = vec!["node.role != manager".into()];
+    alone.task.priority = 1;
+    let create = |s: &State, now, ids: &mut Counter| admit::create_service(s, alone.clone(), now, ids);
+    says(
+        sim.ask_as("deploy:shop", Role::Deploy, create),
+        "needs the role deploy:*, and you have deploy:shop: ask an administrator for a token or a grant with it; or put service web into your stack",
+    );
+    says(
+        sim.ask_as("deploy:*", Role::Deploy, create),
+        "rswarm policy allow - --priority 1",
+    );
+    sim.allow("-", vec![S::Priority.with("1")]);
+    assert_eq!(sim.ask_as("deploy:*", Role::Deploy, create), "");
+}
+
+#[test]
+fn a_dependent_in_another_stack_restarts_only_with_an_exception() {
+    let mut sim = cluster();
+    assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
+    let on = Dependency {
+        service: "shop_web".into(),
+        restart: true,
+        ..Dependency::default()
+    };
+    assert_eq!(
+        sim.update_as("admin", "blog_web", |s| s.task.depends_on = vec![on.clone()]),
+        ""
+    );
+    let restart = |s: &mut ServiceSpec| s.task.force_update += 1;
+    let said = sim.update_as("operate:shop", "shop_web", restart);
+    assert!(
+        said.ends_with("allow shop --restart-dependents") && !said.contains("blog"),
+        "{said}"
+    );
+    sim.allow("shop", vec![S::RestartDependents.with("")]);
+    assert_eq!(sim.update_as("operate:shop", "shop_web", restart), "");
+    assert_eq!(sim.stored_spec("blog_web").task.force_update, 1);
+    says(sim.update_as("operate:shop", "blog_web", restart), "not found");
+}
+
+#[test]
+fn an_enforced_policy_holds_for_administrators_and_can_begin_with_the_present_settings() {
+    let mut sim = with_bind();
+    let mut changes = PolicyChanges {
+        stack: "shop".into(),
+        is_enforced: Some(true),
+        ..PolicyChanges::default()
+    };
+    assert_eq!(
+        sim.change_policy(&changes),
+        ["service shop_web needs --bind /srv:rw, so the policy refuses its next change"]
+    );
+    let image = |s: &mut ServiceSpec| s.task.container.image = "b".into();
+    says(sim.update_as("admin", "shop_web", image), "E_POLICY");
+    assert_eq!(
+        sim.update_as("admin", "shop_old_web", |s| s.task.priority = 9),
+        ""
+    );
+    changes.allow_current = true;
+    assert_eq!(sim.change_policy(&changes), [""; 0]);
+    assert_eq!(
+        sim.state.policy("shop").unwrap().allowed,
+        [S::Bind.with("/srv:rw")]
+    );
+    assert_eq!(sim.update_as("admin", "shop_web", image), "");
+    says(
+        sim.allow("shop", vec![S::Bind.with("/srv/a:ro")]).concat(),
+        "/srv/a is below the writable /srv",
+    );
+    says(
+        sim.allow("shop", vec![S::Bind.with("/var/run/docker.sock:ro")])
+            .concat(),
+        "can become root",
+    );
+    let deny = sim.state.policy("shop").unwrap().allowed.clone();
+    sim.change_policy(&PolicyChanges {
+        stack: "shop".into(),
+        deny,
+        is_enforced: Some(false),
+        ..PolicyChanges::default()
+    });
+    assert_eq!(sim.state.policy("shop"), None);
+}
+
+#[test]
+fn a_wrong_exception_changes_nothing() {
+    let mut sim = Sim::new(0);
+    let refused = |sim: &Sim, stack: &str, allow, deny| {
+        update_policy(
+            &sim.state,
+            &PolicyChanges {
+                stack: stack.into(),
+                allow,
+                deny,
+                ..PolicyChanges::default()
+            },
+        )
+        .unwrap_err()
+        .to_string()
+    };
+    for (given, why) in [
+        (
+            Allowance {
+                setting: "root".into(),
+                value: String::new(),
+            },
+            "no setting",
+        ),
+        (S::Bind.with("srv"), "absolute path"),
+        (S::Bind.with("/srv/../etc"), "absolute path"),
+        (S::Bind.with("/srv/*"), "one exact"),
+        (S::Bind.with("/srv/{{.Task.Slot}}"), "template"),
+        (S::Network.with("a".repeat(301)), "300 bytes"),
+        (S::Network.with("a\nb"), "printable"),
+        (S::Network.with(""), "write --network NAME"),
+        (S::Privileged.with("false"), "write --privileged"),
+        (S::Port.with("90-80"), "write --port"),
+        (S::Tasks.with("-1"), "write --tasks"),
+        (S::Subnet.with("10.0.0.0"), "a subnet"),
+        (S::HostNamespace.with("net"), "one of pid"),
+    ] {
+        says(refused(&sim, "shop", vec![given], Vec::new()), why);
+    }
+    says(
+        refused(&sim, "*", Vec::new(), Vec::new()),
+        "cannot be the name of a stack",
+    );
+    says(
+        refused(&sim, "shop", Vec::new(), vec![S::Port.with("80/tcp")]),
+        "has no exception --port 80",
+    );
+    let many = (0..=ALLOWANCES_MAX)
+        .map(|n| S::Secret.with(n.to_string()))
+        .collect();
+    says(refused(&sim, "shop", many, Vec::new()), "500 exceptions");
+    for number in 0..POLICIES_MAX {
+        sim.allow(&format!("s{number}"), vec![S::Managers.with("")]);
+    }
+    says(
+        refused(&sim, "shop", vec![S::Managers.with("")], Vec::new()),
+        "2000 policies",
+    );
+    sim.write_at(Level::JOBS);
+    says(refused(&sim, "s1", Vec::new(), Vec::new()), "E_LEVEL");
+}

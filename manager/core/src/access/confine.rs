@@ -1,0 +1,71 @@
+//! Adds to the spec of a service what keeps it inside its stack, so that an ordinary file needs no exception.
+
+use model::access::{Rights, Role};
+use model::object::NodeRole;
+use model::policy::{PolicySetting, VOLUME_OWNER_LABEL};
+use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
+
+use super::check_write::{is_confined, is_variant_of};
+use super::neighbours::Neighbourhood;
+use super::policy::allows;
+use super::violations::{OFF_MANAGERS, avoids_managers};
+use super::visible::stack_of_service;
+use crate::routes::service_named;
+use crate::schedule::filter::suits;
+use crate::state::State;
+use crate::volumes;
+
+/// Completes a spec that a user sends for `stack`; without one, for the stack of the service or of its label. It comes before
+/// admission, so that the same file gives the same spec again.
+///
+/// The tasks stay off managers, and nodes check that the volumes belong to the stack.
+pub fn confine(state: &State, rights: &Rights, stack: Option<&str>, spec: &mut ServiceSpec) {
+    let stored = service_named(state, &spec.name);
+    let label = spec.labels.get(STACK_LABEL).cloned();
+    let stack = stack
+        .or(stored.and_then(|s| stack_of_service(s)))
+        .or(label.as_deref());
+    // A restart or scaling must stay one.
+    let is_same = || stored.is_some_and(|stored| is_variant_of(&stored.spec, &stored.spec, spec));
+    if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same() {
+        return;
+    }
+    let around = Neighbourhood::new(state, state, stack);
+    for mount in &mut spec.task.container.mounts {
+        if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
+            && around.has_template(&spec.name, name).is_ok()
+            && !allows(state, Some(stack), PolicySetting::Volume, name)
+        {
+            labels.insert(VOLUME_OWNER_LABEL.to_owned(), stack.to_owned());
+        }
+    }
+    let is_free = avoids_managers(&spec.task.placement) || allows(state, stack, PolicySetting::Managers, "");
+    if !is_free && around.has_workers() && !needs_managers(state, spec) {
+        spec.task.placement.constraints.push(OFF_MANAGERS.to_owned());
+    }
+}
+
+/// Whether the tasks of a service would wait for ever on workers, or start there without their files.
+pub(super) fn needs_managers(state: &State, spec: &ServiceSpec) -> bool {
+    let suited = |role| {
+        state
+            .nodes()
+            .any(|node| node.spec.role == role && suits(node, &spec.task))
+    };
+    let is_manager = |id| {
+        state
+            .node(id)
+            .is_some_and(|node| node.spec.role == NodeRole::Manager)
+    };
+    let is_there = |name: &str| {
+        let tasks = service_named(state, &spec.name)
+            .into_iter()
+            .flat_map(|s| state.tasks_of_service(s.id));
+        let mut users =
+            tasks.filter(|task| task.is_live() && volumes::on_disk(&task.spec).any(|v| v.name == name));
+        let home = state.volume(name).and_then(|volume| volume.home);
+        home.map_or_else(|| users.any(|task| task.node.is_some_and(is_manager)), is_manager)
+    };
+    volumes::on_disk(&spec.task).any(|volume| is_there(volume.name))
+        || !suited(NodeRole::Worker) && suited(NodeRole::Manager)
+}

@@ -1,0 +1,96 @@
+//! Makes a decision for a user, such that its refusal tells nothing about foreign objects.
+
+use model::access::{Rights, Role};
+use model::object::Object;
+use model::policy::PolicySetting;
+
+use super::check_write::{check_write, require_for};
+use super::neighbours::owner_of;
+use super::policy::allows;
+use super::visible::Sight;
+use crate::admit::{Admitted, Refusal, RefusalKind};
+use crate::state::State;
+use crate::txn::Action;
+
+/// Makes a decision for a user with `rights`, and checks its result. `needs` is the least role for the call.
+///
+/// The refusals of admission name the objects that are in the way, and whether a request changes anything tells their values. So
+/// a refused request is decided again, on a state that has only what the user sees.
+///
+/// # Errors
+/// [`Refusal`] of `decide` or of [`check_write`]. For the user, a foreign object does not exist, but its name is not available.
+pub fn decide_as(
+    state: &State,
+    rights: &Rights,
+    needs: Role,
+    mut decide: impl FnMut(&State) -> Result<Admitted, Refusal>,
+) -> Result<Admitted, Refusal> {
+    let sight = Sight::new(state, rights);
+    let outcome =
+        decide(state).and_then(|admitted| check(state, &admitted, rights, needs).map(|()| admitted));
+    let tells_nothing = match &outcome {
+        // Without a change and without a key, nothing shows which object the request has found.
+        Ok(admitted) => !admitted.txn.is_empty() || !admitted.keys.is_empty(),
+        // It names only what the request contains.
+        Err(refusal) => refusal.kind() == RefusalKind::Policy,
+    };
+    if tells_nothing || sight.sees_all() {
+        return outcome;
+    }
+    let is_known = |object: &Object| match object {
+        Object::Access(access) => matches!(access.entry, model::object::AccessEntry::Policy(_)),
+        Object::Certificate(_) => require_for(state, rights, Role::Read, object).is_ok(),
+        Object::Issuers(_) => true,
+        Object::Secret(_) => sight.sees(object) || sight.sees_stack(owner_of(object)),
+        Object::Service(_) => {
+            let mut stacks = rights.0.iter().map(|grant| grant.stack.as_deref());
+            sight.sees(object)
+                || stacks.any(|stack| allows(state, stack, PolicySetting::Service, object.name()))
+        }
+        Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Network(_) => sight.sees(object),
+        Object::Config(_) | Object::Volume(_) | Object::Stack(_) => sight.sees(object),
+    };
+    let seen = State::from_snapshot(state.index(), state.time(), state.objects().filter(is_known));
+    let admitted = decide(&seen)?;
+    check(&seen, &admitted, rights, needs)?;
+    outcome.map_err(|cause| hindrance(state, &admitted, cause.kind()))
+}
+
+fn check(state: &State, admitted: &Admitted, rights: &Rights, needs: Role) -> Result<(), Refusal> {
+    // These count also if they stay as they are.
+    let mut named = admitted.keys.iter().filter_map(|key| state.object(*key));
+    named.try_for_each(|object| require_for(state, rights, needs, &object))?;
+    check_write(state, &admitted.txn, rights, needs)
+}
+
+/// The refusal of a request that only foreign objects hinder. `admitted` is its result without them.
+fn hindrance(state: &State, admitted: &Admitted, kind: RefusalKind) -> Refusal {
+    for action in &admitted.txn.actions {
+        if let Action::Put(object) = action
+            && let Some((kind, _)) = object.key().parts()
+            && let Some(other) = state.named(kind, object.name()).and_then(|key| state.object(key))
+            && owner_of(&other) != owner_of(object)
+        {
+            let (kind, name) = (kind.as_str(), object.name());
+            let message = format!("the name {name} is not available for a {kind}: choose a different name");
+            return Refusal::new(RefusalKind::AlreadyExists, message);
+        }
+    }
+    let why = match kind {
+        RefusalKind::AlreadyExists => {
+            "a port, host name, subnet, address or volume of the request is not available: choose another one, or ask an administrator"
+        }
+        RefusalKind::InUse => {
+            "a service outside your stacks uses an object of the request: ask an administrator"
+        }
+        RefusalKind::NotFound | RefusalKind::Invalid | RefusalKind::Conflict => {
+            "the request conflicts with an object outside your stacks: use full names, or ask an administrator"
+        }
+        RefusalKind::Denied | RefusalKind::Forbidden | RefusalKind::Policy => {
+            return Refusal::forbidden(
+                "the request would change an object outside your stacks: use full names, or ask an administrator",
+            );
+        }
+    };
+    Refusal::new(kind, why)
+}

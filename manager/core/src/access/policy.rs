@@ -1,0 +1,217 @@
+//! The meaning of exceptions: their one spelling, and which settings each one covers.
+
+use std::ops::RangeInclusive;
+
+use ipnet::IpNet;
+use model::object::Object;
+use model::policy::{Allowance, NO_STACK, PolicySetting as S};
+
+use crate::state::State;
+
+/// Maximum length of the value of an exception, in bytes. The name of a volume and every usual path fit.
+pub(super) const VALUE_MAX: usize = 300;
+
+/// Whether the policy of a stack covers a setting. `wanted` has the spelling of [`spelled`].
+pub(super) fn allows(state: &State, stack: Option<&str>, setting: S, wanted: &str) -> bool {
+    let Some(policy) = state.policy(stack.unwrap_or(NO_STACK)) else {
+        return false;
+    };
+    policy.allowed.iter().any(|given| {
+        given.setting == S::Everything.flag()
+            || given.setting == setting.flag() && covers(setting, &given.value, wanted)
+    })
+}
+
+fn covers(setting: S, given: &str, wanted: &str) -> bool {
+    match setting {
+        // Only the exact path counts, because a link below a writable folder can lead anywhere.
+        S::Bind => bind(given)
+            .zip(bind(wanted))
+            .is_some_and(|((path, most), (own, mode))| path == own && mode <= most),
+        S::Network | S::Secret | S::Config | S::Volume | S::Service | S::Image | S::Name | S::Alias => {
+            (given.strip_suffix('*')).map_or(given == wanted, |prefix| wanted.starts_with(prefix))
+        }
+        S::Route => {
+            let domain = wanted.split_once('.').map(|(_, domain)| domain);
+            given == wanted || domain.is_some() && given.strip_prefix("*.") == domain
+        }
+        S::Port => {
+            let within =
+                |((all, protocol), (own, of)): ((RangeInclusive<u16>, _), (RangeInclusive<u16>, _))| {
+                    protocol == of && all.contains(own.start()) && all.contains(own.end())
+                };
+            given == wanted || ports(given).zip(ports(wanted)).is_some_and(within)
+        }
+        S::Subnet => matches!(
+            (given.parse::<IpNet>(), wanted.parse::<IpNet>()),
+            (Ok(all), Ok(own)) if all.contains(&own)
+        ),
+        S::Priority | S::Tasks | S::Objects => {
+            matches!((given.parse::<u64>(), wanted.parse::<u64>()), (Ok(most), Ok(own)) if own <= most)
+        }
+        S::CapAdd => given == wanted || given == "ALL",
+        S::VolumeDriver | S::VolumeDevice | S::SecretDriver | S::HostNetwork | S::HostNamespace => {
+            given == wanted
+        }
+        S::Privileged | S::SecurityOpt | S::Device | S::GenericResource => given == wanted,
+        S::CgroupParent | S::LogTarget | S::Label | S::RestartDependents | S::Precedence => given == wanted,
+        S::Ulimit | S::Managers | S::Everything => given == wanted,
+    }
+}
+
+/// The modes of a bind. Each one includes the earlier ones.
+const MODES: [&str; 3] = ["ro", "rw", "shared"];
+
+/// The path of a bind, and the position of its mode in [`MODES`].
+pub(super) fn bind(text: &str) -> Option<(&str, usize)> {
+    let (path, mode) = text.rsplit_once(':')?;
+    Some((path, MODES.iter().position(|known| *known == mode)?))
+}
+
+fn ports(text: &str) -> Option<(RangeInclusive<u16>, &str)> {
+    let (numbers, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
+    let range = first.parse().ok()?..=last.parse().ok()?;
+    let is_valid = *range.start() > 0 && !range.is_empty() && ["tcp", "udp", "sctp"].contains(&protocol);
+    is_valid.then_some((range, protocol))
+}
+
+/// The options that [`S::Precedence`] knows.
+const PRECEDENCES: [&str; 5] = [
+    "blkio-weight",
+    "cpu-shares",
+    "memory-reservation",
+    "oom-kill-disable",
+    "oom-score-adj",
+];
+
+/// Writes the value of a setting in its one spelling.
+///
+/// # Errors
+/// The advice for a value that no exception can have.
+pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
+    let form = || format!("write --{} {}", setting.flag(), setting.value_name());
+    let among = |words: &[&str]| match words.contains(&value) {
+        true => Ok(value.to_owned()),
+        false => Err(format!("use one of {}", words.join(", "))),
+    };
+    if value.len() > VALUE_MAX
+        || !value
+            .chars()
+            .all(|c| c.is_alphanumeric() || c == ' ' || c.is_ascii_graphic())
+    {
+        return Err(format!("write at most {VALUE_MAX} bytes of printable text"));
+    }
+    if value.contains("{{") {
+        return Err("a template can give any text, so write the exact value".into());
+    }
+    if value.is_empty() != setting.value_name().is_empty() {
+        return Err(form());
+    }
+    match setting {
+        S::Bind => {
+            let (path, mode) = bind(value).unwrap_or((value, 1));
+            let parts: Vec<&str> = path
+                .split('/')
+                .filter(|part| !matches!(*part, "" | "."))
+                .collect();
+            if !path.starts_with('/') || parts.contains(&"..") || path.contains('*') {
+                return Err("write one exact absolute path, without \"..\" and \"*\"".into());
+            }
+            Ok(format!("/{}:{}", parts.join("/"), MODES[mode]))
+        }
+        S::Port if value == "auto" => Ok(value.to_owned()),
+        S::Port => {
+            let (range, protocol) = ports(value).ok_or_else(form)?;
+            let last = (range.end() > range.start()).then(|| format!("-{}", range.end()));
+            let protocol = (protocol != "tcp").then(|| format!("/{protocol}"));
+            Ok([Some(range.start().to_string()), last, protocol]
+                .into_iter()
+                .flatten()
+                .collect())
+        }
+        S::Subnet => (value.parse::<IpNet>().map(|subnet| subnet.trunc().to_string()))
+            .map_err(|_| "write a subnet such as 10.20.0.0/16".into()),
+        S::Priority | S::Tasks | S::Objects => {
+            value.parse::<u64>().map(|n| n.to_string()).map_err(|_| form())
+        }
+        S::CapAdd => {
+            let upper = value.to_ascii_uppercase();
+            Ok(upper.strip_prefix("CAP_").unwrap_or(&upper).to_owned())
+        }
+        S::Route | S::Alias => Ok(value.to_ascii_lowercase()),
+        S::HostNamespace => among(&["pid", "ipc", "uts", "cgroup"]),
+        S::Precedence => among(&PRECEDENCES),
+        S::VolumeDriver | S::VolumeDevice | S::SecretDriver | S::HostNetwork | S::Privileged => {
+            Ok(value.into())
+        }
+        S::SecurityOpt | S::Device | S::GenericResource | S::CgroupParent => Ok(value.into()),
+        S::LogTarget | S::Network | S::Secret | S::Config | S::Volume | S::Service | S::Image => {
+            Ok(value.into())
+        }
+        S::Name | S::Label | S::RestartDependents | S::Ulimit | S::Managers | S::Everything => {
+            Ok(value.into())
+        }
+    }
+}
+
+/// Whether a process in a container can use a setting to reach its node or the data of other stacks.
+pub(super) const fn opens_a_way_out(setting: S) -> bool {
+    match setting {
+        S::Bind | S::VolumeDriver | S::VolumeDevice | S::HostNetwork | S::HostNamespace | S::Privileged => {
+            true
+        }
+        S::CapAdd | S::SecurityOpt | S::Device | S::GenericResource | S::Everything => true,
+        S::Network | S::Secret | S::Config | S::Volume | S::Image => true,
+        S::SecretDriver | S::CgroupParent | S::LogTarget | S::Service | S::Name | S::Alias => false,
+        S::Subnet | S::Label | S::RestartDependents | S::Port | S::Route | S::Priority | S::Precedence => {
+            false
+        }
+        S::Ulimit | S::Managers | S::Tasks | S::Objects => false,
+    }
+}
+
+/// Whether an exception is known to make the users of a stack root on the nodes. Others may do so, too.
+pub(super) fn gives_root(given: &Allowance) -> bool {
+    const FOLDERS: [&str; 11] = [
+        "/", "/boot", "/dev", "/etc", "/proc", "/root", "/run", "/sys", "/var", "/var/lib", "/var/run",
+    ];
+    const CAPABILITIES: [&str; 6] = [
+        "ALL",
+        "BPF",
+        "DAC_READ_SEARCH",
+        "SYS_ADMIN",
+        "SYS_MODULE",
+        "SYS_RAWIO",
+    ];
+    let is = |setting: S| given.setting == setting.flag();
+    let is_vital = |(path, _): (&str, usize)| {
+        FOLDERS.contains(&path)
+            || path.ends_with("docker.sock")
+            || path.split('/').any(|part| part.starts_with("rswarm"))
+    };
+    is(S::Privileged)
+        || is(S::Everything)
+        || is(S::Bind) && bind(&given.value).is_some_and(is_vital)
+        || is(S::CapAdd) && CAPABILITIES.contains(&given.value.as_str())
+        || is(S::SecurityOpt) && given.value == "systempaths=unconfined"
+        || is(S::VolumeDevice) && given.value.starts_with("overlay:")
+}
+
+/// Whether the policy of a stack lets it use this network, secret, config or volume from outside.
+pub(super) fn is_shared(state: &State, stack: &str, object: &Object) -> bool {
+    let setting = match object {
+        Object::Network(_) => S::Network,
+        Object::Secret(_) => S::Secret,
+        Object::Config(_) => S::Config,
+        Object::Volume(_) => S::Volume,
+        Object::Cluster(_) | Object::Node(_) | Object::Service(_) | Object::Task(_) => return false,
+        Object::Stack(_) | Object::Certificate(_) | Object::Issuers(_) | Object::Access(_) => return false,
+    };
+    allows(state, Some(stack), setting, object.name())
+}
+
+/// Whether the policy of a stack lets it mount the volume with this name from outside.
+pub(super) fn is_shared_volume(state: &State, stack: &str, name: &str) -> bool {
+    allows(state, Some(stack), S::Volume, name)
+}

@@ -1,0 +1,187 @@
+//! Changes the policy of a stack.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::Level;
+use model::object::{Access, AccessEntry, Key, Kind, Meta, Object};
+use model::policy::{Allowance, NO_STACK, Policy, PolicySetting as S};
+use model::spec::check_name;
+
+use super::confine::needs_managers;
+use super::neighbours::{Neighbourhood, owner_of};
+use super::policy::{allows, bind, gives_root, spelled};
+use super::verdict::PolicyVerdict;
+use super::violations;
+use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::state::{Scratch, State, policy_id};
+
+/// Maximum number of exceptions of one stack. Each setting of a deploy is compared with all of them.
+pub(super) const ALLOWANCES_MAX: usize = 500;
+/// Maximum number of policies.
+pub(super) const POLICIES_MAX: usize = 2_000;
+/// Maximum number of warnings of one kind.
+const WARNINGS_MAX: usize = 20;
+
+/// A request to change the policy of a stack.
+#[derive(Debug, Clone, Default)]
+pub struct PolicyChanges {
+    /// Name of the stack, or [`NO_STACK`].
+    pub stack: String,
+    /// The exceptions to add.
+    pub allow: Vec<Allowance>,
+    /// The exceptions to remove.
+    pub deny: Vec<Allowance>,
+    /// Whether the policy also holds for administrators; absent: it stays as it is.
+    pub is_enforced: Option<bool>,
+    /// Whether to add the exceptions that the objects of the stack need now.
+    pub allow_current: bool,
+}
+
+fn checked(given: &Allowance) -> Result<(S, String), Refusal> {
+    let Allowance { setting, value } = given;
+    let setting = S::named(setting).ok_or_else(|| {
+        Refusal::invalid(format!(
+            "a policy has no setting {:?}: see `rswarm policy allow --help`",
+            format!("{setting:.64}")
+        ))
+    })?;
+    let wrong = |why| {
+        Refusal::invalid(format!(
+            "--{} cannot be {:?}: {why}",
+            setting.flag(),
+            format!("{value:.80}")
+        ))
+    };
+    Ok((setting, spelled(setting, value).map_err(wrong)?))
+}
+
+/// What the policy of a stack would refuse if its objects were created now.
+fn refused_now(state: &State, name: &str) -> PolicyVerdict {
+    let around = Neighbourhood::new(state, state, Some(name).filter(|name| *name != NO_STACK));
+    let mut verdict = PolicyVerdict::default();
+    for kind in [Kind::Service, Kind::Network, Kind::Secret, Kind::Config] {
+        let is_ingress = |object: &Object| matches!(object, Object::Network(network) if network.spec.ingress);
+        for object in (state.objects_of(kind))
+            .filter(|o| owner_of(o) == around.stack && !o.is_earlier() && !is_ingress(o))
+        {
+            let (name, mut found) = (object.name(), violations::of_object(&around, &object));
+            // The next deploy keeps the service off managers by itself, if it can.
+            if let Object::Service(service) = &object {
+                found.retain(|(setting, _)| *setting != S::Managers || needs_managers(state, &service.spec));
+            }
+            if !around.has_name(name) && !allows(state, around.stack, S::Name, name) {
+                found.insert((S::Name, name.to_owned()));
+            }
+            verdict.add(&format!("{} {name}", kind.as_str()), found);
+        }
+    }
+    verdict.add_totals(None, &around);
+    verdict
+}
+
+fn store(scratch: &mut Scratch, policy: &Policy) {
+    let id = policy_id(&policy.stack);
+    if policy.allowed.is_empty() && !policy.is_enforced {
+        return scratch.delete(Key::Access(id));
+    }
+    let meta = scratch
+        .access(id)
+        .map_or_else(Meta::default, |record| record.meta);
+    let entry = AccessEntry::Policy(policy.clone());
+    scratch.put(Object::Access(Arc::new(Access { id, meta, entry })));
+}
+
+/// Adds and removes exceptions of a stack, which need not exist yet. Running tasks stay as they are. The warnings name dangerous
+/// exceptions, and the objects whose next change the policy would refuse.
+///
+/// # Errors
+/// [`Refusal`] if an exception is malformed, if one to remove does not exist, or if there would be too many.
+pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted, Refusal> {
+    let stack = changes.stack.as_str();
+    if stack != NO_STACK {
+        check_name("stack", stack)?;
+    }
+    level::require(
+        state,
+        Level::ACCESS,
+        &format!("the policy of stack {stack}"),
+        "lose it",
+    )?;
+    let old = state.policy(stack).cloned().unwrap_or_default();
+    let mut allowed = BTreeSet::from_iter(old.allowed.iter().cloned());
+    for given in &changes.deny {
+        let (setting, value) = checked(given)?;
+        let wanted = setting.with(value);
+        if !allowed.remove(&wanted) {
+            let message = format!(
+                "stack {stack} has no exception {wanted}: `rswarm policy inspect {stack}` shows those that it has"
+            );
+            return Err(Refusal::new(RefusalKind::NotFound, message));
+        }
+    }
+    let mut added = changes.allow.iter().map(checked).collect::<Result<Vec<_>, _>>()?;
+    if changes.allow_current {
+        added.extend(refused_now(state, stack).0.into_keys());
+    }
+    for (setting, value) in added {
+        if matches!(setting, S::Priority | S::Tasks | S::Objects) {
+            allowed.retain(|known| known.setting != setting.flag());
+        }
+        allowed.insert(setting.with(value));
+    }
+    let policy = Policy {
+        stack: stack.to_owned(),
+        is_enforced: changes.is_enforced.unwrap_or(old.is_enforced),
+        allowed: Vec::from_iter(allowed),
+    };
+    let mut scratch = Scratch::new(state);
+    store(&mut scratch, &policy);
+    if policy.allowed.len() > ALLOWANCES_MAX || scratch.policies().count() > POLICIES_MAX {
+        return Err(Refusal::invalid(format!(
+            "a stack can have {ALLOWANCES_MAX} exceptions, and a cluster {POLICIES_MAX} policies: remove some with `rswarm policy deny`, or use ranges and names that end with *"
+        )));
+    }
+    let mut warnings = dangers(&old, &policy);
+    let refused = refused_now(&scratch, stack).0.into_iter().take(WARNINGS_MAX);
+    warnings.extend(refused.map(|((setting, value), object)| {
+        let object = if object.is_empty() {
+            format!("stack {stack}")
+        } else {
+            object
+        };
+        format!(
+            "{object} needs {}, so the policy refuses its next change",
+            setting.with(value)
+        )
+    }));
+    Ok(Admitted {
+        txn: scratch.into_txn(),
+        warnings,
+        ..Admitted::default()
+    })
+}
+
+/// Warns about the new exceptions that give root.
+fn dangers(old: &Policy, new: &Policy) -> Vec<String> {
+    let binds = || {
+        (new.allowed.iter())
+            .filter(|a| a.setting == S::Bind.flag())
+            .filter_map(|a| Some((a, bind(&a.value)?)))
+    };
+    let is_new = |given: &Allowance| !old.allowed.contains(given);
+    let who = format!("who may deploy stack {}", new.stack);
+    let roots = new
+        .allowed
+        .iter()
+        .filter(|given| is_new(given) && gives_root(given));
+    let roots = roots.map(|given| format!("with {given}, everybody {who} can become root on the nodes"));
+    let nested = binds().flat_map(|outer| binds().map(move |inner| (outer, inner)));
+    let nested = nested.filter_map(|((outer, (folder, mode)), (inner, (path, _)))| {
+        let is_below = path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
+        (mode > 0 && is_below && (is_new(outer) || is_new(inner))).then(|| {
+            format!("{path} is below the writable {folder}: everybody {who} can replace it with a link to any folder, and so become root on the nodes")
+        })
+    });
+    roots.chain(nested).take(WARNINGS_MAX).collect()
+}
