@@ -6,6 +6,7 @@ mod planted;
 mod scenario;
 mod seeds;
 mod single;
+mod tenants;
 mod tidy;
 mod traffic;
 mod traps;

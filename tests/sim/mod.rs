@@ -11,6 +11,7 @@ pub mod rng;
 pub mod script;
 pub mod session;
 pub mod single;
+pub mod tenants;
 pub mod traffic;
 pub mod workload;
 

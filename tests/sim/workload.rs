@@ -737,7 +737,7 @@ pub(super) fn base(name: &str, image: &str) -> ServiceSpec {
     spec
 }
 
-fn port(published: u16, mode: PublishMode) -> PortSpec {
+pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
     PortSpec {
         name: String::new(),
         protocol: Default::default(),
