@@ -365,10 +365,13 @@ impl Control for ControlRpc {
         request: Request<wire::RebalanceServiceRequest>,
     ) -> RpcResult<wire::RebalanceServiceReply> {
         let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
-        let wanted = request.into_inner();
+        let (wanted, rights) = (request.into_inner(), id.rights.clone());
         let (admitted, _) = self
             .write(id, move |state, _, _| {
-                admit::rebalance_service(state, &wanted.reference, wanted.parallelism, wanted.dry_run)
+                // If no task moves, the result names no object that could be checked.
+                let service =
+                    Sight::new(state, &rights).target(Kind::Service, &wanted.reference, Role::Operate)?;
+                admit::rebalance_service(state, &service, wanted.parallelism, wanted.dry_run)
             })
             .await?;
         Ok(Response::new(wire::RebalanceServiceReply {
