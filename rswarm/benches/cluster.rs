@@ -1,7 +1,7 @@
 //! What a cluster costs and how quick it is: real daemons on loopback, and agents that only pretend to run containers.
 //!
 //! `cargo bench --bench cluster` prints one JSON object at the end; figures are of one run, ratios where they compare.
-//! Needs root, as daemons do. `--only NAME` runs one part: writes, failover, reconnect, flap or large.
+//! Needs root, as daemons do. `--only NAME` runs one part: writes, tokens, failover, reconnect, flap or large.
 //!
 //! The part `large` takes `--agents 5000`, `--tasks 100000` and `--replicas 1000` (tasks of each service). Lists such as
 //! `--agents 500,5000 --tasks 10000,100000` measure several sizes.
@@ -18,6 +18,8 @@ mod daemons;
 mod failover;
 #[path = "cluster/large.rs"]
 mod large;
+#[path = "cluster/tokens.rs"]
+mod tokens;
 
 use std::io::Write;
 use std::path::Path;
@@ -230,6 +232,9 @@ async fn main() {
             ("writers64_over_refused", many / refused),
             ("writers64_over_1_slower", slower_many / slower_one),
         ]);
+    }
+    if wanted("tokens") {
+        figures.extend(tokens::measure(dir.path()).await);
     }
     if wanted("failover") {
         figures.extend(failover::measure().await);

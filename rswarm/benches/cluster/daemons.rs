@@ -87,9 +87,12 @@ impl Daemon {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
+    pub(crate) async fn channel(&self) -> Channel {
+        channel::connect(&self.socket()).await.unwrap()
+    }
+
     pub(crate) async fn control(&self) -> ControlClient<Channel> {
-        let channel = channel::connect(&self.socket()).await.unwrap();
-        ControlClient::new(channel).max_decoding_message_size(256 << 20)
+        ControlClient::new(self.channel().await).max_decoding_message_size(256 << 20)
     }
 
     pub(crate) async fn info(&self) -> control::Info {
