@@ -80,7 +80,7 @@ impl ProviderClient {
     async fn ask(&self, request: RequestBuilder, what: &str) -> Result<JsonObject, Status> {
         let silent = |why: String| {
             self.problem(&format!(
-                "did not answer the request for {what}: {}: try again in a minute",
+                "did not answer the request for {what}: {}: check its URL and certificate, or try again in a minute",
                 cut(&why)
             ))
         };

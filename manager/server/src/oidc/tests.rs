@@ -339,6 +339,36 @@ async fn a_code_is_exchanged_with_the_secret_and_the_verifier_of_its_challenge()
     }
 }
 
+#[tokio::test]
+async fn a_client_names_itself_in_the_form_if_it_has_no_secret_or_the_provider_wants_that() {
+    for (secret, end) in [
+        ("", "&client_id=rswarm"),
+        ("a:b", "&client_id=rswarm&client_secret=a%3Ab"),
+    ] {
+        let (usual, script) = serve().await;
+        let methods = r#"{"token_endpoint_auth_methods_supported":["client_secret_post"],"#;
+        script
+            .lock()
+            .answers
+            .get_mut(DESCRIPTION)
+            .unwrap()
+            .1
+            .replace_range(..1, methods);
+        let client_secret = Confidential(secret.into());
+        let client = Arc::new(ProviderClient::new(IdProvider {
+            client_secret,
+            ..usual.settings.clone()
+        }));
+        let attempt = AttemptKey::new("k").begin("corp", NOW);
+        client
+            .redeem((&attempt, "https://p/cb"), "c", |_| false)
+            .await
+            .unwrap();
+        let request = script.lock().seen[2].clone();
+        assert!(request.ends_with(end) && !request.contains("Basic"), "{request}");
+    }
+}
+
 #[test]
 fn an_attempt_and_its_code_hold_for_ten_minutes_at_each_manager() {
     let (begun, key) = (AttemptKey::new("k").begin("corp", NOW), AttemptKey::new("k"));

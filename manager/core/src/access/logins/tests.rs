@@ -273,6 +273,7 @@ fn a_pipeline_gets_a_token_only_for_the_right_claims() {
             "ref=refs/heads/x",
             "--issuer github --claim repository_id=4711 --claim ref=refs/heads/x",
         ),
+        ("ref=x ref_path=refs/tags/x", "=4711 --claim ref_path=refs/tags/x"),
         ("repository_id=47110", "no grant"),
         (
             "aud=https://github.com/o",

@@ -167,6 +167,8 @@ fn draft(
 /// only plain values.
 fn suggested_claims(provider: &IdProvider, claims: &Claims) -> String {
     let names = match identifying_claims(provider) {
+        // GitLab's `ref` is the same for a branch and a tag of one name.
+        [id, ..] if *id != "sub" && claims.one("ref_path").is_some() => vec![*id, "ref_path"],
         [id, ..] if *id != "sub" && claims.one("ref").is_some() => vec![*id, "ref"],
         [id, ..] => vec![*id],
         [] => vec!["sub"],
