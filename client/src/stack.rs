@@ -21,8 +21,10 @@ pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT};
 pub mod diff;
 mod outcome;
 mod remove;
+mod shown_plan;
 pub use outcome::{ServiceAddress, addresses, last_lines};
 pub use remove::{StackVolumes, declared_volumes, remove_volumes, wait_until_gone};
+pub use shown_plan::ShownPlan;
 
 use std::sync::Arc;
 

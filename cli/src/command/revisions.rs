@@ -1,6 +1,6 @@
 //! `service history` and `service diff`: earlier specs of a service and their differences.
 
-use client::stack::diff::{self, FieldChange};
+use client::stack::diff::{self, FieldChange, summary};
 use client::time;
 use model::object::Revision;
 use model::spec::ImageRef;
@@ -9,7 +9,6 @@ use proto::types::Kind;
 use serde_json::json;
 
 use crate::client::{Client, Fail};
-use crate::field_changes::summary;
 use crate::render::{self, ListArgs};
 
 /// List the last 20 revisions of a service's configuration

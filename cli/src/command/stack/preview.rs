@@ -1,15 +1,14 @@
 //! `stack diff`, `--dry-run` and `stack plan`: ask the leader what a change would do, and print its answer.
 
-mod changes;
 mod survival;
 #[cfg(test)]
 mod tests;
 
+use client::stack::ShownPlan;
 use proto::control::plan_stack_request::Subject;
 use proto::control::{DeployStackRequest, PlanStackRequest, RollbackStackRequest, StackPlan};
 
 use crate::client::{Client, Fail};
-pub(crate) use crate::field_changes::field_lines;
 use crate::render;
 
 /// The exit code of a preview that shows changes, or risks.
@@ -98,7 +97,7 @@ pub(crate) async fn deploy(
 ) -> Result<u8, Fail> {
     let built = request.built.clone();
     let plan = plan(client, Subject::Deploy(request), None).await?;
-    changes::show(plan, built, *output)
+    show(plan, built, *output)
 }
 
 /// Shows what a rollback would do. Returns the exit code.
@@ -108,7 +107,7 @@ pub(crate) async fn rollback(
     output: &Output,
 ) -> Result<u8, Fail> {
     let plan = plan(client, Subject::Rollback(request), None).await?;
-    changes::show(plan, Vec::new(), *output)
+    show(plan, Vec::new(), *output)
 }
 
 /// Shows which services would not survive the loss of a host. Returns the exit code.
@@ -134,11 +133,9 @@ async fn plan(client: &Client, subject: Subject, survive: Option<String>) -> Res
     Ok(plan)
 }
 
-/// Joins names, and says how many more there are.
-fn names(names: impl IntoIterator<Item = String>, more: u32) -> String {
-    let list = names.into_iter().collect::<Vec<_>>().join(", ");
-    match more {
-        0 => list,
-        more => format!("{list} and {more} more"),
-    }
+/// Prints a plan, and returns the exit code.
+fn show(plan: StackPlan, built: Vec<String>, output: Output) -> Result<u8, Fail> {
+    let shown = ShownPlan::new::<Fail>(plan, built)?;
+    output.print(|| shown.lines(), || shown.json());
+    Ok(if shown.has_changes() { CHANGES } else { 0 })
 }

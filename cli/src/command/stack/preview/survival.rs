@@ -1,9 +1,10 @@
 //! Prints what the loss of a host would do to a stack.
 
+use client::words::names;
 use proto::control::{RiskKind, StackPlan, Survival, SurvivalRisk};
 use serde_json::{Value, json};
 
-use super::{CHANGES, Output, names};
+use super::{CHANGES, Output};
 use crate::client::Fail;
 use crate::render;
 

@@ -9,7 +9,6 @@ use proto::control::{
     PlannedEffect, PlannedObject, PlannedTasks, RiskKind, Survival, SurvivalRisk, TasksByHost,
 };
 
-use super::changes::ShownPlan;
 use super::*;
 
 fn service(name: &str, image: &str) -> Option<proto::types::Object> {
@@ -70,7 +69,7 @@ fn a_plan_names_each_object_with_its_fields_and_tasks() {
         kept: vec!["shop_cache".into()],
         ..StackPlan::default()
     };
-    let shown = ShownPlan::new(plan, vec!["shop_api".into()]).unwrap();
+    let shown = ShownPlan::new::<Fail>(plan, vec!["shop_api".into()]).unwrap();
     let want = "\
 - remove service shop_old
 + create service shop_api
@@ -98,7 +97,7 @@ fn a_build_is_a_change_and_a_kept_service_is_none() {
         kept: vec!["shop_cache".into()],
         ..StackPlan::default()
     };
-    let has_changes = |built| ShownPlan::new(plan.clone(), built).unwrap().has_changes();
+    let has_changes = |built| ShownPlan::new::<Fail>(plan.clone(), built).unwrap().has_changes();
     assert!(!has_changes(Vec::new()));
     assert!(has_changes(vec!["shop_api".into()]));
 }

@@ -1,13 +1,13 @@
-//! Prints the plan of a change of a stack.
+//! The plan of a change of a stack, in words and as JSON.
 
-use client::stack::diff::{self, FieldChange};
 use model::object::{Kind, Object};
 use proto::control::{PlannedEffect, PlannedObject, PlannedTasks, StackPlan, TasksByHost};
 use serde_json::{Value, json};
+use tonic::Status;
 
-use super::{CHANGES, Output, field_lines, names};
-use crate::client::Fail;
-use crate::render;
+use super::diff::{self, FieldChange, field_lines};
+use crate::calls::CallError;
+use crate::words::{self, names};
 
 /// The effects in the order of the summary, each with its sign and its verb.
 const EFFECTS: [(PlannedEffect, char, &str); 4] = [
@@ -18,7 +18,7 @@ const EFFECTS: [(PlannedEffect, char, &str); 4] = [
 ];
 
 /// A plan, with the fields of its objects compared.
-pub(super) struct ShownPlan {
+pub struct ShownPlan {
     plan: StackPlan,
     objects: Vec<ShownObject>,
     /// Services whose images would be built.
@@ -32,21 +32,15 @@ struct ShownObject {
     fields: Vec<FieldChange>,
 }
 
-/// Prints a plan, and returns the exit code.
-pub(super) fn show(plan: StackPlan, built: Vec<String>, output: Output) -> Result<u8, Fail> {
-    let shown = ShownPlan::new(plan, built)?;
-    output.print(|| shown.lines(), || shown.json());
-    Ok(if shown.has_changes() { CHANGES } else { 0 })
-}
-
 impl ShownObject {
-    fn new(planned: PlannedObject) -> Result<Self, Fail> {
+    fn new<E: CallError>(planned: PlannedObject) -> Result<Self, E> {
         let effect = planned.effect();
         let before: Option<Object> = planned.before.map(TryInto::try_into).transpose()?;
         let after: Option<Object> = planned.after.map(TryInto::try_into).transpose()?;
         let object = after.as_ref().or(before.as_ref());
         let named = object.and_then(|object| Some((object.key().parts()?.0, object.name().to_owned())));
-        let (kind, name) = named.ok_or_else(|| Fail::new("the leader sent a plan with an empty object"))?;
+        let (kind, name) =
+            named.ok_or_else(|| Status::internal("the leader sent a plan with an empty object"))?;
         Ok(Self {
             effect,
             kind,
@@ -83,10 +77,11 @@ impl ShownObject {
 }
 
 impl ShownPlan {
-    pub(super) fn new(mut plan: StackPlan, built: Vec<String>) -> Result<Self, Fail> {
+    /// Compares the objects of a plan. `built` names the services whose images would be built.
+    pub fn new<E: CallError>(mut plan: StackPlan, built: Vec<String>) -> Result<Self, E> {
         let objects = std::mem::take(&mut plan.objects)
             .into_iter()
-            .map(ShownObject::new);
+            .map(ShownObject::new::<E>);
         Ok(Self {
             objects: objects.collect::<Result<_, _>>()?,
             plan,
@@ -95,11 +90,23 @@ impl ShownPlan {
     }
 
     /// Only a build tells whether its image changes, so it counts as a change.
-    pub(super) fn has_changes(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         !self.objects.is_empty() || !self.built.is_empty()
     }
 
-    pub(super) fn lines(&self) -> Vec<String> {
+    /// The whole plan: its details, its summary, and how to apply it.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = self.details();
+        lines.push(self.summary());
+        if self.has_changes() {
+            let index = self.plan.check_index;
+            lines.push(format!("To apply exactly this change, add --check-index {index}"));
+        }
+        lines
+    }
+
+    /// The objects with their fields and tasks. After its indent, a line may begin with a sign: `+`, `-`, `~`, or `!` for a risk.
+    pub fn details(&self) -> Vec<String> {
         let plan = &self.plan;
         let mut lines = Vec::new();
         let mut others: Vec<&PlannedTasks> = plan.tasks.iter().collect();
@@ -133,14 +140,14 @@ impl ShownPlan {
         } else if plan.is_estimate {
             lines.push("The rollouts are large, so the hosts of their tasks are an estimate.".into());
         }
-        lines.extend(self.conclusion());
         lines
     }
 
-    fn conclusion(&self) -> Vec<String> {
-        let (stack, index) = (&self.plan.namespace, self.plan.check_index);
+    /// One sentence with the numbers of changes.
+    pub fn summary(&self) -> String {
+        let stack = &self.plan.namespace;
         if !self.has_changes() {
-            return vec![format!("Stack {stack}: nothing to do.")];
+            return format!("Stack {stack}: nothing to do.");
         }
         let count = |effect| {
             self.objects
@@ -156,15 +163,13 @@ impl ShownPlan {
         let unplaced = self.plan.tasks.iter().flat_map(|tasks| tasks.unplaced.values());
         let unplaced = match unplaced.map(|count| *count as usize).sum() {
             0 => String::new(),
-            count => format!("; {} would get no node", render::tasks(count)),
+            count => format!("; {} would get no node", words::tasks(count)),
         };
-        vec![
-            format!("Stack {stack}: {counts}{unplaced}."),
-            format!("To apply exactly this change, add --check-index {index}"),
-        ]
+        format!("Stack {stack}: {counts}{unplaced}.")
     }
 
-    pub(super) fn json(&self) -> Value {
+    /// The whole plan for programs.
+    pub fn json(&self) -> Value {
         let object = |o: &ShownObject| json!({"Kind": o.kind.as_str(), "Name": o.name, "Action": o.words().1, "Fields": o.fields});
         let hosts = |tasks: &Option<TasksByHost>| {
             let tasks = tasks.clone().unwrap_or_default();
@@ -218,11 +223,11 @@ fn task_lines(planned: &PlannedTasks) -> Vec<String> {
         let hosts = names(tasks.hosts.iter().map(host), tasks.more_hosts);
         Some(format!(
             "{verb} {} on {hosts}{why}",
-            render::tasks(tasks.tasks as usize)
+            words::tasks(tasks.tasks as usize)
         ))
     });
     let unplaced = (planned.unplaced.iter())
-        .map(|(why, tasks)| format!("! cannot place {}: {why}", render::tasks(*tasks as usize)));
+        .map(|(why, tasks)| format!("! cannot place {}: {why}", words::tasks(*tasks as usize)));
     let obstacle = (!planned.obstacle.is_empty()).then(|| format!("! {}", planned.obstacle));
     (moves.chain(unplaced).chain(obstacle))
         .map(|line| format!("    {line}"))
