@@ -124,8 +124,14 @@ impl LogReader {
         // The pieces of a long line have the same number. The other stream may write between them.
         let mut kept: VecDeque<(usize, LogLine)> = VecDeque::new();
         let (mut count, mut unfinished) = (0_usize, [None; 2]);
+        let began = now_ns();
         loop {
-            let batch = self.read_on();
+            let mut batch = self.read_on();
+            // A program may write faster than this reads, so the old lines end with the first batch that has a new one.
+            let has_new = (batch.lines.last()).is_some_and(|line| (began..=now_ns()).contains(&line.time_ns));
+            if has_new && !self.query.follow {
+                batch.then = Then::End;
+            }
             for line in batch.lines {
                 let of_stream = &mut unfinished[usize::from(line.stream == LogStream::Stderr)];
                 let number = of_stream.unwrap_or(count);
@@ -137,7 +143,7 @@ impl LogReader {
             while kept.front().is_some_and(|(number, _)| *number < first) {
                 kept.pop_front();
             }
-            if batch.then != Then::More {
+            if has_new || batch.then != Then::More {
                 let wanted = kept.into_iter().filter(|(number, _)| *number >= first);
                 return Batch {
                     lines: wanted.map(|(_, line)| line).collect(),
@@ -335,6 +341,27 @@ mod tests {
             }
             assert!(seen == want.as_bytes(), "{tail} lines have {} bytes", seen.len());
         }
+    }
+
+    #[tokio::test]
+    async fn the_tail_of_a_flood_comes_before_its_end() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut writer = LogWriter::open(dir.path(), LogConfig::default());
+        let mut bursts = ["first\n", "second\n"].into_iter();
+        // The reader asks before each batch whether the program has ended. So this program is always ahead of it.
+        let write = std::cell::RefCell::new(move || {
+            let burst = bursts.next().map(|line| line.repeat(BATCH.0 + 1));
+            burst.map(|text| writer.write(LogStream::Stdout, text.as_bytes()))
+        });
+        let query = LogQuery {
+            tail: Some(1),
+            follow: true,
+            ..LogQuery::default()
+        };
+        let mut lines = read(dir.path().to_owned(), query, move || {
+            write.borrow_mut()().is_none()
+        });
+        assert_eq!(lines.recv().await.expect("a line").text, b"first\n");
     }
 
     #[tokio::test]
