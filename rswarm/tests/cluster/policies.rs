@@ -18,6 +18,10 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
         registry.ok(bed, &format!("login -u user -p secret {address}"), &[])?;
         registry.ok(bed, &format!("tag web:v1 {image}"), &[])?;
         registry.ok(bed, &format!("push {image}"), &[])?;
+        // Only the login of the stack leads to the image now.
+        for host in bed.hosts.all() {
+            bed.ok(host.number, "image rm --force web:v1")?;
+        }
         bed.ok(1, &format!("image rm {image}"))?;
         let logins = bed.hosts.dir().join("logins");
         laptop.ok(&format!("cp -r {} .docker", logins.display()), "")?;
@@ -45,7 +49,7 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
         )
     };
 
-    let deploy = format!("{ci} stack deploy --prune --with-registry-auth shop");
+    let deploy = format!("{ci} stack deploy -d --prune --with-registry-auth shop");
     laptop.ok(&with_file("", &deploy), "shop_web")?;
     equal(
         "the node of the task",
@@ -91,10 +95,11 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
         3,
         "volume create --label com.docker.stack.namespace=blog_db blog_db_data",
     )?;
+    bed.ok(1, "policy allow blog --image '*'")?;
     let create =
         "service create -d --name blog_a --label com.docker.stack.namespace=blog --restart-condition none";
     laptop.ok(
-        &format!("{blog} {create} --mount src=blog_db_data,dst=/data web:v1"),
+        &format!("{blog} {create} --mount src=blog_db_data,dst=/data --with-registry-auth {image}"),
         "",
     )?;
     until("the node refuses the volume", PATIENCE, || {
