@@ -39,6 +39,8 @@ const SLOW_PAUSE_MAX: Duration = Duration::from_secs(5);
 const REFRESH: Duration = Duration::from_secs(10);
 /// With many tabs, those times grow, so that all tabs together use at most one part in this many of a CPU.
 const IDLE_SHARE: u32 = 300;
+/// A page counts as at most this much time of a CPU. The rest is mostly waiting, which must not delay the charts of a single tab.
+const COST_MAX: Duration = Duration::from_millis(30);
 /// Maximum time between two such updates.
 const REFRESH_MAX: Duration = Duration::from_secs(600);
 /// Time between attempts while the daemon sends no changes, for example without a quorum.
@@ -282,7 +284,7 @@ async fn send_updates(
         }
         let is_troubled = status.is_server_error() || parts.iter().any(|part| part.id == "quorum");
         let tabs = u32::try_from(STREAMS.lock().values().sum::<usize>()).unwrap_or(1);
-        let affordable = (cost * tabs * IDLE_SHARE).min(REFRESH_MAX);
+        let affordable = (cost.min(COST_MAX) * tabs * IDLE_SHARE).min(REFRESH_MAX);
         wait = if is_troubled {
             RETRY
         } else {

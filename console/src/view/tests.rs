@@ -200,16 +200,16 @@ fn a_page_offers_only_what_the_role_permits() {
     let running = task(&service("web", 1, 1, None), 1, TaskState::Running, "");
     for (grant, wanted) in [
         ("read:shop", [false, false, false, false]),
-        ("operate:shop", [true, false, false, false]),
-        ("deploy:blog", [false, false, true, false]),
-        ("deploy:shop", [true, true, true, false]),
+        ("operate:shop", [true, false, false, true]),
+        ("deploy:blog", [false, false, true, true]),
+        ("deploy:shop", [true, true, true, true]),
         ("admin", [true, true, true, true]),
     ] {
         let visit = Visit::with_grants(&[grant]);
         let head = task::head(&running, Some("shop"), &visit.rights, "Overview");
         let page = layout::page(&visit, Section::Tasks, "web.1", head).0;
         assert_eq!(
-            ["/logs", "/terminal", "/deploy", "/access"].map(|link| page.contains(link)),
+            ["/logs", "/terminal", "/deploy", "/audit"].map(|link| page.contains(link)),
             wanted,
             "{grant}"
         );
