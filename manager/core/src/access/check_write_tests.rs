@@ -372,10 +372,12 @@ fn a_foreign_object_gives_the_same_answer_as_a_missing_one() {
     );
     let mut taking = stack("shop");
     taking.services[0].routes = sim.stored_spec("blog_web").routes;
-    let said = sim.deploy_as("deploy:shop", &taking);
-    assert!(
-        said.contains("is not available") && !said.contains("blog"),
-        "{said}"
+    let host = &taking.services[0].routes[0].host;
+    assert_eq!(
+        sim.deploy_as("deploy:shop", &taking),
+        format!(
+            "service shop_web: the host name {host} is not available: choose another one, or ask an administrator"
+        )
     );
     says(
         sim.deploy_as("deploy:shop read:blog", &stack("blog")),

@@ -1,16 +1,18 @@
 //! Makes a decision for a user, such that its refusal tells nothing about foreign objects.
 
 use model::access::{Rights, Role};
-use model::object::Object;
+use model::object::{Object, Service};
 use model::policy::PolicySetting;
+use model::spec::PortSpec;
 
 use super::check_write::{check_write, require_for};
 use super::neighbours::owner_of;
 use super::policy::allows;
-use super::visible::Sight;
+use super::visible::{Sight, stack_of_service};
 use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::State;
 use crate::txn::Action;
+use crate::volumes::on_disk;
 
 /// Makes a decision for a user with `rights`, and checks its result. `needs` is the least role for the call.
 ///
@@ -63,6 +65,30 @@ fn check(state: &State, admitted: &Admitted, rights: &Rights, needs: Role) -> Re
     check_write(state, &admitted.txn, rights, needs)
 }
 
+/// A port, host name or volume of a service that a service outside its stack has.
+fn held_outside(state: &State, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    let routes = spec.effective_routes();
+    let mut others = (state.services()).filter(|other| stack_of_service(other) != stack_of_service(service));
+    others.find_map(|other| {
+        let is_published = |port: &&PortSpec| {
+            other
+                .endpoint
+                .ports
+                .iter()
+                .any(|p| p.collides(port, state.level()))
+        };
+        let port = spec.endpoint.ports.iter().find(is_published);
+        let route =
+            (routes.iter()).find(|route| other.spec.effective_routes().iter().any(|r| r.host == route.host));
+        let volume =
+            on_disk(&spec.task).find(|volume| on_disk(&other.spec.task).any(|v| v.name == volume.name));
+        (port.map(|port| format!("port {}/{}", port.published, port.protocol.as_str())))
+            .or_else(|| route.map(|route| format!("the host name {}", route.host)))
+            .or_else(|| volume.map(|volume| format!("volume {}", volume.name)))
+    })
+}
+
 /// The refusal of a request that only foreign objects hinder. `admitted` is its result without them.
 fn hindrance(state: &State, admitted: &Admitted, kind: RefusalKind) -> Refusal {
     for action in &admitted.txn.actions {
@@ -74,6 +100,15 @@ fn hindrance(state: &State, admitted: &Admitted, kind: RefusalKind) -> Refusal {
             let (kind, name) = (kind.as_str(), object.name());
             let message = format!("the name {name} is not available for a {kind}: choose a different name");
             return Refusal::new(RefusalKind::AlreadyExists, message);
+        }
+        if let (RefusalKind::AlreadyExists, Action::Put(Object::Service(service))) = (kind, action)
+            && let Some(taken) = held_outside(state, service)
+        {
+            let name = &service.spec.name;
+            let message = format!(
+                "service {name}: {taken} is not available: choose another one, or ask an administrator"
+            );
+            return Refusal::new(kind, message);
         }
     }
     let why = match kind {
