@@ -28,6 +28,7 @@ let characters = 0;
 let position = "0";
 let isFollowing = true;
 let isDrawDue = false;
+let nextDraw = 0;
 let hasEnded = false;
 /** @type {EventSource | undefined} */
 let source;
@@ -69,7 +70,14 @@ function row(line) {
   return made;
 }
 
+/** A flood gets a quarter of the browser's time at most. */
+function drawSoon() {
+  if (!isDrawDue) setTimeout(draw, nextDraw - performance.now());
+  isDrawDue = true;
+}
+
 function draw() {
+  const began = performance.now();
   isDrawDue = false;
   follow.hidden = isFollowing;
   const waiting = skipped + queue.length;
@@ -84,6 +92,7 @@ function draw() {
     characters -= box.removeChild(box.firstChild).textContent?.length ?? 0;
   }
   box.scrollTop = box.scrollHeight;
+  nextDraw = began + 4 * (performance.now() - began);
 }
 
 /** @param {Batch} batch */
@@ -97,8 +106,7 @@ function take(batch) {
   let room = CHARACTERS_MAX;
   const tooOld = queue.findLastIndex((item, number) => (room -= size(item)) < 0 || queue.length - number >= ROWS_MAX);
   skipped += queue.splice(0, tooOld + 1).length;
-  if (!isDrawDue) requestAnimationFrame(draw);
-  isDrawDue = true;
+  drawSoon();
 }
 
 function connect() {
@@ -132,7 +140,7 @@ box.addEventListener("scroll", () => {
   // A change of the layout also moves the end away, but only the user scrolls up.
   isFollowing = isAtEnd(box) || (isFollowing && box.scrollTop >= lastTop);
   lastTop = box.scrollTop;
-  draw();
+  drawSoon();
 });
 follow.addEventListener("click", () => {
   box.scrollTop = box.scrollHeight;
