@@ -78,7 +78,7 @@ class Browser:
         return self.call("/goog/cdp/execute", cmd=command, params=params)
 
     def thread_seconds(self):
-        self.devtools("Performance.enable")
+        """The CPU time of the main thread for the present page. Chromium begins at 0 with each page."""
         return next(m["value"] for m in self.devtools("Performance.getMetrics")["metrics"] if m["name"] == "ThreadTime")
 
     def load(self, small_page, url, has_rows):
@@ -87,11 +87,11 @@ class Browser:
         for _ in range(ROUNDS):
             self.open(small_page)
             self.devtools("Network.clearBrowserCache")
-            before = self.thread_seconds()
+            self.devtools("Performance.enable")
             self.open(url)
             until(lambda: self.value(has_rows), 0.25)
             time.sleep(1)
-            cpu = self.thread_seconds() - before
+            cpu = self.thread_seconds()
             entries = self.value("['navigation', 'resource'].flatMap(type => performance.getEntriesByType(type).map(e => e.toJSON()))")
             rounds.append(
                 {
