@@ -48,6 +48,9 @@ fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
         team.refused("operate:shop", &line, "needs the role deploy:shop")?;
     }
     team.refused("read:shop", "service logs shop_web", "needs the role operate")?;
+    contains(&team.bed.ok(team.entry, "audit --refused --stack shop")?, "user0")?;
+    team.refused("operate:shop", "restart shop_web", "service update --force")?;
+    team.refused("deploy:shop", "build -q .", "push it to a registry")?;
     team.refused(
         "deploy:shop",
         "exec --privileged shop_web cat /www/index.html",

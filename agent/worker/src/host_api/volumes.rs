@@ -31,7 +31,8 @@ fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Vol
 
 fn no_volume(name: &str) -> Status {
     Status::not_found(format!(
-        "no such volume: {name}: `rswarm volume ls` lists the volumes of this node"
+        "no such volume: {name}: `rswarm volume ls` lists the volumes of this node. For those on other nodes, add --cluster to \
+         `volume ls` or `volume rm`"
     ))
 }
 

@@ -23,8 +23,8 @@ use crate::random::RandomIds;
 
 /// Key of the gRPC metadata with the ID of a request. All repetitions of a request have the same ID.
 pub const REQUEST: &str = "rswarm-request";
-/// Maximum number of objects that the audit record of a refusal names.
-const NAMED_MAX: usize = 16;
+/// Maximum number of objects that the audit record of a refusal or of a call to a host names.
+pub(super) const NAMED_MAX: usize = 16;
 
 /// The user who sent a request. The gateway adds it to each call of a user; a call without it has no rights.
 #[derive(Debug, Clone, Default)]
@@ -187,7 +187,7 @@ impl Manager {
                 // A foreign object is "not found", so such a refusal counts too.
                 let is_about_rights = match refusal.kind() {
                     RefusalKind::Forbidden | RefusalKind::Policy | RefusalKind::Denied => true,
-                    RefusalKind::NotFound => !origin.rights.is_admin(),
+                    RefusalKind::NotFound | RefusalKind::AlreadyExists => !origin.rights.is_admin(),
                     _ => false,
                 };
                 if is_about_rights {

@@ -93,6 +93,7 @@ impl<'a> Team<'a> {
         let (dir, entry) = (bed.hosts.dir().join("team"), bed.followers(2)?[0]);
         std::fs::create_dir(&dir)?;
         std::fs::write(dir.join("text"), "text")?;
+        std::fs::write(dir.join("Dockerfile"), "FROM scratch\n")?;
         bed.ok(1, &format!("swarm update --api-host {}", entry.address()))?;
         for stack in ["shop", "blog"] {
             let file = dir.join(format!("{stack}.yml"));

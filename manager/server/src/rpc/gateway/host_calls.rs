@@ -21,11 +21,9 @@ use tonic::body::Body;
 
 use super::{Gateway, Handlers, Request, Response, host_replies, messages};
 use crate::rpc::status::refused;
-use crate::rpc::writes::RequestOrigin;
+use crate::rpc::writes::{NAMED_MAX, RequestOrigin};
 
 const HOST: &str = "/rswarm.host.Host/";
-/// Maximum number of objects that the audit record of one call names.
-const NAMED_MAX: usize = 16;
 
 /// A request whose first field has the names of its objects.
 #[derive(Message)]

@@ -1,11 +1,12 @@
 //! The calls of the port for users: finds the rights of a token, and lets visitors without one log in.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use manager_core::{Refusal, RefusalKind, State, access};
 use model::AccessId;
 use model::access::Rights;
-use model::audit::Actor;
+use model::audit::{Actor, AuditedObject};
 use model::object::TokenDigest;
 use proto::authz::{self, Rpc, Standing};
 use proto::roles::{AnsweredBy, Permission};
@@ -19,7 +20,7 @@ use super::visitor_limit::VISITOR_REQUEST_MAX;
 use super::{Gateway, Handlers, Request, Response};
 use crate::clock::wall_clock;
 use crate::rpc::status::refused;
-use crate::rpc::writes::RequestOrigin;
+use crate::rpc::writes::{NAMED_MAX, RequestOrigin};
 
 /// The name of a visitor in the audit log.
 const ANONYMOUS: &str = "anonymous";
@@ -34,6 +35,30 @@ pub(super) fn actor(state: Option<&State>, token: Option<AccessId>, address: IpA
         token,
         address: Some(address),
     }
+}
+
+/// What a user can do in place of a call that needs an administrator.
+fn other_way(rpc: &Rpc) -> &'static str {
+    match rpc.path.rsplit('/').next().unwrap_or_default() {
+        "ChangeContainer" | "RemoveContainer" => {
+            ". To restart the tasks of a service, use: rswarm service update --force SERVICE"
+        }
+        "BuildImage" | "CompareContext" | "LoadImage" | "ImportImage" | "TagImage" => {
+            ". To deploy an image, build it elsewhere, push it to a registry, and write `image:` in place of `build:`"
+        }
+        _ => "",
+    }
+}
+
+fn stacks_of(rights: Rights) -> Vec<AuditedObject> {
+    let names = BTreeSet::from_iter(rights.0.into_iter().filter_map(|grant| grant.stack));
+    let stack = |name: String| AuditedObject {
+        kind: "stack".into(),
+        stack: Some(name.clone()),
+        name,
+        changes: Vec::new(),
+    };
+    names.into_iter().take(NAMED_MAX).map(stack).collect()
 }
 
 fn turned_away(refusal: &Refusal) -> Status {
@@ -127,7 +152,10 @@ impl Gateway {
             let rights = check(state)?;
             match (rights.strongest(), rpc.least_role()) {
                 (Some(role), _) if rpc.allows(Standing::Operator(role)) => Ok(rights),
-                (_, Some(least)) => Err(access::lacks_role(&rights, least, None)),
+                (_, Some(least)) => {
+                    let refusal = access::lacks_role(&rights, least, None);
+                    Err(Refusal::forbidden(format!("{refusal}{}", other_way(rpc))))
+                }
                 (_, None) => Err(Refusal::forbidden(format!(
                     "{} may be called only by nodes",
                     rpc.path
@@ -152,7 +180,9 @@ impl Gateway {
             Err(refusal) => {
                 let known = Some(token).filter(|id| state.token(*id).is_some());
                 let actor = actor(Some(&state), known, address);
-                (self.manager).audit_refusal(&actor, rpc.path, Vec::new(), &refusal.to_string());
+                // The request is not read, so the record goes to the stacks of the token.
+                let stacks = stacks_of(check(&state).unwrap_or_default());
+                (self.manager).audit_refusal(&actor, rpc.path, stacks, &refusal.to_string());
                 Err(turned_away(&refusal))
             }
         }
