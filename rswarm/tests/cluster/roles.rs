@@ -103,14 +103,14 @@ fn follow(team: &Team<'_>, token: &str) -> Result<Child, Failed> {
     contains(&line, "started").map(|()| child)
 }
 
-fn ends(what: &str, mut child: Child, reason: &str) -> Outcome {
+fn ends(what: &str, mut child: Child, seconds: u64, reason: &str) -> Outcome {
     let began = Instant::now();
     let ended = until(what, PATIENCE, || {
         Ok(child.try_wait()?.map(drop).ok_or("it runs".into()))
     });
     let _ = child.kill();
     ended?;
-    within(what, began.elapsed(), Duration::from_secs(1))?;
+    within(what, began.elapsed(), Duration::from_secs(seconds))?;
     contains(
         &String::from_utf8_lossy(&child.wait_with_output()?.stderr),
         reason,
@@ -121,7 +121,7 @@ fn streams_end(team: &Team<'_>) -> Outcome {
     let token = team.bed.ok(1, "token create leaked --grant operate:blog")?;
     let child = follow(team, token.trim())?;
     team.bed.ok(1, "token rm leaked")?;
-    ends("a stream ends after the revocation", child, "E_TOKEN")?;
+    ends("a stream ends after the revocation", child, 1, "E_TOKEN")?;
     equal(
         "a revoked token works",
         team.run(token.trim(), "service ls").is_ok(),
@@ -130,7 +130,7 @@ fn streams_end(team: &Team<'_>) -> Outcome {
 
     let child = follow(team, team.token("admin"))?;
     team.bed.leader()?.pause();
-    ends("a stream ends without a quorum", child, "E_NO_QUORUM")?;
+    ends("a stream ends without a quorum", child, 6, "E_NO_QUORUM")?;
     let refused = team.refused("admin", "ps", "E_NO_QUORUM");
     (1..=2).for_each(|number| team.bed.host(number).resume());
     refused

@@ -5,11 +5,18 @@ use model::object::{Key, Kind, Object};
 
 use super::{State, name_key};
 
+fn list_command(kind: Kind) -> String {
+    match kind == Kind::Task {
+        true => "service ps SERVICE".to_owned(),
+        false => format!("{} ls", kind.as_str()),
+    }
+}
+
 /// The reason why the text that a user typed does not identify one object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FindError {
     /// No object of this kind has this id or name.
-    #[error("{} {reference} not found: `rswarm {} ls` shows those that exist", kind.as_str(), kind.as_str())]
+    #[error("{} {reference} not found: `rswarm {}` shows those that exist", kind.as_str(), list_command(*kind))]
     Missing {
         /// Kind of the object that was searched.
         kind: Kind,

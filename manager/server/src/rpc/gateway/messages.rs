@@ -109,18 +109,30 @@ fn take_rewritten(pending: &mut BytesMut, rewrite: &Rewrite) -> Result<Bytes, St
     Ok(shown.into())
 }
 
-/// Passes a body on until `end` has a status. A reply then ends with this status, and a request breaks off with it.
-pub(super) fn until(body: Body, end: watch::Receiver<Option<Status>>, is_reply: bool) -> Body {
-    let frames = stream::unfold(Some((body, end)), move |open| async move {
-        let (mut body, mut end) = open?;
+/// Whether the data of a stream may pass.
+#[derive(Debug, Clone)]
+pub(super) enum Passage {
+    Open,
+    /// The data waits.
+    Held,
+    /// A reply ends with this status, and a request breaks off with it.
+    Ended(Status),
+}
+
+/// Passes a body on as `passage` says.
+pub(super) fn guarded(body: Body, passage: watch::Receiver<Passage>, is_reply: bool) -> Body {
+    let frames = stream::unfold(Some((body, passage)), move |open| async move {
+        let (mut body, mut passage) = open?;
         let frame = tokio::select! {
             biased;
-            why = end.wait_for(Option::is_some) => Err(why.ok().and_then(|why| why.clone())),
-            frame = body.frame() => Ok(frame?),
+            _ = passage.wait_for(|now| matches!(now, Passage::Ended(_))) => None,
+            frame = body.frame() => Some(frame?),
         };
-        let status = match frame {
-            Ok(frame) => return Some((frame, Some((body, end)))),
-            Err(why) => why.unwrap_or_else(|| Status::unavailable("this manager is stopping")),
+        let decided = passage.wait_for(|now| !matches!(now, Passage::Held)).await;
+        let status = match (decided.map(|now| now.clone()), frame) {
+            (Ok(Passage::Open), Some(frame)) => return Some((frame, Some((body, passage)))),
+            (Ok(Passage::Ended(why)), _) => why,
+            _ => Status::unavailable("this manager is stopping"),
         };
         let mut trailers = http::HeaderMap::new();
         let is_written = is_reply && status.add_header(&mut trailers).is_ok();
@@ -156,6 +168,26 @@ mod tests {
         for head in [b"\x01\0\0\0\0", b"\0\xff\0\0\0"] {
             assert!(take_rewritten(&mut head[..].into(), &first_byte).is_err());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_held_stream_passes_nothing_until_it_opens_or_ends() {
+        let frames = ["a", "b"].map(|text| Ok::<_, Status>(Frame::data(Bytes::from(text))));
+        let (passage, seen) = watch::channel(Passage::Held);
+        let mut body = guarded(Body::new(StreamBody::new(stream::iter(frames))), seen, true);
+        let mut next = async || {
+            tokio::time::timeout(Duration::from_secs(1), body.frame())
+                .await
+                .ok()
+        };
+        assert!(next().await.is_none());
+        passage.send_replace(Passage::Open);
+        assert_eq!(next().await.unwrap().unwrap().unwrap().into_data().unwrap(), "a");
+        passage.send_replace(Passage::Held);
+        assert!(next().await.is_none());
+        passage.send_replace(Passage::Ended(Status::unauthenticated("revoked")));
+        let end = next().await.unwrap().unwrap().unwrap().into_trailers().unwrap();
+        assert_eq!(end["grpc-message"], "revoked");
     }
 
     #[tokio::test]

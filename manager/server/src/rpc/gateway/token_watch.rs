@@ -13,14 +13,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::messages::Passage;
 use crate::clock::wall_clock;
 use crate::node::Manager;
 use crate::rpc::status::refused;
 
 /// Pause between two questions to the quorum.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time limit for an answer. Together with the pause it is below the second within which a stream must end.
+/// Time limit for an answer. Together with the pause it is below the second within which a revoked stream must stop.
 const ANSWER_LIMIT: Duration = Duration::from_millis(750);
+/// Time without an answer after which streams end. Until then their data waits, so they outlast an election or a slow disk.
+const HOLD_LIMIT: Duration = Duration::from_secs(5);
 /// Time for which the state counts as fresh after a question that the quorum has answered.
 const FRESH_FOR: Duration = Duration::from_millis(500);
 /// Time after the last call for which the task goes on without streams.
@@ -44,10 +47,20 @@ struct Watched {
 struct OpenStream {
     token: AccessId,
     rights: Rights,
-    end: watch::Sender<Option<Status>>,
+    passage: watch::Sender<Passage>,
 }
 
 impl OpenStream {
+    /// Returns whether the stream goes on. Only a change wakes it.
+    fn set(&self, passage: Passage) -> bool {
+        let has_ended = matches!(passage, Passage::Ended(_));
+        self.passage.send_if_modified(|known| {
+            let old = std::mem::replace(known, passage);
+            std::mem::discriminant(&old) != std::mem::discriminant(known)
+        });
+        !has_ended && !self.passage.is_closed()
+    }
+
     fn check(&self, state: &State) -> Result<(), Status> {
         let now = access::rights(state, self.token, wall_clock()).map_err(|refusal| refused(&refusal))?;
         match (self.rights.0.iter()).find(|grant| !now.has(grant.role, grant.stack.as_deref())) {
@@ -88,7 +101,7 @@ impl TokenWatch {
         watched
     }
 
-    /// Watches a stream that began with `rights`. The result gets a status when the stream must end.
+    /// Watches a stream that began with `rights`. The result says whether its data may pass.
     ///
     /// # Errors
     /// The token has too many streams.
@@ -97,20 +110,25 @@ impl TokenWatch {
         manager: &Manager,
         token: AccessId,
         rights: Rights,
-    ) -> Result<watch::Receiver<Option<Status>>, Status> {
+    ) -> Result<watch::Receiver<Passage>, Status> {
         let streams = &mut self.note_call(manager).streams;
-        let is_open = |stream: &&OpenStream| stream.token == token && !stream.end.is_closed();
+        let is_open = |stream: &&OpenStream| stream.token == token && !stream.passage.is_closed();
         if streams.len() >= STREAMS_MAX && streams.iter().filter(is_open).count() >= STREAMS_MAX {
             return Err(Status::resource_exhausted(format!(
                 "your token has {STREAMS_MAX} open streams, which is the maximum: end some commands that follow logs or events"
             )));
         }
-        let (end, ended) = watch::channel(None);
-        streams.push(OpenStream { token, rights, end });
-        Ok(ended)
+        let (passage, seen) = watch::channel(Passage::Open);
+        streams.push(OpenStream {
+            token,
+            rights,
+            passage,
+        });
+        Ok(seen)
     }
 
     async fn run(self: Arc<Self>, manager: Manager) {
+        let mut answered = Instant::now();
         loop {
             tokio::time::sleep(PAUSE).await;
             let began = Instant::now();
@@ -122,10 +140,15 @@ impl TokenWatch {
             });
             let mut watched = self.0.lock();
             watched.confirmed = state.is_ok().then_some(began);
+            answered = watched.confirmed.unwrap_or(answered);
             watched.streams.retain(|stream| {
-                let checked = state.clone().and_then(|state| stream.check(&state));
-                let checked = checked.map_err(|why| stream.end.send_replace(Some(why)));
-                checked.is_ok() && !stream.end.is_closed()
+                stream.set(match &state {
+                    Ok(state) => stream
+                        .check(state)
+                        .map_or_else(Passage::Ended, |()| Passage::Open),
+                    Err(_) if answered.elapsed() < HOLD_LIMIT => Passage::Held,
+                    Err(why) => Passage::Ended(why.clone()),
+                })
             });
             let is_idle = state.is_err() || watched.used.is_none_or(|at| at.elapsed() > IDLE_AFTER);
             if is_idle && watched.streams.is_empty() {

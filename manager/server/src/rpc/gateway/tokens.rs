@@ -97,7 +97,7 @@ impl Gateway {
             })
             .transpose()?;
         if let Some(end) = &end {
-            request = request.map(|body| messages::until(body, end.clone(), false));
+            request = request.map(|body| messages::guarded(body, end.clone(), false));
         }
         let name = rpc.path.strip_prefix("/rswarm.control.Control/");
         let hides_itself = rpc.answered_by == AnsweredBy::NamedHost
@@ -114,7 +114,7 @@ impl Gateway {
             response = response.map(|body| messages::rewritten(body, hide));
         }
         Ok(match end {
-            Some(end) => response.map(|body| messages::until(body, end, true)),
+            Some(end) => response.map(|body| messages::guarded(body, end, true)),
             None => response,
         })
     }
