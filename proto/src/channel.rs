@@ -164,7 +164,11 @@ impl RemoteError {
 type Stream = tokio_rustls::client::TlsStream<tokio::net::TcpStream>;
 
 /// Opens a TLS connection to the server whose TLS name is `name`.
-pub(crate) async fn dial(address: &str, name: String, config: Arc<ClientConfig>) -> Result<Stream, RemoteError> {
+pub(crate) async fn dial(
+    address: &str,
+    name: String,
+    config: Arc<ClientConfig>,
+) -> Result<Stream, RemoteError> {
     let unreachable = |source| RemoteError::Unreachable {
         address: address.to_owned(),
         source,

@@ -66,6 +66,8 @@ mod options;
 mod order;
 #[path = "cluster/placement.rs"]
 mod placement;
+#[path = "cluster/policies.rs"]
+mod policies;
 #[path = "cluster/policy.rs"]
 mod policy;
 #[path = "cluster/preview.rs"]
@@ -74,8 +76,6 @@ mod preview;
 mod project;
 #[path = "cluster/recovery.rs"]
 mod recovery;
-#[path = "cluster/policies.rs"]
-mod policies;
 #[path = "cluster/registry.rs"]
 mod registry;
 #[path = "cluster/roles.rs"]
@@ -674,7 +674,8 @@ fn main() -> ExitCode {
         .iter()
         .any(|(needy, program)| needy == name && traefik::program(program).is_none());
         let lacks_provider = *name == single_sign_on::SCENARIO && !single_sign_on::packages().exists();
-        trial.with_ignored_flag(!can_run || lacks_program || lacks_provider || BEFORE_A_RELEASE.contains(name))
+        trial
+            .with_ignored_flag(!can_run || lacks_program || lacks_provider || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }

@@ -1,7 +1,7 @@
 //! The commands. Each object of the command line, such as `node`, has its own file.
 
-mod auth;
 pub(crate) mod audit;
+mod auth;
 pub(crate) mod build;
 pub(crate) mod check_flags;
 mod console;

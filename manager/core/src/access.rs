@@ -41,10 +41,10 @@ pub use confine::confine;
 pub use decide::decide_as;
 pub use policy_update::{PolicyChanges, update_policy};
 pub use registries::{check_lookup, check_registry};
-pub use verdict::{check_entry, check_image};
-pub use visible::{Sight, lacks_role, stack_by_name, stack_of};
 pub use rights::{authenticate, rights};
 pub use tokens::{
-    TokenOrder, accept_invitation, certificate_token, command_line_token, log_out, is_use_news,
-    issue_token, note_uses, ordered_token, replace_secret, revoke_tokens,
+    TokenOrder, accept_invitation, certificate_token, command_line_token, is_use_news, issue_token, log_out,
+    note_uses, ordered_token, replace_secret, revoke_tokens,
 };
+pub use verdict::{check_entry, check_image};
+pub use visible::{Sight, lacks_role, stack_by_name, stack_of};

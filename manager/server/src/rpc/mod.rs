@@ -8,10 +8,10 @@ mod audit;
 pub(crate) mod certificates;
 pub(crate) mod control;
 pub(crate) mod dispatcher;
-pub(crate) mod tokens;
-mod usage;
 mod logins;
 mod policies;
+pub(crate) mod tokens;
+mod usage;
 
 // The user behind a call, and the way of changes into the log.
 pub(crate) mod writes;
