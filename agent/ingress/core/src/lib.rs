@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod address;
 mod choose;
 mod counters;
 mod decide;
@@ -17,6 +18,7 @@ pub mod sticky;
 mod table;
 mod users;
 
+pub use address::counted_address;
 pub use choose::{BackendChoice, BackendStanding, ConnectFailures, MachineState, choose};
 pub use counters::{
     AccessLine, AccessPage, BOUNDS_MICROS, Counters, Durations, PoolCounters, RouteCounters, SideCounters,

@@ -1,11 +1,12 @@
 //! Counts the connections of each worker and of each client address.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
+use ingress_core::counted_address;
 use parking_lot::Mutex;
 
 /// The open client connections of the process.
@@ -33,14 +34,6 @@ pub(crate) struct ConnectionPermit {
     pub(crate) limit: usize,
 }
 
-/// One subscriber of IPv6 has a whole /64.
-fn address_key(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address => address,
-    }
-}
-
 impl Admissions {
     pub(crate) fn new(workers: usize) -> Self {
         let by_worker = (0..workers).map(|_| AtomicUsize::new(0)).collect();
@@ -57,7 +50,7 @@ impl Admissions {
 
     /// Gives a connection to the worker with the fewest, unless its address already has `limit` connections.
     pub(crate) fn admit(self: &Arc<Self>, address: IpAddr, limit: usize) -> Option<ConnectionPermit> {
-        let (key, mut by_address) = (address_key(address), self.by_address.lock());
+        let (key, mut by_address) = (counted_address(address), self.by_address.lock());
         let (worker, count) = self
             .by_worker
             .iter()

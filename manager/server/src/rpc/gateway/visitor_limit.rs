@@ -1,9 +1,10 @@
 //! Limits how much work a client without a valid token can cause.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use ingress_core::counted_address;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -30,11 +31,7 @@ struct Counts {
 impl VisitorLimit {
     /// Counts a call, and says whether it may go on.
     pub(super) fn admits(&self, address: IpAddr) -> bool {
-        let mut key = Some(match address.to_canonical() {
-            // One client has a whole subnet of IPv6.
-            IpAddr::V6(address) => Ipv6Addr::from(address.to_bits() >> 64 << 64).into(),
-            address @ IpAddr::V4(_) => address,
-        });
+        let mut key = Some(counted_address(address));
         let (now, counts) = (Instant::now(), &mut *self.0.lock());
         if counts.swept.is_none_or(|at| now > at + PACE * 10) {
             counts.busy_until.retain(|_, until| *until > now);
