@@ -18,6 +18,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "policies",
         "audit",
         "usage",
+        "volumes",
+        "copies",
         "dispatch",
         "host",
         "images",

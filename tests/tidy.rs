@@ -29,6 +29,8 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
         false,
     ),
     ("net", &[], false),
+    ("volume-copies", &["causes", "crash", "files"], false),
+    ("volume-backup", &["causes", "files", "resolver"], false),
     ("select", &["wildcards", "model", "proto"], false),
     ("hosts", &["net"], false),
     (
@@ -52,6 +54,8 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
             "causes",
             "files",
             "agent-core",
+            "volume-copies",
+            "volume-backup",
             "ingress-core",
             "ingress-proxy",
             "proto",

@@ -28,6 +28,7 @@ pub mod policy;
 // The information that one node gets.
 pub mod assignment;
 pub mod template;
+pub mod volume_duty;
 
 // The languages inside specs, and the rules for specs that need no state of the cluster.
 pub mod affinity;

@@ -8,6 +8,7 @@ mod node;
 mod service;
 mod stack;
 mod task;
+mod upkeep;
 mod volume;
 
 pub use access::*;
@@ -18,6 +19,7 @@ pub use node::*;
 pub use service::*;
 pub use stack::*;
 pub use task::*;
+pub use upkeep::*;
 pub use volume::*;
 
 use std::sync::Arc;

@@ -20,6 +20,7 @@ mod plain;
 mod route;
 mod spec;
 mod stack;
+mod upkeep;
 mod volume;
 
 /// Error in the content of a received message.

@@ -40,6 +40,9 @@ mod generated {
     pub mod control {
         tonic::include_proto!("rswarm.control");
     }
+    pub mod copies {
+        tonic::include_proto!("rswarm.copies");
+    }
     pub mod dispatch {
         tonic::include_proto!("rswarm.dispatch");
     }
@@ -51,4 +54,4 @@ mod generated {
         tonic::include_proto!("rswarm.images");
     }
 }
-pub use generated::{ca, control, dispatch, host, images, raft, roles, types};
+pub use generated::{ca, control, copies, dispatch, host, images, raft, roles, types};

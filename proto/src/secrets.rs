@@ -250,7 +250,21 @@ classify! {
     control::CompareStackReply { revision, objects }
     control::ObjectVersions { before, after }
     control::ListClusterVolumesReply { volumes }
-    control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes, is_blocked }
+    control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details }
+    control::VolumeDetails {
+        now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,
+        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken
+    }
+    control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms }
+    control::VolumeHistoryReply { saved, repository, problems }
+    types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note }
+    types::Handover { number, kind, target, phase, restore, began_at_ms, stopped_at_ms }
+    types::RestoreSource { volume, id, backup }
+    types::BackupSpec { to, secret, schedule, timezone, keep }
+    types::KeepRules { last, hourly, daily, weekly, monthly, yearly }
+    types::VolumeOrder { number, kind, id, node }
+    types::WorkOutcome { number, kind, at_ms, error, id, node, bytes, time_ns }
+    types::WorkProgress { activity, done, total }
     control::WatchEvent { index, snapshot, changed, removed }
     control::ListRoutesReply { routes, nodes, authority }
     control::ServingNode { id, hostname, address, is_down }

@@ -31,6 +31,8 @@ pub enum HomeStep {
     Empty,
     /// The data is not here, so the task must not start.
     Refuse,
+    /// The folder is not ready for a task yet.
+    Wait,
 }
 
 /// Chooses the step for a task with this claim.
@@ -41,6 +43,7 @@ pub fn next(folder: Folder, claim: &VolumeClaim) -> HomeStep {
             HomeStep::Use
         }
         (Folder::Removed(epoch), _) if epoch == claim.epoch => HomeStep::Claim,
+        (_, VolumeRole::Take) => HomeStep::Wait,
         (_, VolumeRole::Reset) => HomeStep::Empty,
         (_, VolumeRole::Create) | (Folder::Unclaimed | Folder::Claimed { .. }, VolumeRole::Adopt) => {
             HomeStep::Claim

@@ -1,9 +1,9 @@
-//! Checks the size and the scope that a mount gives to its volume.
+//! Checks the size, the scope and the protection that a mount gives to its volume.
 
 use crate::Bytes;
-use crate::spec::{Mount, MountKind, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope};
+use crate::spec::{DiskVolume, Mount, MountKind, Protection, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope};
 
-/// Refuses a scope or a size that is malformed, or that cannot apply to its volume.
+/// Refuses a setting that is malformed, or that cannot apply to its volume.
 pub(super) fn settings(mount: &Mount) -> Result<(), String> {
     let MountKind::Volume { name, labels, .. } = &mount.kind else {
         return Ok(());
@@ -19,6 +19,14 @@ pub(super) fn settings(mount: &Mount) -> Result<(), String> {
                 "a size needs a named volume without a driver or options: leave out the size",
             ));
         }
+    }
+    let can_have_home = |v: DiskVolume<'_>| v.scope != Some(VolumeScope::Node) && !v.is_named_by_node_or_task();
+    if Protection::from_labels(labels).map_err(|why| refuse(&why))? != Protection::default()
+        && !mount.disk_volume().is_some_and(can_have_home)
+    {
+        return Err(refuse(
+            "standby, backup and max_pause need a named volume with the scope cluster and without a driver or options: leave them out, and use the copies of that storage",
+        ));
     }
     let Some(word) = labels.get(VOLUME_SCOPE_LABEL) else {
         return Ok(());

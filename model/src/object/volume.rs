@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Meta;
+use super::{Meta, Moment, Upkeep};
 use crate::spec::VolumeScope;
 use crate::{Bytes, NodeId, VolumeId};
 
@@ -19,7 +19,7 @@ pub struct Volume {
     pub scope: VolumeScope,
     /// The node with the data; absent: the volume has the scope `node`, or no node was chosen yet.
     pub home: Option<NodeId>,
-    /// Number of the volume's contents, from 1. It grows when an operator chooses other contents.
+    /// Number of the volume's contents, from 1. It grows with each new home, and when an operator chooses other contents.
     pub epoch: u64,
     /// What the home does with the folder.
     pub role: VolumeRole,
@@ -27,9 +27,22 @@ pub struct Volume {
     pub may_have_data: bool,
     /// Space that the volume reserves on the disk of its home; zero: none.
     pub size: Bytes,
+    /// The copies of the volume, and the work on it.
+    pub upkeep: Upkeep,
 }
 
 impl Volume {
+    /// The name by which the volumes of one group find each other.
+    pub fn group(&self) -> &str {
+        if self.upkeep.group.is_empty() { &self.name } else { &self.upkeep.group }
+    }
+
+    /// Whether the contents on the home descend from a moment, so that a copy of this moment has no writes of its own.
+    pub fn descends_from(&self, moment: Moment) -> bool {
+        let is_end = |end: &Moment| end.epoch == moment.epoch && moment.at <= end.at;
+        moment.epoch == self.epoch || self.upkeep.ancestry.iter().any(is_end)
+    }
+
     /// The claim of a task that goes to the home now.
     pub fn claim(&self) -> VolumeClaim {
         VolumeClaim {
@@ -51,6 +64,8 @@ pub enum VolumeRole {
     Adopt,
     /// The node needs the folder of this epoch. Without it, the task does not start.
     Home,
+    /// The node makes the folder from the contents in [`Upkeep::origin`]. The task waits for that.
+    Take,
 }
 
 /// The right of a task to use a volume on its node, which is the home of the volume.

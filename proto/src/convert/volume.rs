@@ -6,7 +6,9 @@ use model::spec::{NODE_VOLUMES_MAX, VolumeScope, check_name};
 use crate::types as w;
 
 checked_messages! {
-    v: m::Volume, w::Volume { id, meta, name, scope, home, epoch, role, may_have_data; size: size_bytes };
+    v: m::Volume, w::Volume { id, meta, name, scope, home, epoch, role, may_have_data; size: size_bytes }
+        write { upkeep: (v.upkeep != m::Upkeep::default()).then(|| (&v.upkeep).into()) }
+        read { upkeep: v.upkeep.map(TryInto::try_into).transpose()?.unwrap_or_default() };
 }
 
 messages! {
@@ -15,7 +17,7 @@ messages! {
 
 enums! {
     VolumeScope, w::VolumeScope { Cluster: Cluster, Node: Node }
-    m::VolumeRole, w::VolumeRole { Create: Create, Reset: Reset, Adopt: Adopt, Home: Home }
+    m::VolumeRole, w::VolumeRole { Create: Create, Reset: Reset, Adopt: Adopt, Home: Home, Take: Take }
 }
 
 impl From<&m::NodeVolumes> for w::NodeVolumes {

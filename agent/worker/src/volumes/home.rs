@@ -118,7 +118,7 @@ impl Volumes {
                 HomeStep::Use => return Ok(()),
                 HomeStep::Claim => {}
                 HomeStep::Empty => self.set_files_aside(name).map_err(failed)?,
-                HomeStep::Refuse => {
+                HomeStep::Refuse | HomeStep::Wait => {
                     let (name, folder) = (name.clone(), self.root.join(name));
                     return Err(ClaimError::Lost { name, folder });
                 }

@@ -349,6 +349,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
             role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
             may_have_data: home.is_some(),
             size: known.map(|v| v.size).unwrap_or_default(),
+            upkeep: known.map(|v| v.upkeep.clone()).unwrap_or_default(),
         })));
         // A waiting task that gets a node meanwhile would use the former contents.
         for task in volumes::tasks_with(state, name) {

@@ -95,6 +95,7 @@ pub(crate) fn survey(
             VolumeRole::Create
         },
         may_have_data: home.is_some(),
+        upkeep: model::object::Upkeep::default(),
     };
     let rivals = holders;
     Survey { volume, rivals }

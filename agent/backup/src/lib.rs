@@ -1,0 +1,2 @@
+//! Writes and reads restic repositories.
+#![forbid(unsafe_code)]

@@ -1,0 +1,2 @@
+//! Keeps exact copies of a folder.
+#![forbid(unsafe_code)]

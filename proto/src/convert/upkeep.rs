@@ -1,0 +1,56 @@
+//! Converts the copies of volumes and the work on them, with the duties and reports of nodes.
+
+use model::object as m;
+use model::spec::{BackupSpec, Failover, KeepRules, Protection, StandbySpec};
+use model::volume_duty::{Contents, FolderState, VolumeDuty, VolumeReport, WorkProgress, WorkResult};
+
+use crate::{dispatch as d, types as w};
+
+checked_messages! {
+    u: m::Upkeep, w::Upkeep {
+        protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late;
+        next_backup: next_backup_ms, last_backup: last_backup_ms
+    };
+    l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
+    h: m::Handover, w::Handover { number, kind, target, phase, restore; began_at: began_at_ms, stopped_at: stopped_at_ms };
+    o: m::VolumeOrder, w::VolumeOrder { number, kind, id, node };
+    o: m::WorkOutcome, w::WorkOutcome { number, kind, error, id, node, bytes; at: at_ms, time: time_ns };
+    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images };
+}
+
+messages! {
+    p: Protection, w::Protection { standby, backup; max_pause: max_pause_ns };
+    s: StandbySpec, w::StandbySpec { copies; interval: interval_ns, failover: fails_over, max_loss: max_loss_ns };
+    b: BackupSpec, w::BackupSpec { to, secret, schedule, timezone, keep };
+    k: KeepRules, w::KeepRules { last, hourly, daily, weekly, monthly, yearly };
+    o: m::Moment, w::Moment { epoch; at: at_ms };
+    r: m::RestoreSource, w::RestoreSource { volume, id, backup };
+    p: WorkProgress, w::WorkProgress { activity, done, total };
+    c: Contents, d::Contents { moment, checksum };
+    r: WorkResult, d::WorkResult { number, error, moment, bytes; pause: pause_ns };
+    r: VolumeReport, d::VolumeReport {
+        version, folder, folder_epoch, sealed_for, sealed, copy, has_copy, prepared_for, received, used, free, progress, results,
+        problem, diverged;
+        pause: pause_ns
+    };
+}
+
+values! {
+    m::Origin, w::Origin:
+        |origin| match origin {
+            m::Origin::Copy(moment) => w::Origin { copy: Some(moment.into()), restored: 0 },
+            m::Origin::Restored(number) => w::Origin { copy: None, restored: *number },
+        },
+        |origin| origin.copy.map_or(m::Origin::Restored(origin.restored), |moment| m::Origin::Copy(moment.into()));
+}
+
+flags! { Failover { false: Manual, true: Auto } }
+
+enums! {
+    m::HandoverPhase, w::HandoverPhase { Copying: Copying, Stopping: Stopping, Finishing: Finishing }
+    m::WorkKind, w::WorkKind {
+        Move: Move, Drain: Drain, Restore: Restore, Promotion: Promotion, Failover: Failover, Snapshot: Snapshot, Backup: Backup,
+        Removal: Removal
+    }
+    FolderState, d::FolderState { Missing: Missing, Stray: Stray, Claimed: Claimed, Unreadable: Unreadable }
+}
