@@ -39,6 +39,7 @@ pub use operations::error::{
 };
 pub use operations::exec::{ExecConfig, ExecSession};
 pub use operations::given_files::GivenFile;
+pub use operations::hold::Hold;
 pub use operations::processes::Process;
 pub use privileges::apparmor::prepare_apparmor;
 pub use resources::limits::HostFacts;
@@ -84,6 +85,7 @@ pub fn run_hidden() {
     };
     let code = match part {
         launch::spawner::ARGUMENT => launch::spawner::main(),
+        operations::hold::ARGUMENT => operations::hold::main(),
         "__exec" => operations::exec::main(args.next()),
         _ => return,
     };

@@ -25,6 +25,7 @@ use crate::resources::freezer;
 use crate::resources::limits::CgroupPlan;
 use crate::resources::stats::{self, Stats};
 use crate::state::docker_layout::DockerLayout;
+use crate::state::held::{self, FreezerTurns};
 use crate::state::known_files::KnownFiles;
 use crate::state::run_record;
 use crate::state::state_dir::{self, EXIT, ExitStatus, IDENTITY, ListedIdentity, RUNNING, RunningProcesses};
@@ -65,6 +66,7 @@ struct RuntimeInner {
     last_runs: Mutex<BTreeMap<String, LastRun>>,
     /// Containers whose files are in use while they are not running, by a copy or by their start.
     files_in_use: Mutex<BTreeSet<String>>,
+    freezer_turns: Arc<FreezerTurns>,
     identities: KnownFiles<ListedIdentity>,
     processes: KnownFiles<RunningProcesses>,
 }
@@ -174,6 +176,7 @@ impl Runtime {
                 tracing::debug!("each container copies the mounts of the host: {problem}");
                 None
             });
+        held::end_abandoned(&config.root);
         Ok(Self {
             inner: Arc::new(RuntimeInner {
                 config,
@@ -184,6 +187,7 @@ impl Runtime {
                 waiting: Mutex::new(BTreeMap::new()),
                 last_runs: Mutex::new(BTreeMap::new()),
                 files_in_use: Mutex::new(BTreeSet::new()),
+                freezer_turns: Arc::default(),
                 identities: KnownFiles::new(IDENTITY),
                 processes: KnownFiles::new(RUNNING),
             }),
@@ -229,6 +233,10 @@ impl Runtime {
     /// Returns the folder of all containers, relative to the root of each cgroup hierarchy.
     pub(crate) fn cgroup_parent(&self) -> &str {
         &self.inner.config.cgroup_parent
+    }
+
+    pub(crate) fn freezer_turns(&self) -> &Arc<FreezerTurns> {
+        &self.inner.freezer_turns
     }
 
     pub(crate) fn waiting(&self) -> MutexGuard<'_, BTreeMap<String, ContainerConfig>> {
@@ -308,8 +316,12 @@ impl Runtime {
         identity.map_or_else(String::new, |known| known.process.apparmor.clone())
     }
 
-    /// Whether the processes of a container are paused.
+    /// Whether the processes of a container are paused, other than by a [`crate::Hold`].
     pub fn is_frozen(&self, id: &str) -> bool {
+        held::is_paused_by_user(&self.dir(id), || self.is_frozen_or_held(id))
+    }
+
+    fn is_frozen_or_held(&self, id: &str) -> bool {
         match self.inner.identities.read(&self.dir(id)) {
             Ok(identity) => identity.is_some_and(|identity| freezer::is_frozen(&identity.cgroups)),
             Err(_) => self

@@ -112,7 +112,8 @@ impl Runtime {
     }
 
     /// Pauses all processes of a container, or lets them continue. Does nothing if the container already is in the wanted
-    /// state. This blocks the calling thread for up to 2 seconds, usually for less than a millisecond.
+    /// state. This blocks the calling thread for up to 2 seconds, usually for less than a millisecond. It first waits for the end of a
+    /// [`crate::Hold`].
     ///
     /// # Errors
     /// [`StopError`] if the container is not running, or if the kernel cannot pause all processes. They continue then.
@@ -122,10 +123,10 @@ impl Runtime {
         if !dir.exists() {
             return Err(unknown());
         }
+        let _turn = self.freezer_turns().take(&[id.to_owned()]);
         let check_runs = || {
-            let running = run_record::running(&dir).filter(|r| state_dir::alive(r.pid, r.pid_start));
-            running
-                .map(drop)
+            self.runs(id)
+                .then_some(())
                 .ok_or_else(|| StopError::NotRunning { id: id.into() })
         };
         check_runs()?;

@@ -70,7 +70,7 @@ impl Runtime {
         if !state_dir::alive(running.pid, running.pid_start) {
             return Err(not_running());
         }
-        if freezer::is_frozen(&identity.cgroups) {
+        if self.is_frozen(id) {
             return Err(ExecError::Config {
                 id: id.into(),
                 problem: "the container is paused: let it continue first".into(),
@@ -450,6 +450,7 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
     // The helper ends with its caller, because nobody would read the output.
     let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);
     cgroup::enter(&order.cgroups)?;
+    freezer::enter(&order.cgroups);
     // The process gets the value of the container. The daemon has another value, because it must be killed last.
     if let Ok(score) = fs::read(format!("/proc/{}/oom_score_adj", order.pid)) {
         fs::write("/proc/self/oom_score_adj", score)

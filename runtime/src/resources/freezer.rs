@@ -28,6 +28,14 @@ pub(crate) fn is_frozen(plan: &CgroupPlan) -> bool {
     })
 }
 
+/// Moves this process into the freezer of a container whose other cgroups it has entered. It waits there while the container is
+/// paused. Without a folder, the first pause finds the process.
+pub(crate) fn enter(plan: &CgroupPlan) {
+    if let Some(folder) = cgroup::freezer(plan).filter(|folder| !plan.v2 && folder.exists()) {
+        let _ = fs::write(folder.join("cgroup.procs"), "0");
+    }
+}
+
 /// Lets the processes of a container continue. Does nothing if they were never paused.
 pub(crate) fn resume(plan: &CgroupPlan) -> io::Result<()> {
     let Some(folder) = cgroup::freezer(plan).filter(|folder| folder.exists()) else {

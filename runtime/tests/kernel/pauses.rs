@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use libtest_mimic::Failed;
-use runtime::{ExecConfig, LogQuery, StopError};
+use runtime::{ExecConfig, LogQuery, Runtime, StopError};
 
 use crate::{Host, Test, contains, equal};
 
 pub(crate) const TESTS: &[(&str, Test)] = &[
     ("a paused container uses no CPU until it continues", pauses),
     ("a paused container can be stopped and killed", ends_while_paused),
+    ("a hold pauses containers together, and ends by itself", holds),
 ];
 
 /// Folders of the `freezer` controller (cgroup v1) for the containers of this runtime.
@@ -93,5 +94,64 @@ fn ends_while_paused(host: Host) -> Result<(), Failed> {
             equal(exit.code, Some(code))?;
         }
         equal(freezers(&host).len(), 0)
+    })
+}
+
+fn holds(host: Host) -> Result<(), Failed> {
+    let runtime = &host.runtime;
+    host.tokio.block_on(async {
+        let ids = ["busy", "paused", "never-started"].map(str::to_owned);
+        for id in &ids {
+            runtime.create(host.sh(id, "while :; do :; done"))?;
+        }
+        for id in &ids[..2] {
+            runtime.start(id).await.map_err(|e| e.to_string())?;
+        }
+        runtime.freeze("paused", true)?;
+        let used = || runtime.stats("busy").map(|stats| stats.cpu_ns);
+        let continues = async |before| {
+            let began = std::time::Instant::now();
+            while used() == before && began.elapsed() < Duration::from_secs(10) {
+                tokio::task::yield_now().await;
+            }
+            equal((used() > before, runtime.is_frozen("paused")), (true, true))
+        };
+        let long = Duration::from_secs(60);
+
+        let hold = runtime.hold(&ids, long)?;
+        let before = used();
+        let command = ExecConfig {
+            argv: vec!["true".into()],
+            ..ExecConfig::default()
+        };
+        let mut session = runtime.exec("busy", &command)?;
+        equal(
+            tokio::time::timeout(Duration::from_millis(200), session.wait())
+                .await
+                .is_err(),
+            true,
+        )?;
+        // Only the helper of the command has run, until it was paused too.
+        let spent = used().zip(before).map(|(now, before)| now - before);
+        equal(
+            (spent < Some(50_000_000), runtime.is_frozen("busy")),
+            (true, false),
+        )?;
+        equal(hold.end() >= Some(Duration::from_millis(200)), true)?;
+        equal(session.wait().await?, 0)?;
+
+        let hold = runtime.hold(&ids, Duration::from_millis(300))?;
+        continues(used()).await?;
+        equal(hold.end(), None)?;
+
+        let hold = runtime.hold(&ids, long)?;
+        let before = used();
+        Runtime::open(Host::config(host.dir.path(), &host.name()))?;
+        continues(before).await?;
+        drop(hold);
+
+        let hold = runtime.hold(&ids, long)?;
+        runtime.stop("busy", 9, Duration::ZERO).await?;
+        equal(hold.end(), None)
     })
 }
