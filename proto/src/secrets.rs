@@ -233,7 +233,7 @@ classify! {
         unused_since_ms
     }
     types::Issuers { id, meta, authority: nothing, acme: nothing, generation, account: nothing, failure: nothing, paused_until_ms }
-    types::Volume { id, meta, name, scope, home, epoch, role, may_have_data, size_bytes }
+    types::Volume { id, meta, name, scope, home, epoch, role, may_have_data, size_bytes, upkeep: nothing }
     types::VolumeClaim { name, epoch, role }
     types::NodeVolumes { files, mounts }
     types::Object { object }
@@ -253,7 +253,7 @@ classify! {
     control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details }
     control::VolumeDetails {
         now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,
-        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken
+        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost
     }
     control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms }
     control::VolumeHistoryReply { saved, repository, problems }

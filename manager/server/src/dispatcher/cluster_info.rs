@@ -109,5 +109,6 @@ pub(super) fn session_message(info: &NodeInfo, heartbeat: Duration, now: Timesta
         epoch: info.cluster.epoch,
         renew: info.must_renew_certificate,
         adopted: info.adopted.iter().map(Into::into).collect(),
+        volume_duties: None,
     }
 }

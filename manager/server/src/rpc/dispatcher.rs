@@ -97,6 +97,17 @@ impl Dispatcher for DispatcherRpc {
         Ok(Response::new(wire::ReportUsageReply {}))
     }
 
+    async fn report_volumes(
+        &self,
+        request: Request<wire::ReportVolumesRequest>,
+    ) -> RpcResult<wire::ReportVolumesReply> {
+        let node = calling_node(&request)?;
+        let request = request.into_inner();
+        let dispatcher = &self.manager.require_cluster()?.dispatcher;
+        dispatcher.sessions.check(node, &request.session)?;
+        Ok(Response::new(wire::ReportVolumesReply {}))
+    }
+
     async fn report_traffic(
         &self,
         request: Request<wire::ReportTrafficRequest>,

@@ -139,6 +139,7 @@ pub(super) fn cluster_volumes(
             copies: row.copies,
             size_bytes: row.size.0,
             is_blocked: row.is_blocked,
+            details: None,
         }
     });
     Ok(wire::ListClusterVolumesReply {
