@@ -33,7 +33,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use settings::Settings;
 
-pub use agent_worker::{run_ingress_proxy, run_name_stand_in};
+pub use agent_worker::{run_backup_process, run_ingress_proxy, run_name_stand_in};
 pub use proto::release::set_commit;
 
 /// Reason why the daemon did not start, or why it ended, in one line.

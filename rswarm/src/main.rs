@@ -67,6 +67,8 @@ fn main() -> ExitCode {
     runtime::run_hidden();
     // The workers of the proxy must not share the few memory areas of a tuned process.
     daemon::run_ingress_proxy();
+    // A tuned process would ask the kernel for each buffer of a backup.
+    daemon::run_backup_process();
     runtime::tune_memory();
     daemon::run_name_stand_in();
     daemon::set_commit(env!("RSWARM_BUILT_FROM"));

@@ -1,0 +1,91 @@
+//! What the daemon asks of a repository, and what it gets back.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// One operation on one repository. It has no `Debug`, because it contains the secret.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RepositoryRequest {
+    /// The repository, as `restic -r` takes it: `s3:…` or an absolute path. The folder above that path must exist.
+    pub repository: String,
+    /// restic's variables, one `NAME=value` in each line.
+    pub secret: Vec<u8>,
+    /// The work.
+    pub operation: RepositoryOperation,
+}
+
+/// The kinds of work on a repository.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum RepositoryOperation {
+    /// Stores a folder, and returns its backup. It creates the repository if there surely is none.
+    BackUp(NewBackup),
+    /// Removes the backups that the rules do not keep, and returns them. It does nothing while another program has a lock.
+    ThinOut(Retention),
+    /// Returns the newest 10,000 backups, oldest first. A repository that does not exist has none.
+    List,
+    /// Writes the files of a backup to the disk, syncs them, and returns the backup. After a failure, the caller removes the folder.
+    Restore {
+        /// The ID of the backup, or the start of restic's ID.
+        id: String,
+        /// The folder to create.
+        into: PathBuf,
+    },
+}
+
+/// A backup to make. If the repository has one with this ID and lineage, no second one is made.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NewBackup {
+    /// The ID of the backup.
+    pub id: String,
+    /// Name of the volume. The snapshot has one folder with this name.
+    pub volume: String,
+    /// Tells this volume from earlier ones with its name.
+    pub lineage: u64,
+    /// The folder with the files. Nobody may change it meanwhile.
+    pub folder: PathBuf,
+    /// The time of its contents, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The number of entries below the folder, and the sum of the lengths of its regular files, each inode once. With other
+    /// numbers, the backup fails.
+    pub expected: Option<(u64, u64)>,
+}
+
+/// Which backups of a volume stay.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Retention {
+    /// All backups of other lineages stay.
+    pub lineage: u64,
+    /// The backup with this ID stays.
+    pub newest: String,
+    /// restic's `--keep-last`, `-hourly`, `-daily`, `-weekly`, `-monthly` and `-yearly`. If all are zero, all backups stay.
+    pub counts: [u32; 6],
+    /// The time zone in which days begin; empty: UTC.
+    pub timezone: String,
+}
+
+/// A snapshot in a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredBackup {
+    /// The ID that rswarm gave it, or else the first 8 digits of restic's ID.
+    pub id: String,
+    /// restic's ID.
+    pub restic_id: String,
+    /// The time of the contents, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Bytes of its files; zero if the snapshot does not say.
+    pub bytes: u64,
+    /// Bytes that it has added to the repository.
+    pub added: u64,
+    /// The lineage of its volume; absent: another program made it.
+    pub lineage: Option<u64>,
+}
+
+/// The result of an operation that succeeded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryAnswer {
+    /// The backups that the operation names.
+    pub backups: Vec<StoredBackup>,
+    /// Number of damaged snapshots, which a list lacks.
+    pub damaged: usize,
+}

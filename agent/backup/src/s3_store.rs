@@ -1,0 +1,264 @@
+//! A repository in a bucket of an S3 server.
+
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use causes::{chain, innermost};
+use futures::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
+use object_store::path::Path as ObjectPath;
+use object_store::{
+    BackoffConfig, ClientOptions, Error, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig,
+};
+use reqwest::header::CONTENT_RANGE;
+use reqwest::{StatusCode, Url};
+
+use crate::secret::ResticVariables;
+use crate::store::{CONFIG, READ_MAX, Store};
+
+/// Longest wait for a connection.
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+/// The repetitions of the first request and the time for each, so that a wrong address fails soon.
+const FIRST_PATIENCE: (usize, Duration) = (2, Duration::from_secs(15));
+/// The same for later requests. The pauses outlast a restart of the server, and the time lets a pack pass at 0.5 Mbit/s.
+const PATIENCE: (usize, Duration) = (20, Duration::from_secs(300));
+
+pub(crate) struct S3Store {
+    first: AmazonS3,
+    later: AmazonS3,
+    prefix: ObjectPath,
+    /// The values that no error may show.
+    hidden: [String; 3],
+    runtime: tokio::runtime::Runtime,
+}
+
+/// Gives object_store a client with the resolver and the cryptography of this program.
+#[derive(Debug, Clone)]
+struct Connector(reqwest::Client);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Connector {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut response = self.0.call(request).await?;
+        // rclone sends a range with the status of a whole file, which object_store refuses.
+        if response.status() == StatusCode::OK && response.headers().contains_key(CONTENT_RANGE) {
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        Ok(response)
+    }
+}
+
+/// Splits the text after `s3:` into the server, the bucket and the path in it.
+fn locate(place: &str) -> Option<(Url, &str, ObjectPath)> {
+    let (scheme, rest) = place.split_once("://").unwrap_or(("https", place));
+    let (host, rest) = rest.split_once('/')?;
+    let (bucket, path) = rest.split_once('/')?;
+    let is_bucket = !bucket.is_empty()
+        && bucket
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let server = Url::parse(&format!("{scheme}://{host}")).ok()?;
+    let is_host = server
+        .host_str()?
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte));
+    let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let path = ObjectPath::parse(parts.join("/")).ok()?;
+    (is_bucket && is_host && matches!(scheme, "http" | "https")).then_some((server, bucket, path))
+}
+
+/// The region in a name such as `s3.eu-west-1.amazonaws.com`, or else the one that servers without regions accept.
+fn region_of(host: &str) -> &str {
+    match host.split('.').collect::<Vec<_>>()[..] {
+        ["s3", region, _, _, ..] if region.contains('-') => region,
+        _ => "us-east-1",
+    }
+}
+
+fn client(host: &str, limit: Duration) -> Result<reqwest::Client, String> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(chain)?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let builder = resolver::http_client()
+        .tls_backend_preconfigured(tls)
+        .redirect(reqwest::redirect::Policy::none())
+        .connect_timeout(CONNECT_LIMIT)
+        .timeout(limit)
+        .user_agent(concat!("rswarm/", env!("CARGO_PKG_VERSION")));
+    let is_local = host == "localhost"
+        || (host.trim_matches(['[', ']']).parse()).is_ok_and(|ip: IpAddr| ip.is_loopback());
+    if is_local { builder.no_proxy() } else { builder }
+        .build()
+        .map_err(chain)
+}
+
+impl S3Store {
+    /// Prepares the requests for the place after `s3:`. It sends none.
+    pub(crate) fn new(place: &str, variables: &ResticVariables) -> Result<Self, String> {
+        let (server, bucket, prefix) =
+            locate(place).ok_or("the address is no host with a bucket: correct backup.to")?;
+        let host = server.host_str().unwrap_or_default();
+        let connect = |(max_retries, limit)| {
+            // With keys, even empty ones, object_store never asks the metadata service of a cloud.
+            let mut builder = AmazonS3Builder::new()
+                .with_access_key_id(&variables.key_id)
+                .with_secret_access_key(&variables.key)
+                .with_region(if variables.region.is_empty() {
+                    region_of(host)
+                } else {
+                    &variables.region
+                })
+                .with_endpoint(server.as_str())
+                .with_bucket_name(bucket)
+                .with_disable_bulk_delete(true)
+                .with_http_connector(Connector(client(host, limit)?))
+                .with_retry(RetryConfig {
+                    backoff: BackoffConfig::default(),
+                    max_retries,
+                    retry_timeout: 2 * limit,
+                });
+            if !variables.token.is_empty() {
+                builder = builder.with_token(&variables.token);
+            }
+            builder.build().map_err(chain)
+        };
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build();
+        Ok(Self {
+            first: connect(FIRST_PATIENCE)?,
+            later: connect(PATIENCE)?,
+            prefix,
+            hidden: [&variables.token, &variables.key, &variables.key_id].map(String::clone),
+            runtime: runtime.map_err(chain)?,
+        })
+    }
+
+    fn ask<T>(
+        &self,
+        verb: &str,
+        name: &str,
+        request: impl AsyncFnOnce(&ObjectPath) -> Result<T, Error>,
+    ) -> Result<T, String> {
+        let path = name.split('/').fold(self.prefix.clone(), ObjectPath::join);
+        self.runtime.block_on(request(&path)).map_err(|error| {
+            let hidden = self.hidden.iter().filter(|value| !value.is_empty());
+            let said = hidden.fold(innermost(error), |said, value| said.replace(value, "…"));
+            format!("cannot {verb} {name:.16} on the S3 server: {}", explain(&said))
+        })
+    }
+}
+
+/// Shortens the cause of a failure, which may be the XML of an S3 server, and adds the way out.
+fn explain(said: &str) -> String {
+    let element = |name: &str| Some(said.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let Some(code) = element("Code") else {
+        let line = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        return format!(
+            "{line:.200}: check the server, its address in backup.to, and that this host trusts its certificate"
+        );
+    };
+    let advice = match code {
+        "NoSuchBucket" => "create the bucket, or correct backup.to",
+        "AuthorizationHeaderMalformed" | "PermanentRedirect" => {
+            "set AWS_DEFAULT_REGION in the secret, and use the host of this region in backup.to"
+        }
+        "RequestTimeTooSkewed" => "correct the clock of this node",
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "AccessDenied" | "ExpiredToken" | "InvalidToken" => {
+            "check the AWS_ variables in the secret, and the rights of this key"
+        }
+        _ => "check the server",
+    };
+    format!(
+        "it answers {code:.60} ({:.200}): {advice}",
+        element("Message").unwrap_or("no message")
+    )
+}
+
+impl Store for S3Store {
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, String> {
+        self.ask("list", folder, async |path| {
+            let files = self.later.list(Some(path));
+            let name = |path: &ObjectPath| path.filename().unwrap_or_default().to_owned();
+            files
+                .map_ok(|file| (name(&file.location), file.size))
+                .try_collect()
+                .await
+        })
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>, String> {
+        let bucket = if name == CONFIG { &self.first } else { &self.later };
+        self.ask("read", name, async |path| {
+            match bucket.get_opts(path, GetOptions::new().with_range(range)).await {
+                Ok(file) if file.range.end - file.range.start > READ_MAX => Err(Error::Generic {
+                    store: "S3",
+                    source: "the file is too large".into(),
+                }),
+                Ok(file) => file.bytes().await.map(Some),
+                Err(Error::NotFound { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    fn write(&self, name: &str, parts: Vec<Bytes>) -> Result<(), String> {
+        self.ask("write", name, async |path| {
+            self.later.put(path, parts.into_iter().collect()).await.map(drop)
+        })
+    }
+
+    fn remove(&self, name: &str) -> Result<(), String> {
+        self.ask("remove", name, async |path| match self.later.delete(path).await {
+            Err(Error::NotFound { .. }) => Ok(()),
+            other => other,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_has_a_server_a_region_a_bucket_and_a_path() {
+        for (place, want) in [
+            (
+                "s3.eu-west-1.example.com/b/v",
+                Some("https://s3.eu-west-1.example.com/ eu-west-1 b v"),
+            ),
+            (
+                "https://s3.my-shop.example/b/a%//v",
+                Some("https://s3.my-shop.example/ us-east-1 b a%/v"),
+            ),
+            (
+                "http://[fd00::1]:9000/b/v",
+                Some("http://[fd00::1]:9000/ us-east-1 b v"),
+            ),
+            ("http://host:port/b/v", None),
+            ("http://h{o}st/b/v", None),
+            ("host/b\"/v", None),
+            ("ftp://host/b/v", None),
+        ] {
+            let show = |(url, bucket, path): (Url, _, _)| {
+                format!("{url} {} {bucket} {path}", region_of(url.host_str().unwrap()))
+            };
+            assert_eq!(locate(place).map(show).as_deref(), want);
+        }
+    }
+}
