@@ -78,6 +78,7 @@ settings! {
     GenericResource "generic-resource" "KIND" "reserve the generic resource" "Reserve generic resources of this kind",
     CgroupParent "cgroup-parent" "PATH" "use the parent cgroup" "Run containers below this cgroup",
     LogTarget "log-target" "TARGET" "let its log driver use" "Let log drivers use this address or file, or journald",
+    BackupTarget "backup-target" "PLACE" "keep backups in" "Keep backups of volumes in exactly this folder of the nodes, or on this server without TLS",
     Network "network" "NAME" "join the network" "Join this network from outside the stack",
     Secret "secret" "NAME" "read the secret" "Read this secret from outside the stack",
     Config "config" "NAME" "read the config" "Read this config from outside the stack",

@@ -223,9 +223,9 @@ mod tests {
         names.sort_unstable();
         assert_eq!(
             names.join(" "),
-            "CompareStack DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage InspectProxy List ListClusterVolumes \
+            "CompareStack DescribeVolumes DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage InspectProxy List ListClusterVolumes \
              ListContainers ListHostNetworks ListImages ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top \
-             UsageHistory Watch"
+             UsageHistory VolumeHistory Watch"
         );
     }
 
@@ -247,7 +247,12 @@ mod tests {
             .filter(|path| allows(path, Standing::Worker))
             .collect();
         for path in worker {
-            let meant = ["/rswarm.ca.", "/rswarm.dispatch.", "/rswarm.images."];
+            let meant = [
+                "/rswarm.ca.",
+                "/rswarm.dispatch.",
+                "/rswarm.images.",
+                "/rswarm.copies.Copies/Pull",
+            ];
             assert!(meant.iter().any(|m| path.starts_with(m)), "{path}");
         }
         assert!(!allows("/rswarm.raft.Raft/Append", Standing::Worker));

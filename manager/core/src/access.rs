@@ -9,6 +9,8 @@ mod tokens;
 mod tokens_tests;
 
 #[cfg(test)]
+mod backups_tests;
+#[cfg(test)]
 mod violations_tests;
 
 #[cfg(test)]
@@ -21,6 +23,7 @@ mod confine;
 
 mod check_write;
 
+mod backups;
 mod registries;
 
 mod verdict;
@@ -36,6 +39,7 @@ mod visible_tests;
 mod policy;
 
 pub use api::{api_url, update_api};
+pub use backups::check_backup;
 pub use check_write::check_write;
 pub use confine::confine;
 pub use decide::decide_as;

@@ -24,6 +24,11 @@ mod stack_removal;
 mod stack_rollback;
 mod validate;
 mod volume;
+mod volume_history;
+mod volume_home;
+mod volume_restore;
+mod volume_settings;
+mod volume_work;
 
 use std::sync::Arc;
 
@@ -54,7 +59,16 @@ pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks};
 pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
-pub use volume::{rehome_volume, remove_volumes};
+pub use volume_history::{
+    BackupChoice, HistorySources, LATEST, SavedKind, SavedVolume, VolumeHistory, history_sources,
+};
+pub use volume_home::{missing as missing_volume, rehome_volume, remove_volumes};
+pub use volume_restore::{RestoreRequest, VolumeHistories, restore_volume};
+pub use volume_settings::check_sizes;
+pub use volume_work::{
+    BegunWork, WorkDecision, back_up_volume, cancel_handover, move_volume, promote_volume, remove_snapshot,
+    snapshot_volume, update_volume,
+};
 
 pub use crate::txn::{StackChange, StackVerdict};
 
@@ -258,6 +272,7 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
         if let Some(user) = user_of_object(&scratch, key) {
             return Err(Refusal::in_use(kind, reference, &user));
         }
+        volume_settings::check_secret_removal(&scratch, key)?;
         scratch.delete(key);
         keys.push(key);
     }

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod services;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -55,6 +56,7 @@ impl Manager {
         services::add(registry, &state);
         if role.leader {
             certificates::add(registry, &state);
+            volumes::add(registry, &state, &cluster.dispatcher.volumes.reports(), log.now());
         }
         for name in [
             "rswarm_raft_propose_duration_seconds",

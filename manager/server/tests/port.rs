@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test stops at the first unexpected result")]
 
 mod users;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -3,24 +3,19 @@
 use std::collections::BTreeMap;
 
 use model::access::{Rights, Role};
-use model::object::{Key, Object, Service};
-use model::policy::{NO_STACK, PolicySetting as S};
+use model::object::{Key, Object, Service, Upkeep, Volume};
+use model::policy::PolicySetting as S;
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 
 use super::neighbours::{Neighbourhood, owner_of};
-use super::policy::allows;
+use super::policy::{allows, is_confined};
 use super::verdict::PolicyVerdict;
-use super::violations;
 use super::visible::{lacks_role, stack_of, stack_of_service};
+use super::{backups, violations};
 use crate::admit::Refusal;
 use crate::routes;
 use crate::state::State;
 use crate::txn::{Action, Change, Entry, Txn};
-
-/// Whether the policy of a stack holds for a user.
-pub(super) fn is_confined(state: &State, rights: &Rights, stack: Option<&str>) -> bool {
-    !rights.is_admin() || (state.policy(stack.unwrap_or(NO_STACK))).is_some_and(|policy| policy.is_enforced)
-}
 
 /// Checks that a user with `rights` may change `before` by `txn`. `needs` is the least role for the call. The refusal may name a
 /// foreign stack, so users get it only through [`decide_as`](super::decide_as).
@@ -55,6 +50,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
             Err(refusal) if is_restart(change) => outside.push((change.key, refusal)),
             checked => checked.map_err(|refusal| with_advice(refusal, change))?,
         }
+        backups::check_change(before, rights, change)?;
         if let Some(object) = change.after.as_ref().filter(|object| object.heading().is_some()) {
             stacks.entry(owner_of(object)).or_default().push(change);
         }
@@ -145,9 +141,35 @@ fn role_for(change: &Change) -> Role {
         }
         // A rebalance marks tasks, and each change of a stack is a revision.
         (Some(Object::Task(_)), Some(_)) | (_, Some(Object::Stack(_))) => Role::Operate,
-        // The user chooses no content of a volume.
+        (Some(Object::Volume(old)), Some(Object::Volume(new))) => role_for_volume(old, new),
+        (None, Some(Object::Volume(new))) if new.upkeep.handover.is_some() => Role::Deploy,
+        // The user chooses no folder of a node as the contents of a volume.
         (_, Some(Object::Volume(_) | Object::Task(_))) => Role::Admin,
         _ => Role::Deploy,
+    }
+}
+
+/// An order changes no data. A promotion takes a copy of the volume itself, while `adopt` takes any folder of a node.
+fn role_for_volume(old: &Volume, new: &Volume) -> Role {
+    let is_all = |upkeep: Upkeep| {
+        *new == Volume {
+            meta: new.meta,
+            upkeep,
+            ..old.clone()
+        }
+    };
+    let ordered = Upkeep {
+        orders: new.upkeep.orders.clone(),
+        last_work: new.upkeep.last_work,
+        group: new.upkeep.group.clone(),
+        ..old.upkeep.clone()
+    };
+    if is_all(ordered) {
+        Role::Operate
+    } else if is_all(new.upkeep.clone()) || new.upkeep.origin.is_some() {
+        Role::Deploy
+    } else {
+        Role::Admin
     }
 }
 

@@ -140,7 +140,7 @@ fn rights(grants: &str) -> Rights {
 
 impl Sim {
     /// Carries out a request of a user, and returns its refusal; an empty text if there is none.
-    fn ask_as(
+    pub(super) fn ask_as(
         &mut self,
         grants: &str,
         needs: Role,

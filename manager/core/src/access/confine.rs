@@ -5,9 +5,9 @@ use model::object::NodeRole;
 use model::policy::{PolicySetting, VOLUME_OWNER_LABEL};
 use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
 
-use super::check_write::{is_confined, is_variant_of};
+use super::check_write::is_variant_of;
 use super::neighbours::Neighbourhood;
-use super::policy::allows;
+use super::policy::{allows, is_confined};
 use super::violations::{OFF_MANAGERS, avoids_managers};
 use super::visible::stack_of_service;
 use crate::routes::service_named;

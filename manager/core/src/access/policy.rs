@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
+use model::access::Rights;
 use model::object::Object;
 use model::policy::{Allowance, NO_STACK, PolicySetting as S};
 
@@ -10,6 +11,11 @@ use crate::state::State;
 
 /// Maximum length of the value of an exception, in bytes. The name of a volume and every usual path fit.
 pub(super) const VALUE_MAX: usize = 300;
+
+/// Whether the policy of a stack holds for a user.
+pub(super) fn is_confined(state: &State, rights: &Rights, stack: Option<&str>) -> bool {
+    !rights.is_admin() || (state.policy(stack.unwrap_or(NO_STACK))).is_some_and(|policy| policy.is_enforced)
+}
 
 /// Whether the policy of a stack covers a setting. `wanted` has the spelling of [`spelled`].
 pub(super) fn allows(state: &State, stack: Option<&str>, setting: S, wanted: &str) -> bool {
@@ -55,7 +61,7 @@ fn covers(setting: S, given: &str, wanted: &str) -> bool {
         }
         S::Privileged | S::SecurityOpt | S::Device | S::GenericResource => given == wanted,
         S::CgroupParent | S::LogTarget | S::Label | S::RestartDependents | S::Precedence => given == wanted,
-        S::Ulimit | S::Managers | S::Everything => given == wanted,
+        S::BackupTarget | S::Ulimit | S::Managers | S::Everything => given == wanted,
     }
 }
 
@@ -139,6 +145,7 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
             let upper = value.to_ascii_uppercase();
             Ok(upper.strip_prefix("CAP_").unwrap_or(&upper).to_owned())
         }
+        S::BackupTarget if value.len() > 1 => Ok(value.trim_end_matches('/').into()),
         S::Route | S::Alias => Ok(value.to_ascii_lowercase()),
         S::HostNamespace => among(&["pid", "ipc", "uts", "cgroup"]),
         S::Precedence => among(&PRECEDENCES),
@@ -149,9 +156,13 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
         S::LogTarget | S::Network | S::Secret | S::Config | S::Volume | S::Service | S::Image => {
             Ok(value.into())
         }
-        S::Name | S::Label | S::RestartDependents | S::Ulimit | S::Managers | S::Everything => {
-            Ok(value.into())
-        }
+        S::Name
+        | S::Label
+        | S::RestartDependents
+        | S::Ulimit
+        | S::Managers
+        | S::Everything
+        | S::BackupTarget => Ok(value.into()),
     }
 }
 
@@ -167,7 +178,7 @@ pub(super) const fn opens_a_way_out(setting: S) -> bool {
         S::Subnet | S::Label | S::RestartDependents | S::Port | S::Route | S::Priority | S::Precedence => {
             false
         }
-        S::Ulimit | S::Managers | S::Tasks | S::Objects => false,
+        S::BackupTarget | S::Ulimit | S::Managers | S::Tasks | S::Objects => false,
     }
 }
 

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::object::{Key, Object};
 use model::policy::{PolicySetting as S, VOLUME_OWNER_LABEL};
 use model::spec::{
-    ContainerOptions, ContainerSpec, EndpointSpec, FileSpec, Hook, ImageRef, LOGIN_PREFIX, Labels, Limits,
-    LogAddress, LogDriver, LogReceiver, LogTls, Mount, MountKind, NetworkAttachment, NetworkSpec, Placement,
-    PortSpec, Reservations, Resources, Route, RouteAuth, RouteTls, STACK_LABEL, Seccomp, SecretDriver,
-    ServiceSpec, SharedNamespace, TaskSpec, Ulimit, is_local_driver, volume_mount,
+    BackupSpec, ContainerOptions, ContainerSpec, EndpointSpec, FileSpec, Hook, ImageRef, LOGIN_PREFIX,
+    Labels, Limits, LogAddress, LogDriver, LogReceiver, LogTls, Mount, MountKind, NetworkAttachment,
+    NetworkSpec, Placement, PortSpec, Reservations, Resources, Route, RouteAuth, RouteTls, STACK_LABEL,
+    Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec, Ulimit, is_local_driver, volume_mount,
 };
 
 use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
@@ -80,6 +80,13 @@ pub(super) fn of_task(around: &Neighbourhood<'_>, service: &str, spec: &TaskSpec
 pub(super) fn of_image(around: &Neighbourhood<'_>, image: &str) -> BTreeSet<Violation> {
     let mut found = Inspection::new(around, "");
     found.image(image);
+    found.all
+}
+
+/// As [`of_object`], for the backups of a volume.
+pub(super) fn of_backup(around: &Neighbourhood<'_>, backup: &BackupSpec) -> BTreeSet<Violation> {
+    let mut found = Inspection::new(around, "");
+    found.backup(backup);
     found.all
 }
 
@@ -187,6 +194,48 @@ impl<'a> Inspection<'a> {
         self.task(task);
         self.ports(ports);
         spec.effective_routes().iter().for_each(|route| self.route(route));
+        // They are not among the settings of the task, because no container gets the secret.
+        let protections = task.container.mounts.iter().filter_map(Mount::protection);
+        protections
+            .filter_map(|own| own.backup)
+            .for_each(|backup| self.backup(&backup));
+    }
+
+    /// The daemon writes into the folder as root, or connects to the server. Only a certificate shows that a name does not lead to a
+    /// service of the host.
+    fn backup(&mut self, backup: &BackupSpec) {
+        let BackupSpec {
+            to,
+            secret,
+            schedule: _,
+            timezone: _,
+            keep: _,
+        } = backup;
+        self.need_if(
+            !self.around.has_named(Kind::Secret, secret) || secret.contains(LOGIN_PREFIX),
+            S::Secret,
+            secret,
+        );
+        let server = to.strip_prefix("s3:").filter(|rest| !rest.starts_with("http://"));
+        let server = server.map(|rest| {
+            ["//", "https://"]
+                .iter()
+                .find_map(|start| rest.strip_prefix(start))
+                .unwrap_or(rest)
+        });
+        let is_plain = |server: &str| {
+            server
+                .split('/')
+                .next()
+                .unwrap_or_default()
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.:[]".contains(c))
+        };
+        self.need_if(
+            server.is_none_or(|server| is_of_host(server) || !is_plain(server)),
+            S::BackupTarget,
+            to,
+        );
     }
 
     /// Neighbouring numbers need one exception together.

@@ -37,6 +37,15 @@ fn with_options(spec: &mut ServiceSpec, name: &str, given: &[(&str, &str)]) {
     mount(spec, own);
 }
 
+fn backup(spec: &mut ServiceSpec, to: &str, secret: &str) {
+    if let MountKind::Volume { labels, .. } = &mut spec.task.container.mounts[0].kind {
+        *labels = pairs(&[
+            ("rswarm.volume.backup.to", to),
+            ("rswarm.volume.backup.secret", secret),
+        ]);
+    }
+}
+
 fn log(spec: &mut ServiceSpec, name: &str, options: &[(&str, &str)]) {
     spec.task.log = LogDriver {
         name: name.into(),
@@ -102,6 +111,11 @@ const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|s| s.task.container.options.devices = vec!["/dev/sda:/dev/a".into()], "--device /dev/sda"),
     (|s| s.task.container.options.device_rules = vec!["b 8:* r".into()], "--device 'b 8:* r'"),
     (|s| s.task.resources.reservations.generic = [("gpu".into(), 1)].into(), "--generic-resource gpu"),
+    (|s| backup(s, "s3://s3.test/b", "shop_key"), ""),
+    (|s| backup(s, "s3:https://s3.test:9000/b", "blog_key"), "--secret blog_key"),
+    (|s| backup(s, "/mnt/backups/", "shop_key"), "--backup-target /mnt/backups"),
+    (|s| backup(s, "s3:http://s3.test/b", "shop_key"), "--backup-target s3:http://s3.test/b"),
+    (|s| backup(s, "s3:localhost:9000/b", "shop_key"), "--backup-target s3:localhost:9000/b"),
     (|s| log(s, "journald", &[]), "--log-target journald"),
     (|s| log(s, "fluentd", &[("fluentd-address", "unix:///run/a.sock")]), "--log-target unix:///run/a.sock"),
     (|s| log(s, "syslog", &[("syslog-address", "tcp+tls://a:1"), ("syslog-tls-ca-cert", "/ca")]), "--log-target /ca --log-target tls://a:1"),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::fields::{Difference, Flatten, differences, short_images};
-use model::object::{AccessEntry, Cluster, Issuers, Node, Object, Service, Token};
+use model::object::{AccessEntry, Cluster, Issuers, Node, Object, Service, Token, Volume, WorkKind};
 use model::spec::FileSpec;
 
 /// The fields of specs whose values a record shows, by the first part of their path. Of all others it shows only the name, so a
@@ -152,7 +152,7 @@ fn settings(object: &Object) -> Settings {
         Object::Node(node) => of_node(node),
         Object::Access(access) => of_access(&access.entry),
         Object::Issuers(issuers) => of_acme(issuers),
-        Object::Volume(volume) => named([("home", joined(volume.home.as_slice()))]),
+        Object::Volume(volume) => of_volume(volume),
         Object::Cluster(_)
         | Object::Service(_)
         | Object::Task(_)
@@ -173,6 +173,41 @@ fn of_node(node: &Node) -> Settings {
         ("role", format!("{:?}", node.spec.role).to_lowercase()),
     ]);
     all.extend((node.spec.labels.iter()).map(|(name, value)| (format!("labels.{name}"), value.clone())));
+    all
+}
+
+/// The place of backups contains no login.
+fn of_volume(volume: &Volume) -> Settings {
+    let upkeep = &volume.upkeep;
+    let handover = upkeep.handover.as_ref();
+    let restore = handover
+        .and_then(|handover| handover.restore.as_ref())
+        .map(|source| {
+            let place = source.backup.as_ref().map(|backup| format!(" in {}", backup.to));
+            format!("{} of {}{}", source.id, source.volume, place.unwrap_or_default())
+        });
+    let mut all = named([
+        ("home", joined(volume.home.as_slice())),
+        (
+            "next home",
+            joined(handover.map(|handover| handover.target).as_slice()),
+        ),
+        ("restore", restore.unwrap_or_default()),
+    ]);
+    all.extend(upkeep.protection.settings());
+    for order in &upkeep.orders {
+        let kind = match order.kind {
+            WorkKind::Backup => "backup",
+            WorkKind::Removal => "removal of",
+            WorkKind::Snapshot
+            | WorkKind::Move
+            | WorkKind::Drain
+            | WorkKind::Restore
+            | WorkKind::Promotion
+            | WorkKind::Failover => "snapshot",
+        };
+        all.insert(format!("{kind} {}", order.id), "ordered".into());
+    }
     all
 }
 

@@ -28,6 +28,15 @@ const COMMANDS: &[(&str, &str)] = &[
     ("CompareStack", "stack diff"),
     ("PlanStack", "stack diff"),
     ("RehomeVolume", "volume adopt|reset"),
+    ("DescribeVolumes", "volume inspect"),
+    ("VolumeHistory", "volume history"),
+    ("MoveVolume", "volume move"),
+    ("PromoteVolume", "volume promote"),
+    ("SnapshotVolume", "volume snapshot"),
+    ("BackUpVolume", "volume backup"),
+    ("RestoreVolume", "volume restore"),
+    ("RemoveSnapshot", "volume snapshot --rm"),
+    ("UpdateVolume", "volume update"),
     ("RenewCertificate", "route renew"),
     ("RouteLogs", "route logs"),
     ("InitCluster", "swarm init"),
@@ -148,6 +157,9 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
         ("UpdatePolicy", _) => policy_command(versions),
         ("RehomeVolume", [_, Some(Object::Volume(new))]) => {
             Some(new.home.map_or("volume reset", |_| "volume adopt"))
+        }
+        ("MoveVolume", [Some(Object::Volume(old)), _]) => {
+            old.upkeep.handover.as_ref().map(|_| "volume move --cancel")
         }
         ("SteerRollout", [Some(Object::Service(old)), Some(Object::Service(new))]) => {
             let (was, is) = (old.update.as_ref()?, new.update.as_ref()?);

@@ -9,6 +9,7 @@ use model::Timestamp;
 use tokio::sync::watch;
 
 use super::images::ClusterImages;
+use super::volumes::ClusterVolumes;
 use super::{Sessions, while_leading};
 use crate::raft::Log;
 
@@ -21,12 +22,14 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 pub(super) async fn run(
     sessions: Arc<Sessions>,
     images: Arc<ClusterImages>,
+    volumes: Arc<ClusterVolumes>,
     agent_is_starting: watch::Receiver<bool>,
 ) {
     // Everything that an earlier leadership heard is too old now.
     let begin = |term| {
         sessions.restart(HeartbeatMonitor::new);
         images.forget_all();
+        volumes.forget_all();
         sessions.set_ready(term);
     };
     while_leading(&sessions.log, begin, || {

@@ -20,6 +20,7 @@ mod task_reports;
 mod task_usage;
 mod traffic;
 mod usage;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ pub(crate) use assignments::Assignments;
 pub(crate) use cluster_info::managers;
 pub(crate) use sessions::Sessions;
 pub(crate) use traffic::TrafficReports;
+pub(crate) use volumes::ClusterVolumes;
 
 /// Stream of messages that a gRPC service sends to a client.
 pub(crate) type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
@@ -59,6 +61,7 @@ pub(crate) struct Dispatcher {
     pub(crate) data_plane: Arc<DataPlaneReports>,
     pub(crate) descriptions: Arc<DescriptionReports>,
     pub(crate) images: Arc<ClusterImages>,
+    pub(crate) volumes: Arc<ClusterVolumes>,
 }
 
 impl Dispatcher {
@@ -85,14 +88,17 @@ impl Dispatcher {
             data_plane: Arc::new(DataPlaneReports::new(log.clone(), sessions.clone())),
             descriptions: Arc::new(DescriptionReports::new(log.clone())),
             images: Arc::new(ClusterImages::new(log.clone(), sessions.clone())),
+            volumes: Arc::new(ClusterVolumes::new(sessions.clone())),
             sessions,
             log,
         };
         tasks.spawn(health::run(
             dispatcher.sessions.clone(),
             dispatcher.images.clone(),
+            dispatcher.volumes.clone(),
             agent_is_starting,
         ));
+        tasks.spawn(volumes::send_duties(dispatcher.sessions.clone()));
         tasks.spawn(leader_change::run(dispatcher.sessions.clone()));
         // The subscription begins before any node can register, so no node misses a change.
         let subscription = dispatcher.log.subscribe();

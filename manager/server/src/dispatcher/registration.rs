@@ -64,6 +64,7 @@ impl Dispatcher {
             .sessions
             .open(&state, node, heartbeat, tunnel_key, withheld_until);
         self.descriptions.forget(node);
+        self.volumes.reports().forget(node);
         if let Some(ports) = ports {
             self.descriptions.report_ports(node, ports);
         }

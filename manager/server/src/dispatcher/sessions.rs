@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use manager_core::State;
 use manager_core::node_health::{HeartbeatMonitor, UnregisteredNodes, heartbeat_for};
+use manager_core::{State, upkeep};
 use model::ids::IdSource;
 use model::object::TunnelKey;
+use model::volume_duty::VolumeDuty;
 use model::{NodeId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use proto::dispatch as wire;
@@ -65,6 +66,8 @@ pub(super) struct NodeSession {
     pub(super) messages: mpsc::Sender<Result<wire::SessionMessage, Status>>,
     /// The newest data about the cluster that was sent to the agent.
     pub(super) sent: NodeInfo,
+    /// The duties for volumes that were sent to the agent.
+    duties: Vec<VolumeDuty>,
     /// Tunnel key that the agent reported. It is written to the cluster state as soon as the format level of the
     /// cluster allows that.
     pub(super) tunnel_key: Option<TunnelKey>,
@@ -126,6 +129,30 @@ impl Sessions {
         }
     }
 
+    /// Sends a node its duties for volumes if they have changed. Returns false if its queue is full.
+    pub(super) fn send_duties(&self, node: NodeId) -> bool {
+        let heartbeat = self.heartbeat_period().unwrap_or_default();
+        let mut nodes = self.nodes();
+        let Some(session) = nodes.sessions.get_mut(&node) else {
+            return true;
+        };
+        let duties = upkeep::duties(&self.log.read(), node);
+        if duties == session.duties {
+            return true;
+        }
+        match session.messages.try_reserve() {
+            Ok(room) => room.send(Ok(wire::SessionMessage {
+                volume_duties: Some(all_duties(&duties)),
+                ..session_message(&session.sent, heartbeat, self.log.now())
+            })),
+            Err(mpsc::error::TrySendError::Full(())) => return false,
+            // The next session begins with all duties.
+            Err(mpsc::error::TrySendError::Closed(())) => {}
+        }
+        session.duties = duties;
+        true
+    }
+
     pub(super) fn new(log: Arc<Log>) -> Self {
         Self {
             log,
@@ -160,7 +187,7 @@ impl Sessions {
     }
 
     /// Returns an error if this manager is not the leader, or not ready to lead.
-    fn require_leadership(&self) -> Result<(), Status> {
+    pub(super) fn require_leadership(&self) -> Result<(), Status> {
         let role = *self.log.role().borrow();
         // A leader that hears no quorum may have been replaced already.
         if role.leader && *self.ready.borrow() == role.term && !self.log.quorum_is_late() {
@@ -234,13 +261,16 @@ impl Sessions {
         let id = format!("{:032x}", RandomIds.next_id());
         let (messages, stream) = mpsc::channel(MESSAGES_QUEUED);
         let info = NodeInfo::new(state, node, &self.current_cluster_info());
+        let mut nodes = self.nodes();
+        // The state is read under the lock, so that `send_duties` finds this session for each later change.
+        let duties = upkeep::duties(&self.log.read(), node);
         let first = wire::SessionMessage {
             session: id.clone(),
+            volume_duties: (!duties.is_empty()).then(|| all_duties(&duties)),
             ..session_message(&info, heartbeat, self.log.now())
         };
         // The channel is new and has room.
         let _ = messages.try_send(Ok(first));
-        let mut nodes = self.nodes();
         nodes.informed = None;
         nodes.watch.register(node, id.clone(), heartbeat, self.uptime());
         let session = NodeSession {
@@ -248,6 +278,7 @@ impl Sessions {
             wake: Arc::new(Notify::new()),
             messages,
             sent: info,
+            duties,
             tunnel_key,
             withheld_until,
             leaving: false,
@@ -377,6 +408,12 @@ impl Sessions {
     /// Marks this manager as ready to lead in the Raft term `term`, because it has removed the data of earlier terms.
     pub(super) fn set_ready(&self, term: u64) {
         self.ready.send_replace(term);
+    }
+}
+
+fn all_duties(duties: &[VolumeDuty]) -> wire::VolumeDuties {
+    wire::VolumeDuties {
+        duties: duties.iter().map(Into::into).collect(),
     }
 }
 

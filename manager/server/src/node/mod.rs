@@ -32,7 +32,7 @@ use tokio::task::JoinSet;
 use crate::ca::{self, CaError};
 use crate::dispatcher::Dispatcher;
 use crate::leader::write_queue::{WriteError, WriteQueue};
-use crate::leader::{certificates, control_loop, member_changes, traffic_loop};
+use crate::leader::{certificates, control_loop, member_changes, traffic_loop, volume_loop};
 use crate::membership::{Membership, NEEDS_UNLOCKING, NOT_IN_CLUSTER};
 use crate::raft::{
     BackupError, KeyError, KeyRing, KeyRingState, LockedRing, Log, LogOpenError, NodeConnections, Route,
@@ -520,6 +520,11 @@ impl Manager {
         let mut tasks = JoinSet::new();
         let dispatcher = Dispatcher::new(log.clone(), self.shared.agent_is_starting.subscribe(), &mut tasks);
         tasks.spawn(control_loop::run(writer.clone(), dispatcher.sessions.clone()));
+        tasks.spawn(volume_loop::run(
+            writer.clone(),
+            dispatcher.sessions.clone(),
+            dispatcher.volumes.clone(),
+        ));
         tasks.spawn(member_changes::run(writer.clone(), dispatcher.sessions.clone()));
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));

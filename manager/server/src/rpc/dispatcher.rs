@@ -102,9 +102,8 @@ impl Dispatcher for DispatcherRpc {
         request: Request<wire::ReportVolumesRequest>,
     ) -> RpcResult<wire::ReportVolumesReply> {
         let node = calling_node(&request)?;
-        let request = request.into_inner();
-        let dispatcher = &self.manager.require_cluster()?.dispatcher;
-        dispatcher.sessions.check(node, &request.session)?;
+        let volumes = &self.manager.require_cluster()?.dispatcher.volumes;
+        volumes.report(node, request.into_inner())?;
         Ok(Response::new(wire::ReportVolumesReply {}))
     }
 

@@ -12,6 +12,7 @@ mod logins;
 mod policies;
 pub(crate) mod tokens;
 mod usage;
+mod volumes;
 
 // The user behind a call, and the way of changes into the log.
 pub(crate) mod writes;
@@ -19,6 +20,7 @@ pub(crate) mod writes;
 mod join_rate_limit;
 mod route_secrets;
 mod status;
+mod volume_rows;
 
 use std::sync::Arc;
 
@@ -29,6 +31,7 @@ use proto::control::logins_server::LoginsServer;
 use proto::control::policies_server::PoliciesServer;
 use proto::control::tokens_server::TokensServer;
 use proto::control::usage_server::UsageServer;
+use proto::control::volumes_server::VolumesServer;
 use proto::dispatch::dispatcher_server::DispatcherServer;
 use proto::raft::raft_server::RaftServer;
 use tonic::service::Routes;
@@ -57,6 +60,7 @@ impl Manager {
             .add_service(PoliciesServer::new(policies::PoliciesRpc::new(self.clone())))
             .add_service(AuditServer::new(audit::AuditRpc::new(self.clone())))
             .add_service(UsageServer::new(usage::UsageRpc::new(self.clone())))
+            .add_service(VolumesServer::new(volumes::VolumesRpc::new(self.clone())))
     }
 
     /// Returns the gRPC services for other nodes, and for the operators of their hosts.

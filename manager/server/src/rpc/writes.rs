@@ -160,6 +160,24 @@ fn request_id<T>(request: &Request<T>) -> Option<RequestId> {
 }
 
 impl Manager {
+    /// Writes a refusal to the audit log if the rights of the user may be its reason.
+    pub(super) fn audit_if_about_rights(&self, origin: &RequestOrigin, state: &State, refusal: &Refusal) {
+        // A foreign object is "not found", so such a refusal counts too.
+        let is_about_rights = match refusal.kind() {
+            RefusalKind::Forbidden | RefusalKind::Policy | RefusalKind::Denied => true,
+            RefusalKind::NotFound | RefusalKind::AlreadyExists => !origin.rights.is_admin(),
+            _ => false,
+        };
+        if is_about_rights {
+            self.audit_refusal(
+                &origin.actor,
+                origin.path,
+                origin.objects(state),
+                &refusal.to_string(),
+            );
+        }
+    }
+
     /// Calls `decide` with the newest state, and writes its changes together with their audit record, if the user may make them.
     /// Returns the result of `decide`, and the index of the log entry.
     pub(crate) async fn write(
@@ -169,9 +187,11 @@ impl Manager {
     ) -> Result<(Admitted, u64), Status> {
         let cluster = self.require_cluster()?;
         let origin = Arc::new(origin);
-        let user = origin.clone();
+        let (user, volumes) = (origin.clone(), cluster.dispatcher.volumes.clone());
         let written = cluster.writer.write_once(origin.id, move |state, now, ids| {
-            let admitted = user.decide(state, |state| decide(state, now, ids))?;
+            let admitted = user.decide(state, |state| {
+                volumes.with_sizes_checked(state, decide(state, now, ids)?)
+            })?;
             let mut admitted = admitted.signed(&user.actor.name, now);
             if !admitted.txn.is_empty() {
                 let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());
@@ -184,16 +204,7 @@ impl Manager {
                 status::not_leader(error.to_string(), cluster.log.leader())
             }
             WriteError::Refused(refusal) => {
-                // A foreign object is "not found", so such a refusal counts too.
-                let is_about_rights = match refusal.kind() {
-                    RefusalKind::Forbidden | RefusalKind::Policy | RefusalKind::Denied => true,
-                    RefusalKind::NotFound | RefusalKind::AlreadyExists => !origin.rights.is_admin(),
-                    _ => false,
-                };
-                if is_about_rights {
-                    let objects = origin.objects(&cluster.log.read());
-                    self.audit_refusal(&origin.actor, origin.path, objects, &refusal.to_string());
-                }
+                self.audit_if_about_rights(&origin, &cluster.log.read(), &refusal);
                 WriteError::Refused(refusal).into()
             }
             error @ WriteError::Log(_) => error.into(),

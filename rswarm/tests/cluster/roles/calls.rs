@@ -30,7 +30,8 @@ const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme
 /// Everybody makes these calls, also without a token.
 const OF_VISITORS: &str = "AcceptInvitation ListLoginProviders BeginLogin FinishLogin BeginDeviceLogin PollDeviceLogin ExchangeIdToken";
 /// No user makes the calls of these services, or these calls.
-const OF_NODES: &str = "Ca Raft Dispatcher Announcements Images NoteUses SearchAudit CopyAudit CopyUsage";
+const OF_NODES: &str =
+    "Ca Raft Dispatcher Announcements Images Copies NoteUses SearchAudit CopyAudit CopyUsage";
 /// These would end the table if they were carried out. Other scenarios make them.
 const NOT_CARRIED_OUT: [&str; 2] = ["RotateAuthority", "LogOut"];
 
@@ -171,6 +172,29 @@ fn writes(aim: &Aim) -> Vec<Row> {
     ]
 }
 
+/// The volume has the scope `node`, so a permitted call is not valid.
+#[rustfmt::skip]
+fn of_volumes(aim: &Aim) -> Vec<Row> {
+    let (name, key) = (&*format!("{}_data", aim.stack), &*format!("{}_key", aim.stack));
+    let history = |from: &str, secret: &str| m!(c::VolumeHistoryRequest { name: name, from: from, secret: secret });
+    let restore = || m!(c::RestoreVolumeRequest { name: name, id: "latest" });
+    vec![
+        row("DescribeVolumes", In(Read), m!(c::DescribeVolumesRequest { names: [name.into()] }), "_web"),
+        row("DescribeVolumes", Any(Read), (), "shop_data"),
+        failing("VolumeHistory", In(Read), history("", ""), InvalidArgument),
+        failing("VolumeHistory", In(Deploy), history("no place", key), InvalidArgument),
+        row("VolumeHistory", All(Admin), history("/no/backups", key), "/no/backups/shop_data"),
+        failing("MoveVolume", In(Deploy), m!(c::MoveVolumeRequest { name: name }), InvalidArgument),
+        failing("PromoteVolume", In(Deploy), m!(c::PromoteVolumeRequest { name: name }), InvalidArgument),
+        failing("SnapshotVolume", In(Operate), m!(c::SnapshotVolumeRequest { name: name, id: "one" }), InvalidArgument),
+        failing("BackUpVolume", In(Operate), m!(c::BackUpVolumeRequest { name: name }), InvalidArgument),
+        failing("RemoveSnapshot", In(Deploy), m!(c::RemoveSnapshotRequest { name: name, id: "one" }), InvalidArgument),
+        failing("UpdateVolume", In(Deploy), m!(c::UpdateVolumeRequest { name: name }), InvalidArgument),
+        failing("RestoreVolume", In(Deploy), restore(), InvalidArgument),
+        failing("RestoreVolume", All(Admin), c::RestoreVolumeRequest { to: "other_new".into(), ..restore() }, InvalidArgument),
+    ]
+}
+
 fn now_ns() -> u64 {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
@@ -180,7 +204,14 @@ fn table(aim: &Aim) -> Vec<Row> {
     let of_admins = OF_ADMINS
         .split_whitespace()
         .map(|name| failing(name, All(Admin), (), Code::Unknown));
-    [of_admins.collect(), reads(aim), on_hosts(aim), writes(aim)].concat()
+    [
+        of_admins.collect(),
+        reads(aim),
+        on_hosts(aim),
+        of_volumes(aim),
+        writes(aim),
+    ]
+    .concat()
 }
 
 struct Port {

@@ -418,7 +418,11 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::ListClusterVolumesRequest>,
     ) -> RpcResult<wire::ListClusterVolumesReply> {
-        self.read_as(request, reads::cluster_volumes).await
+        let cluster = self.manager.require_cluster()?;
+        self.read_as(request, |sight, request| {
+            reads::cluster_volumes(&cluster, sight, request)
+        })
+        .await
     }
 
     async fn list_routes(
@@ -518,6 +522,10 @@ impl Control for ControlRpc {
     }
 
     async fn service_why(&self, request: Request<wire::GetRequest>) -> RpcResult<wire::ServiceWhyReply> {
-        self.read_as(request, reads::service_why).await
+        let cluster = self.manager.require_cluster()?;
+        self.read_as(request, |sight, request| {
+            reads::service_why(&cluster, sight, request)
+        })
+        .await
     }
 }

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use manager_core::access::Sight;
 use manager_core::orchestrate::shortfall;
 use manager_core::schedule::explain;
-use manager_core::volumes::listing;
-use manager_core::{Kind, State};
+use manager_core::{Kind, State, upkeep};
 use model::access::{Rights, Role};
-use model::object::{Key, Object, Revision, Service};
+use model::object::{Key, Object, Revision, Service, Task};
 use proto::control as wire;
 use proto::secrets::Classified;
 use proto::types;
@@ -17,9 +16,10 @@ use tonic::{Request, Status};
 use super::shown::{count_tasks, for_user};
 use super::{ControlRpc, dependencies, filter, kind_of};
 use crate::membership::NOT_IN_CLUSTER;
-use crate::rpc::RpcResult;
+use crate::node::ManagedCluster;
 use crate::rpc::status::{not_found, refused};
 use crate::rpc::writes::RequestOrigin;
+use crate::rpc::{RpcResult, volume_rows};
 
 /// The rights that the user of a call has in a state.
 pub(super) fn rights_of<T>(request: &Request<T>, state: &State) -> Result<Rights, Status> {
@@ -120,28 +120,12 @@ pub(super) fn confine_info(sight: Sight<'_>, info: &mut wire::Info) {
 }
 
 pub(super) fn cluster_volumes(
+    cluster: &ManagedCluster,
     sight: Sight<'_>,
     request: &wire::ListClusterVolumesRequest,
 ) -> Result<wire::ListClusterVolumesReply, Status> {
     let wanted = select::volumes::cluster_selection(&request.filters)?;
-    let rows = listing::list(sight.state).into_iter();
-    let volumes = rows.filter(|row| sight.sees_volume(&row.name)).map(|mut row| {
-        row.services.retain(|name| sight.sees_service(name));
-        let home = row.home.map(|(id, host)| (id.to_string(), host));
-        let (home_id, home) = home.unwrap_or_default();
-        wire::ClusterVolume {
-            name: row.name,
-            scope: row.scope.as_str().into(),
-            home,
-            home_id,
-            state: row.state.into(),
-            services: row.services,
-            copies: row.copies,
-            size_bytes: row.size.0,
-            is_blocked: row.is_blocked,
-            details: None,
-        }
-    });
+    let volumes = volume_rows::describe(cluster, sight, &[]).into_iter();
     Ok(wire::ListClusterVolumesReply {
         volumes: volumes.filter(|volume| wanted.matches(volume)).collect(),
     })
@@ -168,6 +152,7 @@ pub(super) fn service_history(
 }
 
 pub(super) fn service_why(
+    cluster: &ManagedCluster,
     sight: Sight<'_>,
     request: &wire::GetRequest,
 ) -> Result<wire::ServiceWhyReply, Status> {
@@ -194,14 +179,17 @@ pub(super) fn service_why(
         message,
         ..wire::TaskWhy::default()
     });
+    let volumes = &cluster.dispatcher.volumes;
+    let reports = volumes.has_reports().then(|| volumes.reports());
+    let of_volumes = |task: &Task| upkeep::why(state, reports.as_ref()?, task, cluster.log.now());
     let tasks = said.map(|(task, nodes)| wire::TaskWhy {
         task: task.id.to_string(),
         name: task.name(),
-        message: if task.status.error.is_empty() {
+        message: of_volumes(&task).unwrap_or(if task.status.error.is_empty() {
             task.status.message
         } else {
             task.status.error
-        },
+        }),
         nodes: nodes.into_iter().map(node).collect(),
     });
     Ok(wire::ServiceWhyReply {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Collected, Full, Limited};
-use model::NodeId;
+use model::{Level, NodeId};
 use proto::authz::Rpc;
 use proto::roles::AnsweredBy;
 use proto::status::{NODE, RETRY};
@@ -19,6 +19,21 @@ use crate::rpc::writes::{REQUEST, RequestOrigin};
 
 /// Maximum time that a write request waits for a leader. Several elections fit into this time.
 const WRITE_LIMIT: Duration = Duration::from_secs(15);
+/// The calls that wait until a node has read a repository of backups, and the time in which the leader answers them.
+const SLOW_CALLS: ([&str; 2], Duration) = (
+    [
+        "/rswarm.control.Volumes/VolumeHistory",
+        "/rswarm.control.Volumes/RestoreVolume",
+    ],
+    Duration::from_secs(45),
+);
+/// The calls that each manager answers, but the leader better, because only it has the reports about volumes.
+const BETTER_BY_LEADER: [&str; 2] = [
+    "/rswarm.control.Control/ListClusterVolumes",
+    "/rswarm.control.Control/ServiceWhy",
+];
+/// Time after which a manager answers such a call itself.
+const BETTER_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit for opening a connection to another host.
 const CONNECT_LIMIT: Duration = Duration::from_secs(6);
 
@@ -39,6 +54,10 @@ impl Gateway {
             (AnsweredBy::Leader, None) => {
                 identity::add_user(&mut request);
                 self.pass_to_leader(request, inner).await
+            }
+            (AnsweredBy::Receiver, None) if BETTER_BY_LEADER.contains(&rpc.path) => {
+                identity::add_user(&mut request);
+                self.try_leader(request, inner).await
             }
             (AnsweredBy::Receiver | AnsweredBy::NamedHost | AnsweredBy::Undeclared, None) => {
                 let Ok(response) = inner.call(request).await;
@@ -89,13 +108,28 @@ impl Gateway {
         }))
     }
 
+    /// Returns the answer of the leader if it comes in time and is no error, and else the answer of this node.
+    async fn try_leader(&self, request: Request, mut inner: impl Handlers) -> Result<Response, Status> {
+        let (parts, body) = collected(request).await?;
+        let log = self.manager.cluster().map(|cluster| cluster.log.clone());
+        let log = log.filter(|log| !log.role().borrow().leader && log.read().level() >= Level::COPIES);
+        if let Some((node, address)) = log.and_then(|log| log.leader()) {
+            let channel = self.manager.shared.connections.shared(node, &address);
+            let answer = tokio::time::timeout(BETTER_LIMIT, complete_answer(channel, rebuild(&parts, &body)));
+            if let Ok(Ok(answer)) = answer.await
+                && !answer.headers().contains_key("grpc-status")
+            {
+                return Ok(answer);
+            }
+        }
+        let Ok(response) = inner.call(rebuild(&parts, &body)).await;
+        Ok(response)
+    }
+
     /// Forwards a call to the leader. If the leader changes before it has answered, forwards the call to the new
     /// leader.
     async fn pass_to_leader(&self, request: Request, inner: impl Handlers) -> Result<Response, Status> {
-        let (mut parts, body) = request.into_parts();
-        let body = Limited::new(body, REQUEST_MAX + 1024).collect().await;
-        let body = body.map_err(|_| too_large(REQUEST_MAX))?;
-        let body = body.to_bytes();
+        let (mut parts, body) = collected(request).await?;
         // The stored answer to a request belongs to the token that sent it.
         let token = (parts.extensions.get::<RequestOrigin>()).and_then(|origin| origin.actor.token);
         let token = token.map(|id| id.to_string()).unwrap_or_default();
@@ -175,6 +209,13 @@ fn identify(given: Option<&http::HeaderValue>, content: [&[u8]; 3]) -> Result<ht
         .map_err(|e| Status::internal(e.to_string()))
 }
 
+/// Reads a whole request, so that it can be sent more than once.
+async fn collected(request: Request) -> Result<(http::request::Parts, Bytes), Status> {
+    let (parts, body) = request.into_parts();
+    let body = Limited::new(body, REQUEST_MAX + 1024).collect().await;
+    Ok((parts, body.map_err(|_| too_large(REQUEST_MAX))?.to_bytes()))
+}
+
 fn rebuild(parts: &http::request::Parts, body: &Bytes) -> Request {
     let mut request = http::Request::new(Body::new(Full::new(body.clone())));
     *request.method_mut() = parts.method.clone();
@@ -192,12 +233,15 @@ async fn complete_answer(mut channel: tonic::transport::Channel, request: Reques
         .await
         .map_err(drop)?
         .map_err(drop)?;
+    let is_slow = SLOW_CALLS.0.contains(&request.uri().path());
     let call = async {
         let (parts, body) = channel.call(request).await.map_err(drop)?.into_parts();
         let body: Collected<Bytes> = Limited::new(body, ANSWER_MAX).collect().await.map_err(drop)?;
         Ok(http::Response::from_parts(parts, sendable(body)))
     };
-    tokio::time::timeout(WRITE_LIMIT, call).await.map_err(drop)?
+    tokio::time::timeout(if is_slow { SLOW_CALLS.1 } else { WRITE_LIMIT }, call)
+        .await
+        .map_err(drop)?
 }
 
 /// Converts a completely received answer to a body that can be sent to the client. The trailers stay in the body,

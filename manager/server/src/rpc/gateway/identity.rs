@@ -21,6 +21,8 @@ use crate::rpc::writes::RequestOrigin;
 /// Key of the gRPC metadata with the client of the port for users who makes a call: its address and, after a space, the ID of its
 /// token. Such a call never has [`OPERATOR`], so a call that loses this value has no rights.
 const CLIENT: &str = "rswarm-client";
+/// Key of the gRPC metadata that marks the user in [`OPERATOR`] as a viewer.
+const VIEWER: &str = "rswarm-viewer";
 /// Time for which the name of the last user is kept, so that a series of writes reads `/etc/passwd` once.
 const NAME_KEPT: Duration = Duration::from_secs(1);
 
@@ -71,7 +73,8 @@ impl Gateway {
                     .into(),
                 ..Actor::default()
             };
-            return Ok(RequestOrigin::new(actor, Rights::everywhere(Role::Admin), rpc));
+            let role = text(VIEWER).map_or(Role::Admin, |_| Role::Read);
+            return Ok(RequestOrigin::new(actor, Rights::everywhere(role), rpc));
         };
         let (address, token) = client.split_once(' ').unwrap_or((client, ""));
         let address = address.parse().map_err(|_| nameless())?;
@@ -96,7 +99,7 @@ impl Gateway {
 
 /// Names the user in the metadata of a request that goes to another node.
 pub(super) fn add_user(request: &mut Request) {
-    let Some(RequestOrigin { actor, .. }) = request.extensions().get() else {
+    let Some(RequestOrigin { actor, rights, .. }) = request.extensions().get() else {
         return;
     };
     let (key, text) = match (actor.address, actor.token) {
@@ -105,6 +108,9 @@ pub(super) fn add_user(request: &mut Request) {
         (Some(address), Some(token)) => (CLIENT, format!("{address} {token}")),
         (None, Some(_)) => return,
     };
+    if key == OPERATOR && !rights.is_admin() {
+        (request.headers_mut()).insert(VIEWER, http::HeaderValue::from_static("1"));
+    }
     if let Ok(value) = http::HeaderValue::from_str(&text) {
         request.headers_mut().insert(key, value);
     }
@@ -112,7 +118,7 @@ pub(super) fn add_user(request: &mut Request) {
 
 /// Removes from a request what only managers may say about its user, and the token, which no other node must see.
 pub(super) fn drop_claimed_user(request: &mut Request) {
-    for key in [OPERATOR, CLIENT, "authorization", "cookie"] {
+    for key in [OPERATOR, VIEWER, CLIENT, "authorization", "cookie"] {
         request.headers_mut().remove(key);
     }
 }

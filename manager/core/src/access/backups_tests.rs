@@ -1,0 +1,179 @@
+//! Which role may begin which work on a volume, with which backups, and what the audit log says about it.
+
+use std::collections::BTreeMap;
+
+use model::access::Role;
+use model::policy::PolicySetting as S;
+use model::{NodeId, Timestamp};
+
+use super::check_write_tests::{cluster, pairs, stack, volume};
+use crate::admit::{
+    self, Admitted, BackupChoice, Refusal, RestoreRequest, SavedKind, SavedVolume, VolumeHistory,
+};
+use crate::orchestrate_tests::Sim;
+use crate::state::State;
+use crate::upkeep::VolumeReports;
+use crate::{Action, audit};
+
+/// Decides about a command for the volume `shop_data`.
+fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refusal> {
+    let (name, reports) = ("shop_data", &VolumeReports::new(now));
+    let words = Vec::from_iter(command.split(' '));
+    let decided = match words[..] {
+        ["snapshot"] => admit::snapshot_volume(state, reports, name, "one", &VolumeHistory::default(), now),
+        ["move"] => admit::move_volume(state, reports, name, "", now),
+        ["cancel"] => admit::cancel_handover(state, reports, name, now),
+        ["update", to, secret] => {
+            return admit::update_volume(
+                state,
+                reports,
+                name,
+                &pairs(&[("backup.to", to), ("backup.secret", secret)]),
+                now,
+            );
+        }
+        ["restore", from, secret, to] => {
+            let backups = BackupChoice {
+                from: from.into(),
+                secret: secret.into(),
+            };
+            let request = RestoreRequest {
+                name: name.into(),
+                id: "b1".into(),
+                to: to.into(),
+                backups,
+                ..RestoreRequest::default()
+            };
+            let line = SavedVolume {
+                id: "b1".into(),
+                kind: SavedKind::Backup,
+                at: now,
+                node: None,
+                restic_id: String::new(),
+            };
+            let history = VolumeHistory {
+                saved: vec![line],
+                problems: Vec::new(),
+            };
+            admit::restore_volume(
+                state,
+                reports,
+                &request,
+                &BTreeMap::from([(name.into(), history)]),
+                now,
+            )
+        }
+        _ => panic!("there is no command {command}"),
+    };
+    decided.map(|(admitted, _)| admitted)
+}
+
+fn shop() -> Sim {
+    let mut sim = cluster();
+    assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
+    sim.run(10);
+    sim
+}
+
+#[track_caller]
+fn check(sim: &mut Sim, rows: &[(&str, &str, &str)]) {
+    let before = sim.state.clone();
+    for (grants, command, words) in rows {
+        let said = sim.ask_as(grants, Role::Operate, |state, now, _| decide(state, command, now));
+        assert!(
+            said.contains(words) && said.is_empty() == words.is_empty(),
+            "{grants} {command}: {said}"
+        );
+        assert!(command.contains("blog") || !said.contains("blog_"), "{said}");
+        sim.state = before.clone();
+    }
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_token_needs_its_role_for_the_volume_and_an_exception_for_a_folder() {
+    let mut sim = shop();
+    check(&mut sim, &[
+        ("operate:shop", "snapshot", ""),
+        ("read:shop", "snapshot", "operate:shop"),
+        ("deploy:blog", "snapshot", "has no home"),
+        ("operate:shop", "move", "deploy:shop"),
+        ("deploy:shop", "move", ""),
+        ("deploy:shop", "update s3://s3.test/b shop_key", ""),
+        ("deploy:shop", "update s3://s3.test/b blog_key", "--secret blog_key"),
+        ("deploy:shop", "update /backups/ shop_key", "rswarm policy allow shop --backup-target /backups"),
+        ("deploy:shop", "restore s3://s3.test/b shop_key ", ""),
+        ("deploy:shop", "restore s3://s3.test/b shop_key shop_new", ""),
+        ("deploy:shop", "restore s3://s3.test/b shop_key blog_new", "deploy:blog"),
+        ("deploy:shop", "restore s3://s3.test/b blog_key shop_new", "--secret blog_key"),
+        ("deploy:shop", "restore /backups shop_key ", "--backup-target /backups"),
+    ]);
+    sim.admit(decide(&sim.state, "update /backups blog_key", sim.now));
+    sim.allow("shop", vec![S::BackupTarget.with("/other")]);
+    check(&mut sim, &[
+        ("deploy:shop", "restore   shop_new", ""),
+        ("deploy:shop", "update /other shop_key", ""),
+        ("deploy:shop", "update /other/below shop_key", "--backup-target"),
+        ("deploy:shop", "update s3://s3.test/b blog_key", "--secret blog_key"),
+    ]);
+}
+
+#[test]
+fn a_group_that_reaches_into_a_foreign_stack_needs_the_role_there() {
+    let (mut sim, mut both) = (cluster(), stack("shop"));
+    let mounts = &mut both.services[0].task.container.mounts;
+    mounts.push(model::spec::Mount {
+        target: "/more".into(),
+        ..volume("blog_more")
+    });
+    assert_eq!(sim.deploy_as("admin", &both), "");
+    sim.run(10);
+    let outside = "outside your stacks";
+    check(
+        &mut sim,
+        &[
+            ("deploy:shop", "move", outside),
+            ("deploy:shop", "snapshot", outside),
+            ("deploy:shop deploy:blog", "move", ""),
+        ],
+    );
+}
+
+#[test]
+fn the_audit_log_names_the_command_and_its_work() {
+    let mut sim = shop();
+    let other = NodeId(3 - sim.state.volume("shop_data").unwrap().home.unwrap().0);
+    for (command, rpc, wanted) in [
+        (
+            "snapshot",
+            "SnapshotVolume",
+            "volume snapshot: Snapshot one: ordered".to_owned(),
+        ),
+        ("move", "MoveVolume", format!("volume move: Next home: {other}")),
+        (
+            "cancel",
+            "MoveVolume",
+            format!("volume move --cancel: Next home: {other} → none"),
+        ),
+        (
+            "update /b shop_key",
+            "UpdateVolume",
+            "volume update: Backup.secret: shop_key, Backup.to: /b".into(),
+        ),
+        (
+            "restore   shop_new",
+            "RestoreVolume",
+            "Restore: b1 of shop_data in /b".into(),
+        ),
+    ] {
+        let made = decide(&sim.state, command, sim.now).unwrap();
+        let Some(Action::Audit(record)) =
+            audit::record(&sim.state, &made.txn, &Default::default(), rpc, sim.now)
+        else {
+            panic!("{command} has no record");
+        };
+        let said = format!("{}: {}", record.action, record.objects[0].changes.join(", "));
+        assert!(said.ends_with(&wanted), "{said}");
+        sim.admit(Ok(made));
+    }
+}

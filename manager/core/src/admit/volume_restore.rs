@@ -1,0 +1,266 @@
+//! Decides about `volume restore`: which volumes get which contents, and on which node.
+
+use std::collections::BTreeMap;
+
+use model::object::RestoreSource;
+use model::spec::check_name;
+use model::{Level, NodeId, Timestamp};
+
+use super::volume_history::{BackupChoice, LATEST, SavedKind, SavedVolume, VolumeHistory, named_node};
+use super::volume_work::{BegunWork, WorkDecision, begun, group, not_now};
+use super::{Refusal, RefusalKind, level, volume_settings};
+use crate::state::State;
+use crate::upkeep::{Group, VolumeReports};
+use crate::volumes::host_name;
+
+/// A request to give a volume earlier contents.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RestoreRequest {
+    /// The volume whose history has the contents.
+    pub name: String,
+    /// An ID of the history, the start of restic's ID, or [`LATEST`].
+    pub id: String,
+    /// Name of a new volume for the contents; empty: the volume itself gets them.
+    pub to: String,
+    /// Whether the other volumes of the group stay as they are.
+    pub only: bool,
+    /// The next home; empty: the present one, or the best node.
+    pub node: String,
+    /// The backups that count.
+    pub backups: BackupChoice,
+}
+
+/// The history of each volume, by its name.
+pub type VolumeHistories = BTreeMap<String, VolumeHistory>;
+
+impl RestoreRequest {
+    /// The volumes whose histories the decision needs. The named one comes first.
+    pub fn volumes(&self, state: &State, reports: &VolumeReports, now: Timestamp) -> Vec<String> {
+        let group = Group::of(state, reports, &self.name, now)
+            .ok()
+            .filter(|_| self.to.is_empty() && !self.only);
+        let others = group
+            .into_iter()
+            .flat_map(|group| group.names())
+            .filter(|name| *name != self.name);
+        [self.name.clone()].into_iter().chain(others).collect()
+    }
+}
+
+/// Chooses the contents that a request means, among the histories of some volumes.
+struct ContentsChoice<'a> {
+    state: &'a State,
+    request: &'a RestoreRequest,
+    histories: &'a VolumeHistories,
+}
+
+impl<'a> ContentsChoice<'a> {
+    fn lines(&self, name: &str) -> impl Iterator<Item = &'a SavedVolume> + use<'a> {
+        self.histories
+            .get(name)
+            .into_iter()
+            .flat_map(|history| &history.saved)
+    }
+
+    fn lacks(&self, name: &str, what: &str) -> Refusal {
+        let asked = &self.request.name;
+        let mut way_out = format!("choose an ID from `rswarm volume history {name}`");
+        if name != asked {
+            way_out = format!("{way_out}, or restore {asked} alone with --only");
+        }
+        self.histories
+            .get(name)
+            .cloned()
+            .unwrap_or_default()
+            .lacks(name, what, &way_out)
+    }
+
+    /// Whether a volume has the same contents as `line`, in the same place.
+    fn has(&self, name: &str, line: &SavedVolume) -> bool {
+        self.lines(name)
+            .any(|own| (&own.id, own.node) == (&line.id, line.node))
+    }
+
+    /// The newest backup that all of these volumes have. If there is none: the newest one of the named volume.
+    fn latest(&self, names: &[String]) -> Result<&'a SavedVolume, Refusal> {
+        let name = &self.request.name;
+        let backups = self.lines(name).filter(|line| line.kind == SavedKind::Backup);
+        let newest = backups.max_by_key(|line| (names.iter().all(|name| self.has(name, line)), line.at));
+        newest.ok_or_else(|| self.lacks(name, "backup"))
+    }
+
+    /// The line of the named volume with the ID of the request.
+    fn exact(&self, node: Option<NodeId>) -> Result<&'a SavedVolume, Refusal> {
+        let RestoreRequest { name, id, .. } = self.request;
+        let mut found = self
+            .histories
+            .get(name)
+            .map(|history| history.find(id))
+            .unwrap_or_default();
+        if node.is_some() && found.iter().any(|line| line.node == node) {
+            found.retain(|line| line.node == node);
+        }
+        let first = *found
+            .first()
+            .ok_or_else(|| self.lacks(name, &format!("snapshot or backup {id:.80}")))?;
+        if found
+            .iter()
+            .any(|line| (&line.id, line.node) != (&first.id, first.node))
+        {
+            let way_out = first
+                .node
+                .map_or("give more of restic's ID", |_| "choose one with --node");
+            return Err(Refusal::invalid(format!(
+                "volume {name} has several contents with the ID {id}: {way_out}"
+            )));
+        }
+        match first
+            .node
+            .filter(|holder| node.is_some_and(|node| node != *holder))
+        {
+            None => Ok(first),
+            Some(holder) => Err(Refusal::invalid(format!(
+                "volume {name}: {id} is on {}, and can be restored only there: leave out --node, and move the volume afterwards",
+                host_name(self.state, holder)
+            ))),
+        }
+    }
+
+    /// The chosen line, and the source for each of `names` that takes part: a backup concerns only the volumes with backups.
+    fn sources(
+        &self,
+        names: &[String],
+        node: Option<NodeId>,
+    ) -> Result<(&'a SavedVolume, Vec<RestoreSource>), Refusal> {
+        let mut places = BTreeMap::new();
+        for name in names {
+            let has_own = self
+                .state
+                .volume(name)
+                .is_some_and(|volume| volume.upkeep.protection.backup.is_some());
+            // The place of the request may have backups of a volume without settings.
+            let may_have = |own: &VolumeHistory| {
+                !own.problems.is_empty() || own.saved.iter().any(|line| line.node.is_none())
+            };
+            let is_there =
+                !self.request.backups.from.is_empty() && self.histories.get(name).is_some_and(may_have);
+            if has_own || is_there || *name == self.request.name {
+                places.extend(
+                    self.request
+                        .backups
+                        .of(self.state, name)?
+                        .map(|backup| (name.clone(), backup)),
+                );
+            }
+        }
+        let line = match self.request.id.as_str() {
+            LATEST => self.latest(&Vec::from_iter(places.keys().cloned()))?,
+            _ => self.exact(node)?,
+        };
+        let mut sources = Vec::new();
+        for name in names {
+            let backup = places.remove(name).filter(|_| line.node.is_none());
+            match &backup {
+                Some(backup) => volume_settings::check_secret(self.state, name, backup)?,
+                None if line.node.is_none() => continue,
+                None => {}
+            }
+            if !self.has(name, line) {
+                return Err(self.lacks(name, &format!("contents {}", line.id)));
+            }
+            sources.push(RestoreSource {
+                volume: name.clone(),
+                id: line.id.clone(),
+                backup,
+            });
+        }
+        Ok((line, sources))
+    }
+}
+
+/// Begins a restore. `histories` has those of [`RestoreRequest::volumes`].
+///
+/// # Errors
+/// [`Refusal`] if a volume lacks the contents or is busy, if the new name is taken, or if no node can take the contents.
+pub fn restore_volume(
+    state: &State,
+    reports: &VolumeReports,
+    request: &RestoreRequest,
+    histories: &VolumeHistories,
+    now: Timestamp,
+) -> WorkDecision {
+    let RestoreRequest { name, to, .. } = request;
+    let target = if to.is_empty() { name } else { to };
+    check_name("volume", name)?;
+    check_name("volume", target)?;
+    let is_new = !to.is_empty() || state.volume(name).is_none() && !request.backups.from.is_empty();
+    let mut group = if is_new {
+        level::require(
+            state,
+            Level::COPIES,
+            &format!("volume {name}: a restore"),
+            "not do it",
+        )?;
+        let size = state.volume(name).map(|volume| volume.size).unwrap_or_default();
+        Group::of_new(state, reports, target, size, now)
+            .map_err(|why| Refusal::new(RefusalKind::AlreadyExists, why))?
+    } else {
+        group(state, reports, name, "a restore", now)?
+    };
+    let names = request.volumes(state, reports, now);
+    let named = named_node(state, name, &request.node)?;
+    let choice = ContentsChoice {
+        state,
+        request,
+        histories,
+    };
+    let (line, sources) = choice.sources(&names, named)?;
+    let receiver = |source: &RestoreSource| {
+        if is_new {
+            target.clone()
+        } else {
+            source.volume.clone()
+        }
+    };
+    let sources = BTreeMap::from_iter(sources.into_iter().map(|source| (receiver(&source), source)));
+    let home = group.home().filter(|_| group.loss_of_home().is_none());
+    let (number, node) = group
+        .begin_restore(&sources, line.node.or(named))
+        .map_err(not_now)?;
+
+    let mut warnings = Vec::new();
+    let untouched = Vec::from_iter(
+        group
+            .names()
+            .into_iter()
+            .filter(|name| !sources.contains_key(name)),
+    );
+    warnings.extend(untouched.into_iter().map(|other| match group.home() == Some(node) {
+        true => format!("volume {other} keeps its contents, although a service uses it together with {target}"),
+        false => format!("volume {other} stays on its lost home, so the tasks wait: restore it too, or let it start empty with `rswarm volume reset {other}`"),
+    }));
+    if request.id == LATEST
+        && choice
+            .lines(name)
+            .any(|other| other.node.is_none() && other.at > line.at)
+    {
+        warnings.push(format!(
+            "volume {name} has a newer backup than {}, but the other volumes of its group lack that one",
+            line.id
+        ));
+    }
+    if let Some(home) = home.filter(|home| *home != node) {
+        let [home, node] = [home, node].map(|id| host_name(state, id));
+        warnings.push(format!(
+            "volume {target} moves to {node}: its present contents stay on {home} as a diverged copy"
+        ));
+    }
+    let work = BegunWork {
+        number,
+        volumes: sources.into_keys().collect(),
+        id: line.id.clone(),
+        node: Some(node),
+    };
+    let (admitted, work) = begun(group, target, work);
+    Ok((super::Admitted { warnings, ..admitted }, work))
+}

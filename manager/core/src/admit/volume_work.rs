@@ -1,0 +1,351 @@
+//! Decides about the commands that begin work on a volume: moves, promotions, snapshots and backups, and about its settings.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::object::{Key, WorkKind};
+use model::spec::{Protection, check_name};
+use model::units::format_duration;
+use model::{Level, NodeId, Timestamp};
+
+use super::volume_history::{LATEST, VolumeHistory, named_node};
+use super::{Admitted, Refusal, RefusalKind, level, volume_settings};
+use crate::state::{State, volume_id};
+use crate::upkeep::{Group, VolumeReports};
+use crate::volumes::host_name;
+
+/// Maximum number of keys in one `volume update`. A volume has 15 settings.
+const SETTINGS_MAX: usize = 32;
+
+/// The work that a request has begun. It ends with an outcome of the same number.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct BegunWork {
+    /// Number of the work.
+    pub number: u64,
+    /// Names of the volumes in the work. The volume that the request names comes first.
+    pub volumes: Vec<String>,
+    /// The ID that the work makes, reads or removes; empty: none.
+    pub id: String,
+    /// The next home, or the node that does the work.
+    pub node: Option<NodeId>,
+}
+
+/// An accepted request with its work, or the refusal.
+pub type WorkDecision = Result<(Admitted, BegunWork), Refusal>;
+
+impl BegunWork {
+    /// The newest work of these kinds on the volumes of an accepted request, for a client that repeats the request.
+    pub fn last(state: &State, keys: &[Key], kinds: &[WorkKind]) -> Option<Self> {
+        let volumes = Vec::from_iter(
+            keys.iter()
+                .filter_map(|key| state.object(*key))
+                .map(|object| object.name().to_owned()),
+        );
+        let volume = state.volume(volumes.first()?)?;
+        let upkeep = &volume.upkeep;
+        let handover = upkeep.handover.iter().map(|h| {
+            (
+                h.number,
+                h.kind,
+                h.restore.as_ref().map(|r| &r.id),
+                Some(h.target),
+            )
+        });
+        let orders = upkeep
+            .orders
+            .iter()
+            .map(|o| (o.number, o.kind, Some(&o.id), o.node));
+        let outcomes = upkeep
+            .outcomes
+            .iter()
+            .map(|o| (o.number, o.kind, Some(&o.id), o.node));
+        let all = handover
+            .chain(orders)
+            .chain(outcomes)
+            .filter(|(_, kind, ..)| kinds.contains(kind));
+        let (number, _, id, node) = all.max_by_key(|(number, ..)| *number)?;
+        Some(Self {
+            number,
+            id: id.cloned().unwrap_or_default(),
+            node: node.or(volume.home),
+            volumes,
+        })
+    }
+}
+
+/// The refusal of a request that the present condition of a volume forbids.
+pub(super) fn not_now(why: String) -> Refusal {
+    Refusal::new(RefusalKind::InUse, why)
+}
+
+/// The group of the volume `name`, for a request that needs the level with copies. `what` names the request.
+pub(super) fn group<'a>(
+    state: &'a State,
+    reports: &'a VolumeReports,
+    name: &str,
+    what: &str,
+    now: Timestamp,
+) -> Result<Group<'a>, Refusal> {
+    check_name("volume", name)?;
+    level::require(
+        state,
+        Level::COPIES,
+        &format!("volume {name}: {what}"),
+        "not do it",
+    )?;
+    let kind = state
+        .volume(name)
+        .map_or(RefusalKind::NotFound, |_| RefusalKind::Invalid);
+    Group::of(state, reports, name, now).map_err(|why| Refusal::new(kind, why))
+}
+
+/// Accepts the changes of a group. The work concerns `volumes`, with `name` first.
+pub(super) fn begun(group: Group<'_>, name: &str, mut work: BegunWork) -> (Admitted, BegunWork) {
+    if work.volumes.is_empty() {
+        work.volumes = group.names();
+    }
+    work.volumes.sort_by_key(|own| own != name);
+    let keys = work
+        .volumes
+        .iter()
+        .map(|own| Key::Volume(volume_id(own)))
+        .collect();
+    (Admitted::new(group.into_scratch(), keys), work)
+}
+
+fn work(number: u64, id: String, node: Option<NodeId>) -> BegunWork {
+    BegunWork {
+        number,
+        id,
+        node,
+        volumes: Vec::new(),
+    }
+}
+
+/// Begins to move a volume and its group to `node`; if it is empty, to the best node.
+///
+/// # Errors
+/// [`Refusal`] if the volume has no data or is busy, if its home is lost, or if the node cannot take it.
+pub fn move_volume(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    node: &str,
+    now: Timestamp,
+) -> WorkDecision {
+    let mut group = group(state, reports, name, "a move", now)?;
+    let (number, target) = group
+        .begin_move(named_node(state, name, node)?)
+        .map_err(not_now)?;
+    Ok(begun(group, name, work(number, String::new(), Some(target))))
+}
+
+/// Ends the move or the restore of a volume. The node of the work is the home, which stays in charge.
+///
+/// # Errors
+/// [`Refusal`] if none is in progress.
+pub fn cancel_handover(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
+    let mut group = group(state, reports, name, "a move", now)?;
+    let home = group.home();
+    let handover = group.cancel().map_err(not_now)?;
+    Ok(begun(group, name, work(handover.number, String::new(), home)))
+}
+
+/// Makes the copy on `node`, or the newest copy, the home of a group whose home is lost.
+///
+/// # Errors
+/// [`Refusal`] if the home has its folder, if no node has a whole copy, or without `accept_loss`: that one says how much is lost.
+pub fn promote_volume(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    node: &str,
+    accept_loss: bool,
+    now: Timestamp,
+) -> WorkDecision {
+    let mut group = group(state, reports, name, "a promotion", now)?;
+    let copy = group.best_copy(named_node(state, name, node)?).map_err(not_now)?;
+    if !accept_loss {
+        let loss = format_duration(Duration::from_secs(
+            copy.loss.as_secs() + u64::from(copy.loss.subsec_nanos() > 0),
+        ));
+        return Err(not_now(format!(
+            "volume {name}: the copy on {} is from {}, and lacks up to {loss} of writes: wait for the home, or accept that with --accept-loss",
+            host_name(state, copy.node),
+            copy.at.rfc3339()
+        )));
+    }
+    let number = group.promote(&copy);
+    Ok(begun(group, name, work(number, String::new(), Some(copy.node))))
+}
+
+/// Orders a snapshot of a volume and its group. An empty `id` is made from the time. For another one, `on_home` is the history of all
+/// volumes of the group on their home.
+///
+/// # Errors
+/// [`Refusal`] if the ID is malformed or taken, or if the home cannot take an order.
+pub fn snapshot_volume(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    id: &str,
+    on_home: &VolumeHistory,
+    now: Timestamp,
+) -> WorkDecision {
+    let mut group = group(state, reports, name, "a snapshot", now)?;
+    if !id.is_empty() {
+        check_name("snapshot", id).map_err(|error| Refusal::invalid(format!("volume {name}: {error}")))?;
+    }
+    if id == LATEST || on_home.saved.iter().any(|line| line.id == id) {
+        let message = format!("volume {name}: the ID {id} is taken: choose another one, or leave it out");
+        return Err(Refusal::new(RefusalKind::AlreadyExists, message));
+    }
+    let (number, id) = group.add_order(WorkKind::Snapshot, id, None).map_err(not_now)?;
+    if let Some(problem) = on_home.problems.first() {
+        return Err(not_now(format!(
+            "volume {name}: the ID {id} may be taken, because {problem}: try again, or leave the ID out"
+        )));
+    }
+    let home = group.home();
+    Ok(begun(group, name, work(number, id, home)))
+}
+
+/// Orders a backup of the volumes of a group that have backups.
+///
+/// # Errors
+/// [`Refusal`] if the volume has no backups, if a secret is missing, or if the home cannot take an order.
+pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
+    let mut group = group(state, reports, name, "a backup", now)?;
+    let mut volumes = Vec::new();
+    for volume in group.volumes() {
+        if let Some(backup) = &volume.upkeep.protection.backup {
+            volume_settings::check_secret(state, &volume.name, backup)?;
+            volumes.push(volume.name.clone());
+        }
+    }
+    if !volumes.iter().any(|own| own == name) {
+        return Err(not_now(format!(
+            "volume {name} has no place for backups: give it `backup` in its stack file, or use `rswarm volume update {name} backup.to=PLACE backup.secret=NAME`"
+        )));
+    }
+    let (number, id) = group.add_order(WorkKind::Backup, "", None).map_err(not_now)?;
+    let node = group.home();
+    Ok(begun(
+        group,
+        name,
+        BegunWork {
+            number,
+            volumes,
+            id,
+            node,
+        },
+    ))
+}
+
+/// Orders the removal of a snapshot or a diverged copy from all volumes of a group. If several nodes have the ID, the oldest contents
+/// go.
+///
+/// # Errors
+/// [`Refusal`] if the history lacks the ID on all nodes, or if a restore reads it.
+pub fn remove_snapshot(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    id: &str,
+    history: &VolumeHistory,
+    now: Timestamp,
+) -> WorkDecision {
+    let mut group = group(state, reports, name, "the removal of a snapshot", now)?;
+    let on_nodes = history.find(id).into_iter().filter(|line| line.node.is_some());
+    let Some(line) = on_nodes.min_by_key(|line| line.at) else {
+        let way_out =
+            format!("see the IDs in `rswarm volume history {name}`. Backups are removed by backup.keep");
+        return Err(history.lacks(name, &format!("snapshot or diverged copy {id:.80}"), &way_out));
+    };
+    let names = group.names();
+    let sources = state
+        .volumes()
+        .filter_map(|volume| Some((volume, volume.upkeep.handover.as_ref()?.restore.as_ref()?)));
+    let mut readers = sources
+        .filter(|(_, source)| source.id == id && source.backup.is_none() && names.contains(&source.volume));
+    if let Some((volume, _)) = readers.next() {
+        return Err(not_now(format!(
+            "volume {name}: the restore of {} reads {id}: wait for its end",
+            volume.name
+        )));
+    }
+    let (number, id) = group
+        .add_order(WorkKind::Removal, id, line.node)
+        .map_err(not_now)?;
+    Ok(begun(group, name, work(number, id, line.node)))
+}
+
+/// The settings after `changes`, and the keys that were to be removed but are not set.
+fn changed<'a>(
+    old: &Protection,
+    changes: &'a BTreeMap<String, String>,
+) -> (Result<Protection, String>, Vec<&'a String>) {
+    let read = |all: &BTreeMap<String, String>| {
+        Protection::from_settings(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+    };
+    let (mut all, mut unset) = (old.settings(), Vec::new());
+    // The default of this setting follows the interval.
+    let mut usual = all.clone();
+    usual.remove("standby.max_loss");
+    let is_usual = read(&usual).as_ref() == Ok(old);
+    let is_below = |own: &String, key: &String| own == key || own.starts_with(&format!("{key}."));
+    for (key, _) in changes.iter().filter(|(_, value)| value.trim().is_empty()) {
+        unset.extend((!all.keys().any(|own| is_below(own, key))).then_some(key));
+        all.retain(|own, _| !is_below(own, key));
+    }
+    all.retain(|own, _| !is_usual || own != "standby.max_loss");
+    all.extend(changes.clone());
+    (read(&all), unset)
+}
+
+/// Changes the standbys and backups of a volume. An empty value removes its key, and all keys below it.
+///
+/// # Errors
+/// [`Refusal`] if services give the settings, if one is malformed, if the secret is missing, or if a task would not stop for
+/// `failover: auto`.
+pub fn update_volume(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    changes: &BTreeMap<String, String>,
+    now: Timestamp,
+) -> Result<Admitted, Refusal> {
+    let mut group = group(state, reports, name, "standbys and backups", now)?;
+    if changes.is_empty() || changes.len() > SETTINGS_MAX {
+        return Err(Refusal::invalid(format!(
+            "volume {name}: give 1 to {SETTINGS_MAX} settings, such as standby.copies=1"
+        )));
+    }
+    let old = state
+        .volume(name)
+        .map(|volume| volume.upkeep.protection.clone())
+        .unwrap_or_default();
+    let (protection, unset) = changed(&old, changes);
+    let protection = protection.map_err(|why| Refusal::invalid(format!("volume {name}: {why}")))?;
+    group.set_protection(name, protection.clone()).map_err(not_now)?;
+    if let Some(backup) = protection
+        .backup
+        .as_ref()
+        .filter(|_| protection.backup != old.backup)
+    {
+        volume_settings::check_secret(state, name, backup)?;
+    }
+    if protection.fails_over() {
+        volume_settings::check_fenced(state, &group.names())?;
+    }
+    let (mut admitted, _) = begun(group, name, BegunWork::default());
+    admitted.warnings.extend(
+        unset
+            .into_iter()
+            .map(|key| format!("volume {name} has no setting {key:.60} to remove")),
+    );
+    admitted
+        .warnings
+        .extend(volume_settings::few_nodes(state, name, &protection));
+    Ok(admitted)
+}

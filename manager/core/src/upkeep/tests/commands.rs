@@ -1,0 +1,314 @@
+//! The commands of users: their refusals, the contents that a restore chooses, and the volumes of a restored cluster.
+
+use model::object::{NodeDescription, WorkKind};
+use model::{Level, Timestamp};
+
+use super::*;
+use crate::admit::{
+    BackupChoice, BegunWork, Refusal, RestoreRequest, Revival, SavedKind, SavedVolume, VolumeHistories,
+    VolumeHistory, WorkDecision,
+};
+
+const BACKUP: &str = "backup.to=/backups,backup.secret=key";
+
+/// Histories such as `data:b1 data:s1@2 wal:?`: a backup, a snapshot on node 2, and a problem. Later words are newer.
+fn histories(text: &str) -> VolumeHistories {
+    let mut all = VolumeHistories::new();
+    for (at, (name, word)) in (0..).zip(text.split(' ').filter_map(|word| word.split_once(':'))) {
+        let history = all.entry(name.into()).or_default();
+        let (id, node) = word
+            .split_once('@')
+            .map_or((word, None), |(id, node)| (id, node.parse().ok().map(NodeId)));
+        match id {
+            "?" => history.problems.push("n1 cannot list the backups".into()),
+            _ => history.saved.push(SavedVolume {
+                id: id.into(),
+                kind: node.map_or(SavedKind::Backup, |_| SavedKind::Snapshot),
+                at: Timestamp(at),
+                node,
+                restic_id: node.map_or(format!("abcd{at}ef"), |_| String::new()),
+            }),
+        }
+    }
+    all
+}
+
+/// Decides about a command such as `move data n2`, with the histories after ` | `.
+fn decide(hosts: &Hosts, line: &str) -> WorkDecision {
+    let (command, known) = line.split_once(" | ").unwrap_or((line, ""));
+    let (words, all) = (Vec::from_iter(command.split(' ')), histories(known));
+    let word = |at: usize| {
+        words
+            .get(at)
+            .copied()
+            .filter(|word| !word.contains('='))
+            .unwrap_or_default()
+    };
+    let pairs = words.iter().filter_map(|word| word.split_once('='));
+    let flags = BTreeMap::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let flag = |key: &str| flags.get(key).cloned().unwrap_or_default();
+    let (state, reports, name, now) = (&hosts.state, &hosts.sim.reports, word(1), hosts.now);
+    let own: VolumeHistory = all.get(name).cloned().unwrap_or_default();
+    match word(0) {
+        "move" => admit::move_volume(state, reports, name, word(2), now),
+        "cancel" => admit::cancel_handover(state, reports, name, now),
+        "promote" => admit::promote_volume(state, reports, name, word(2), flags.contains_key("accept"), now),
+        "snapshot" => admit::snapshot_volume(state, reports, name, word(2), &own, now),
+        "backup" => admit::back_up_volume(state, reports, name, now),
+        "rm" => admit::remove_snapshot(state, reports, name, word(2), &own, now),
+        "update" => {
+            admit::update_volume(state, reports, name, &flags, now).map(|made| (made, BegunWork::default()))
+        }
+        _ => {
+            let backups = BackupChoice {
+                from: flag("from"),
+                secret: flag("secret"),
+            };
+            let (name, id, only) = (name.into(), word(2).into(), flags.contains_key("only"));
+            let request = RestoreRequest {
+                name,
+                id,
+                to: flag("to"),
+                only,
+                node: flag("node"),
+                backups,
+            };
+            admit::restore_volume(state, reports, &request, &all, now)
+        }
+    }
+}
+
+/// The refusal; or the volumes, the ID, the node and the warnings of the work.
+fn answer(hosts: &Hosts, line: &str) -> String {
+    match decide(hosts, line) {
+        Ok((made, work)) => format!(
+            "ok {} {} on {}. {}",
+            work.volumes.join("+"),
+            work.id,
+            work.node.map_or(0, |node| node.0),
+            made.warnings.concat()
+        ),
+        Err(refusal) => refusal.to_string(),
+    }
+}
+
+#[track_caller]
+fn check(hosts: &Hosts, rows: &[(&str, &str)]) {
+    let answers = rows
+        .iter()
+        .map(|(line, words)| (line, words, answer(hosts, line)));
+    let wrong = answers.filter(|(_, words, said)| {
+        !said.contains(**words) || said.starts_with("ok") != words.starts_with("ok")
+    });
+    assert_eq!(
+        Vec::from_iter(wrong.map(|(line, _, said)| format!("{line}: {said}"))),
+        [""; 0]
+    );
+}
+
+fn carry_out(hosts: &mut Hosts, line: &str) -> (Vec<model::object::Key>, BegunWork) {
+    let (made, work) = decide(hosts, line).unwrap();
+    (hosts.admit(Ok(made)).keys, work)
+}
+
+/// A cluster in which both volumes have backups.
+fn with_backups() -> Hosts {
+    let mut hosts = Hosts::with(3, database(""));
+    for name in ["data", "wal"] {
+        carry_out(&mut hosts, &format!("update {name} {}", BACKUP.replace(',', " ")));
+    }
+    hosts.steps(2);
+    hosts
+}
+
+#[test]
+#[rustfmt::skip]
+fn each_refusal_names_the_volume_and_the_way_out() {
+    let mut hosts = Hosts::with(3, database("standby.copies=1"));
+    hosts.add(service("many", 3, &["cache"]));
+    check(&hosts, &[
+        ("move wal n3", "ok wal+data  on 3"),
+        ("move data n1", "is on n1 already: name another node"),
+        ("move data n9", "volume data: node n9 not found"),
+        ("move cache n2", "volume cache has the scope node"),
+        ("move none n2", "volume none has no home"),
+        ("move ../data n2", "name"),
+        ("cancel data", "neither moves nor"),
+        ("promote data accept=", "which is up: `rswarm volume move data NODE`"),
+        ("snapshot data new | data:old@1", "ok data+wal new on 1"),
+        ("snapshot data old | data:old@1", "volume data: the ID old is taken"),
+        ("snapshot data latest", "is taken"),
+        ("snapshot data a/b", "volume data: "),
+        ("snapshot data new | data:?", "may be taken"),
+        ("backup data", "volume data has no place for backups"),
+        ("rm data old | data:old@2", "ok data+wal old on 2"),
+        ("rm data b1 | data:b1", "Backups are removed by backup.keep"),
+        ("update data max_pause=1s", "service"),
+        ("restore data latest", "volume data has no backup"),
+        ("restore data latest from=/b", "give both --from PLACE and --secret NAME"),
+        ("restore data latest from=b secret=key", "neither S3 nor an absolute path"),
+        ("restore data latest from=/b secret=none | data:b1", "the secret none for its backups does not exist"),
+    ]);
+    let (keys, work) = carry_out(&mut hosts, "move data n3");
+    assert_eq!(BegunWork::last(&hosts.state, &keys, &[WorkKind::Move]), Some(work));
+    check(&hosts, &[("move wal n2", "--cancel"), ("restore data s | data:s@1 wal:s@1", "--cancel"), ("cancel wal", "ok wal+data  on 1")]);
+    carry_out(&mut hosts, "cancel data");
+    hosts.steps(3);
+    hosts.lose(1, 20);
+    check(&hosts, &[
+        ("promote data", "of writes: wait for the home, or accept that with --accept-loss"),
+        ("promote data accept=", "ok data+wal"),
+        ("move data n2", "rswarm volume promote data"),
+        ("snapshot data", "down"),
+    ]);
+    hosts.write_at(Level::ACCESS);
+    let all = ["move data", "promote data", "snapshot data", "backup data", "rm data s", "update data max_pause=1s", "restore data s", "restore data s to=new"];
+    check(&hosts, &all.map(|line| (line, "E_LEVEL: volume data")));
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_restore_takes_one_moment_of_the_group() {
+    let mut hosts = with_backups();
+    check(&hosts, &[
+        ("restore data latest | data:b1 wal:b1 data:b2 wal:b2 data:s@1 wal:s@1", "ok data+wal b2 on 1"),
+        ("restore data latest | data:b1 wal:b1 data:b2", "ok data+wal b1 on 1. volume data has a newer backup"),
+        ("restore data latest only= | data:b1 wal:b1 data:b2", "ok data b2 on 1. volume wal keeps its contents"),
+        ("restore data latest | data:b1 wal:b2", "volume wal has no contents b1: choose an ID from `rswarm volume history wal`, or restore data alone"),
+        ("restore data latest | data:b1 wal:?", "n1 cannot list the backups"),
+        ("restore data abcd2 | data:b1 wal:b1 data:b2 wal:b2", "ok data+wal b2"),
+        ("restore data abcd | data:b1 wal:b1 data:b2 wal:b2", "give more of restic's ID"),
+        ("restore data abc | data:b1 wal:b1", "has no snapshot or backup abc"),
+        ("restore data s | data:s@2 wal:s@2", "ok data+wal s on 2. volume data moves to n2"),
+        ("restore data s | data:s@2 wal:s@1", "volume wal has no contents s"),
+        ("restore data s | data:s@1 wal:s@1 data:s@2 wal:s@2", "choose one with --node"),
+        ("restore data s node=n1 | data:s@1 wal:s@1 data:s@2 wal:s@2", "ok data+wal s on 1"),
+        ("restore data s node=n3 | data:s@1 wal:s@1", "can be restored only there"),
+        ("restore data s to=new | data:s@1", "ok new s on 1"),
+        ("restore data s to=wal | data:s@1", "volume wal exists"),
+        ("restore old latest from=/b secret=key node=n2 | old:b1", "ok old b1 on 2"),
+        ("restore old latest | old:b1", "volume old has no home"),
+    ]);
+    carry_out(&mut hosts, "restore data s to=new | data:s@1");
+    check(&hosts, &[("rm data s | data:s@1", "the restore of new reads s")]);
+    carry_out(&mut hosts, "update wal backup=");
+    check(&hosts, &[("restore data latest | data:b1", "ok data b1 on 1. volume wal keeps"), ("backup data", "ok data "), ("backup wal", "no place")]);
+    hosts.lose(1, 20);
+    check(&hosts, &[("restore data latest node=n2 | data:b1", "ok data b1 on 2. volume wal stays on its lost home")]);
+}
+
+#[test]
+fn an_update_changes_only_the_settings_that_it_names() {
+    let mut hosts = with_backups();
+    for (change, wanted) in [
+        (
+            "backup.keep.last=2 standby.copies=1",
+            "backup.keep.last=2 standby.interval=1m standby.max_loss=5m",
+        ),
+        (
+            "standby.interval=10m backup.keep=",
+            "standby.interval=10m standby.max_loss=50m",
+        ),
+        (
+            "standby.max_loss=20m",
+            "standby.interval=10m standby.max_loss=20m",
+        ),
+        ("standby.interval=1m", "standby.interval=1m standby.max_loss=20m"),
+        ("standby=", ""),
+    ] {
+        carry_out(&mut hosts, &format!("update data {change}"));
+        let settings = hosts.upkeep().protection.settings();
+        assert_eq!(settings["backup.to"], "/backups");
+        let keys = ["backup.keep.last", "standby.interval", "standby.max_loss"];
+        let shown = keys
+            .iter()
+            .filter_map(|key| Some(format!("{key}={}", settings.get(*key)?.replace("m0s", "m"))));
+        assert_eq!(Vec::from_iter(shown).join(" "), wanted);
+    }
+    #[rustfmt::skip]
+    check(&hosts, &[
+        ("update data", "give 1 to 32 settings"),
+        ("update data standby.interval=1s", "volume data: standby.interval is 1s"),
+        ("update data standby.failover=auto", "--on-disconnect"),
+        ("update data backup.secret=none", "does not exist"),
+        ("update data standby.copies=4", "ok   on 0. volume data needs 5 nodes"),
+        ("update data stand=", "ok   on 0. volume data has no setting stand to remove"),
+    ]);
+}
+
+fn sources(hosts: &Hosts, name: &str) -> Result<admit::HistorySources, Refusal> {
+    admit::history_sources(
+        &hosts.state,
+        &hosts.sim.reports,
+        (name, ""),
+        &BackupChoice::default(),
+        hosts.now,
+    )
+}
+
+#[test]
+fn a_node_that_is_down_is_a_problem_of_the_history_and_another_one_reads_the_backups() {
+    let mut hosts = Hosts::with(2, database(&format!("{BACKUP},standby.copies=1")));
+    let found = sources(&hosts, "data").unwrap();
+    assert_eq!(
+        (found.nodes, found.reader.unwrap().0),
+        (vec![NodeId(1), NodeId(2)], NodeId(1))
+    );
+    hosts.lose(1, 20);
+    let found = sources(&hosts, "data").unwrap();
+    assert_eq!(
+        (found.nodes, found.reader.unwrap().0),
+        (vec![NodeId(2)], NodeId(2))
+    );
+    assert_has(&found.node_problems.concat(), "n1 is down");
+    assert_has(&sources(&hosts, "old").unwrap_err().to_string(), "--from PLACE");
+}
+
+#[test]
+fn a_restored_cluster_ends_the_old_work_and_gets_its_volumes_from_backups() {
+    let mut hosts = with_backups();
+    for line in ["update data standby.copies=1", "backup data", "move data n3"] {
+        carry_out(&mut hosts, line);
+    }
+    let old = hosts.state.node(NodeId(1)).unwrap();
+    let description = NodeDescription {
+        hostname: "n9".into(),
+        ..old.description.clone()
+    };
+    let revival = Revival {
+        node: NodeId(9),
+        identity: old.identity.clone(),
+        description,
+        keep_nodes: false,
+    };
+    let made = admit::revive(&hosts.state, &revival, hosts.now);
+    hosts.admit(made);
+    hosts.disks.clear();
+    hosts.new_leader();
+    hosts.revive(9);
+    hosts.steps(3);
+    let upkeep = hosts.upkeep();
+    assert!(
+        upkeep.handover.is_none() && upkeep.orders.is_empty(),
+        "{upkeep:?}"
+    );
+    assert_eq!(
+        upkeep
+            .outcomes
+            .iter()
+            .filter(|outcome| !outcome.error.is_empty())
+            .count(),
+        2
+    );
+    assert!(hosts.described().1.is_lost);
+    assert_eq!(sources(&hosts, "data").unwrap().reader.unwrap().0, NodeId(9));
+    carry_out(&mut hosts, "restore data latest | data:b1 wal:b1");
+    assert!(
+        duties(&hosts.state, NodeId(9))
+            .iter()
+            .all(|duty| duty.secret.is_some())
+    );
+    hosts.steps(40);
+    hosts.assert_at(9, 2);
+    assert!(!hosts.described().1.is_lost);
+}

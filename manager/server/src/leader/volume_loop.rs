@@ -1,0 +1,64 @@
+//! Writes the decisions about the copies of volumes: the steps of moves and restores, standbys, failovers and due backups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager_core::upkeep;
+
+use crate::clock::sleep_until;
+use crate::dispatcher::{ClusterVolumes, Sessions, while_leading};
+use crate::leader::write_queue::WriteQueue;
+use crate::raft::{LogEvent, ProposeError};
+
+/// Pause after the Raft log has refused a plan, or no quorum has confirmed the leader.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Plans the upkeep of volumes whenever this manager is the leader. Returns when the Raft log has stopped.
+pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>, volumes: Arc<ClusterVolumes>) {
+    while_leading(&writer.log, |_| {}, || lead(&writer, &sessions, &volumes)).await;
+}
+
+async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes) {
+    let log = &writer.log;
+    let term = log.role().borrow().term;
+    // The leader must know everything that earlier leaders committed, and have no report of an earlier term.
+    while log.confirm().await.is_err() {
+        tokio::time::sleep(RETRY).await;
+    }
+    sessions.wait_until_ready(term).await;
+    let mut subscription = log.subscribe();
+    loop {
+        // A plan reserves space on disks, so it needs the turn.
+        let turn = writer.turn().await;
+        while subscription.try_next().is_some() {}
+        let plan = upkeep::plan(&log.read(), &mut volumes.reports(), log.now());
+        if !plan.txn.is_empty() {
+            crash::point("leader.before_volume_commit");
+            let written = log.propose(plan.txn).await;
+            crash::point("leader.after_volume_commit");
+            drop(turn);
+            match written {
+                Ok(_) | Err(ProposeError::Stale(_)) => {}
+                Err(error) => {
+                    tracing::warn!(
+                        "the leader could not write its decisions about volumes to the Raft log: {error}"
+                    );
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
+            continue;
+        }
+        drop(turn);
+        loop {
+            tokio::select! {
+                event = subscription.next() => match event {
+                    Some(LogEvent::Applied(changes)) if !upkeep::concerns(&log.read(), &changes) => {}
+                    Some(_) => break,
+                    None => return,
+                },
+                () = volumes.reported.notified() => break,
+                () = sleep_until(plan.wake, log.now()) => break,
+            }
+        }
+    }
+}

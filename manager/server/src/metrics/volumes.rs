@@ -1,0 +1,94 @@
+//! The metrics of volumes with a home: their size, their standbys and their backups.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+
+use manager_core::upkeep::{self, VolumeDetails, VolumeReports};
+use manager_core::{State, access};
+use model::Timestamp;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+type MetricLabels = Vec<(&'static str, String)>;
+/// The name of a metric after `rswarm_volume_`, its help, and its value if the volume has one.
+type VolumeMetric = (&'static str, &'static str, Option<f64>);
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "Prometheus stores every value as such a number"
+)]
+fn number(value: u64) -> f64 {
+    value as f64
+}
+
+#[rustfmt::skip]
+fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 10] {
+    let standby = |value: u64| (details.copies_wanted > 0).then(|| number(value));
+    let backup = |value: Option<f64>| value.filter(|_| details.has_backups);
+    let time = |at: Option<Timestamp>| backup(at.map(|at| number(at.0 / 1000)));
+    let whole = details.copies.iter().filter(|copy| copy.is_standby && copy.lag.is_some()).count();
+    let has_copies = !details.settings.is_empty() || details.diverged > 0;
+    [
+        ("used_bytes", "Space that the files of the volume take", (details.used.0 > 0).then(|| number(details.used.0))),
+        ("pause_seconds", "Time for which the last snapshot paused the tasks", (!details.pause.is_zero()).then_some(details.pause.as_secs_f64())),
+        ("diverged_copies", "Copies with writes that the home lacks", has_copies.then(|| details.diverged.into())),
+        ("standbys_wanted", "Standbys that the volume should have", standby(details.copies_wanted.into())),
+        ("standbys_whole", "Standbys that have a whole copy", standby(whole as u64)),
+        ("standbys_late", "Whether a standby is missing, or lacks more than max_loss", standby(details.is_late.into())),
+        ("last_backup_timestamp_seconds", "Time of the contents in the last backup, in seconds since 1970", time(details.last_backup)),
+        ("next_backup_timestamp_seconds", "Time when the next backup is due, in seconds since 1970", time(details.next_backup)),
+        ("backup_age_seconds", "Age of the contents in the last backup", backup(details.last_backup.map(|at| now.since(at).as_secs_f64()))),
+        ("backup_failed", "Whether the last backup has failed", backup(Some((!details.backup_error.is_empty()).into()))),
+    ]
+}
+
+/// Adds the metrics of all volumes with a home. A value that is not known, or that a volume cannot have, is left out.
+pub(super) fn add(registry: &mut Registry, state: &State, reports: &VolumeReports, now: Timestamp) {
+    let mut families: BTreeMap<_, Family<MetricLabels, Gauge<f64, AtomicU64>>> = BTreeMap::new();
+    let mut set = |labels: &MetricLabels, (name, help, value): VolumeMetric| {
+        if let Some(value) = value {
+            families
+                .entry((name, help))
+                .or_default()
+                .get_or_create(labels)
+                .set(value);
+        }
+    };
+    for (row, details) in upkeep::describe(state, Some(reports), &[], now) {
+        let Some(details) = details else { continue };
+        let stack = access::stack_by_name(state, &row.name).filter(|stack| state.stack(stack).is_some());
+        let labels = vec![
+            ("volume", row.name.clone()),
+            ("stack", stack.unwrap_or_default().to_owned()),
+        ];
+        let size = (row.size.0 > 0).then(|| number(row.size.0));
+        set(&labels, ("size_bytes", "Space that the volume reserves", size));
+        set(
+            &labels,
+            (
+                "blocked",
+                "Whether no new task can use the volume",
+                Some(row.is_blocked.into()),
+            ),
+        );
+        of_copies(&details, now)
+            .into_iter()
+            .for_each(|metric| set(&labels, metric));
+        for copy in details.copies.into_iter().filter(|copy| copy.is_standby) {
+            let labels = [&labels[..], &[("node", copy.host)]].concat();
+            let lag = copy.lag.map(|lag| lag.as_secs_f64());
+            set(
+                &labels,
+                (
+                    "standby_lag_seconds",
+                    "Time of writes that a standby lacks at most",
+                    lag,
+                ),
+            );
+        }
+    }
+    for ((name, help), family) in families {
+        registry.register(format!("rswarm_volume_{name}"), help, family);
+    }
+}

@@ -1,0 +1,104 @@
+//! Describes the volumes of the cluster as one user sees them.
+
+use manager_core::State;
+use manager_core::access::Sight;
+use manager_core::upkeep::{self, VolumeDetails};
+use manager_core::volumes::host_name;
+use model::{NodeId, Timestamp};
+use proto::{control as wire, types};
+
+use crate::node::ManagedCluster;
+
+/// The volumes with these names that the user sees; without names, all of them. Only the leader adds what the nodes have reported.
+pub(super) fn describe(
+    cluster: &ManagedCluster,
+    sight: Sight<'_>,
+    names: &[String],
+) -> Vec<wire::ClusterVolume> {
+    let (volumes, now) = (&cluster.dispatcher.volumes, cluster.log.now());
+    let reports = volumes.has_reports().then(|| volumes.reports());
+    let rows = upkeep::describe(sight.state, reports.as_deref(), names, now);
+    drop(reports);
+    let seen = rows.into_iter().filter(|(row, _)| sight.sees_volume(&row.name));
+    let all = seen.map(|(mut row, details)| {
+        row.services.retain(|name| sight.sees_service(name));
+        let (home_id, home) = row
+            .home
+            .map(|(id, host)| (id.to_string(), host))
+            .unwrap_or_default();
+        wire::ClusterVolume {
+            name: row.name,
+            scope: row.scope.as_str().into(),
+            home,
+            home_id,
+            state: row.state.into(),
+            services: row.services,
+            copies: row.copies,
+            size_bytes: row.size.0,
+            is_blocked: row.is_blocked,
+            details: details.map(|details| shown(sight, details, now)),
+        }
+    });
+    all.collect()
+}
+
+/// The host name of a node; empty without a node.
+pub(super) fn host(state: &State, node: Option<NodeId>) -> String {
+    node.map(|node| host_name(state, node)).unwrap_or_default()
+}
+
+fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::VolumeDetails {
+    let host = |node| host(sight.state, node);
+    let millis = |at: Option<Timestamp>| at.unwrap_or_default().0;
+    let copy = |copy: upkeep::VolumeCopy| wire::VolumeCopy {
+        node: copy.host,
+        node_id: copy.node.to_string(),
+        is_standby: copy.is_standby,
+        lag_ms: copy
+            .lag
+            .map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
+        until_ms: millis(copy.until),
+    };
+    let (orders, outcomes) = (details.orders.iter(), details.outcomes.iter());
+    wire::VolumeDetails {
+        now_ms: now.0,
+        has_reports: details.has_reports,
+        epoch: details.epoch,
+        used_bytes: details.used.0,
+        settings: details.settings,
+        group: details
+            .group
+            .into_iter()
+            .filter(|name| sight.sees_volume(name))
+            .collect(),
+        copies: details.copies.into_iter().map(copy).collect(),
+        copies_wanted: details.copies_wanted,
+        is_late: details.is_late,
+        pause_ns: u64::try_from(details.pause.as_nanos()).unwrap_or(u64::MAX),
+        has_backups: details.has_backups,
+        last_backup_ms: millis(details.last_backup),
+        next_backup_ms: millis(details.next_backup),
+        backup_error: details.backup_error,
+        handover: details.handover.as_ref().map(|h| types::Handover {
+            target: host(Some(h.target)),
+            ..h.into()
+        }),
+        orders: orders
+            .map(|o| types::VolumeOrder {
+                node: host(o.node),
+                ..o.into()
+            })
+            .collect(),
+        outcomes: outcomes
+            .map(|o| types::WorkOutcome {
+                node: host(o.node),
+                ..o.into()
+            })
+            .collect(),
+        progress: details.progress.as_ref().map(Into::into),
+        problems: details.problems,
+        diverged: details.diverged,
+        is_taken: details.is_taken,
+        is_lost: details.is_lost,
+    }
+}

@@ -1,0 +1,169 @@
+//! Collects the history of a volume from the nodes that have its snapshots, and from its repository.
+
+use std::time::Duration;
+
+use futures::future::{OptionFuture, join_all};
+use manager_core::State;
+use manager_core::admit::{HistorySources, SavedKind, SavedVolume, VolumeHistory};
+use manager_core::volumes::host_name;
+use model::{NodeId, Timestamp};
+use proto::copies::copies_client::CopiesClient;
+use proto::copies::{ListSavedReply, ListSavedRequest};
+use proto::types;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use crate::raft::Log;
+
+/// Time in which a node lists its snapshots.
+const NODE_LIMIT: Duration = Duration::from_secs(3);
+/// Time in which a node reads a repository. The node gives up a little earlier, and says why.
+const REPOSITORY_LIMIT: Duration = Duration::from_secs(30);
+/// Maximum number of repositories that nodes read at the same time. Each reader is a process that derives a key.
+const READERS_MAX: usize = 8;
+/// Maximum length of the reason of a problem, in characters. A refusal that contains it travels in a header.
+const REASON_MAX: usize = 1_000;
+
+/// The history of a volume, as the nodes have sent it.
+#[derive(Debug, Default)]
+pub(super) struct CollectedHistory {
+    /// The lines, oldest first, each with its node.
+    pub(super) lines: Vec<(Option<NodeId>, types::SavedContents)>,
+    pub(super) problems: Vec<String>,
+}
+
+impl From<CollectedHistory> for VolumeHistory {
+    fn from(CollectedHistory { lines, problems }: CollectedHistory) -> Self {
+        let read = |(node, line): (_, types::SavedContents)| SavedVolume {
+            kind: match line.kind() {
+                types::SavedKind::Snapshot => SavedKind::Snapshot,
+                types::SavedKind::Diverged => SavedKind::Diverged,
+                types::SavedKind::Backup => SavedKind::Backup,
+            },
+            id: line.id,
+            at: Timestamp(line.at_ms),
+            node,
+            restic_id: line.restic_id,
+        };
+        Self {
+            saved: lines.into_iter().map(read).collect(),
+            problems,
+        }
+    }
+}
+
+/// Asks nodes for histories.
+pub(super) struct HistoryReader {
+    readers: Semaphore,
+}
+
+impl HistoryReader {
+    pub(super) fn new() -> Self {
+        Self {
+            readers: Semaphore::new(READERS_MAX),
+        }
+    }
+
+    /// Asks all sources at the same time. A source that does not answer in time is a problem.
+    pub(super) async fn collect(
+        &self,
+        log: &Log,
+        state: &State,
+        name: &str,
+        sources: HistorySources,
+    ) -> CollectedHistory {
+        let began = Instant::now();
+        let request = || ListSavedRequest {
+            volume: name.to_owned(),
+            ..ListSavedRequest::default()
+        };
+        let nodes = sources
+            .nodes
+            .iter()
+            .map(|node| in_time(began, NODE_LIMIT, ask(log, *node, request())));
+        let repository =
+            sources
+                .reader
+                .as_ref()
+                .zip(sources.backup.as_ref())
+                .map(|((node, secret), backup)| {
+                    let request = ListSavedRequest {
+                        backup: Some(backup.into()),
+                        secret: secret.spec.data.clone(),
+                        ..request()
+                    };
+                    in_time(began, REPOSITORY_LIMIT, async {
+                        let _turn = self.readers.acquire().await;
+                        let reply = ask(log, *node, request).await?;
+                        if reply.backup_problem.is_empty() {
+                            Ok(reply)
+                        } else {
+                            Err(reply.backup_problem)
+                        }
+                    })
+                });
+        let (replies, backups) = tokio::join!(join_all(nodes), OptionFuture::from(repository));
+
+        let mut history = CollectedHistory {
+            problems: sources.backup_problem.into_iter().collect(),
+            lines: Vec::new(),
+        };
+        let of_repository = sources
+            .reader
+            .map(|(node, _)| node)
+            .zip(backups)
+            .map(|answer| (true, answer));
+        let of_nodes = sources
+            .nodes
+            .into_iter()
+            .zip(replies)
+            .map(|answer| (false, answer));
+        for (is_repository, (node, reply)) in of_repository.into_iter().chain(of_nodes) {
+            let (host, what) = (
+                host_name(state, node),
+                if is_repository {
+                    "the backups"
+                } else {
+                    "its snapshots"
+                },
+            );
+            let lines = reply.map(|reply| reply.saved).unwrap_or_else(|why| {
+                history
+                    .problems
+                    .push(format!("{host} cannot list {what}: {why:.REASON_MAX$}"));
+                Vec::new()
+            });
+            for line in lines
+                .into_iter()
+                .filter(|line| is_repository == (line.kind() == types::SavedKind::Backup))
+            {
+                let holder = (!is_repository).then_some(node);
+                let node = holder.map(|_| host.clone()).unwrap_or_default();
+                history
+                    .lines
+                    .push((holder, types::SavedContents { node, ..line }));
+            }
+        }
+        history.problems.extend(sources.node_problems);
+        history.lines.sort_by_key(|(_, line)| line.at_ms);
+        history
+    }
+}
+
+async fn in_time<T>(
+    began: Instant,
+    limit: Duration,
+    call: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    let late = |_| Err(format!("there was no answer within {}s", limit.as_secs()));
+    timeout_at(began + limit, call).await.unwrap_or_else(late)
+}
+
+async fn ask(log: &Log, node: NodeId, request: ListSavedRequest) -> Result<ListSavedReply, String> {
+    let connections = log.connections();
+    let (channel, _open) = connections.separate(node, &connections.address(node, ""));
+    let reply = CopiesClient::new(channel).list_saved(request).await;
+    reply
+        .map(tonic::Response::into_inner)
+        .map_err(|status| status.message().to_owned())
+}
