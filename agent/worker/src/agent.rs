@@ -40,6 +40,7 @@ use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
     StatusQueue, TaskContext, stop_containers,
 };
+use crate::volume_keeper::VolumeKeeper;
 use crate::volumes::{VolumeDrivers, Volumes};
 
 /// Folder in the data folder in which programs for Docker find the containers.
@@ -206,6 +207,7 @@ impl Agent {
             contact: contact.clone(),
             statuses: statuses.clone(),
             secret_drivers: SecretDrivers::new(&config.secrets),
+            writers: Arc::default(),
             health: HealthReports::default(),
             attachments: Attachments::default(),
             events: events.clone(),
@@ -224,6 +226,7 @@ impl Agent {
                 no_new_privileges: config.containers.no_new_privileges,
             },
         };
+        let tasks = Arc::new(tasks);
         let session = SessionContext {
             keychain,
             raft_id: config.raft_id,
@@ -244,10 +247,10 @@ impl Agent {
             usage: UsageMeter::new(runtime.clone()),
             volumes: volumes.clone().watch(),
             volume_store: volumes.clone(),
+            keeper: VolumeKeeper::new(tasks.clone(), config.peers),
             role: watch::Sender::new(None),
             announced: AnnouncedLeader::default(),
         };
-        let tasks = Arc::new(tasks);
         let containers = HostContainers::open(
             tasks.clone(),
             private(data("host-containers"))?,
@@ -286,10 +289,11 @@ impl Agent {
         to.add_service(HostServer::new(service).max_decoding_message_size(HOST_REQUEST_MAX))
     }
 
-    /// Adds the gRPC services for other nodes to others. The nodes fetch images, and forward the calls of operators.
+    /// Adds the gRPC services for other nodes to others. The nodes fetch images and volumes, and forward the calls of operators.
     pub fn add_port_services(&self, to: Routes) -> Routes {
         self.add_socket_services(to)
             .add_service(self.parts.images.service())
+            .add_service(self.parts.session.keeper.service())
             .add_service(self.parts.session.announced.service())
     }
 
@@ -350,6 +354,7 @@ impl Agent {
         tokio::select! {
             () = session::run(session, tasks.clone(), stop) => {}
             () = images.run() => {}
+            () = session.keeper.run() => {}
             () = network.run() => {}
             () = tasks.ingress.run() => {}
             () = tasks.cache.run() => {}

@@ -1,4 +1,4 @@
-//! The two clocks of a host: the wall clock, and the time since the host started.
+//! The clocks of a host: the wall clock, the time since the host started, and the time of the cluster.
 
 use model::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
@@ -16,4 +16,19 @@ pub(crate) fn boottime() -> Timestamp {
     let t = clock_gettime(ClockId::Boottime);
     let part = |n: i64| u64::try_from(n).unwrap_or(0);
     Timestamp(part(t.tv_sec) * 1_000 + part(t.tv_nsec) / 1_000_000)
+}
+
+/// The time of the cluster: the last one that a manager has sent, and the time since then.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterTime(parking_lot::Mutex<Option<(Timestamp, Timestamp)>>);
+
+impl ClusterTime {
+    pub(crate) fn set(&self, sent: Timestamp) {
+        *self.0.lock() = Some((sent, boottime()));
+    }
+
+    /// The wall clock stands in until a manager has answered.
+    pub(crate) fn now(&self) -> Timestamp {
+        (self.0.lock()).map_or_else(now, |(sent, heard)| sent + boottime().since(heard))
+    }
 }

@@ -29,6 +29,7 @@ mod exposed_ports;
 mod images;
 mod network;
 mod secret_drivers;
+mod volume_gates;
 mod volumes;
 
 // The proxy for the routes of services.
@@ -39,6 +40,9 @@ mod containers;
 mod events;
 mod log_delivery;
 mod tasks;
+
+// Moves, standbys, snapshots and backups of volumes.
+mod volume_keeper;
 
 // The connection to a manager: assignments arrive, reports leave.
 mod session;
@@ -60,3 +64,4 @@ pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;
 pub use secret_drivers::SecretSettings;
 pub use tasks::{MissingDevice, check_devices};
+pub use volume_backup::run_backup_process;

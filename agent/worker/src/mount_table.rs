@@ -39,23 +39,37 @@ fn plain(text: &str) -> String {
         .fold(text.to_owned(), |text, (code, sign)| text.replace(code, sign))
 }
 
-fn all(process: &str) -> Vec<(MountLocation, PathBuf)> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/mountinfo")).unwrap_or_default();
-    text.lines().filter_map(read_line).collect()
+/// The mounts of a process whose lines in `mountinfo` are wanted. Empty if the process has ended.
+fn mounts_where(process: &str, is_wanted: fn(&&str) -> bool) -> Vec<(MountLocation, PathBuf)> {
+    let bytes = std::fs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    text.lines().filter(is_wanted).filter_map(read_line).collect()
 }
 
-/// The locations that are mounted for a process. Empty if the process has ended.
-fn mounts_of_process(pid: u32) -> Vec<MountLocation> {
-    let all = all(&pid.to_string()).into_iter();
-    all.map(|(place, _)| place).collect()
+fn all(process: &str) -> Vec<(MountLocation, PathBuf)> {
+    mounts_where(process, |_| true)
+}
+
+fn locations_where(container: &ContainerInfo, is_wanted: fn(&&str) -> bool) -> Vec<MountLocation> {
+    let mounts = match container.state {
+        ContainerState::Running { pid } => mounts_where(&pid.to_string(), is_wanted),
+        ContainerState::Created | ContainerState::Exited(_) => Vec::new(),
+    };
+    mounts.into_iter().map(|(place, _)| place).collect()
 }
 
 /// The locations that are mounted in a container. Empty if the container is not running.
 pub(crate) fn mounts_of(container: &ContainerInfo) -> Vec<MountLocation> {
-    match container.state {
-        ContainerState::Running { pid } => mounts_of_process(pid),
-        ContainerState::Created | ContainerState::Exited(_) => Vec::new(),
-    }
+    locations_where(container, |_| true)
+}
+
+/// As [`mounts_of`], without the read-only mounts.
+pub(crate) fn writable_mounts_of(container: &ContainerInfo) -> Vec<MountLocation> {
+    locations_where(container, |line| {
+        line.split(' ')
+            .nth(5)
+            .is_none_or(|options| !options.starts_with("ro"))
+    })
 }
 
 /// Whether a volume, or a folder in the volume, is among the mounts.

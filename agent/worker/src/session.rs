@@ -42,6 +42,8 @@ pub(crate) use usage::UsageMeter;
 
 /// Maximum size of one message with assignments from a manager, in bytes.
 const FRAME_MAX: usize = 8 << 20;
+/// Maximum size of a message of the session, in bytes. It has all duties of the node for volumes.
+const SESSION_MESSAGE_MAX: usize = 64 << 20;
 /// Time limit for the registration with a manager. A thousand nodes may register at the same time.
 const REGISTER_LIMIT: Duration = Duration::from_secs(10);
 /// Time limit for detecting the address of this host.
@@ -62,6 +64,7 @@ pub(crate) struct SessionContext {
     /// The named volumes of this node. `None` until the agent has looked.
     pub(crate) volumes: watch::Receiver<Option<model::object::NodeVolumes>>,
     pub(crate) volume_store: Arc<crate::volumes::Volumes>,
+    pub(crate) keeper: Arc<crate::volume_keeper::VolumeKeeper>,
     /// The role that the managers give to this node. `None` until a manager has sent it.
     pub(crate) role: watch::Sender<Option<NodeRole>>,
     pub(crate) announced: AnnouncedLeader,
@@ -257,6 +260,13 @@ impl SessionContext {
         if let Err(error) = self.keychain.set_managers(managers, message.epoch) {
             tracing::warn!(%error, "cannot store the addresses of the managers");
         }
+        self.volume_store.clock.set(Timestamp(message.now_ms));
+        if let Some(w::VolumeDuties { duties }) = message.volume_duties {
+            match duties.into_iter().map(TryInto::try_into).collect() {
+                Ok(duties) => self.keeper.set_duties(message.epoch, duties),
+                Err(error) => tracing::warn!("cannot read the duties of this node for volumes: {error}"),
+            }
+        }
         if !message.adopted.is_empty() {
             let volumes = self.volume_store.clone();
             let claims = message.adopted.into_iter().map(Into::into);
@@ -314,18 +324,19 @@ async fn serve(
     let mut tunnel_key = network.keys.key();
     network.host_ports.look().await;
     let ports_in_use = network.host_ports.subscribe();
-    let mut client = DispatcherClient::new(channel.clone()).max_decoding_message_size(FRAME_MAX);
+    let client = DispatcherClient::new(channel.clone()).max_decoding_message_size(FRAME_MAX);
     let request = w::SessionRequest {
         description: Some((&context.description()).into()),
         raft_id: *raft_id.borrow_and_update(),
     };
     let sent = boottime();
     let registering = async {
+        let mut client = client.clone().max_decoding_message_size(SESSION_MESSAGE_MAX);
         let mut messages = client.session(request).await?.into_inner();
         let first = messages.message().await?;
         Ok::<_, Status>((messages, first))
     };
-    let (mut messages, first) = match tokio::time::timeout(REGISTER_LIMIT, registering).await {
+    let (mut messages, mut first) = match tokio::time::timeout(REGISTER_LIMIT, registering).await {
         Ok(Ok((messages, Some(first)))) => (messages, first),
         Ok(Ok((_, None))) => return "the manager closed the session".into(),
         Ok(Err(status)) => return status.into(),
@@ -353,6 +364,7 @@ async fn serve(
     let _current = context.images.manager.begin(session.clone());
     let period_ns = first.heartbeat_ns;
     let certificate = watch::Sender::new(WantedCertificate::default());
+    first.volume_duties.get_or_insert_default();
     context.take(&certificate, first);
     let (applied, canaries) = (watch::Sender::new(0), watch::Sender::default());
     tokio::select! {
@@ -362,6 +374,7 @@ async fn serve(
         () = traffic::report(ingress, session.clone(), canaries.subscribe()) => "the reports about the traffic ended".into(),
         () = traffic::wake_services(ingress, session.clone()) => "the calls that wake services ended".into(),
         () = context.usage.report_tasks(session.clone()) => "the reports about the resource use of tasks ended".into(),
+        () = context.keeper.report(session.clone()) => "the reports about volumes ended".into(),
         () = context.usage.measure_node() => "the measurement of this node's resource use ended".into(),
         () = acknowledge(session.clone(), applied.subscribe()) => "the acknowledgements of assignments ended".into(),
         () = certificate::keep_valid(context, channel, certificate.subscribe()) => {

@@ -17,6 +17,7 @@ mod resolvers;
 mod secret_values;
 mod status_queue;
 mod stop;
+mod volume_writers;
 mod volumes;
 mod worker;
 
@@ -46,6 +47,7 @@ pub(crate) use host_shutdown::{GRACE_MAX, stop_containers};
 pub(crate) use resolvers::{Resolvers, file as resolver_file};
 pub(crate) use status_queue::StatusQueue;
 pub(crate) use stop::StopOptions;
+pub(crate) use volume_writers::PausedWriters;
 
 /// The workers of all tasks of this host.
 pub(crate) struct Tasks {

@@ -3,10 +3,13 @@
 
 mod drivers;
 mod error;
+mod handover;
 mod home;
+mod home_record;
 mod mount;
 mod owner;
 mod plugin;
+pub(crate) mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,11 +23,14 @@ use model::TaskId;
 use model::spec::{VolumeMount, is_local_driver, volume_mount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 pub(crate) use self::drivers::VolumeDrivers;
 use self::error::MountError;
 pub(crate) use self::error::VolumeError;
+pub(crate) use self::handover::label_of;
 use crate::blocking::in_place;
+use crate::clock::ClusterTime;
 use crate::mount_table::{self, MountLocation};
 use crate::records::{self, Stored};
 
@@ -78,6 +84,10 @@ pub(crate) struct Volumes {
     /// Volume → tasks for which its file system is mounted. Each volume has its own lock, because a mount from a slow
     /// file server can take long.
     users: Mutex<BTreeMap<String, Arc<Mutex<BTreeSet<TaskId>>>>>,
+    pub(crate) clock: ClusterTime,
+    /// Volume → why a duty of this node needs its folders.
+    needed: Mutex<BTreeMap<String, &'static str>>,
+    changes: watch::Sender<()>,
 }
 
 /// What the agent mounts at the folder of a volume.
@@ -92,6 +102,11 @@ impl VolumeRecord {
     /// The name of a volume driver as descriptions store it: empty for the local driver.
     pub(crate) fn driver(name: &str) -> String {
         if is_local_driver(name) { "" } else { name }.to_owned()
+    }
+
+    /// Whether the files are elsewhere, and are mounted at the folder of the volume.
+    fn is_mount(&self) -> bool {
+        !self.driver.is_empty() || (self.mounts && !self.options.is_empty())
     }
 
     /// What to mount for this volume. `None` if its files are in its own folder.
@@ -113,6 +128,9 @@ impl Volumes {
             root,
             drivers: VolumeDrivers::default(),
             users: Mutex::default(),
+            clock: ClusterTime::default(),
+            needed: Mutex::default(),
+            changes: watch::Sender::default(),
         }
     }
 
@@ -124,6 +142,37 @@ impl Volumes {
     /// The folder with the files of a volume.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.root.join(name).join("_data")
+    }
+
+    /// The snapshots, backups and restores of a volume.
+    pub(crate) fn saved(&self, name: &str) -> saved::SavedFolders {
+        saved::SavedFolders::new(&self.root, name)
+    }
+
+    /// Changes when a folder gets or loses an epoch or a seal, and when a volume is removed.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Creates the folder of a volume, or one below it. Other users cannot list the volumes.
+    pub(crate) fn create_folder(&self, folder: &Path) -> io::Result<()> {
+        records::create_folder(folder)?;
+        fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))
+    }
+
+    /// Notes why a duty of this node needs the folders of a volume; `None`: none does.
+    pub(crate) fn set_needed(&self, name: &str, why: Option<&'static str>) {
+        let mut needed = self.needed.lock();
+        match why {
+            Some(why) => needed.insert(name.into(), why),
+            None => needed.remove(name),
+        };
+    }
+
+    /// Why a volume cannot be removed. A stray one can: it is not the volume of the duty, and only its own files go.
+    pub(crate) fn why_needed(&self, name: &str) -> Option<&'static str> {
+        let why = self.needed.lock().get(name).copied();
+        why.filter(|_| !self.is_stray(name))
     }
 
     /// Reads the description of a volume.
@@ -192,8 +241,7 @@ impl Volumes {
                 return Ok(());
             }
             let record = &self.drivers.provide(record)?;
-            records::create_folder(&self.path(&record.name))?;
-            fs::set_permissions(&self.root, fs::Permissions::from_mode(0o711))?;
+            self.create_folder(&self.path(&record.name))?;
             Ok(self.remember(record)?)
         })
     }
@@ -217,7 +265,7 @@ impl Volumes {
         records::write_json(&self.root.join(&record.name).join(RECORD), record)
     }
 
-    /// Removes a volume and its files. Files on a mounted file server or in a mounted folder remain there, unless a
+    /// Removes a volume with its files, copies and snapshots. Files on a mounted file server or in a mounted folder remain there, unless a
     /// plugin provides the volume. With `force`, a failing plugin does not stop the removal. May block. Call this inside
     /// of [`Self::alone`], together with the check that no container uses the volume.
     pub(crate) fn remove(&self, name: &str, force: bool) -> io::Result<()> {
@@ -249,7 +297,16 @@ impl Volumes {
                     .ask(&driver, async |plugin| plugin.remove(name).await),
             )?;
         }
-        fs::remove_dir_all(self.root.join(name))
+        if self.needed.lock().contains_key(name) {
+            volume_copies::remove_folder(&path).map_err(io::Error::other)?;
+            fs::remove_file(self.root.join(name).join(RECORD))?;
+        } else {
+            // A copy must not count as whole while its files go.
+            volume_copies::remove_folder(&self.copy_folder(name)).map_err(io::Error::other)?;
+            fs::remove_dir_all(self.root.join(name))?;
+        }
+        self.changes.send_replace(());
+        Ok(())
     }
 
     /// The location of the volume's files. The agent uses it to find containers that have this volume mounted.

@@ -9,7 +9,9 @@ use runtime::{ContainerConfig, ContainerState, MountConfig};
 use super::create::random;
 use super::options::Moment;
 use super::{HostContainers, image_mounts};
+use crate::mount_table::{contains, mounts_of};
 use crate::tasks::{Described, TaskContext, container_config};
+use crate::volume_gates::WriterGate;
 use causes::chain;
 
 /// The volumes that are mounted for a copy. Dropping this value unmounts those that no container uses.
@@ -34,6 +36,29 @@ impl Drop for LentVolumes {
 }
 
 impl HostContainers {
+    /// Counts a copy into a container as a writer of its volumes, until the result is dropped. May block.
+    ///
+    /// # Errors
+    /// A volume of the container is sealed.
+    pub(crate) fn announce_copy(&self, id: &str) -> Result<WriterGate, CopyError> {
+        let context = &self.tasks;
+        let mounts = context
+            .runtime
+            .inspect(id)
+            .map(|info| mounts_of(&info))
+            .unwrap_or_default();
+        let names = match self.described(id) {
+            Ok(of) => container_config::names_of_volumes(&of, &context.facts()),
+            Err(_) => (context.volumes.list().into_iter().map(|volume| volume.name))
+                .filter(|name| contains(&mounts, context.volumes.location(name).as_ref()))
+                .collect(),
+        };
+        (context.arrive_at(&names)).map_err(|problem| CopyError::Container {
+            id: id.into(),
+            problem,
+        })
+    }
+
     /// Opens the files of a container as its program sees them, also of one that belongs to a task. May block.
     ///
     /// # Errors

@@ -130,7 +130,7 @@ pub(super) async fn launch(
     };
     prepared.await.unwrap_or_else(|e| Err(e.into())).map_err(failed)?;
     let volumes = host.tasks.prepare_volumes(&of, &entry.id).await;
-    volumes.map_err(|e| failed(ContainerError::Internal(e)))?;
+    let _arrival = volumes.map_err(|e| failed(ContainerError::Internal(e)))?;
     host.tasks.report_volumes(&of, &entry.id, "mount");
     let _permit = host.tasks.start_limits.start.acquire().await;
     host.tasks.runtime.start(&entry.id).await.map_err(|error| {

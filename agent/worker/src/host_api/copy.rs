@@ -151,6 +151,7 @@ pub(super) async fn to(
     };
     let outcome = blocking(move || {
         let _place = place;
+        let _writer = containers.announce_copy(&id)?;
         let (tree, _volumes) = containers.open_files(&id, true)?;
         if !user.is_empty() {
             let (uid, gid) = tree.owner(&user)?;

@@ -9,7 +9,7 @@ use super::HostService;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::mount_table::{self, MountLocation};
-use crate::volumes::{VolumeRecord, Volumes};
+use crate::volumes::Volumes;
 
 /// Measures the disk space of images, containers, volumes and builds on this host.
 pub(super) async fn disk_use(host: &HostService) -> Result<w::DiskUseReply, Status> {
@@ -73,20 +73,26 @@ fn containers(runtime: &Runtime) -> Vec<Item> {
 
 fn volumes(runtime: &Runtime, volumes: &Volumes) -> Vec<Item> {
     let mounts: Vec<MountLocation> = (runtime.list().iter()).flat_map(mount_table::mounts_of).collect();
-    let item = |volume: VolumeRecord| {
-        let location = volumes.location(&volume.name);
-        let path = volumes.path(&volume.name);
+    let item = |name: String| {
+        let location = volumes.location(&name);
+        let path = volumes.path(&name);
+        let is_kept = volumes.has_copies(&name);
         // Mounted files are on another disk.
         let bytes = if mount_table::is_mounted(&path) {
             0
+        } else if is_kept {
+            bytes_below(&volumes.folder_of(&name))
         } else {
             bytes_below(&path)
         };
         Item {
-            is_active: mount_table::contains(&mounts, location.as_ref()),
+            // No prune frees the space of copies and snapshots.
+            is_active: is_kept || mount_table::contains(&mounts, location.as_ref()),
             bytes,
-            name: volume.name,
+            name,
         }
     };
-    volumes.list().into_iter().map(item).collect()
+    let names = volumes.folder_names().into_iter();
+    let names = names.filter(|name| volumes.get(name).is_some() || volumes.has_copies(name));
+    names.map(item).collect()
 }

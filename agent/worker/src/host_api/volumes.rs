@@ -14,7 +14,8 @@ fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Vol
     w::Volume {
         is_reported: false,
         anonymous: record.anonymous_of.is_some(),
-        is_home: volumes.is_home(&record.name),
+        // A prune would take the copies and snapshots with it.
+        is_home: volumes.is_home(&record.name) || volumes.has_copies(&record.name),
         users,
         mountpoint: volumes.path(&record.name).display().to_string(),
         name: record.name,
@@ -135,12 +136,15 @@ pub(super) async fn remove(
     let host = host.clone();
     let removed = blocking(move || {
         if r.local_only {
-            r.names
-                .retain(|name| host.volumes.get(name).is_some_and(|v| v.driver.is_empty()));
+            r.names.retain(|name| match host.volumes.get(name) {
+                Some(record) => record.driver.is_empty(),
+                None => host.volumes.has_copies(name),
+            });
         }
         // One wrong name changes nothing.
         for name in &r.names {
-            if host.volumes.get(name).is_some() {
+            check_unneeded(&host, name)?;
+            if host.volumes.get(name).is_some() || host.volumes.has_copies(name) {
                 continue;
             }
             match host.volumes.drivers.find(name) {
@@ -164,9 +168,10 @@ pub(super) async fn remove(
 
 /// Removes a volume, unless another client has removed it, or has created a container with it in the meantime.
 fn remove_one(host: &HostService, name: &String, force: bool) -> Result<(), Status> {
-    if host.volumes.get(name).is_none() {
+    if host.volumes.get(name).is_none() && !host.volumes.has_copies(name) {
         return Ok(());
     }
+    check_unneeded(host, name)?;
     check_unused(host, std::slice::from_ref(name))?;
     if !force {
         check_known(host, name)?;
@@ -175,6 +180,15 @@ fn remove_one(host: &HostService, name: &String, force: bool) -> Result<(), Stat
     removed.map_err(|e| Status::internal(format!("cannot remove the volume {name}: {e}")))?;
     report(host, "destroy", name);
     Ok(())
+}
+
+/// Refuses a removal while a duty of this node needs the folders of the volume.
+fn check_unneeded(host: &HostService, name: &str) -> Result<(), Status> {
+    host.volumes.why_needed(name).map_or(Ok(()), |why| {
+        Err(Status::failed_precondition(format!(
+            "cannot remove the volume {name}, because {why}: `rswarm volume rm --cluster {name}` removes it with all its copies"
+        )))
+    })
 }
 
 /// Refuses a removal while a damaged record hides what the volume is, or whether a container has it.

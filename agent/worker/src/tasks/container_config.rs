@@ -590,13 +590,10 @@ fn translate_mount(
             };
             let name = &wanted.record.name;
             volumes.check_owner(&wanted.record)?;
-            if let Some(claim) = of
-                .task()
-                .into_iter()
-                .flat_map(|task| &task.volumes)
-                .find(|claim| claim.name == *name)
+            if let Some(task) = of.task()
+                && let Some(claim) = task.volumes.iter().find(|claim| claim.name == *name)
             {
-                volumes.claim(&wanted.record, claim).map_err(causes::chain)?;
+                (volumes.claim(&wanted.record, claim, task.meta.created_at)).map_err(causes::chain)?;
             }
             volumes.ensure(&wanted.record).map_err(|error| {
                 let text = format!("cannot use the volume {name}: {error}");

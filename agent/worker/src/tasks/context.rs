@@ -23,6 +23,7 @@ use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::network::TaskNetwork;
 use crate::secret_drivers::SecretDrivers;
+use crate::volume_gates::VolumeWriters;
 use crate::volumes::Volumes;
 
 /// Interval at which the agent reads the name servers of the host again.
@@ -44,6 +45,7 @@ pub(crate) struct TaskContext {
     pub(crate) network: Arc<TaskNetwork>,
     pub(crate) ingress: Ingress,
     pub(crate) volumes: Arc<Volumes>,
+    pub(crate) writers: Arc<VolumeWriters>,
     pub(crate) secret_drivers: SecretDrivers,
     pub(crate) contact: Arc<ManagerContact>,
     pub(crate) statuses: Arc<StatusQueue>,

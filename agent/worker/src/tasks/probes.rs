@@ -102,7 +102,7 @@ impl Check {
 }
 
 /// Probes a container at the intervals of its check. After each probe, sends the present health and the output of the
-/// probe. Ends when the receiver is dropped.
+/// probe. A failure during the pause for a snapshot does not count. Ends when the receiver is dropped.
 async fn run(
     context: Arc<TaskContext>,
     target: ProbeTarget,
@@ -111,7 +111,7 @@ async fn run(
 ) {
     loop {
         tokio::time::sleep(counter.pause(boottime())).await;
-        let (limit, started_ms) = (counter.timeout(), now().0);
+        let (limit, started_ms, began) = (counter.timeout(), now().0, boottime());
         let check = counter.check();
         let asked = match &check.net {
             None => execute(&context, &target.container, &check.test, limit).await,
@@ -131,6 +131,9 @@ async fn run(
                 ),
             ),
         };
+        if !is_success && context.writers.has_paused(&target.container, began) {
+            continue;
+        }
         counter.observe(is_success, boottime());
         let result = ProbeVerdict {
             health: counter.health,

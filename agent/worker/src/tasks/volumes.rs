@@ -11,6 +11,7 @@ use super::described::Described;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::mount_table::{MountLocation, contains, mounts_of};
+use crate::volume_gates::WriterGate;
 use causes::chain;
 
 impl TaskContext {
@@ -23,7 +24,7 @@ impl TaskContext {
     }
 
     /// Mounts the volumes of a container, and fills empty ones with the files of the image. The container must exist, and
-    /// must not have started.
+    /// must not have started. No snapshot and no seal of the volumes begins until the result is dropped, after the start.
     ///
     /// # Errors
     /// One sentence that names the volume. The container must not start after an error, because it would write its
@@ -32,7 +33,7 @@ impl TaskContext {
         self: &Arc<Self>,
         of: &Described,
         container: &str,
-    ) -> Result<(), String> {
+    ) -> Result<WriterGate, String> {
         let (context, of, container) = (self.clone(), of.clone(), container.to_owned());
         blocking(move || {
             let image = context
@@ -40,7 +41,9 @@ impl TaskContext {
                 .store
                 .resolve(&of.spec.container.image)
                 .map_err(chain)?;
-            for wanted in container_config::volumes_of(&of, &image, &context.facts())? {
+            let all = container_config::volumes_of(&of, &image, &context.facts())?;
+            let arrival = context.arrive_at(&Vec::from_iter(all.iter().map(|v| v.record.name.clone())))?;
+            for wanted in all {
                 let name = &wanted.record.name;
                 let failed = |why: String| format!("volume {name}: {why}");
                 let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
@@ -65,7 +68,7 @@ impl TaskContext {
                     return Err(failed(format!("the volume does not contain the folder {}", wanted.subpath)));
                 }
             }
-            Ok(())
+            Ok(arrival)
         })
         .await?
     }

@@ -9,6 +9,7 @@ mod former_writers;
 mod hooks;
 mod image_fetch;
 mod secrets;
+mod volume_arrival;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -335,6 +336,9 @@ impl Worker {
             preparation = self.wait_for_former_writers().await;
         }
         if let Preparation::Done = preparation {
+            preparation = self.wait_for_volume_folders().await;
+        }
+        if let Preparation::Done = preparation {
             preparation = self.wait_for_volume_space().await;
         }
         if let Preparation::Done = preparation {
@@ -443,21 +447,25 @@ impl Worker {
             return;
         }
         let name = self.id.to_string();
+        let mut arrival = None;
         if self.has_mounts {
             let described = Described::of_task(&self.task);
-            if let Err(error) = self.context.prepare_volumes(&described, &name).await {
-                self.local.seen = Seen::Failed {
-                    error,
-                    rejected: false,
-                };
-                return;
+            match self.context.prepare_volumes(&described, &name).await {
+                Ok(gate) => arrival = Some(gate),
+                Err(error) => {
+                    self.local.seen = Seen::Failed {
+                        error,
+                        rejected: false,
+                    };
+                    return;
+                }
             }
             self.context.report_volumes(&described, &name, "mount");
         }
         let counted = self.context.statuses.count_start();
         let permit = self.context.start_limits.start.acquire().await;
         let result = self.context.runtime.start(&name).await;
-        drop((permit, counted));
+        drop((permit, counted, arrival));
         match result {
             Ok(started) => {
                 crash::point("agent.after_start");

@@ -267,7 +267,9 @@ mod tests {
             epoch: 2,
             role: model::object::VolumeRole::Reset,
         };
-        volumes.claim(&wanted("old", "", ""), &claim).unwrap();
+        volumes
+            .claim(&wanted("old", "", ""), &claim, model::Timestamp(0))
+            .unwrap();
         assert_eq!(shown(&volumes.list()), [":old"]);
     }
 

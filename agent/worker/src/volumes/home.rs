@@ -7,12 +7,13 @@ use std::{fs, io};
 
 use agent_core::volume_home::{Folder, HomeStep, next};
 use causes::chain;
+use model::Timestamp;
 use model::object::{NodeVolumes, VolumeClaim, VolumeContent, VolumeRole};
 use model::spec::NODE_VOLUMES_MAX;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::error::VolumeError;
+use super::home_record::{DataPresence, FolderStage, HomeRecord};
 use super::{VolumeRecord, Volumes, is_empty};
 use crate::blocking::blocking;
 use crate::clock::now;
@@ -22,13 +23,6 @@ use crate::{mount_table, records};
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A look is followed by a pause of this many times its duration, so that many volumes cost at most 1 % of a core.
 const PAUSE: u32 = 100;
-
-/// The epoch of a folder: the file `home.json` beside it.
-#[derive(Debug, Serialize, Deserialize)]
-struct HomeRecord {
-    epoch: u64,
-    was_reset: bool,
-}
 
 /// Why a task must not start with a volume whose home is this node.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +35,8 @@ pub(crate) enum ClaimError {
         way_out(name)
     )]
     Lost { name: String, folder: PathBuf },
+    #[error("{0}")]
+    NotReady(String),
     #[error("cannot prepare the folder of volume {0}")]
     Folder(String, #[source] VolumeError),
 }
@@ -51,53 +47,128 @@ fn way_out(name: &str) -> String {
     )
 }
 
-impl Volumes {
-    fn home_file(&self, name: &str) -> PathBuf {
-        self.root.join(name).join("home.json")
+/// Why a task waits for a folder, in words that follow "waits, because".
+fn not_ready(name: &str, folder: Folder) -> String {
+    match folder {
+        Folder::Claimed { is_sealed: true, .. } => format!("volume {name} is sealed for a move or a restore"),
+        _ => format!("volume {name} has not arrived on this node yet"),
     }
+}
 
+impl Volumes {
     /// Where the record of a home stays after a user has removed the volume. No volume has a name with a dot in front.
-    fn removal_file(&self, name: &str) -> PathBuf {
+    pub(super) fn removal_file(&self, name: &str) -> PathBuf {
         self.root.join(".removed").join(name)
     }
 
-    /// Whether a task has used this node as the home of the volume.
+    /// Whether a task has used this node as the home of the volume, and the folder has not left.
     pub(crate) fn is_home(&self, name: &str) -> bool {
-        self.home_file(name).exists()
+        let home = self.read_home(name);
+        home.map_or(true, |(_, home)| {
+            home.is_some_and(|home| home.stage != FolderStage::Gone)
+        })
+    }
+
+    /// Whether the node lists a volume that never was a home here.
+    pub(super) fn is_stray(&self, name: &str) -> bool {
+        self.get(name)
+            .is_some_and(|record| record.is_mount() || !self.is_home(name))
+    }
+
+    /// Whether nothing may write to the folder of a volume, because it is leaving or arriving. A folder with copies or snapshots
+    /// beside it may have had a seal, so it counts as sealed if its record is damaged.
+    pub(crate) fn is_sealed(&self, name: &str) -> bool {
+        match self.read_home(name) {
+            Ok((_, Some(home))) => match home.stage {
+                FolderStage::Here => home.seal.is_some(),
+                FolderStage::Leaving => true,
+                FolderStage::Arriving(_) => self.has_arrived(name, &home),
+                FolderStage::Gone => false,
+            },
+            Ok((_, None)) => false,
+            Err(_) => self.has_copies(name) || self.needed.lock().contains_key(name),
+        }
     }
 
     /// Remembers that a user removes a volume, so that its next task may begin with an empty one.
     pub(super) fn note_removal(&self, name: &str) -> io::Result<()> {
-        let Ok(Some(home)) = records::read_json::<HomeRecord>(&self.home_file(name)) else {
+        let home = self.read_home(name).ok().and_then(|(_, home)| home);
+        // The data of any other folder may live on at another node.
+        let Some(home) = home.filter(|home| home.stage == FolderStage::Here && home.seal.is_none()) else {
             return Ok(());
         };
         records::create_folder(&self.root.join(".removed"))?;
         records::write_json(&self.removal_file(name), &home)
     }
 
-    /// What this node has for a task that claims `epoch`.
-    fn folder(&self, name: &str, epoch: u64) -> Result<Folder, String> {
-        let read =
-            |path: PathBuf| records::read_json::<HomeRecord>(&path).map_err(|damage| damage.to_string());
-        let has_folder = self
-            .path(name)
-            .try_exists()
-            .map_err(|e| format!("cannot read its folder: {e}"))?;
-        if has_folder && let Some(HomeRecord { epoch, was_reset }) = read(self.home_file(name))? {
-            return Ok(Folder::Claimed { epoch, was_reset });
+    /// What this node has for a task that claims the epoch `wanted`.
+    fn folder(&self, name: &str, wanted: u64) -> Result<Folder, String> {
+        let has_folder =
+            (self.path(name).try_exists()).map_err(|e| format!("cannot read its folder: {e}"))?;
+        // Without a folder, a damaged record protects nothing.
+        let read = self.read_home(name).or_else(|why| {
+            if has_folder {
+                Err(why)
+            } else {
+                Ok((DataPresence::Missing, None))
+            }
+        });
+        if let (presence, Some(home)) = read? {
+            let HomeRecord {
+                epoch,
+                was_reset,
+                since_ms,
+                seal,
+                stage,
+                ..
+            } = home;
+            let (is_sealed, since) = (
+                seal.is_some() || stage == FolderStage::Leaving,
+                Timestamp(since_ms),
+            );
+            match stage {
+                FolderStage::Arriving(_) => return Ok(Folder::Arriving),
+                FolderStage::Here | FolderStage::Leaving if has_folder => {
+                    return Ok(Folder::Claimed {
+                        epoch,
+                        was_reset,
+                        is_sealed,
+                        since,
+                    });
+                }
+                // An operator may have put files there, in order to adopt them.
+                FolderStage::Gone if presence != DataPresence::Files || epoch >= wanted => {
+                    return Ok(Folder::Gone { epoch, since });
+                }
+                FolderStage::Here | FolderStage::Leaving | FolderStage::Gone => {}
+            }
         }
-        Ok(match read(self.removal_file(name))? {
-            Some(removed) if removed.epoch == epoch || !has_folder => Folder::Removed(removed.epoch),
+        let removed = records::read_json::<HomeRecord>(&self.removal_file(name));
+        Ok(match removed.map_err(|damage| damage.to_string())? {
+            Some(removed) if removed.epoch == wanted || !has_folder => Folder::Removed(removed.epoch),
             Some(_) | None if has_folder => Folder::Unclaimed,
             Some(_) | None => Folder::Missing,
         })
     }
 
-    /// Makes the folder of a volume ready for a task with this claim. May block.
+    /// Why a task that the managers created at `created_at` must wait for the folder. [`Self::changes`] tells when to ask again.
+    pub(crate) fn why_not_ready(&self, claim: &VolumeClaim, created_at: Timestamp) -> Option<String> {
+        let folder = self
+            .alone(&claim.name, || self.folder(&claim.name, claim.epoch))
+            .ok()?;
+        (next(folder, claim, created_at) == HomeStep::Wait).then(|| not_ready(&claim.name, folder))
+    }
+
+    /// Makes the folder of a volume ready for a task with this claim, which the managers created at `created_at`. May block.
     ///
     /// # Errors
     /// [`ClaimError`]: the data is not on this node, or the disk failed. The task must not start then.
-    pub(crate) fn claim(&self, wanted: &VolumeRecord, claim: &VolumeClaim) -> Result<(), ClaimError> {
+    pub(crate) fn claim(
+        &self,
+        wanted: &VolumeRecord,
+        claim: &VolumeClaim,
+        created_at: Timestamp,
+    ) -> Result<(), ClaimError> {
         let name = &claim.name;
         let failed = |e: io::Error| ClaimError::Folder(name.clone(), e.into());
         self.alone(name, || {
@@ -114,11 +185,12 @@ impl Volumes {
                     why,
                 })?,
             };
-            match next(folder, claim) {
-                HomeStep::Use => return Ok(()),
+            match next(folder, claim, created_at) {
+                HomeStep::Use => return self.give_labels(wanted).map_err(failed),
                 HomeStep::Claim => {}
                 HomeStep::Empty => self.set_files_aside(name).map_err(failed)?,
-                HomeStep::Refuse | HomeStep::Wait => {
+                HomeStep::Wait => return Err(ClaimError::NotReady(not_ready(name, folder))),
+                HomeStep::Refuse => {
                     let (name, folder) = (name.clone(), self.root.join(name));
                     return Err(ClaimError::Lost { name, folder });
                 }
@@ -127,8 +199,10 @@ impl Volumes {
             let home = HomeRecord {
                 epoch: claim.epoch,
                 was_reset: claim.role == VolumeRole::Reset,
+                since_ms: self.clock.now().0,
+                ..HomeRecord::default()
             };
-            records::write_json(&self.home_file(name), &home).map_err(failed)?;
+            self.write_home(name, &home).map_err(failed)?;
             match fs::remove_file(self.removal_file(name)) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed(e)),
                 Ok(()) | Err(_) => Ok(()),
@@ -142,11 +216,32 @@ impl Volumes {
             .map_err(|e| ClaimError::Folder(name.clone(), e))
     }
 
+    /// Gives a restored volume without labels those of its first task, as a new volume gets them.
+    fn give_labels(&self, wanted: &VolumeRecord) -> io::Result<()> {
+        if let Ok(Some(home)) = self.claimed(&wanted.name)
+            && home.needs_labels
+            && let Ok(Some(record)) = self.read(&wanted.name)
+        {
+            self.remember(&VolumeRecord {
+                labels: wanted.labels.clone(),
+                ..record
+            })?;
+            self.write_home(
+                &wanted.name,
+                &HomeRecord {
+                    needs_labels: false,
+                    ..home
+                },
+            )?;
+        }
+        Ok(())
+    }
+
     /// Records the epoch of a volume whose files this node adopts, without the start of a task. From now on, a prune spares the volume.
     pub(crate) fn claim_late(&self, claim: &VolumeClaim) {
         let is_open = claim.role == VolumeRole::Adopt && !self.is_home(&claim.name);
         if let Some(record) = self.get(&claim.name).filter(|_| is_open)
-            && let Err(error) = self.claim(&record, claim)
+            && let Err(error) = self.claim(&record, claim, self.clock.now())
         {
             tracing::warn!(
                 volume = claim.name,
@@ -176,7 +271,7 @@ impl Volumes {
     pub(crate) fn contents(&self) -> NodeVolumes {
         let named = self.list().into_iter().filter(|v| v.anonymous_of.is_none());
         let content = |v: VolumeRecord| {
-            if !v.driver.is_empty() || (v.mounts && !v.options.is_empty()) {
+            if v.is_mount() {
                 return Some((v.name, VolumeContent::Mount));
             }
             (!is_empty(&self.path(&v.name))).then_some((v.name, VolumeContent::Files))
@@ -216,7 +311,7 @@ mod tests {
         };
         let claim = |epoch, role| {
             let name = "data".into();
-            volumes.claim(&record, &VolumeClaim { name, epoch, role })
+            volumes.claim(&record, &VolumeClaim { name, epoch, role }, now())
         };
         assert!(matches!(claim(1, VolumeRole::Home), Err(ClaimError::Lost { .. })));
         assert!(volumes.list().is_empty());

@@ -81,7 +81,7 @@ impl Worker {
                 inner.runtime.create(config).map_err(chain)
             })
             .await??;
-            context
+            let _arrival = context
                 .prepare_volumes(&Described::of_task(&self.task), name)
                 .await?;
             context.runtime.start(name).await.map_err(chain)

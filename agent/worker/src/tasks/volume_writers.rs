@@ -1,0 +1,125 @@
+//! Finds the writers of volumes, and keeps them away for a snapshot or a seal. The writers are containers, and copies with `cp`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use causes::chain;
+use model::units::format_duration;
+use runtime::{ContainerInfo, Hold};
+
+use super::context::TaskContext;
+use crate::clock::boottime;
+use crate::container_labels::NAME_LABEL;
+use crate::mount_table::{MountLocation, contains, mounts_of, writable_mounts_of};
+use crate::volume_gates::{VolumeWriters, WriterGate};
+
+/// How long a snapshot or a seal waits for starts and copies that have begun.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(5);
+/// The name of a writer that is no running container.
+const ARRIVING: &str = "a container that starts, or `cp`";
+
+/// The paused writers of volumes. They continue when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct PausedWriters {
+    hold: Option<Hold>,
+    containers: Vec<String>,
+    limit: Duration,
+    writers: Arc<VolumeWriters>,
+    _gate: WriterGate,
+}
+
+impl PausedWriters {
+    /// Lets the writers continue, and returns the time of their pause.
+    ///
+    /// # Errors
+    /// One sentence, if a writer has continued earlier. Files that were read meanwhile are not those of one moment.
+    pub(crate) fn resume(mut self) -> Result<Duration, String> {
+        self.hold.take().map_or(Some(Duration::ZERO), Hold::end).ok_or_else(|| {
+            let limit = format_duration(self.limit);
+            format!("a container did not stay paused, because it was stopped or the pause took more than {limit} (max_pause)")
+        })
+    }
+}
+
+impl Drop for PausedWriters {
+    fn drop(&mut self) {
+        self.hold = None;
+        self.writers.note_pause(&self.containers, boottime());
+    }
+}
+
+impl TaskContext {
+    /// Counts the caller as a writer of volumes until the result is dropped. A container must run by then. Blocks during a snapshot.
+    ///
+    /// # Errors
+    /// One sentence, if a volume is sealed.
+    pub(crate) fn arrive_at(&self, volumes: &[String]) -> Result<WriterGate, String> {
+        let arrival = self.writers.arrive(volumes.to_vec());
+        match volumes.iter().find(|name| self.volumes.is_sealed(name)) {
+            Some(name) => Err(format!(
+                "volume {name} is sealed for a move or a restore: `rswarm volume ls --cluster` shows when that has ended, and where the volume is"
+            )),
+            None => Ok(arrival),
+        }
+    }
+
+    /// Lets no container start with these volumes, and no copy into them begin, until the result is dropped. Blocks for up to
+    /// [`ARRIVAL_WAIT`].
+    pub(crate) fn hold_writers(&self, volumes: &[String]) -> WriterGate {
+        self.writers.close(volumes, ARRIVAL_WAIT)
+    }
+
+    fn containers_that_mount(
+        &self,
+        volumes: &[String],
+        mounts: fn(&ContainerInfo) -> Vec<MountLocation>,
+    ) -> Vec<ContainerInfo> {
+        let locations: Vec<MountLocation> = volumes
+            .iter()
+            .filter_map(|name| self.volumes.location(name))
+            .collect();
+        let mut all = self.runtime.list();
+        all.retain(|container| {
+            let mounts = mounts(container);
+            locations.iter().any(|volume| contains(&mounts, Some(volume)))
+        });
+        all
+    }
+
+    /// The names of the containers that run with one of these volumes, and words for a start or copy in progress. May block.
+    pub(crate) fn containers_with(&self, volumes: &[String]) -> Vec<String> {
+        let arriving = self.writers.has_arrivals(volumes).then(|| ARRIVING.to_owned());
+        let running = self.containers_that_mount(volumes, mounts_of).into_iter();
+        running
+            .map(|mut c| c.labels.remove(NAME_LABEL).unwrap_or(c.id))
+            .chain(arriving)
+            .collect()
+    }
+
+    /// Pauses all containers that can write to these volumes, for at most `limit`. May block.
+    ///
+    /// # Errors
+    /// One sentence about a writer that cannot be paused. All continue then.
+    pub(crate) fn pause_writers(&self, volumes: &[String], limit: Duration) -> Result<PausedWriters, String> {
+        let gate = self.hold_writers(volumes);
+        if self.writers.has_arrivals(volumes) {
+            return Err(format!(
+                "{ARRIVING} writes to the volume, and cannot be paused: try again when it has ended"
+            ));
+        }
+        let writers = self.containers_that_mount(volumes, writable_mounts_of);
+        let containers: Vec<String> = writers.into_iter().map(|container| container.id).collect();
+        self.writers.note_pause(&containers, boottime() + limit);
+        let mut paused = PausedWriters {
+            hold: None,
+            containers,
+            limit,
+            writers: self.writers.clone(),
+            _gate: gate,
+        };
+        if !paused.containers.is_empty() {
+            paused.hold = Some(self.runtime.hold(&paused.containers, limit).map_err(chain)?);
+        }
+        Ok(paused)
+    }
+}

@@ -1,0 +1,127 @@
+//! Keeps starts of containers and copies with `cp` apart from the snapshots and seals of their volumes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::Timestamp;
+use parking_lot::{Condvar, Mutex};
+
+use crate::clock::boottime;
+
+/// How long the end of a pause is remembered. No probe takes longer.
+const PAUSE_MEMORY: Duration = Duration::from_secs(3600);
+
+/// The writers that no list of running containers shows, and the gates that stop them.
+#[derive(Debug, Default)]
+pub(crate) struct VolumeWriters {
+    state: Mutex<WritersState>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct WritersState {
+    /// A volume is here once for each start or copy that uses it.
+    arriving: Vec<String>,
+    /// A volume is here once for each gate.
+    closed: Vec<String>,
+    /// For each container, when its last pause ended or will end.
+    paused_until: BTreeMap<String, Timestamp>,
+}
+
+fn overlap(some: &[String], others: &[String]) -> bool {
+    some.iter().any(|name| others.contains(name))
+}
+
+/// While this value lives, its volumes are in one of the lists of [`WritersState`].
+#[derive(Debug)]
+pub(crate) struct WriterGate {
+    writers: Arc<VolumeWriters>,
+    volumes: Vec<String>,
+    list: fn(&mut WritersState) -> &mut Vec<String>,
+}
+
+impl Drop for WriterGate {
+    fn drop(&mut self) {
+        let mut state = self.writers.state.lock();
+        let list = (self.list)(&mut state);
+        for name in &self.volumes {
+            if let Some(at) = list.iter().position(|own| own == name) {
+                list.swap_remove(at);
+            }
+        }
+        self.writers.changed.notify_all();
+    }
+}
+
+impl VolumeWriters {
+    /// Waits until no gate is closed for these volumes, and counts the caller as their writer.
+    pub(crate) fn arrive(self: &Arc<Self>, volumes: Vec<String>) -> WriterGate {
+        let mut state = self.state.lock();
+        (self.changed).wait_while(&mut state, |state| overlap(&state.closed, &volumes));
+        state.arriving.extend_from_slice(&volumes);
+        WriterGate {
+            writers: self.clone(),
+            volumes,
+            list: |state| &mut state.arriving,
+        }
+    }
+
+    /// Lets no further writer arrive, and waits up to `patience` for those that have.
+    pub(crate) fn close(self: &Arc<Self>, volumes: &[String], patience: Duration) -> WriterGate {
+        let mut state = self.state.lock();
+        state.closed.extend_from_slice(volumes);
+        (self.changed).wait_while_for(&mut state, |state| overlap(&state.arriving, volumes), patience);
+        WriterGate {
+            writers: self.clone(),
+            volumes: volumes.to_vec(),
+            list: |state| &mut state.closed,
+        }
+    }
+
+    /// Whether a start or a copy uses one of these volumes.
+    pub(crate) fn has_arrivals(&self, volumes: &[String]) -> bool {
+        overlap(&self.state.lock().arriving, volumes)
+    }
+
+    /// Records when the pause of containers ends, at a time of [`boottime`].
+    pub(crate) fn note_pause(&self, containers: &[String], until: Timestamp) {
+        let (mut state, now) = (self.state.lock(), boottime());
+        state.paused_until.retain(|_, end| now.since(*end) < PAUSE_MEMORY);
+        state
+            .paused_until
+            .extend(containers.iter().map(|id| (id.clone(), until)));
+    }
+
+    /// Whether a snapshot has paused a container at or after a time of [`boottime`].
+    pub(crate) fn has_paused(&self, container: &str, since: Timestamp) -> bool {
+        (self.state.lock().paused_until.get(container)).is_some_and(|until| *until >= since)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_closed_gate_sees_earlier_writers_and_lets_later_ones_wait() {
+        let writers = Arc::new(VolumeWriters::default());
+        let names = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        let (first, second) = (writers.arrive(names("data wal")), writers.arrive(names("data")));
+        let gate = writers.close(&names("data"), Duration::from_millis(1));
+        drop(first);
+        assert!(writers.has_arrivals(&names("data")) && !writers.has_arrivals(&names("wal")));
+        drop((second, writers.arrive(names("other"))));
+        let (sender, arrived) = mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(|| sender.send(writers.arrive(names("wal data"))));
+            assert!(arrived.recv_timeout(Duration::from_millis(20)).is_err());
+            assert!(!writers.has_arrivals(&names("data")));
+            drop(gate);
+            let _arrival = arrived.recv().unwrap();
+            assert!(writers.has_arrivals(&names("data")));
+        });
+    }
+}

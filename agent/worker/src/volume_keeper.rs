@@ -1,0 +1,154 @@
+//! Does the duties of this node for the copies of volumes: moves, standbys, snapshots, backups and restores.
+//!
+//! Each group of volumes has one worker. It looks at the folders, does the step that `agent_core::volume_upkeep` chooses, and looks again.
+
+mod group;
+mod link;
+mod pull;
+mod reports;
+mod room;
+mod running;
+mod serve;
+mod steps;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::volume_duty::VolumeDuty;
+use tokio::sync::{Semaphore, watch};
+
+use self::group::KeptGroup;
+use self::reports::ReportBoard;
+use crate::peers::Peers;
+use crate::tasks::TaskContext;
+use crate::volumes::Volumes;
+
+/// Maximum number of groups in a round at the same time. More would prolong each other's pauses.
+const ROUNDS_MAX: usize = 2;
+/// Maximum number of groups that receive files at the same time, besides those whose tasks are stopped for it.
+const RECEIVES_MAX: usize = 4;
+/// Maximum number of snapshots, backups and restores at the same time.
+const SAVES_MAX: usize = 4;
+
+/// The keeper of the copies of volumes on this node.
+pub(crate) struct VolumeKeeper {
+    tasks: Arc<TaskContext>,
+    peers: Option<Arc<dyn Peers>>,
+    /// The epoch of the cluster, and the last duties that a manager has sent. They hold while no manager answers.
+    duties: watch::Sender<(u64, Vec<VolumeDuty>)>,
+    /// For each volume with a duty, its group. A group stays here until its last step has ended.
+    groups: watch::Sender<BTreeMap<String, Arc<KeptGroup>>>,
+    board: ReportBoard,
+    rounds: Semaphore,
+    receives: Semaphore,
+    saves: Semaphore,
+}
+
+/// Ends all groups when it is dropped.
+struct Dismissal<'a>(&'a VolumeKeeper);
+
+impl Drop for Dismissal<'_> {
+    fn drop(&mut self) {
+        self.0.duties.send_replace(Default::default());
+        self.0.assign(&[]);
+    }
+}
+
+impl VolumeKeeper {
+    /// `peers` connects to the homes of volumes.
+    pub(crate) fn new(tasks: Arc<TaskContext>, peers: Option<Arc<dyn Peers>>) -> Arc<Self> {
+        Arc::new(Self {
+            tasks,
+            peers,
+            duties: watch::Sender::default(),
+            groups: watch::Sender::default(),
+            board: ReportBoard::default(),
+            rounds: Semaphore::new(ROUNDS_MAX),
+            receives: Semaphore::new(RECEIVES_MAX),
+            saves: Semaphore::new(SAVES_MAX),
+        })
+    }
+
+    fn store(&self) -> &Arc<Volumes> {
+        &self.tasks.volumes
+    }
+
+    /// Replaces all duties of this node, unless they come from a former leader that does not know the newest ones.
+    pub(crate) fn set_duties(&self, epoch: u64, duties: Vec<VolumeDuty>) {
+        self.duties.send_if_modified(|known| {
+            let versions = BTreeMap::from_iter(
+                known
+                    .1
+                    .iter()
+                    .map(|duty| (duty.volume.id, duty.volume.meta.version)),
+            );
+            let is_old = |duty: &VolumeDuty| versions.get(&duty.volume.id) > Some(&duty.volume.meta.version);
+            let is_news = epoch != known.0 || !duties.iter().any(is_old);
+            if is_news {
+                *known = (epoch, duties);
+            }
+            is_news
+        });
+    }
+
+    /// Runs as long as the node is in its cluster. When this future is dropped, the steps are cancelled.
+    pub(crate) async fn run(self: &Arc<Self>) {
+        let _dismissal = Dismissal(self);
+        tokio::join!(self.follow_duties(), self.watch_folders(), self.measure_folders());
+    }
+
+    async fn follow_duties(self: &Arc<Self>) {
+        let (mut duties, mut groups) = (self.duties.subscribe(), self.groups.subscribe());
+        loop {
+            let newest = duties.borrow_and_update().1.clone();
+            for duties in self.assign(&newest) {
+                let Some(me) = self.tasks.host.keychain.node() else {
+                    break;
+                };
+                let group = Arc::new(KeptGroup::new(me, duties, self.store()));
+                self.groups.send_modify(|all| {
+                    all.extend(group.names().into_iter().map(|name| (name, group.clone())))
+                });
+                tokio::spawn(worker::run(self.clone(), group));
+            }
+            tokio::select! {
+                _ = duties.changed() => {}
+                _ = groups.changed() => {}
+            }
+        }
+    }
+
+    /// Gives the groups their duties, and ends those whose volumes are no group any more. Returns the new groups that can begin.
+    fn assign(&self, duties: &[VolumeDuty]) -> Vec<Arc<[VolumeDuty]>> {
+        let mut by_group: BTreeMap<&str, BTreeMap<&str, &VolumeDuty>> = BTreeMap::new();
+        for duty in duties {
+            by_group
+                .entry(duty.volume.group())
+                .or_default()
+                .insert(&duty.volume.name, duty);
+        }
+        let groups = self.groups.borrow().clone();
+        let mut wanted: BTreeMap<&str, Arc<[VolumeDuty]>> = (by_group.into_values())
+            .filter_map(|members| Some((*members.keys().next()?, members.into_values().cloned().collect())))
+            .collect();
+        let ids = |duties: &[VolumeDuty]| Vec::from_iter(duties.iter().map(|duty| duty.volume.id));
+        let firsts = groups
+            .iter()
+            .filter(|(name, group)| group.volumes.keys().next() == Some(name));
+        for (name, group) in firsts {
+            group.duties.send_if_modified(|known| {
+                let new = wanted
+                    .remove(name.as_str())
+                    .filter(|new| ids(new) == ids(known))
+                    .unwrap_or_default();
+                std::mem::replace(known, new.clone()) != new
+            });
+        }
+        let is_free = |duty: &VolumeDuty| !groups.contains_key(&duty.volume.name);
+        wanted
+            .into_values()
+            .filter(|duties| duties.iter().all(is_free))
+            .collect()
+    }
+}

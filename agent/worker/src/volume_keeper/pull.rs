@@ -1,0 +1,145 @@
+//! Brings the copies of a group to the contents that its home offers.
+
+use std::sync::Arc;
+
+use agent_core::volume_upkeep::{PullRequest, PullSource, StepFailure, StepSuccess};
+use model::Bytes;
+use model::object::Moment;
+use proto::copies as w;
+use tonic::{Code, Status};
+use volume_copies::{Replica, WholeCopy};
+
+use super::link::{HomeCall, HomeLink};
+use super::running::{RunningStep, StepResult, copy_failure, lasting, passing};
+use crate::blocking::blocking;
+use crate::volumes::{VolumeRecord, label_of};
+
+fn call_failure(status: Status) -> StepFailure {
+    match status.code() {
+        Code::DataLoss => lasting(format!("the home cannot read the files: {}", status.message())),
+        _ => passing(status.message()),
+    }
+}
+
+impl RunningStep {
+    pub(super) async fn pull(self: Arc<Self>, request: PullRequest) -> StepResult {
+        let (call, Some(offer)) = self.unless_cancelled(self.call_home(&request)).await?? else {
+            return Ok(StepSuccess::default());
+        };
+        let (link, asked) = HomeLink::new();
+        let receive = async {
+            // The tasks are stopped during the last pass, so it waits for no other transfer.
+            let is_urgent = matches!(request.source, PullSource::Sealed(_));
+            let _turn = if is_urgent {
+                None
+            } else {
+                Some(self.unless_cancelled(self.keeper.receives.acquire()).await?)
+            };
+            let (step, request) = (self.clone(), request.clone());
+            blocking(move || step.receive(&request, offer.offered, link))
+                .await
+                .map_err(lasting)?
+        };
+        match tokio::join!(receive, self.unless_cancelled(call.carry(asked))) {
+            (Err(failure), Ok(Err(status))) if failure.is_transient => Err(call_failure(status)),
+            (received, _) => received,
+        }
+    }
+
+    /// Calls the home, and waits for its offer; `None`: it has nothing new.
+    async fn call_home(&self, request: &PullRequest) -> StepResult<(HomeCall, Option<w::PullReply>)> {
+        let first = request.volumes.first().map_or("", |(name, _)| name);
+        let (duty, _) = self.view.member(first).map_err(lasting)?;
+        let (Some(peers), Some(home)) = (&self.keeper.peers, duty.volume.home) else {
+            return Err(passing("this node cannot reach a home"));
+        };
+        let channel = peers
+            .connect(home, &duty.home_address)
+            .await
+            .map_err(|e| passing(e.chain()))?;
+        let mut call = HomeCall::open(channel, request).await.map_err(call_failure)?;
+        let offer = call.reply().await.map_err(call_failure)?;
+        Ok((call, offer))
+    }
+
+    /// Checks the offer, and receives it. Blocks.
+    fn receive(&self, request: &PullRequest, offered: Vec<w::OfferedContents>, link: HomeLink) -> StepResult {
+        let names = Vec::from_iter(request.volumes.iter().map(|(name, _)| name));
+        let moments: Vec<Moment> = offered
+            .iter()
+            .filter_map(|offer| Some(offer.moment?.into()))
+            .collect();
+        let is_live = matches!(request.source, PullSource::Live(_));
+        if offered.len() != names.len() {
+            return Err(lasting(
+                "the home offers other volumes than this node has asked for",
+            ));
+        } else if !is_live {
+            self.view
+                .group()
+                .check_offer(request, &moments)
+                .map_err(lasting)?;
+        }
+        let mut more: u64 = 0;
+        for (name, offer) in names.iter().zip(&offered) {
+            let has = self.store().used_by_copy(name);
+            more = more.saturating_add(offer.used_bytes.saturating_sub(has));
+        }
+        let activity = match request.source {
+            PullSource::Mirror(_) => "renewing the standby",
+            PullSource::Live(_) => "copying while the tasks run",
+            PullSource::Sealed(_) => "copying the last changes",
+        };
+        self.begin_to_fill(activity, more)?;
+        let mut copies = Vec::new();
+        for (index, (name, offer)) in (0..).zip(names.into_iter().zip(offered)) {
+            let w::OfferedContents {
+                moment,
+                checksum,
+                labels,
+                created_ms,
+                ..
+            } = offer;
+            let record = VolumeRecord {
+                name: name.clone(),
+                labels,
+                created_ms,
+                ..VolumeRecord::default()
+            };
+            self.store().describe_copy(&record).map_err(lasting)?;
+            let mut copy = Replica::open(&self.store().copy_folder(name)).map_err(copy_failure)?;
+            let received = match moment.filter(|_| !is_live) {
+                Some(moment) => copy.stage(
+                    &link.about(index),
+                    &WholeCopy {
+                        label: label_of(moment.into()),
+                        checksum,
+                    },
+                    &self.progress,
+                ),
+                None => copy.pull(&link.about(index), None, &self.progress),
+            };
+            received.map_err(copy_failure)?;
+            crash::point(if is_live {
+                "volume.after_pass"
+            } else {
+                "volume.after_stage"
+            });
+            copies.push(copy);
+        }
+        // This ends the call, so that the home can renew its mirrors.
+        drop(link);
+        // A journal that is half applied leaves no whole copy, so nothing cancels this part.
+        self.begin(activity);
+        for copy in copies.iter_mut().filter(|_| !is_live) {
+            copy.apply(&Default::default()).map_err(copy_failure)?;
+            crash::point("volume.after_apply");
+        }
+        let pulled = moments.first().filter(|_| !is_live).map(|moment| moment.at);
+        Ok(StepSuccess {
+            bytes: Bytes(self.progress.received()),
+            pulled,
+            ..StepSuccess::default()
+        })
+    }
+}

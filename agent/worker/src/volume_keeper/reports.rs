@@ -1,0 +1,198 @@
+//! Tells the leader what this node has of each volume, also of those without a duty.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use agent_core::volume_upkeep::report_without_duty;
+use model::Bytes;
+use model::spec::NODE_VOLUMES_MAX;
+use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport};
+use parking_lot::Mutex;
+use proto::dispatch as w;
+use runtime::Runtime;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::VolumeKeeper;
+use super::room::DiskRoom;
+use crate::blocking::blocking;
+use crate::manager_session::ManagerSession;
+use crate::volumes::Volumes;
+
+/// Interval of the looks at volumes without a duty, and shortest one of the measurements of sizes.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// A look or a measurement is followed by a pause of this many times its duration, so that it costs at most 0.5 % of a core.
+const PAUSE: u32 = 200;
+/// A size is reported again when it has changed by this fraction: 1/100.
+const SIZE_STEP: u64 = 100;
+/// Time limit for a report, and the pause after one that the manager did not accept.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The newest reports.
+#[derive(Default)]
+pub(super) struct ReportBoard {
+    /// Without `used` and `free`.
+    reports: Mutex<NodeVolumeReports>,
+    used: Mutex<BTreeMap<String, Bytes>>,
+    free: Mutex<Bytes>,
+    /// Whether all folders were looked at. It is set again after each change of the board.
+    is_complete: watch::Sender<bool>,
+}
+
+/// Replaces a size, unless the new one is about the same.
+fn renew(known: &mut Bytes, new: Bytes) {
+    if known.0.abs_diff(new.0) > known.0 / SIZE_STEP {
+        *known = new;
+    }
+}
+
+impl ReportBoard {
+    fn touch(&self) {
+        self.is_complete.send_modify(|_| {});
+    }
+
+    /// The reports that fit into a message. Those with a duty come first.
+    fn all(&self) -> NodeVolumeReports {
+        let mut all = Vec::from_iter(self.reports.lock().clone());
+        all.sort_by_key(|(_, report)| report.version == 0);
+        let (used, free) = (self.used.lock(), *self.free.lock());
+        let sized = |(name, report): (String, VolumeReport)| {
+            let used = used.get(&name).copied().unwrap_or_default();
+            (name, VolumeReport { used, free, ..report })
+        };
+        all.into_iter().take(NODE_VOLUMES_MAX).map(sized).collect()
+    }
+}
+
+/// The report about a volume without a duty. Snapshots count, so that `volume history` asks this node.
+fn plain_report(store: &Volumes, name: String) -> Option<(String, VolumeReport)> {
+    let local = store.look(&name);
+    let report =
+        report_without_duty(&local).or_else(|| (!local.snapshots.is_empty()).then(VolumeReport::default))?;
+    Some((name, report))
+}
+
+impl VolumeKeeper {
+    /// Replaces the reports of the volumes of a group.
+    pub(super) fn post_reports(&self, reports: NodeVolumeReports) {
+        let mut all = self.board.reports.lock();
+        if reports.iter().any(|(name, report)| all.get(name) != Some(report)) {
+            all.extend(reports);
+            self.board.touch();
+        }
+    }
+
+    /// Keeps the reports of the volumes without a duty up to date. Never returns.
+    pub(super) async fn watch_folders(&self) {
+        let (mut changes, mut groups) = (self.store().changes(), self.groups.subscribe());
+        loop {
+            changes.mark_unchanged();
+            let (store, kept, began) = (
+                self.store().clone(),
+                groups.borrow_and_update().clone(),
+                Instant::now(),
+            );
+            let look = move || {
+                let names = store
+                    .folder_names()
+                    .into_iter()
+                    .filter(|name| !kept.contains_key(name));
+                let found: NodeVolumeReports = names.filter_map(|name| plain_report(&store, name)).collect();
+                (found, DiskRoom::of(&store.folder_of("")))
+            };
+            if let Ok((found, room)) = blocking(look).await {
+                let kept = groups.borrow().clone();
+                let mut all = self.board.reports.lock();
+                all.retain(|name, _| kept.contains_key(name));
+                all.extend(found.into_iter().filter(|(name, _)| !kept.contains_key(name)));
+                renew(
+                    &mut self.board.free.lock(),
+                    room.map(|room| room.free).unwrap_or_default(),
+                );
+                self.board.is_complete.send_replace(true);
+            }
+            sleep(LOOK_EVERY.min(began.elapsed() * PAUSE)).await;
+            tokio::select! {
+                _ = changes.changed() => {}
+                _ = groups.changed() => {}
+                () = sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    /// Measures the sizes of the reported volumes. Never returns.
+    pub(super) async fn measure_folders(&self) {
+        let mut changes = self.board.is_complete.subscribe();
+        let mut due: BTreeMap<(String, u64), Instant> = BTreeMap::new();
+        loop {
+            let reports = self.board.reports.lock().clone();
+            due.retain(|(name, epoch), _| {
+                reports
+                    .get(name)
+                    .is_some_and(|report| report.folder_epoch == *epoch)
+            });
+            self.board
+                .used
+                .lock()
+                .retain(|name, _| reports.contains_key(name));
+            let count = u32::try_from(reports.len()).unwrap_or(u32::MAX);
+            for (name, report) in reports {
+                let key = (name.clone(), report.folder_epoch);
+                if due.get(&key).is_some_and(|due| Instant::now() < *due) {
+                    continue;
+                }
+                let (store, volume, began) = (self.store().clone(), name.clone(), Instant::now());
+                let measure = move || match report.folder {
+                    FolderState::Claimed => Runtime::used_below(&store.path(&volume)).0,
+                    _ => store.used_by_copy(&volume),
+                };
+                let used = Bytes(blocking(measure).await.unwrap_or_default());
+                renew(self.board.used.lock().entry(name).or_default(), used);
+                due.insert(
+                    key,
+                    began + LOOK_EVERY.max(began.elapsed() * PAUSE.saturating_mul(count)),
+                );
+            }
+            self.board.touch();
+            sleep(LOOK_EVERY / 5).await;
+            changes.mark_unchanged();
+            if count == 0 && self.board.reports.lock().is_empty() {
+                let _ = changes.changed().await;
+            }
+        }
+    }
+
+    /// Sends the reports at the beginning of a session, and after each change. Never returns.
+    pub(crate) async fn report(&self, mut manager: ManagerSession) {
+        let (mut changes, mut sent) = (self.board.is_complete.subscribe(), Some(NodeVolumeReports::new()));
+        loop {
+            let is_complete = *changes.borrow_and_update();
+            let reports = self.board.all();
+            if is_complete && sent.as_ref() != Some(&reports) {
+                let volumes = reports
+                    .iter()
+                    .map(|(name, report)| (name.clone(), report.into()))
+                    .collect();
+                let request = w::ReportVolumesRequest {
+                    session: manager.session.clone(),
+                    volumes,
+                };
+                match timeout(RETRY_AFTER, manager.client.report_volumes(request)).await {
+                    // A manager of an earlier release needs no reports.
+                    Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
+                        return std::future::pending().await;
+                    }
+                    Ok(Ok(_)) => sent = Some(reports),
+                    failed => {
+                        // If the session is over, its heartbeats end it.
+                        tracing::debug!(?failed, "the manager did not accept the report about volumes");
+                        sent = None;
+                        sleep(RETRY_AFTER).await;
+                        continue;
+                    }
+                }
+            }
+            let _ = changes.changed().await;
+        }
+    }
+}

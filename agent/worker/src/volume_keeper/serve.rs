@@ -1,0 +1,382 @@
+//! The gRPC service from which standbys and targets read the volumes of this node, and managers its snapshots.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent_core::volume_upkeep::{PULL_WAIT, PullRequest, PullSource, ServeAnswer};
+use causes::chain;
+use futures::StreamExt;
+use model::object::HandoverPhase;
+use model::{NodeId, Timestamp};
+use proto::authz::Caller;
+use proto::channel::MESSAGE_MAX;
+use proto::copies as w;
+use proto::copies::copies_server::{Copies, CopiesServer};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+use volume_copies::{CopyError, CopyProgress, CopySource};
+
+use super::VolumeKeeper;
+use super::group::{CancelOnDrop, GroupView, KeptGroup, MirrorReader};
+use super::link::{ALIVE_EVERY, QUESTIONS_MAX};
+use crate::blocking::blocking;
+use crate::volumes::Volumes;
+
+/// Maximum number of pulls at the same time. Most of them wait for the next round.
+const PULLS_MAX: usize = 4096;
+/// Maximum number of pulls whose questions get answers at the same time. Each has up to 8 MiB in memory.
+const TRANSFERS_MAX: usize = 8;
+/// Maximum number of lists of backups at the same time. Each needs a process.
+const LISTS_MAX: usize = 4;
+/// A reader that sends nothing for this time is gone.
+const SILENCE_LIMIT: Duration = Duration::from_secs(20);
+/// A reader that accepts no answer for this time is cut off. An answer takes 8 s on a network of 1 Mbit/s.
+const TAKE_LIMIT: Duration = Duration::from_secs(60);
+/// A reader that is alive, but asks nothing for this time, is cut off, because it holds up the rounds.
+const STALL_LIMIT: Duration = Duration::from_secs(600);
+
+type Replies = mpsc::Sender<Result<w::PullReply, Status>>;
+
+/// The gRPC service `Copies`; see `proto/rswarm/copies.proto`.
+pub(crate) struct CopiesService {
+    keeper: Arc<VolumeKeeper>,
+    pulls: Arc<Semaphore>,
+    transfers: Arc<Semaphore>,
+    lists: Arc<Semaphore>,
+}
+
+impl VolumeKeeper {
+    /// The service for other nodes.
+    pub(crate) fn service(self: &Arc<Self>) -> CopiesServer<CopiesService> {
+        let [pulls, transfers, lists] =
+            [PULLS_MAX, TRANSFERS_MAX, LISTS_MAX].map(|n| Arc::new(Semaphore::new(n)));
+        let service = CopiesService {
+            keeper: self.clone(),
+            pulls,
+            transfers,
+            lists,
+        };
+        CopiesServer::new(service).max_decoding_message_size(MESSAGE_MAX)
+    }
+}
+
+fn busy<E>(_: E) -> Status {
+    Status::resource_exhausted("the node has too many calls about volumes at the same time: try again later")
+}
+
+impl Copies for CopiesService {
+    type PullStream = ReceiverStream<Result<w::PullReply, Status>>;
+
+    async fn list_saved(
+        &self,
+        request: Request<w::ListSavedRequest>,
+    ) -> Result<Response<w::ListSavedReply>, Status> {
+        let request = request.into_inner();
+        model::spec::check_name("volume", &request.volume)
+            .map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let turn = request
+            .backup
+            .as_ref()
+            .map(|_| self.lists.clone().try_acquire_owned());
+        let turn = turn.transpose().map_err(busy)?;
+        let saved = self.keeper.store().saved(&request.volume);
+        let (listed, _) = blocking(move || (saved.list(&request), turn)).await?;
+        listed.map(Response::new).map_err(Status::internal)
+    }
+
+    async fn pull(
+        &self,
+        request: Request<Streaming<w::PullRequest>>,
+    ) -> Result<Response<Self::PullStream>, Status> {
+        let Some(&Caller::Node(peer)) = request.extensions().get::<Caller>() else {
+            return Err(Status::unauthenticated(
+                "this call needs the certificate of a node",
+            ));
+        };
+        let slot = self.pulls.clone().try_acquire_owned().map_err(busy)?;
+        let mut requests = request.into_inner();
+        let wanted = next_request(&mut requests).await?.and_then(|first| first.wanted);
+        let wanted = wanted.ok_or_else(|| Status::invalid_argument("the first request names no volumes"))?;
+        let request = PullRequest {
+            source: match wanted.source() {
+                w::PullSource::Mirror => {
+                    PullSource::Mirror((wanted.after_ms > 0).then_some(Timestamp(wanted.after_ms)))
+                }
+                w::PullSource::Live => PullSource::Live(wanted.handover),
+                w::PullSource::Sealed => PullSource::Sealed(wanted.handover),
+            },
+            volumes: wanted.volumes.into_iter().collect(),
+        };
+        let pull = ServedPull {
+            keeper: self.keeper.clone(),
+            transfers: self.transfers.clone(),
+            peer,
+            request,
+        };
+        let (replies, stream) = mpsc::channel(2);
+        tokio::spawn(async move {
+            let _slot = slot;
+            let ended = tokio::select! {
+                ended = pull.run(requests, &replies) => ended,
+                () = show_life(&replies) => Ok(()),
+            };
+            if let Err(status) = ended {
+                let _ = timeout(TAKE_LIMIT, replies.send(Err(status))).await;
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+/// Sends empty replies until the reader is gone.
+async fn show_life(replies: &Replies) {
+    while timeout(ALIVE_EVERY, replies.closed()).await.is_err() {
+        let _ = replies.try_send(Ok(w::PullReply::default()));
+    }
+}
+
+async fn next_request(requests: &mut Streaming<w::PullRequest>) -> Result<Option<w::PullRequest>, Status> {
+    let request = timeout(SILENCE_LIMIT, requests.message()).await;
+    request.map_err(|_| Status::deadline_exceeded("the reader of the volume was silent for too long"))?
+}
+
+async fn next_question(requests: &mut Streaming<w::PullRequest>) -> Result<Option<w::PullRequest>, Status> {
+    let began = Instant::now();
+    while began.elapsed() < STALL_LIMIT {
+        match next_request(requests).await? {
+            Some(request) if request.question.is_empty() => {}
+            request => return Ok(request),
+        }
+    }
+    Err(Status::deadline_exceeded(
+        "the reader of the volume made no progress for too long",
+    ))
+}
+
+async fn send(replies: &Replies, reply: w::PullReply) -> Result<(), Status> {
+    match timeout(TAKE_LIMIT, replies.send(Ok(reply))).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(Status::deadline_exceeded(
+            "the reader of the volume accepts no data",
+        )),
+    }
+}
+
+fn unreadable(error: CopyError) -> Status {
+    if error.is_retryable() || matches!(error, CopyError::NotWhole | CopyError::Cancelled) {
+        Status::unavailable(chain(error))
+    } else {
+        Status::data_loss(chain(error))
+    }
+}
+
+/// One call of `Pull`.
+#[derive(Clone)]
+struct ServedPull {
+    keeper: Arc<VolumeKeeper>,
+    transfers: Arc<Semaphore>,
+    peer: NodeId,
+    request: PullRequest,
+}
+
+impl ServedPull {
+    async fn run(&self, requests: Streaming<w::PullRequest>, replies: &Replies) -> Result<(), Status> {
+        let (group, scan) = (self.group().await?, CancelOnDrop::default());
+        let Ok(admitted) = timeout(PULL_WAIT, self.admit(&group)).await else {
+            return Ok(());
+        };
+        let (view, _reader) = admitted?;
+        let transfer = async {
+            self.warm_up(&group, scan.0.clone()).await?;
+            // The tasks are stopped during the last pass, so it waits for no other transfer.
+            let is_urgent = matches!(self.request.source, PullSource::Sealed(_));
+            let _turn = if is_urgent {
+                None
+            } else {
+                self.transfers.acquire().await.ok()
+            };
+            let (pull, group, progress) = (self.clone(), group.clone(), scan.0.clone());
+            let (offered, sources) = blocking(move || pull.offer(&group, &view, &progress)).await??;
+            send(
+                replies,
+                w::PullReply {
+                    offered,
+                    ..w::PullReply::default()
+                },
+            )
+            .await?;
+            crash::point("volume.after_offer");
+            answer(requests, &sources, replies).await
+        };
+        tokio::select! {
+            ended = transfer => ended,
+            refusal = self.until_refused(&group) => Err(refusal),
+        }
+    }
+
+    /// The group of the volumes. The reader may have got its duty before this node.
+    async fn group(&self) -> Result<Arc<KeptGroup>, Status> {
+        let name = self.request.volumes.first().map_or("", |(name, _)| name);
+        let mut groups = self.keeper.groups.subscribe();
+        let found = timeout(ALIVE_EVERY, groups.wait_for(|groups| groups.contains_key(name))).await;
+        let group = found.ok().and_then(|groups| groups.ok()?.get(name).cloned());
+        group.ok_or_else(|| {
+            Status::failed_precondition("the home has not heard of this work from a manager yet")
+        })
+    }
+
+    /// A target that is a standby reads no live folder. Its pull lets the home read the files before the tasks stop.
+    async fn warm_up(&self, group: &Arc<KeptGroup>, progress: Arc<CopyProgress>) -> Result<(), Status> {
+        let duties = group.duties.borrow().clone();
+        let mut handovers = duties
+            .iter()
+            .filter_map(|duty| duty.volume.upkeep.handover.as_ref());
+        let is_target = handovers
+            .any(|h| h.target == self.peer && h.phase == HandoverPhase::Copying && h.restore.is_none());
+        if is_target && matches!(self.request.source, PullSource::Mirror(_)) {
+            let group = group.clone();
+            // The last scan reports the errors that matter.
+            let _ = blocking(move || {
+                group
+                    .volumes
+                    .values()
+                    .try_for_each(|volume| volume.warm_up(&progress))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the node has the wanted contents, and holds the mirrors still if they are read.
+    async fn admit(&self, group: &Arc<KeptGroup>) -> Result<(GroupView, Option<MirrorReader>), Status> {
+        let mut looks = group.looked.subscribe();
+        // The duties of this node may be behind those of the reader for a moment.
+        let patience = Instant::now() + Duration::from_secs(1);
+        loop {
+            let is_mirror = matches!(self.request.source, PullSource::Mirror(_));
+            let refusal = {
+                let mut state = group.state.lock();
+                let is_unsure = state.is_changing && (is_mirror || state.view.locals.is_empty());
+                match state.view.group().may_serve(self.peer, &self.request) {
+                    _ if is_unsure => None,
+                    ServeAnswer::Now => {
+                        let reader = is_mirror.then(|| MirrorReader::begin(group, &mut state));
+                        return Ok((state.view.clone(), reader));
+                    }
+                    ServeAnswer::Later => None,
+                    ServeAnswer::Refuse(why) => Some(why),
+                }
+            };
+            match refusal {
+                Some(why) => drop(
+                    tokio::time::timeout_at(patience, looks.changed())
+                        .await
+                        .map_err(|_| Status::failed_precondition(why))?,
+                ),
+                None => drop(looks.changed().await),
+            }
+        }
+    }
+
+    /// Returns when the reader has lost its right to the volumes.
+    async fn until_refused(&self, group: &KeptGroup) -> Status {
+        let mut looks = group.looked.subscribe();
+        loop {
+            if group.duties.borrow().is_empty() {
+                return Status::failed_precondition("the duties of the home have changed");
+            }
+            if let ServeAnswer::Refuse(why) = group
+                .state
+                .lock()
+                .view
+                .group()
+                .may_serve(self.peer, &self.request)
+            {
+                return Status::failed_precondition(why);
+            }
+            let _ = looks.changed().await;
+        }
+    }
+
+    /// Describes and opens the contents of each volume. Blocks.
+    fn offer(
+        &self,
+        group: &KeptGroup,
+        view: &GroupView,
+        progress: &CopyProgress,
+    ) -> Result<(Vec<w::OfferedContents>, Vec<CopySource>), Status> {
+        let store: &Volumes = self.keeper.store();
+        let one = |(name, _): &(String, u64)| {
+            let volume = group.volume(name).map_err(Status::failed_precondition)?;
+            let (_, local) = view.member(name).map_err(Status::failed_precondition)?;
+            let (source, contents) = match self.request.source {
+                PullSource::Mirror(_) => (
+                    volume.with_copy(|mirror| mirror.source()),
+                    local.copy.whole.as_ref(),
+                ),
+                PullSource::Live(_) => (volume.scan_live(progress), None),
+                PullSource::Sealed(number) => (
+                    volume.scan_sealed(number, false, progress),
+                    local.seal().map(|seal| &seal.contents),
+                ),
+            };
+            let source = source.map_err(unreadable)?;
+            if contents.is_some_and(|contents| {
+                !contents.checksum.is_empty() && contents.checksum != source.checksum()
+            }) {
+                return Err(Status::data_loss(format!(
+                    "the files of volume {name} were changed on the home after their checksum was computed"
+                )));
+            }
+            let record = store.read(name).ok().flatten().unwrap_or_default();
+            let offered = w::OfferedContents {
+                moment: contents.map(|contents| (&contents.moment).into()),
+                checksum: source.checksum(),
+                used_bytes: source.totals().used,
+                labels: record.labels,
+                created_ms: record.created_ms,
+            };
+            Ok((offered, source))
+        };
+        self.request.volumes.iter().map(one).collect()
+    }
+}
+
+/// Answers the questions of a reader in their order, several at the same time.
+async fn answer(
+    requests: Streaming<w::PullRequest>,
+    sources: &[CopySource],
+    replies: &Replies,
+) -> Result<(), Status> {
+    let questions = futures::stream::try_unfold(requests, async |mut requests| {
+        Ok::<_, Status>(
+            next_question(&mut requests)
+                .await?
+                .map(|request| (request, requests)),
+        )
+    });
+    let answers = questions.map(|request| async move {
+        let request = request?;
+        let source = sources.get(request.volume as usize).cloned();
+        let source =
+            source.ok_or_else(|| Status::invalid_argument("the question is about no volume of this call"))?;
+        blocking(move || source.answer(&request.question))
+            .await?
+            .map_err(unreadable)
+    });
+    let mut answers = std::pin::pin!(answers.buffered(QUESTIONS_MAX));
+    while let Some(answer) = answers.next().await {
+        send(
+            replies,
+            w::PullReply {
+                answer: answer?,
+                ..w::PullReply::default()
+            },
+        )
+        .await?;
+        crash::point("volume.after_answer");
+    }
+    Ok(())
+}

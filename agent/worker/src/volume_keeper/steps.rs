@@ -1,0 +1,537 @@
+//! Does the steps of the upkeep of volumes. The choice of a step, and what follows from its failure, are not made here.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent_core::volume_upkeep::{FolderSeal, RetiredPlace, StepFailure, StepSuccess, VolumeStep};
+use causes::chain;
+use model::object::{Moment, RestoreSource};
+use model::volume_duty::Contents;
+use model::{Bytes, Timestamp};
+use volume_copies::{CopyLabel, Freezer, Replica};
+
+use super::running::{RunningStep, StepResult, copy_failure, lasting, passing};
+use crate::blocking::blocking;
+use crate::images::FetchStatus;
+use crate::tasks::PausedWriters;
+use crate::volume_gates::WriterGate;
+use crate::volumes::label_of;
+use crate::volumes::saved::Shelf;
+
+/// A standby waits so long for an image. Then it renews its copies, while the fetch goes on.
+const STANDBY_FETCH_WAIT: Duration = Duration::from_secs(10);
+
+/// [`blame`] for one step.
+type Blame<'a> = &'a dyn Fn(StepFailure) -> StepFailure;
+
+/// The volumes that a step works on, and words for it that follow "cannot".
+pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
+    use VolumeStep::*;
+    let one = |name: &String| vec![name.clone()];
+    match step {
+        Wait(_) | Conclude(_) | FetchImages { .. } => (Vec::new(), "work on"),
+        RollForward(volumes) | DiscardStaged(volumes) => (volumes.clone(), "finish the copy of"),
+        Retire { volumes, .. } => (
+            volumes.iter().map(|(name, _)| name.clone()).collect(),
+            "put away the former folder of",
+        ),
+        SetAside { volumes, .. } => (volumes.clone(), "put away the diverged copy of"),
+        DropCopy(volume) | DropRestoring(volume, _) => (one(volume), "delete an unused copy of"),
+        Take { volume, .. } | FinishTake(volume) => (one(volume), "become the home of"),
+        Seal { volumes, .. } => (volumes.clone(), "seal"),
+        Checksum(volumes) => (volumes.clone(), "compute the checksum of"),
+        Unseal(volumes) => (volumes.clone(), "unseal"),
+        Round { volumes, .. } => (volumes.clone(), "take a snapshot of"),
+        Pull(request) => (
+            request.volumes.iter().map(|(name, _)| name.clone()).collect(),
+            "copy",
+        ),
+        Restore { volume, .. } => (one(volume), "restore"),
+        SaveSnapshot { volumes, .. } => (volumes.clone(), "store the snapshot of"),
+        BackUp { volume, .. } => (one(volume), "back up"),
+        RemoveSaved { volumes, .. } => (volumes.clone(), "remove a snapshot of"),
+    }
+}
+
+/// Adds to a failure what was attempted, and on which volumes.
+pub(super) fn blame(step: &VolumeStep, failure: StepFailure) -> StepFailure {
+    let (names, action) = subject(step);
+    let why = format!("cannot {action} volume {}: {}", names.join(", "), failure.why);
+    StepFailure { why, ..failure }
+}
+
+fn each<T>(all: &[T], work: impl FnMut(&T) -> Result<(), String>) -> StepResult {
+    all.iter().try_for_each(work).map_err(lasting)?;
+    Ok(StepSuccess::default())
+}
+
+fn stored(bytes: Bytes) -> StepSuccess {
+    StepSuccess {
+        bytes,
+        ..StepSuccess::default()
+    }
+}
+
+impl RunningStep {
+    /// Does a step. It must not be dropped before its end, because a thread may be working on the folders.
+    pub(super) async fn run(self: Arc<Self>, step: VolumeStep) -> StepResult {
+        use VolumeStep::{BackUp, FetchImages, Pull, Restore, Round, SaveSnapshot};
+        let keeper = self.keeper.clone();
+        let _turn = match &step {
+            Pull(request) => {
+                return self
+                    .pull(request.clone())
+                    .await
+                    .map_err(|failure| blame(&step, failure));
+            }
+            FetchImages { images, number } => {
+                return self.unless_cancelled(self.fetch(images, *number == 0)).await?;
+            }
+            Round { .. } => Some(self.unless_cancelled(keeper.rounds.acquire()).await?),
+            Restore { .. } | SaveSnapshot { .. } | BackUp { .. } => {
+                Some(self.unless_cancelled(keeper.saves.acquire()).await?)
+            }
+            _ => None,
+        };
+        blocking(move || self.run_on_disk(&step)).await.map_err(lasting)?
+    }
+
+    fn run_on_disk(&self, step: &VolumeStep) -> StepResult {
+        use VolumeStep::{BackUp, DropRestoring, RemoveSaved, Restore, SaveSnapshot};
+        let (store, blame) = (self.store(), |failure| blame(step, failure));
+        // The errors of the saved contents name their volume.
+        match step {
+            Restore {
+                volume,
+                number,
+                source,
+            } => self.restore(volume, *number, source, &blame),
+            SaveSnapshot { volumes, id, .. } => self.save_snapshots(volumes, id, &blame),
+            BackUp {
+                volume, id, moment, ..
+            } => self.back_up(volume, id, *moment, &blame),
+            DropRestoring(name, number) => each(&[name], |name| {
+                store.give_up_source(name, || store.saved(name).discard_restore(*number))
+            }),
+            RemoveSaved { volumes, id, .. } => each(volumes, |name| {
+                store.saved(name).remove(id)?;
+                self.note(
+                    name,
+                    "forget",
+                    "removed a snapshot or a diverged copy",
+                    ("id", id.clone()),
+                );
+                Ok(())
+            }),
+            _ => self.change_folders(step).map_err(blame),
+        }
+    }
+
+    fn change_folders(&self, step: &VolumeStep) -> StepResult {
+        use VolumeStep::*;
+        let store = self.store();
+        match step {
+            RollForward(volumes) => each(volumes, |name| {
+                self.with_copy(name, |copy| copy.apply(&self.progress).map(drop))
+            }),
+            DiscardStaged(volumes) => each(volumes, |name| self.with_copy(name, Replica::discard_staged)),
+            Retire { volumes, to } => {
+                let _gate = self.without_writers(&subject(step).0)?;
+                each(volumes, |(name, epoch)| self.retire(name, *epoch, to))
+            }
+            SetAside { volumes, id } => each(volumes, |name| {
+                let at = self.view.member(name)?.1.copy_moment().unwrap_or_default().at;
+                store.set_copy_aside(name, id, at)?;
+                self.note_divergence(name, id);
+                Ok(())
+            }),
+            DropCopy(name) => each(&[name], |name| store.drop_copy(name)),
+            Take {
+                volume,
+                epoch,
+                origin,
+            } => each(&[volume], |name| {
+                store.take(name, *epoch, *origin)?;
+                self.note(
+                    name,
+                    "take",
+                    "this node has become the home of a volume",
+                    ("epoch", epoch.to_string()),
+                );
+                Ok(())
+            }),
+            FinishTake(name) => each(&[name], |name| store.finish_take(name)),
+            Seal { volumes, number, at } => self.seal(volumes, *number, *at),
+            Checksum(volumes) => each(volumes, |name| self.checksum(name)),
+            Unseal(volumes) => each(volumes, |name| {
+                crash::point("volume.before_unseal");
+                store.unseal(name, self.epoch(name)?)?;
+                self.note(
+                    name,
+                    "unseal",
+                    "a volume stays on this node",
+                    ("epoch", self.epoch(name)?.to_string()),
+                );
+                Ok(())
+            }),
+            Round {
+                volumes, max_pause, ..
+            } => self.round(volumes, *max_pause),
+            Wait(_)
+            | Conclude(_)
+            | Pull(_)
+            | FetchImages { .. }
+            | Restore { .. }
+            | SaveSnapshot { .. }
+            | BackUp { .. }
+            | DropRestoring(..)
+            | RemoveSaved { .. } => Ok(StepSuccess::default()),
+        }
+    }
+
+    /// Adds a line to the log and an event of the host.
+    fn note(&self, volume: &str, action: &str, words: &str, (key, value): (&str, String)) {
+        tracing::info!(volume, "{words} ({key} {value})");
+        let attributes = BTreeMap::from([
+            ("driver".into(), model::spec::LOCAL_DRIVER.into()),
+            (key.into(), value),
+        ]);
+        self.keeper.tasks.events.add("volume", action, volume, attributes);
+    }
+
+    fn note_divergence(&self, volume: &str, id: &str) {
+        tracing::warn!(
+            volume,
+            "this node may have writes that the home lacks: `rswarm volume history {volume}` lists them as {id}"
+        );
+        self.note(volume, "diverge", "kept a diverged copy", ("id", id.into()));
+    }
+
+    fn with_copy<T>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&mut Replica) -> Result<T, volume_copies::CopyError>,
+    ) -> Result<T, String> {
+        self.group.volume(name)?.with_copy(work).map_err(chain)
+    }
+
+    /// The epoch of the folder when the step was chosen.
+    fn epoch(&self, name: &str) -> Result<u64, String> {
+        let home = self.view.member(name)?.1.home();
+        home.map(|home| home.epoch)
+            .ok_or_else(|| "this node does not have its folder".into())
+    }
+
+    /// Keeps containers and `cp` away from volumes that none of them uses.
+    fn without_writers(&self, volumes: &[String]) -> StepResult<WriterGate> {
+        let gate = self.keeper.tasks.hold_writers(volumes);
+        match self.keeper.tasks.containers_with(volumes).first() {
+            Some(user) => Err(lasting(format!("{user} still uses it: stop that container"))),
+            None => Ok(gate),
+        }
+    }
+
+    fn seal(&self, volumes: &[String], number: u64, at: Timestamp) -> StepResult {
+        let _gate = self.without_writers(volumes)?;
+        each(volumes, |name| {
+            crash::point("volume.before_seal");
+            let moment = Moment {
+                epoch: self.epoch(name)?,
+                at,
+            };
+            let contents = Contents {
+                moment,
+                checksum: String::new(),
+            };
+            self.store().seal(name, &FolderSeal { number, contents })?;
+            crash::point("volume.after_seal");
+            self.note(
+                name,
+                "seal",
+                "sealed a volume for a move or a restore",
+                ("epoch", moment.epoch.to_string()),
+            );
+            Ok(())
+        })
+    }
+
+    fn checksum(&self, name: &str) -> Result<(), String> {
+        self.begin("reading the last changes");
+        let mut seal = self
+            .view
+            .member(name)?
+            .1
+            .seal()
+            .ok_or("it is not sealed")?
+            .clone();
+        let source = self
+            .group
+            .volume(name)?
+            .scan_sealed(seal.number, false, &self.progress);
+        seal.contents.checksum = source.map_err(chain)?.checksum();
+        self.store().seal(name, &seal)?;
+        crash::point("volume.after_checksum");
+        Ok(())
+    }
+
+    fn retire(&self, name: &str, epoch: Option<u64>, to: &RetiredPlace) -> Result<(), String> {
+        let (store, now) = (self.store(), self.store().clock.now());
+        let seal = self.view.member(name)?.1.seal();
+        let keep = |shelf, id: &str, note: &str| {
+            let at = seal.map_or(now, |seal| seal.contents.moment.at);
+            let mut kept = String::new();
+            store.retire(name, epoch, |data| {
+                store
+                    .saved(name)
+                    .keep(shelf, id, data, at, note)
+                    .map(|id| kept = id)
+            })?;
+            Ok::<_, String>(kept)
+        };
+        let diverge =
+            |id: &str, note| keep(Shelf::Diverged, id, note).map(|id| self.note_divergence(name, &id));
+        match (to, seal) {
+            (RetiredPlace::Snapshot(id), _) => {
+                let id = keep(Shelf::Snapshots, id, "before a restore")?;
+                self.note(
+                    name,
+                    "snapshot",
+                    "kept the contents from before a restore",
+                    ("id", id),
+                );
+            }
+            (RetiredPlace::Diverged(id), _) if epoch.is_some() => diverge(id, "the folder of a former home")?,
+            (RetiredPlace::Diverged(id), _) => diverge(id, "files that were in the way of the volume")?,
+            (RetiredPlace::Copy, None) => return Err("it is not sealed".into()),
+            (RetiredPlace::Copy, Some(FolderSeal { number, contents })) => {
+                let source = self
+                    .group
+                    .volume(name)?
+                    .scan_sealed(*number, true, &self.progress)
+                    .map_err(chain)?;
+                // A seal keeps containers away, but not the programs of the host.
+                if !contents.checksum.is_empty() && contents.checksum != source.checksum() {
+                    let id = self.view.group().new_id("diverged", now);
+                    return diverge(&id, "changed on the host after a move had sealed it");
+                }
+                let (copy, label) = (store.copy_folder(name), label_of(contents.moment));
+                store.retire(name, epoch, |_| {
+                    Replica::adopt(&copy, &source, label).map(drop).map_err(chain)
+                })?;
+                self.note(
+                    name,
+                    "leave",
+                    "a volume has another home, and this node keeps a copy",
+                    ("epoch", contents.moment.epoch.to_string()),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn round(&self, volumes: &[String], max_pause: Duration) -> StepResult {
+        let (store, mut more) = (self.store(), 0u64);
+        for name in volumes.iter().filter(|name| !store.copy_folder(name).exists()) {
+            more += volume_copies::measure_folder(&store.path(name), &self.progress)
+                .map_err(copy_failure)?
+                .used;
+        }
+        self.begin_to_fill("taking a snapshot", more)?;
+        let open = |name: &String| Ok((store.path(name), Replica::open(&store.copy_folder(name))?));
+        let mut mirrors = volumes
+            .iter()
+            .map(open)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(copy_failure)?;
+        let mut pairs: Vec<(&Path, &mut Replica)> = mirrors
+            .iter_mut()
+            .map(|(live, mirror)| (live.as_path(), mirror))
+            .collect();
+        let mut pause = RoundPause {
+            step: self,
+            volumes,
+            max_pause,
+            paused: None,
+        };
+        let report = volume_copies::renew_mirrors(&mut pairs, &mut pause, max_pause, &self.progress)
+            .map_err(copy_failure)?;
+        crash::point("volume.after_round");
+        tracing::debug!(?volumes, pause = ?report.pause, changed = report.changed, "renewed the mirrors");
+        Ok(StepSuccess {
+            bytes: Bytes(report.changed),
+            pause: report.pause,
+            pulled: None,
+        })
+    }
+
+    /// Checks that a mirror has the files of its manifest, and returns its folder, its time, and the totals of the manifest.
+    fn mirror(
+        &self,
+        name: &str,
+    ) -> Result<(std::path::PathBuf, Timestamp, volume_copies::FolderTotals), String> {
+        self.with_copy(name, |mirror| {
+            let at = Timestamp(mirror.check(&self.progress)?.label.at_ms);
+            Ok((mirror.files(), at, mirror.status().totals))
+        })
+    }
+
+    fn save_snapshots(&self, volumes: &[String], id: &str, blame: Blame) -> StepResult {
+        let mirrors = volumes.iter().map(|name| self.mirror(name));
+        let mirrors = mirrors
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(lasting)
+            .map_err(blame)?;
+        let forget = || each(volumes, |name| self.store().saved(name).remove(id));
+        forget()?;
+        self.begin_to_fill(
+            "storing a snapshot",
+            mirrors.iter().map(|(_, _, totals)| totals.used).sum(),
+        )
+        .map_err(blame)?;
+        let mut bytes = 0;
+        for (name, (files, at, _)) in volumes.iter().zip(mirrors) {
+            let saved = self
+                .store()
+                .saved(name)
+                .snapshot(id, &files, at, &|done, total| self.count(done, total));
+            // A snapshot is one moment of all volumes, or nothing.
+            bytes += saved.map_err(lasting).inspect_err(|_| drop(forget()))?.0;
+            crash::point("volume.after_snapshot");
+        }
+        volumes
+            .iter()
+            .for_each(|name| self.note(name, "snapshot", "stored a snapshot", ("id", id.into())));
+        Ok(stored(Bytes(bytes)))
+    }
+
+    fn secret(&self, name: &str) -> Result<Option<&[u8]>, String> {
+        Ok(self
+            .view
+            .member(name)?
+            .0
+            .secret
+            .as_ref()
+            .map(|secret| secret.spec.data.as_slice()))
+    }
+
+    fn back_up(&self, name: &str, id: &str, moment: Moment, blame: Blame) -> StepResult {
+        self.begin("backing up");
+        let (volume, saved) = (
+            &self.view.member(name).map_err(lasting)?.0.volume,
+            self.store().saved(name),
+        );
+        let missing = || {
+            blame(lasting(
+                "the secret in backup.secret does not exist: create it with `rswarm secret create`",
+            ))
+        };
+        let secret = self.secret(name).map_err(lasting)?.ok_or_else(missing)?;
+        let (files, _, totals) = self.mirror(name).map_err(lasting).map_err(blame)?;
+        let watcher = |done, total| self.count(done, total);
+        let backed_up = saved
+            .back_up(volume, secret, id, (&files, totals), moment.at, &watcher)
+            .map_err(lasting)?;
+        crash::point("volume.after_backup");
+        self.note(name, "backup", "stored a backup", ("id", id.into()));
+        self.begin("removing old backups");
+        if let Err(why) = saved.thin_out(volume, secret, id, &watcher) {
+            tracing::warn!(volume = name, "old backups stay until the next backup: {why}");
+        }
+        Ok(StepSuccess {
+            pulled: Some(backed_up.at),
+            ..stored(backed_up)
+        })
+    }
+
+    fn restore(&self, name: &str, number: u64, source: &RestoreSource, blame: Blame) -> StepResult {
+        self.begin_to_fill("restoring", 0).map_err(blame)?;
+        let (store, secret) = (self.store(), self.secret(name).map_err(lasting)?);
+        store
+            .create_folder(&store.folder_of(name))
+            .map_err(|e| blame(lasting(format!("cannot create its folder: {e}"))))?;
+        let filled = store
+            .saved(name)
+            .fill(number, source, secret, &|done, total| self.count(done, total));
+        crash::point("volume.after_restore");
+        filled.map(stored).map_err(lasting)
+    }
+
+    async fn fetch(&self, references: &[String], is_for_standby: bool) -> StepResult {
+        let images = &self.keeper.tasks.images;
+        for reference in references {
+            let (store, wanted) = (images.store.clone(), reference.clone());
+            if blocking(move || store.find(&wanted).is_ok())
+                .await
+                .map_err(lasting)?
+            {
+                continue;
+            }
+            self.begin("fetching images");
+            let mut status = images.fetcher.start_or_join(reference, None);
+            // The fetcher has its own time limit.
+            let fetched = async move {
+                match status
+                    .wait_for(|status| matches!(status, FetchStatus::Ended(_)))
+                    .await
+                    .as_deref()
+                {
+                    Ok(FetchStatus::Ended(Err(error))) => Err(chain(error)),
+                    Ok(_) => Ok(()),
+                    Err(_) => Err("the fetch was cancelled".to_owned()),
+                }
+            };
+            let fetched = if is_for_standby {
+                let waited = tokio::time::timeout(STANDBY_FETCH_WAIT, tokio::spawn(fetched)).await;
+                waited
+                    .map_err(|_| passing(format!("image {reference} has not arrived yet")))?
+                    .map_err(|e| lasting(e.to_string()))?
+            } else {
+                fetched.await
+            };
+            fetched.map_err(|why| lasting(format!("cannot fetch image {reference}: {why}")))?;
+        }
+        Ok(StepSuccess::default())
+    }
+}
+
+/// The pause of all writers in a round.
+struct RoundPause<'a> {
+    step: &'a RunningStep,
+    volumes: &'a [String],
+    max_pause: Duration,
+    paused: Option<(PausedWriters, Vec<Moment>)>,
+}
+
+impl Freezer for RoundPause<'_> {
+    fn freeze(&mut self) -> Result<Vec<CopyLabel>, String> {
+        let paused = self
+            .step
+            .keeper
+            .tasks
+            .pause_writers(self.volumes, self.max_pause)?;
+        crash::point("volume.while_paused");
+        let at = self.step.view.group().moment_time(self.step.store().clock.now());
+        let moments = self.volumes.iter().map(|name| {
+            Ok(Moment {
+                epoch: self.step.epoch(name)?,
+                at,
+            })
+        });
+        let moments = moments.collect::<Result<Vec<_>, String>>()?;
+        let labels = moments.iter().copied().map(label_of).collect();
+        self.paused = Some((paused, moments));
+        Ok(labels)
+    }
+
+    fn thaw(&mut self) -> Result<Duration, String> {
+        let (paused, moments) = self.paused.take().ok_or("the writers were not paused")?;
+        let pause = paused.resume()?;
+        crash::point("volume.after_pause");
+        for (name, moment) in self.volumes.iter().zip(moments) {
+            self.step.store().note_moment(name, moment)?;
+        }
+        Ok(pause)
+    }
+}

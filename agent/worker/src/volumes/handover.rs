@@ -1,0 +1,529 @@
+//! The steps on the disk by which a folder stops or begins to be the home of its volume: seal, retire and take.
+//!
+//! Each call blocks, is on the disk when it returns, and may be repeated after a crash. Errors are sentences without the name of the volume.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use agent_core::volume_upkeep::{DataFolder, FolderSeal, HomeFolder, LocalCopy, LocalVolume};
+use causes::chain;
+use model::Timestamp;
+use model::object::{Moment, Origin};
+use model::volume_duty::Contents;
+use volume_copies::{CopyLabel, CopyProgress, Replica, WholeCopy};
+
+use super::home_record::{DataPresence, FolderStage, HomeRecord, SealRecord};
+use super::saved::Shelf;
+use super::{RECORD, VolumeRecord, Volumes};
+use crate::clock::now;
+use crate::{mount_table, records};
+
+/// The description of a volume of which this node has only copies. A take makes it the `volume.json`.
+const DESCRIPTION: &str = "description.json";
+/// The plain files of a copy, below the folder of the volume.
+const COPY_FILES: &str = "copy/files";
+
+/// The label of a copy with this moment.
+pub(crate) fn label_of(moment: Moment) -> CopyLabel {
+    let (epoch, at_ms) = (moment.epoch, moment.at.0);
+    CopyLabel { epoch, at_ms }
+}
+
+fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents {
+    let (epoch, at) = (label.epoch, Timestamp(label.at_ms));
+    let moment = Moment { epoch, at };
+    Contents { moment, checksum }
+}
+
+fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("cannot {action} {}: {error}", path.display())
+}
+
+/// Passes a result on, except for the error that the file is missing.
+fn unless_missing(done: io::Result<()>) -> io::Result<()> {
+    done.or_else(|e| (e.kind() == io::ErrorKind::NotFound).then_some(()).ok_or(e))
+}
+
+impl HomeRecord {
+    fn folder(self) -> HomeFolder {
+        let epoch = self.epoch;
+        let moment = |at_ms| Moment {
+            epoch,
+            at: Timestamp(at_ms),
+        };
+        let seal = |seal: SealRecord| FolderSeal {
+            number: seal.handover,
+            contents: Contents {
+                moment: moment(seal.at_ms),
+                checksum: seal.checksum,
+            },
+        };
+        HomeFolder {
+            epoch,
+            last_moment: self.last_moment_ms.map(moment),
+            seal: self.seal.map(seal),
+        }
+    }
+}
+
+impl Volumes {
+    /// The folder with everything that this node has of a volume.
+    pub(crate) fn folder_of(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// The folder of the copy. On the home, this is the mirror.
+    pub(crate) fn copy_folder(&self, name: &str) -> PathBuf {
+        self.folder_of(name).join("copy")
+    }
+
+    /// The names of all folders, also of those with only a copy or snapshots.
+    pub(crate) fn folder_names(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        names
+            .filter(|name| model::spec::check_name("volume", name).is_ok())
+            .collect()
+    }
+
+    /// Whether the node has a copy, a snapshot or a diverged copy of a volume.
+    pub(crate) fn has_copies(&self, name: &str) -> bool {
+        model::spec::check_name("volume", name).is_ok()
+            && (self.copy_folder(name).exists() || self.saved(name).has_any())
+    }
+
+    /// The space that the copy of a volume takes, by its record.
+    pub(crate) fn used_by_copy(&self, name: &str) -> u64 {
+        let status = Replica::status_of(&self.copy_folder(name));
+        status.ok().flatten().map_or(0, |status| status.totals.used)
+    }
+
+    /// Reads what the node has of a volume.
+    pub(crate) fn look(&self, name: &str) -> LocalVolume {
+        let read = || {
+            let (saved, folder) = (self.saved(name), self.data_folder(name)?);
+            let epoch = if let DataFolder::Claimed(home) = &folder {
+                home.epoch
+            } else {
+                0
+            };
+            let snapshots = saved.shelf(Shelf::Snapshots)?.into_iter();
+            Ok(LocalVolume {
+                folder,
+                copy: self.local_copy(name)?,
+                restoring: saved.restores()?,
+                snapshots: snapshots.map(|(id, at)| (id, Moment { epoch, at })).collect(),
+                diverged: saved.shelf(Shelf::Diverged)?.into_keys().collect(),
+                is_read: false,
+            })
+        };
+        read().unwrap_or_else(|why| LocalVolume {
+            folder: DataFolder::Unreadable(why),
+            ..LocalVolume::default()
+        })
+    }
+
+    fn data_folder(&self, name: &str) -> Result<DataFolder, String> {
+        if self
+            .read(name)
+            .map_err(|e| e.to_string())?
+            .is_some_and(|record| record.is_mount())
+        {
+            return Ok(DataFolder::Mounted);
+        }
+        if let Some(home) = self.claimed(name)? {
+            return Ok(DataFolder::Claimed(home.folder()));
+        }
+        Ok(match self.read_home(name)? {
+            (_, Some(home)) if self.has_arrived(name, &home) => DataFolder::Arriving,
+            (DataPresence::Files, _) => DataFolder::Stray,
+            (DataPresence::Missing | DataPresence::Empty, _) => DataFolder::Missing,
+        })
+    }
+
+    fn local_copy(&self, name: &str) -> Result<LocalCopy, String> {
+        let Some(status) = Replica::status_of(&self.copy_folder(name)).map_err(chain)? else {
+            return Ok(LocalCopy::default());
+        };
+        // A crash may have come after the files got another name.
+        let files = self.folder_of(name).join(COPY_FILES);
+        let is_there = files.try_exists().map_err(failed("read", &files))?;
+        Ok(LocalCopy {
+            has_files: true,
+            whole: status.whole.filter(|_| is_there).map(contents_of),
+            staged: status
+                .staged
+                .filter(|_| is_there)
+                .map(|staged| contents_of(staged).moment),
+        })
+    }
+
+    /// Changes the record of a folder, if it still has this epoch.
+    fn change_home(
+        &self,
+        name: &str,
+        epoch: u64,
+        change: impl FnOnce(&mut HomeRecord),
+    ) -> Result<(), String> {
+        self.alone(name, || {
+            let home = self.claimed(name)?.filter(|home| home.epoch == epoch);
+            let mut home = home.ok_or("its folder was removed or replaced in the meantime")?;
+            let was_sealed = home.seal.is_some();
+            change(&mut home);
+            if was_sealed != home.seal.is_some() {
+                return self.store_home(name, &home);
+            }
+            // Nobody waits for a moment or a checksum, and each round has one.
+            records::write_json(&self.home_file(name), &home).map_err(failed("write", &self.home_file(name)))
+        })
+    }
+
+    fn store_home(&self, name: &str, home: &HomeRecord) -> Result<(), String> {
+        self.write_home(name, home)
+            .map_err(failed("write", &self.home_file(name)))
+    }
+
+    /// Records that a round has given out a moment.
+    pub(crate) fn note_moment(&self, name: &str, moment: Moment) -> Result<(), String> {
+        self.change_home(name, moment.epoch, |home| home.last_moment_ms = Some(moment.at.0))
+    }
+
+    /// Seals a folder, or adds the checksum to its seal. The caller keeps all writers away.
+    pub(crate) fn seal(&self, name: &str, seal: &FolderSeal) -> Result<(), String> {
+        let Contents { moment, checksum } = seal.contents.clone();
+        self.change_home(name, moment.epoch, |home| {
+            home.last_moment_ms = Some(moment.at.0);
+            home.seal = Some(SealRecord {
+                handover: seal.number,
+                at_ms: moment.at.0,
+                checksum,
+            });
+        })
+    }
+
+    /// Lets containers use the folder of this epoch again.
+    pub(crate) fn unseal(&self, name: &str, epoch: u64) -> Result<(), String> {
+        self.change_home(name, epoch, |home| home.seal = None)
+    }
+
+    /// Lets `rename` give the folder of this epoch, or a stray one, another name. The caller keeps all writers away.
+    pub(crate) fn retire(
+        &self,
+        name: &str,
+        epoch: Option<u64>,
+        rename: impl FnOnce(&Path) -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.alone(name, || {
+            let (home, data) = (self.claimed(name)?, self.path(name));
+            if home.as_ref().map(|home| home.epoch) != epoch || mount_table::is_mounted(&data) {
+                return Err("its folder was replaced in the meantime".into());
+            }
+            let since_ms = self.clock.now().0;
+            let set_stage = |stage| {
+                let home = home.clone().map(|home| HomeRecord {
+                    stage,
+                    since_ms,
+                    ..home
+                });
+                home.map_or(Ok(()), |home| self.store_home(name, &home))
+            };
+            set_stage(FolderStage::Leaving)?;
+            let (listed, kept) = (
+                self.folder_of(name).join(RECORD),
+                self.folder_of(name).join(DESCRIPTION),
+            );
+            // The labels of a stray folder are not those of the volume.
+            let unlisted = if home.is_some() {
+                fs::rename(&listed, kept)
+            } else {
+                fs::remove_file(&listed)
+            };
+            unless_missing(unlisted).map_err(failed("remove", &listed))?;
+            crash::point("volume.before_retire");
+            rename(&data)?;
+            crash::point("volume.after_retire");
+            set_stage(FolderStage::Gone)
+        })
+    }
+
+    /// Creates the folder of a volume for its copy, and keeps the description that the home has sent.
+    pub(crate) fn describe_copy(&self, record: &VolumeRecord) -> Result<(), String> {
+        let file = self.folder_of(&record.name).join(DESCRIPTION);
+        let known = records::read_json::<VolumeRecord>(&file).ok().flatten();
+        if known.is_some_and(|known| (&known.labels, known.created_ms) == (&record.labels, record.created_ms))
+        {
+            return Ok(());
+        }
+        let created = self.create_folder(&self.folder_of(&record.name));
+        (created.and_then(|()| records::write_json(&file, record))).map_err(failed("write", &file))
+    }
+
+    /// Makes the copy or a restored folder the folder of this epoch.
+    pub(crate) fn take(&self, name: &str, epoch: u64, origin: Origin) -> Result<(), String> {
+        let (folder, data) = (self.folder_of(name), self.path(name));
+        let source = match origin {
+            Origin::Copy(_) => folder.join(COPY_FILES),
+            Origin::Restored(number) => self.saved(name).restored(number),
+        };
+        self.alone(name, || {
+            if self.data_folder(name)? != DataFolder::Missing || !source.exists() {
+                return Err("its folders have changed in the meantime".into());
+            }
+            unless_missing(fs::remove_dir(&data)).map_err(failed("remove", &data))?;
+            let below = source.strip_prefix(&folder).unwrap_or(&source).to_owned();
+            let (stage, since_ms) = (FolderStage::Arriving(below), self.clock.now().0);
+            self.store_home(
+                name,
+                &HomeRecord {
+                    epoch,
+                    since_ms,
+                    stage,
+                    ..HomeRecord::default()
+                },
+            )?;
+            crash::point("volume.before_take");
+            match origin {
+                Origin::Copy(_) => Replica::open(&self.copy_folder(name))
+                    .and_then(|copy| copy.into_folder(&data, &CopyProgress::default()))
+                    .map(drop)
+                    .map_err(chain),
+                Origin::Restored(_) => (fs::rename(&source, &data).and_then(|()| files::sync_parent(&data)))
+                    .map_err(failed("rename", &source)),
+            }
+        })?;
+        crash::point("volume.after_take");
+        self.finish_take(name)
+    }
+
+    /// Lists a volume whose folder has arrived, and lets containers use it.
+    pub(crate) fn finish_take(&self, name: &str) -> Result<(), String> {
+        self.alone(name, || {
+            let Some(home) = self
+                .read_home(name)?
+                .1
+                .filter(|home| self.has_arrived(name, home))
+            else {
+                return Ok(());
+            };
+            if home.stage == FolderStage::Arriving(COPY_FILES.into()) {
+                volume_copies::remove_folder(&self.copy_folder(name)).map_err(chain)?;
+            }
+            let described = records::read_json(&self.folder_of(name).join(DESCRIPTION));
+            let known: Option<VolumeRecord> = described.ok().flatten().or_else(|| self.read(name).ok()?);
+            let needs_labels = known.as_ref().is_none_or(|known| known.labels.is_empty());
+            let (labels, created_ms) =
+                known.map_or((Default::default(), now().0), |k| (k.labels, k.created_ms));
+            let record = VolumeRecord {
+                name: name.into(),
+                labels,
+                created_ms,
+                mounts: true,
+                ..VolumeRecord::default()
+            };
+            self.remember(&record)
+                .map_err(failed("write", &self.folder_of(name).join(RECORD)))?;
+            let removal = self.removal_file(name);
+            unless_missing(fs::remove_file(&removal)).map_err(failed("remove", &removal))?;
+            self.store_home(
+                name,
+                &HomeRecord {
+                    stage: FolderStage::Here,
+                    needs_labels,
+                    ..home
+                },
+            )
+        })
+    }
+
+    /// Lets `remove` delete or rename the source of a take. A take that has not renamed it is forgotten first: without its source,
+    /// any folder `_data` would seem to have arrived.
+    pub(crate) fn give_up_source(
+        &self,
+        name: &str,
+        remove: impl FnOnce() -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.alone(name, || match self.read_home(name)?.1 {
+            Some(home)
+                if matches!(home.stage, FolderStage::Arriving(_)) && !self.has_arrived(name, &home) =>
+            {
+                let file = self.home_file(name);
+                (fs::remove_file(&file).and_then(|()| files::sync_parent(&file)))
+                    .map_err(failed("remove", &file))
+            }
+            Some(_) | None => Ok(()),
+        })?;
+        remove()
+    }
+
+    /// Deletes the copy or the mirror.
+    pub(crate) fn drop_copy(&self, name: &str) -> Result<(), String> {
+        self.give_up_source(name, || {
+            volume_copies::remove_folder(&self.copy_folder(name)).map_err(chain)
+        })?;
+        let description = self.folder_of(name).join(DESCRIPTION);
+        unless_missing(fs::remove_file(&description)).map_err(failed("remove", &description))
+    }
+
+    /// Makes the copy, whose contents have the time `at`, a diverged copy.
+    pub(crate) fn set_copy_aside(&self, name: &str, id: &str, at: Timestamp) -> Result<(), String> {
+        let (files, note) = (
+            self.folder_of(name).join(COPY_FILES),
+            "a copy with writes that the home lacks",
+        );
+        self.give_up_source(name, || {
+            self.saved(name)
+                .keep(Shelf::Diverged, id, &files, at, note)
+                .map(drop)
+        })?;
+        crash::point("volume.after_set_aside");
+        self.drop_copy(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::object::{VolumeClaim, VolumeRole};
+    use volume_copies::FolderScanner;
+
+    use super::*;
+
+    const MOMENT: Moment = Moment {
+        epoch: 1,
+        at: Timestamp(7),
+    };
+
+    fn claim(epoch: u64, role: VolumeRole) -> VolumeClaim {
+        VolumeClaim {
+            name: "data".into(),
+            epoch,
+            role,
+        }
+    }
+
+    fn record() -> VolumeRecord {
+        VolumeRecord {
+            name: "data".into(),
+            labels: [("stack".into(), "shop".into())].into(),
+            ..VolumeRecord::default()
+        }
+    }
+
+    /// A node whose sealed folder of epoch 1 has become its copy.
+    fn former_home(root: &Path) -> Volumes {
+        let volumes = Volumes::new(root.to_owned());
+        volumes
+            .claim(&record(), &claim(1, VolumeRole::Create), Timestamp(1))
+            .unwrap();
+        fs::write(volumes.path("data").join("rows"), "1").unwrap();
+        let contents = Contents {
+            moment: MOMENT,
+            checksum: String::new(),
+        };
+        volumes.seal("data", &FolderSeal { number: 5, contents }).unwrap();
+        assert!(Volumes::new(root.to_owned()).is_sealed("data"));
+        assert!(
+            volumes
+                .why_not_ready(&claim(1, VolumeRole::Home), Timestamp(1))
+                .unwrap()
+                .contains("sealed")
+        );
+        volumes.retire("data", Some(2), |_| Ok(())).unwrap_err();
+        // The first attempt ends before its rename.
+        volumes
+            .retire("data", Some(1), |_| Err("killed".into()))
+            .unwrap_err();
+        assert!(volumes.look("data").seal().is_some() && volumes.is_sealed("data"));
+        let source = FolderScanner::new(&volumes.path("data"), root)
+            .scan_sealed(&CopyProgress::default())
+            .unwrap();
+        let adopt = |_: &Path| {
+            Replica::adopt(&volumes.copy_folder("data"), &source, label_of(MOMENT))
+                .map(drop)
+                .map_err(chain)
+        };
+        volumes.retire("data", Some(1), adopt).unwrap();
+        volumes
+    }
+
+    #[test]
+    fn a_folder_that_has_left_serves_no_stale_task_and_comes_back_with_its_labels() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = former_home(dir.path());
+        assert_eq!(volumes.look("data").copy_moment(), Some(MOMENT));
+        assert!(volumes.list().is_empty() && volumes.has_copies("data") && !volumes.is_sealed("data"));
+        volumes
+            .claim(&record(), &claim(1, VolumeRole::Create), Timestamp(1))
+            .unwrap_err();
+
+        fs::create_dir(volumes.path("data")).unwrap();
+        fs::write(volumes.path("data").join("stray"), "").unwrap();
+        volumes.take("data", 3, Origin::Copy(MOMENT)).unwrap_err();
+        fs::remove_file(volumes.path("data").join("stray")).unwrap();
+        assert!(
+            volumes
+                .why_not_ready(&claim(3, VolumeRole::Take), now())
+                .is_some()
+        );
+        volumes.take("data", 3, Origin::Copy(MOMENT)).unwrap();
+        volumes
+            .claim(
+                &VolumeRecord {
+                    labels: [].into(),
+                    ..record()
+                },
+                &claim(3, VolumeRole::Take),
+                now(),
+            )
+            .unwrap();
+        assert_eq!(fs::read(volumes.path("data").join("rows")).unwrap(), b"1");
+        assert_eq!(volumes.get("data").unwrap().labels, record().labels);
+        assert!(!volumes.has_copies("data"));
+    }
+
+    #[test]
+    fn an_interrupted_take_counts_only_after_its_rename() {
+        for is_renamed in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let volumes = former_home(dir.path());
+            let stage = FolderStage::Arriving(COPY_FILES.into());
+            volumes
+                .write_home(
+                    "data",
+                    &HomeRecord {
+                        epoch: 3,
+                        stage,
+                        ..HomeRecord::default()
+                    },
+                )
+                .unwrap();
+            if is_renamed {
+                fs::rename(volumes.folder_of("data").join(COPY_FILES), volumes.path("data")).unwrap();
+                assert_eq!(volumes.look("data").folder, DataFolder::Arriving);
+                assert!(volumes.is_sealed("data") && volumes.look("data").copy.whole.is_none());
+            } else {
+                volumes.ensure(&record()).unwrap();
+                assert_eq!(volumes.look("data").folder, DataFolder::Missing);
+                volumes.drop_copy("data").unwrap();
+            }
+            volumes.finish_take("data").unwrap();
+            assert_eq!(volumes.look("data").home().is_some(), is_renamed);
+        }
+    }
+
+    #[test]
+    fn the_removal_of_a_stray_volume_spares_a_copy_that_a_duty_needs() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = former_home(dir.path());
+        volumes.set_needed("data", Some("standby"));
+        volumes.ensure(&record()).unwrap();
+        assert_eq!(volumes.why_needed("data"), None);
+        volumes.remove("data", false).unwrap();
+        assert_eq!(volumes.look("data").copy_moment(), Some(MOMENT));
+        assert_eq!(volumes.why_needed("data"), Some("standby"));
+        volumes.set_needed("data", None);
+        volumes.remove("data", false).unwrap();
+        volumes
+            .claim(&record(), &claim(1, VolumeRole::Home), now())
+            .unwrap_err();
+    }
+}

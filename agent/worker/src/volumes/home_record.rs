@@ -1,0 +1,102 @@
+//! The file `home.json`: the epoch of the folder that tasks use, its seal, and how far its arrival or departure is.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::Volumes;
+use crate::records;
+
+/// The record beside the folder of a volume whose home this node is or was.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct HomeRecord {
+    pub(super) epoch: u64,
+    pub(super) was_reset: bool,
+    /// When the folder got this epoch, in the time of the cluster.
+    #[serde(default)]
+    pub(super) since_ms: u64,
+    /// The time of the last moment that a round or a seal has given out.
+    pub(super) last_moment_ms: Option<u64>,
+    pub(super) seal: Option<SealRecord>,
+    #[serde(default)]
+    pub(super) stage: FolderStage,
+    /// Whether the files came without the labels of the volume. The first task gives them.
+    #[serde(default)]
+    pub(super) needs_labels: bool,
+}
+
+/// Nothing writes to a folder with this record.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct SealRecord {
+    pub(super) handover: u64,
+    pub(super) at_ms: u64,
+    /// Empty until it is computed.
+    pub(super) checksum: String,
+}
+
+/// A rename cannot change the record too. So the record announces it first, and the folders show whether it has happened.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum FolderStage {
+    /// The folder with this path, below the folder of the volume, is renamed to `_data`.
+    Arriving(PathBuf),
+    #[default]
+    Here,
+    /// `_data` is renamed to a copy or a snapshot.
+    Leaving,
+    /// A later folder `_data` has nothing to do with the epoch.
+    Gone,
+}
+
+/// What is at the place `_data`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DataPresence {
+    Missing,
+    Empty,
+    Files,
+}
+
+impl Volumes {
+    pub(super) fn home_file(&self, name: &str) -> PathBuf {
+        self.root.join(name).join("home.json")
+    }
+
+    /// Reads what is at `_data`, and its record. A departure that has happened shows as [`FolderStage::Gone`].
+    pub(super) fn read_home(&self, name: &str) -> Result<(DataPresence, Option<HomeRecord>), String> {
+        let mut home = records::read_json::<HomeRecord>(&self.home_file(name)).map_err(|e| e.to_string())?;
+        let presence = match fs::read_dir(self.path(name)).map(|mut entries| entries.next()) {
+            Ok(Some(_)) => DataPresence::Files,
+            Ok(None) => DataPresence::Empty,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => DataPresence::Missing,
+            Err(e) => return Err(format!("cannot read {}: {e}", self.path(name).display())),
+        };
+        if let Some(home) = &mut home
+            && home.stage == FolderStage::Leaving
+            && presence != DataPresence::Files
+        {
+            home.stage = FolderStage::Gone;
+        }
+        Ok((presence, home))
+    }
+
+    /// The record of a folder that exists and has its epoch.
+    pub(super) fn claimed(&self, name: &str) -> Result<Option<HomeRecord>, String> {
+        let (presence, home) = self.read_home(name)?;
+        let is_here = |home: &HomeRecord| matches!(home.stage, FolderStage::Here | FolderStage::Leaving);
+        Ok(home.filter(|home| is_here(home) && presence != DataPresence::Missing))
+    }
+
+    /// Whether a take has renamed its source, and has not finished the record yet.
+    pub(super) fn has_arrived(&self, name: &str, home: &HomeRecord) -> bool {
+        let is_gone = |source| matches!(self.root.join(name).join(source).try_exists(), Ok(false));
+        matches!(&home.stage, FolderStage::Arriving(source) if is_gone(source)) && self.path(name).exists()
+    }
+
+    /// Stores the record, and wakes those who wait for a change.
+    pub(super) fn write_home(&self, name: &str, home: &HomeRecord) -> io::Result<()> {
+        records::write_json(&self.home_file(name), home)?;
+        self.changes.send_replace(());
+        Ok(())
+    }
+}

@@ -1,0 +1,483 @@
+//! The saved contents of a volume: snapshots and diverged copies on this node, backups, and the folders that a restore fills.
+//!
+//! Each call blocks, and may be repeated after a crash. Its error is a sentence with the name of the volume. A folder is made and
+//! removed under a name with a dot in front, so a folder with its real name is whole.
+
+mod backups;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{fs, io};
+
+use causes::chain;
+use model::object::{RestoreSource, Volume};
+use model::spec::{BackupSpec, check_name};
+use model::{Bytes, Timestamp};
+use proto::copies::{ListSavedReply, ListSavedRequest};
+use proto::types::{SavedContents, SavedKind};
+use serde::{Deserialize, Serialize};
+use volume_backup::check_space;
+use volume_copies::{CopyProgress, FolderTotals, copy_folder, measure_folder, remove_folder};
+
+
+use self::backups::VolumeRepository;
+use crate::records;
+
+/// The files of a snapshot or a diverged copy, in its folder.
+const FILES: &str = "_data";
+/// Its [`SavedRecord`].
+const RECORD: &str = "saved.json";
+/// The snapshot that is being made.
+const MAKING: &str = ".making";
+/// The snapshot or diverged copy that is being removed.
+const REMOVING: &str = ".removing";
+/// The start of the name of a restored folder. The number of the restore follows.
+const RESTORING: &str = "restoring-";
+/// Time between two calls of a [`Watcher`].
+const WATCH_EVERY: Duration = Duration::from_millis(250);
+
+/// Gets the bytes that are done and the bytes in all, four times a second. It returns `false` to cancel the work.
+pub(crate) type Watcher<'a> = &'a (dyn Fn(u64, u64) -> bool + Sync);
+
+/// The two kinds of saved contents on the disk of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shelf {
+    Snapshots,
+    /// Copies with writes that the home lacks.
+    Diverged,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct SavedRecord {
+    /// The time of the contents.
+    at_ms: u64,
+    /// The lengths of the files; absent: not measured yet.
+    bytes: Option<u64>,
+    note: String,
+}
+
+/// The saved contents of one volume.
+#[derive(Debug, Clone)]
+pub(crate) struct SavedFolders {
+    /// The folder with all volumes.
+    root: PathBuf,
+    volume: String,
+}
+
+fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("cannot {action} {}: {error}", path.display())
+}
+
+fn exists(path: &Path) -> Result<bool, String> {
+    path.try_exists().map_err(failed("read", path))
+}
+
+/// The names in a folder; none if it is missing.
+fn names_in(folder: &Path) -> Result<Vec<String>, String> {
+    let names = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.and_then(|all| {
+            all.map(|entry| Ok(entry?.file_name().to_string_lossy().into()))
+                .collect()
+        }),
+    };
+    names.map_err(failed("read", folder))
+}
+
+/// Creates a folder that only root can enter: the files in it keep their owners and their setuid bits.
+fn create_private(folder: &Path) -> Result<(), String> {
+    let created = records::create_folder(folder);
+    (created.and_then(|()| fs::set_permissions(folder, fs::Permissions::from_mode(0o700))))
+        .map_err(failed("create", folder))
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), String> {
+    let renamed = fs::rename(from, to).and_then(|()| [to, from].into_iter().try_for_each(files::sync_parent));
+    renamed.map_err(failed("rename", from))
+}
+
+/// Lets `work` use an empty folder, and removes what it leaves there.
+fn with_scratch<T>(folder: &Path, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    remove_folder(folder).map_err(chain)?;
+    create_private(folder)?;
+    let done = work();
+    let removed = remove_folder(folder).map_err(chain);
+    done.and_then(|value| removed.map(|()| value))
+}
+
+/// Copies a folder if the disk has the space, and returns the lengths of its files.
+fn copy(from: &Path, to: &Path, watcher: Watcher<'_>) -> Result<Bytes, String> {
+    let (progress, (running, ended)) = (&CopyProgress::default(), mpsc::channel::<()>());
+    let watch = || {
+        if !watcher(progress.done(), progress.total()) {
+            progress.cancel();
+        }
+    };
+    watch();
+    std::thread::scope(|scope| {
+        let _running = running;
+        scope.spawn(move || {
+            while ended.recv_timeout(WATCH_EVERY) == Err(RecvTimeoutError::Timeout) {
+                watch();
+            }
+        });
+        check_space(
+            to.parent().unwrap_or(to),
+            measure_folder(from, progress).map_err(chain)?.used,
+        )?;
+        Ok(Bytes(copy_folder(from, to, progress).map_err(chain)?.bytes))
+    })
+}
+
+fn write_record(entry: &Path, record: &SavedRecord) -> Result<(), String> {
+    records::write_json(&entry.join(RECORD), record).map_err(failed("write a record in", entry))
+}
+
+/// Reads the record of a whole entry. Its files count also if the record is lost.
+fn read_record(entry: &Path) -> SavedRecord {
+    let record = records::read_json(&entry.join(RECORD)).ok().flatten();
+    record.unwrap_or_else(|| {
+        let seconds = fs::metadata(entry)
+            .ok()
+            .and_then(|folder| u64::try_from(folder.mtime()).ok());
+        let (at_ms, note) = (seconds.unwrap_or_default() * 1000, "its record is damaged".into());
+        SavedRecord {
+            at_ms,
+            bytes: None,
+            note,
+        }
+    })
+}
+
+impl SavedFolders {
+    /// The saved contents of a volume whose name has passed `check_name`.
+    pub(super) fn new(root: &Path, volume: &str) -> Self {
+        Self {
+            root: root.to_owned(),
+            volume: volume.to_owned(),
+        }
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.root.join(&self.volume)
+    }
+
+    fn shelf_folder(&self, shelf: Shelf) -> PathBuf {
+        self.folder().join(match shelf {
+            Shelf::Snapshots => "snapshots",
+            Shelf::Diverged => "diverged",
+        })
+    }
+
+    fn entry(&self, shelf: Shelf, id: &str) -> Result<PathBuf, String> {
+        // The name of a volume may be the longest.
+        check_name("volume", id).map_err(|_| format!("{id:.80} is no valid ID"))?;
+        Ok(self.shelf_folder(shelf).join(id))
+    }
+
+    /// The folder of the whole snapshot or diverged copy with this ID.
+    fn find(&self, id: &str) -> Result<Option<PathBuf>, String> {
+        for shelf in [Shelf::Snapshots, Shelf::Diverged] {
+            let entry = self.entry(shelf, id)?;
+            if exists(&entry.join(FILES))? {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds to the error of `work` what was attempted.
+    fn attempt<T>(&self, action: &str, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        work().map_err(|why| format!("cannot {action} volume {}: {why}", self.volume))
+    }
+
+    fn records(&self, shelf: Shelf) -> Result<BTreeMap<String, SavedRecord>, String> {
+        let mut all = BTreeMap::new();
+        for id in names_in(&self.shelf_folder(shelf))? {
+            if let Ok(entry) = self.entry(shelf, &id)
+                && entry.is_dir()
+                && exists(&entry.join(FILES))?
+            {
+                all.insert(id, read_record(&entry));
+            }
+        }
+        Ok(all)
+    }
+
+    /// The IDs of the whole entries, each with the time of its contents.
+    pub(crate) fn shelf(&self, shelf: Shelf) -> Result<BTreeMap<String, Timestamp>, String> {
+        let all = self.records(shelf)?.into_iter();
+        Ok(all.map(|(id, record)| (id, Timestamp(record.at_ms))).collect())
+    }
+
+    /// Whether the node has a snapshot or a diverged copy, or cannot tell.
+    pub(crate) fn has_any(&self) -> bool {
+        let is_empty = |shelf| self.records(shelf).is_ok_and(|all| all.is_empty());
+        !(is_empty(Shelf::Snapshots) && is_empty(Shelf::Diverged))
+    }
+
+    /// Copies the files of a whole mirror, which nobody changes meanwhile, and returns their size. A snapshot that exists stays as it is.
+    pub(crate) fn snapshot(
+        &self,
+        id: &str,
+        mirror: &Path,
+        at: Timestamp,
+        watcher: Watcher<'_>,
+    ) -> Result<Bytes, String> {
+        self.attempt("make a snapshot of", || {
+            let entry = self.entry(Shelf::Snapshots, id)?;
+            match self.find(id)? {
+                Some(made) if made == entry => {
+                    return Ok(Bytes(read_record(&made).bytes.unwrap_or_default()));
+                }
+                Some(_) => return Err(format!("a diverged copy has the ID {id}: choose another one")),
+                None => create_private(&self.shelf_folder(Shelf::Snapshots))?,
+            }
+            let making = self.folder().join(MAKING);
+            with_scratch(&making, || {
+                let bytes = copy(mirror, &making.join(FILES), watcher)?;
+                write_record(
+                    &making,
+                    &SavedRecord {
+                        at_ms: at.0,
+                        bytes: Some(bytes.0),
+                        note: String::new(),
+                    },
+                )?;
+                // An interrupted `keep` may have left a record under this ID.
+                let _ = fs::remove_file(entry.join(RECORD));
+                rename(&making, &entry).map(|()| bytes)
+            })
+        })
+    }
+
+    /// Makes `folder` a snapshot or a diverged copy by renaming it. Returns its ID, which ends with a number if `id` is taken.
+    pub(crate) fn keep(
+        &self,
+        shelf: Shelf,
+        id: &str,
+        folder: &Path,
+        at: Timestamp,
+        note: &str,
+    ) -> Result<String, String> {
+        self.attempt("keep the former files of", || {
+            let (mut free, mut number) = (id.to_owned(), 1);
+            while self.find(&free)?.is_some() {
+                number += 1;
+                free = format!("{id}-{number}");
+            }
+            let entry = self.entry(shelf, &free)?;
+            create_private(&self.shelf_folder(shelf))?;
+            create_private(&entry)?;
+            // Tasks may be waiting for this step, so the files are measured later.
+            write_record(
+                &entry,
+                &SavedRecord {
+                    at_ms: at.0,
+                    bytes: None,
+                    note: note.into(),
+                },
+            )?;
+            rename(folder, &entry.join(FILES)).map(|()| free)
+        })
+    }
+
+    /// Deletes a snapshot or a diverged copy. A missing one is no error.
+    pub(crate) fn remove(&self, id: &str) -> Result<(), String> {
+        self.attempt("remove saved contents of", || {
+            let removing = self.folder().join(REMOVING);
+            match self.find(id)? {
+                Some(entry) => with_scratch(&removing, || rename(&entry, &removing.join(id))),
+                None => remove_folder(&removing).map_err(chain),
+            }
+        })
+    }
+
+    /// Deletes what a crash has left of a snapshot or a removal. Neither may run meanwhile.
+    pub(crate) fn sweep(&self) -> Result<(), String> {
+        let remove = |name| remove_folder(&self.folder().join(name)).map_err(chain);
+        self.attempt("clean up", || [MAKING, REMOVING].into_iter().try_for_each(remove))
+    }
+
+    /// The files that the restore with this number has brought. The folder exists only when it is whole and on the disk.
+    pub(crate) fn restored(&self, number: u64) -> PathBuf {
+        self.folder().join(format!("{RESTORING}{number}"))
+    }
+
+    fn unfinished_restore(&self, number: u64) -> PathBuf {
+        self.folder().join(format!(".{RESTORING}{number}"))
+    }
+
+    /// The numbers of the restores that have a folder, each with whether it is whole.
+    pub(crate) fn restores(&self) -> Result<BTreeMap<u64, bool>, String> {
+        let mut all = BTreeMap::new();
+        for name in names_in(&self.folder())? {
+            if let Some(Ok(number)) = name
+                .trim_start_matches('.')
+                .strip_prefix(RESTORING)
+                .map(str::parse)
+            {
+                *all.entry(number).or_default() |= !name.starts_with('.');
+            }
+        }
+        Ok(all)
+    }
+
+    /// Deletes the folder of a restore, whole or not.
+    pub(crate) fn discard_restore(&self, number: u64) -> Result<(), String> {
+        let (whole, unfinished) = (self.restored(number), self.unfinished_restore(number));
+        self.attempt("remove the restored files of", || match exists(&whole)? {
+            true => with_scratch(&unfinished, || rename(&whole, &unfinished.join(FILES))),
+            false => remove_folder(&unfinished).map_err(chain),
+        })
+    }
+
+    /// Makes the folder [`Self::restored`] from a backup, or from saved contents of any volume on this node. Returns the size of the files.
+    pub(crate) fn fill(
+        &self,
+        number: u64,
+        source: &RestoreSource,
+        secret: Option<&[u8]>,
+        watcher: Watcher<'_>,
+    ) -> Result<Bytes, String> {
+        self.attempt("restore", || {
+            let (whole, unfinished) = (self.restored(number), self.unfinished_restore(number));
+            if exists(&whole)? {
+                return Ok(Bytes(
+                    measure_folder(&whole, &CopyProgress::default())
+                        .map_err(chain)?
+                        .bytes,
+                ));
+            }
+            check_name("volume", &source.volume).map_err(chain)?;
+            let files = unfinished.join(FILES);
+            with_scratch(&unfinished, || {
+                let bytes = match (&source.backup, secret) {
+                    (Some(spec), Some(secret)) => VolumeRepository::new(spec, &source.volume, secret)?
+                        .restore(&source.id, &files, watcher)?,
+                    (Some(spec), None) => {
+                        return Err(format!("the secret {} is missing: create it", spec.secret));
+                    }
+                    (None, _) => {
+                        Self::new(&self.root, &source.volume).copy_out(&source.id, &files, watcher)?
+                    }
+                };
+                rename(&files, &whole).map(|()| bytes)
+            })
+        })
+    }
+
+    fn copy_out(&self, id: &str, to: &Path, watcher: Watcher<'_>) -> Result<Bytes, String> {
+        let missing = || {
+            format!(
+                "this node has no snapshot {id} of {0}: take an ID from `rswarm volume history {0}`",
+                self.volume
+            )
+        };
+        let files = self.find(id)?.ok_or_else(missing)?.join(FILES);
+        let bytes = copy(&files, to, watcher)?;
+        // A removal renames the folder before it deletes a file.
+        if exists(&files)? {
+            Ok(bytes)
+        } else {
+            Err(missing())
+        }
+    }
+
+    /// Backs up the files of a whole mirror, which nobody changes meanwhile. `totals` are those of its manifest.
+    /// Returns the bytes that the repository has gained.
+    pub(crate) fn back_up(
+        &self,
+        volume: &Volume,
+        secret: &[u8],
+        id: &str,
+        (mirror, totals): (&Path, FolderTotals), at: Timestamp, watcher: Watcher<'_>) -> Result<Bytes, String> {
+        self.attempt("back up", || {
+            let spec =
+                (volume.upkeep.protection.backup.as_ref()).ok_or("it has no backup settings any more")?;
+            let new = volume_backup::NewBackup {
+                id: id.into(),
+                volume: self.volume.clone(),
+                lineage: volume.meta.created_at.0,
+                folder: mirror.into(),
+                at_ms: at.0, expected: Some((totals.entries, totals.bytes)),
+            };
+            VolumeRepository::new(spec, &self.volume, secret)?.back_up(new, watcher)
+        })
+    }
+
+    /// Removes the backups that the rules of the volume do not keep. `id` is the one that was just made.
+    pub(crate) fn thin_out(
+        &self,
+        volume: &Volume,
+        secret: &[u8],
+        id: &str,
+        watcher: Watcher<'_>,
+    ) -> Result<(), String> {
+        let backup = volume.upkeep.protection.backup.as_ref();
+        let Some(spec) = backup.filter(|spec| spec.keep.counts() != [0; 6]) else {
+            return Ok(());
+        };
+        let rules = volume_backup::Retention {
+            lineage: volume.meta.created_at.0,
+            newest: id.into(),
+            counts: spec.keep.counts(),
+            timezone: spec.timezone.clone(),
+        };
+        self.attempt("remove old backups of", || {
+            VolumeRepository::new(spec, &self.volume, secret)?.thin_out(rules, watcher)
+        })
+    }
+
+    /// Lists the snapshots, the diverged copies and the backups. A repository that cannot be read is no error, but a part of the reply.
+    pub(crate) fn list(&self, request: &ListSavedRequest) -> Result<ListSavedReply, String> {
+        let mut reply = ListSavedReply::default();
+        for (shelf, kind) in [
+            (Shelf::Snapshots, SavedKind::Snapshot),
+            (Shelf::Diverged, SavedKind::Diverged),
+        ] {
+            for (id, mut record) in self.attempt("list the snapshots of", || self.records(shelf))? {
+                let entry = self.shelf_folder(shelf).join(&id);
+                if record.bytes.is_none()
+                    && let Ok(totals) = measure_folder(&entry.join(FILES), &CopyProgress::default())
+                {
+                    record.bytes = Some(totals.bytes);
+                    // After a failure, the next list measures again.
+                    let _ = write_record(&entry, &record);
+                }
+                let (kind, at_ms, bytes, note) = (
+                    kind.into(),
+                    record.at_ms,
+                    record.bytes.unwrap_or_default(),
+                    record.note,
+                );
+                reply.saved.push(SavedContents {
+                    id,
+                    kind,
+                    at_ms,
+                    bytes,
+                    note,
+                    ..SavedContents::default()
+                });
+            }
+        }
+        if let Some(spec) = &request.backup {
+            let spec = BackupSpec {
+                to: spec.to.clone(),
+                secret: spec.secret.clone(),
+                ..BackupSpec::default()
+            };
+            let list = || VolumeRepository::new(&spec, &self.volume, &request.secret)?.list(&mut reply.saved);
+            reply.backup_problem = self
+                .attempt("list all backups of", list)
+                .err()
+                .unwrap_or_default();
+        }
+        Ok(reply)
+    }
+}

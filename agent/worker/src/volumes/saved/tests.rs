@@ -1,0 +1,113 @@
+//! Makes, restores and removes saved contents on the disk, also after a crash.
+
+use super::*;
+
+const GO_ON: Watcher<'static> = &|_, _| true;
+
+/// A volume `shop`, and a folder with one file.
+fn shop() -> (tempfile::TempDir, SavedFolders, PathBuf) {
+    let root = tempfile::tempdir().unwrap();
+    let (saved, files) = (
+        SavedFolders::new(root.path(), "shop"),
+        root.path().join("shop/mirror"),
+    );
+    fs::create_dir_all(&files).unwrap();
+    fs::write(files.join("rows"), "one").unwrap();
+    (root, saved, files)
+}
+
+fn source(id: &str) -> RestoreSource {
+    RestoreSource {
+        volume: "shop".into(),
+        id: id.into(),
+        backup: None,
+    }
+}
+
+#[test]
+fn a_snapshot_is_made_once_and_restored_into_another_volume() {
+    let (root, saved, mirror) = shop();
+    assert_eq!(saved.snapshot("a", &mirror, Timestamp(5), GO_ON), Ok(Bytes(3)));
+    fs::write(mirror.join("rows"), "later").unwrap();
+    assert_eq!(saved.snapshot("a", &mirror, Timestamp(6), GO_ON), Ok(Bytes(3)));
+    assert_eq!(
+        saved.shelf(Shelf::Snapshots).unwrap(),
+        [("a".into(), Timestamp(5))].into()
+    );
+
+    let other = SavedFolders::new(root.path(), "other");
+    for _ in 0..2 {
+        assert_eq!(other.fill(7, &source("a"), None, GO_ON), Ok(Bytes(3)));
+        assert_eq!(fs::read(other.restored(7).join("rows")).unwrap(), b"one");
+    }
+    assert_eq!(other.restores().unwrap(), [(7, true)].into());
+    other.discard_restore(7).unwrap();
+    assert!(names_in(&other.folder()).unwrap().is_empty());
+    assert!(saved.has_any());
+    assert_eq!([saved.remove("a"), saved.remove("a")], [Ok(()), Ok(())]);
+    assert!(!saved.has_any());
+}
+
+#[test]
+fn work_that_did_not_end_never_counts() {
+    let (_root, saved, mirror) = shop();
+    for left in [
+        ".making/_data/half",
+        ".removing/old/_data",
+        ".restoring-7/_data/half",
+        "snapshots/a",
+    ] {
+        fs::create_dir_all(saved.folder().join(left)).unwrap();
+    }
+    fs::write(saved.folder().join("snapshots/a").join(RECORD), "{}").unwrap();
+    assert!(!saved.has_any());
+    assert_eq!(saved.restores().unwrap(), [(7, false)].into());
+    saved.snapshot("a", &mirror, Timestamp(5), GO_ON).unwrap();
+    saved.fill(7, &source("a"), None, GO_ON).unwrap();
+    assert_eq!(names_in(&saved.restored(7)).unwrap(), ["rows"]);
+
+    for (refused, words) in [
+        (
+            saved.snapshot("b", &mirror, Timestamp(5), &|_, _| false),
+            "cancel",
+        ),
+        (
+            saved.snapshot("../b", &mirror, Timestamp(5), GO_ON),
+            "no valid ID",
+        ),
+        (saved.fill(8, &source("b"), None, GO_ON), "has no snapshot b"),
+    ] {
+        let why = refused.unwrap_err();
+        assert!(why.contains(words) && why.contains("volume shop"), "{why}");
+    }
+    saved.sweep().unwrap();
+    let mut names = names_in(&saved.folder()).unwrap();
+    names.sort();
+    assert_eq!(names, ["mirror", "restoring-7", "snapshots"]);
+}
+
+#[test]
+fn a_kept_folder_replaces_nothing_and_survives_its_record() {
+    let (_root, saved, files) = shop();
+    saved.snapshot("a", &files, Timestamp(5), GO_ON).unwrap();
+    assert_eq!(
+        saved
+            .keep(Shelf::Diverged, "a", &files, Timestamp(6), "why")
+            .unwrap(),
+        "a-2"
+    );
+    assert!(!files.exists());
+    fs::write(saved.folder().join("snapshots/a").join(RECORD), "damaged").unwrap();
+    let listed = saved.list(&ListSavedRequest::default()).unwrap().saved;
+    let listed: Vec<_> = listed
+        .iter()
+        .map(|one| (&one.id[..], one.kind(), one.bytes, &one.note[..]))
+        .collect();
+    assert_eq!(
+        listed,
+        [
+            ("a", SavedKind::Snapshot, 3, "its record is damaged"),
+            ("a-2", SavedKind::Diverged, 3, "why")
+        ]
+    );
+}
