@@ -106,6 +106,18 @@ mod testapp;
 mod traefik;
 #[path = "cluster/traffic.rs"]
 mod traffic;
+#[path = "cluster/volume_backups.rs"]
+mod volume_backups;
+#[path = "cluster/volume_crashes.rs"]
+mod volume_crashes;
+#[path = "cluster/volume_databases.rs"]
+mod volume_databases;
+#[path = "cluster/volume_files.rs"]
+mod volume_files;
+#[path = "cluster/volume_moves.rs"]
+mod volume_moves;
+#[path = "cluster/volume_standbys.rs"]
+mod volume_standbys;
 #[path = "cluster/volumes.rs"]
 mod volumes;
 #[path = "cluster/webdriver.rs"]
@@ -633,6 +645,45 @@ const ALL: &[(&str, Start, Scenario)] = &[
     ),
 ];
 
+/// Scenarios that need PostgreSQL and SQLite on this machine.
+const ON_DATABASES: &[(&str, Start, Scenario)] = &[
+    (
+        "databases move under load, and stay if a move fails",
+        Start::Cluster(1, 2),
+        volume_moves::databases_move_under_load,
+    ),
+    (
+        volume_backups::FOLDER_SCENARIO,
+        Start::Cluster(1, 1),
+        volume_backups::a_database_comes_back,
+    ),
+    (
+        volume_backups::S3_SCENARIO,
+        Start::Hosts(3),
+        volume_backups::volumes_come_back_on_new_hosts,
+    ),
+    (
+        "standbys replace the lost home of a database",
+        Start::Hosts(3),
+        volume_standbys::standbys_replace_a_lost_home,
+    ),
+    (
+        "daemons die while they copy a database",
+        Start::Cluster(1, 2),
+        volume_crashes::daemons_die_at_some_places,
+    ),
+    (
+        "daemons die at each step of the work on a database",
+        Start::Cluster(1, 2),
+        volume_crashes::daemons_die_at_all_places,
+    ),
+    (
+        "no snapshot of a database is unsound",
+        Start::Cluster(1, 2),
+        volume_crashes::no_snapshot_is_unsound,
+    ),
+];
+
 /// Scenarios that take more than a minute. Only `.ci/all` runs them.
 const BEFORE_A_RELEASE: &[&str] = &[
     // It waits for eight elections.
@@ -642,13 +693,15 @@ const BEFORE_A_RELEASE: &[&str] = &[
     "entries of the guestbook outlive updates and hosts",
     // It starts PostgreSQL three times, and waits for five rollouts.
     "the notes of the example project outlive changes",
+    "daemons die at each step of the work on a database",
+    "no snapshot of a database is unsound",
 ];
 
 fn main() -> ExitCode {
     let mut args = Arguments::from_args();
     args.test_threads = args.test_threads.or(Some(TOGETHER));
     let can_run = needs::has_root_and(&[]);
-    let trials = ALL.iter().map(|(name, start, scenario)| {
+    let trials = ALL.iter().chain(ON_DATABASES).map(|(name, start, scenario)| {
         let trial = Trial::test(*name, move || {
             begins(name);
             let began = Instant::now();
@@ -670,12 +723,17 @@ fn main() -> ExitCode {
         let lacks_program = [
             (traefik::SCENARIO, "traefik"),
             (route_tools::GRPC_SCENARIO, "grpcurl"),
+            (volume_backups::FOLDER_SCENARIO, "restic"),
+            (volume_backups::S3_SCENARIO, "restic"),
         ]
         .iter()
         .any(|(needy, program)| needy == name && traefik::program(program).is_none());
         let lacks_provider = *name == single_sign_on::SCENARIO && !single_sign_on::packages().exists();
-        trial
-            .with_ignored_flag(!can_run || lacks_program || lacks_provider || BEFORE_A_RELEASE.contains(name))
+        let lacks_s3 = *name == volume_backups::S3_SCENARIO && volume_backups::rclone().is_none();
+        let lacks_database =
+            ON_DATABASES.iter().any(|(needy, ..)| needy == name) && !volume_databases::are_installed();
+        let lacks_something = lacks_program || lacks_provider || lacks_s3 || lacks_database;
+        trial.with_ignored_flag(!can_run || lacks_something || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }

@@ -12,7 +12,7 @@ const LEFT: Duration = Duration::from_secs(6);
 const FIRST: &str = "return";
 
 /// Puts a host's daemon to work that dies at a place.
-fn arm(host: &Host, place: &str) -> Outcome {
+pub(crate) fn arm(host: &Host, place: &str) -> Outcome {
     host.stop();
     host.boot_with(&[("FAILPOINTS", place)])?;
     // It may die before it answers.
@@ -23,7 +23,7 @@ fn arm(host: &Host, place: &str) -> Outcome {
 }
 
 /// Starts every daemon again that died.
-fn revive(bed: &Bed) -> Outcome {
+pub(crate) fn revive(bed: &Bed) -> Outcome {
     for host in bed.hosts.all().iter().filter(|h| h.died()) {
         host.start()?;
     }
@@ -96,7 +96,7 @@ fn tasks_come_and_go(bed: &Bed, host: &Host, place: &str) -> Outcome {
 }
 
 /// Whether the daemon that was armed still runs.
-fn alive_since(bed: &Bed, host: &Host) -> Result<bool, libtest_mimic::Failed> {
+pub(crate) fn alive_since(bed: &Bed, host: &Host) -> Result<bool, libtest_mimic::Failed> {
     revive(bed)?;
     let pid = host.pid().ok_or("its daemon has no process")?;
     let environment = std::fs::read(format!("/proc/{pid}/environ"))?;

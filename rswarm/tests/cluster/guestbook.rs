@@ -61,7 +61,7 @@ fn shows(bed: &Bed, host: u8, version: &str, entries: &[String]) -> Outcome {
 }
 
 /// Images are pushed, deployed on three hosts without a constraint, updated, removed and deployed again. The host of the
-/// database is drained; another host is lost, then the one with the database for a while: every entry is there.
+/// database is drained; another host is lost, then the one with the database for a while: every entry is there. A backup comes back.
 pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
     if !Path::new(IMAGES).exists() {
         return fail(format!("there is no {IMAGES}: `.ci/guestbook` makes it"));
@@ -72,8 +72,14 @@ pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
     registry.trusted(bed)?;
     bed.form(1, 2)?;
     registry.until_it_answers(bed)?;
+    let backups = bed.hosts.dir().join("backups").display().to_string();
+    std::fs::create_dir(&backups)?;
     let ok = |line: &str, version: &str| -> Result<String, Failed> {
-        let environment = [("REGISTRY", registry.address.as_str()), ("VERSION", version)];
+        let environment = [
+            ("REGISTRY", registry.address.as_str()),
+            ("VERSION", version),
+            ("BACKUPS", &backups),
+        ];
         registry.ok(bed, line, &environment)
     };
     ok(&format!("login -u user -p secret {}", registry.address), "")?;
@@ -105,16 +111,22 @@ pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
         }
     }
     let home = bed.runs(1, "guestbook_db", 1)?.remove(0).node;
-    let (home_number, other) = if home == "h2" { (2, 3) } else { (3, 2) };
+    // The drain moves the database to the other worker.
+    let (other, home_number) = if home == "h2" { (2, 3) } else { (3, 2) };
     bed.ok(1, "node update --availability active h1")?;
     bed.ok(1, "service update -q --force guestbook_db")?;
     shows(bed, 1, "2", &entries)?;
     bed.ok(1, "stack rm guestbook")?;
     ok(&deploy, "2")?;
     shows(bed, 1, "2", &entries)?;
+    bed.ok(1, "volume backup guestbook_entries")?;
+    bed.ok(1, "node update --availability pause h1")?;
     bed.ok(1, &format!("node drain {home} --wait --timeout 2m"))?;
-    equal("tasks of the database", bed.running(1, "guestbook_db")?.len(), 0)?;
-    bed.ok(1, &format!("node update --availability active {home}"))?;
+    let moved = bed.runs(1, "guestbook_db", 1)?.remove(0).node;
+    equal("host of the database", moved, format!("h{home_number}"))?;
+    for node in ["h1", &home] {
+        bed.ok(1, &format!("node update --availability active {node}"))?;
+    }
     shows(bed, 1, "2", &entries)?;
 
     for lost in [other, home_number] {
@@ -131,5 +143,8 @@ pub(crate) fn entries_outlive_updates_and_hosts(bed: &Bed) -> Outcome {
     shows(bed, 1, "2", &entries)?;
     ask(bed, 3, "POST", "the last one")?;
     entries.push("the last one".into());
+    shows(bed, 2, "2", &entries)?;
+    bed.ok(1, "volume restore guestbook_entries latest")?;
+    entries.pop();
     shows(bed, 2, "2", &entries)
 }

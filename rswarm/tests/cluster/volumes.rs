@@ -2,7 +2,7 @@
 
 use libtest_mimic::Failed;
 
-use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
+use crate::bed::{Bed, Outcome, PATIENCE, equal, is, until};
 
 const CREATE: &str =
     "service create -q --name db --update-monitor 0s --restart-delay 0s --mount src=data,dst=/data";
@@ -40,18 +40,12 @@ pub(crate) fn files_stay_with_their_service(bed: &Bed) -> Outcome {
     equal("host of the new service", host_of_db(bed)?, 2)?;
     bed.refused(1, "volume reset -f data", "in use by task db.1")?;
 
-    let drain = bed.types(1, "node drain h2 --wait --timeout 1m")?;
-    contains(
-        &drain.all(),
-        "service db stops, and waits until h2 is active again",
-    )?;
-    says(
-        bed,
-        "service ps --no-trunc db",
-        "waits for volume data on h2, which is drained",
-    )?;
-    bed.ok(1, "node update --availability active h2")?;
-    equal("host after the drain", host_of_db(bed)?, 2)?;
+    bed.ok(1, "node update --availability pause h1")?;
+    for (from, to) in [(2, 3), (3, 2)] {
+        bed.ok(1, &format!("node drain h{from} --wait --timeout 1m"))?;
+        equal("host after the drain", host_of_db(bed)?, to)?;
+        bed.ok(1, &format!("node update --availability active h{from}"))?;
+    }
 
     bed.hosts.isolate(&[bed.host(2)])?;
     says(
