@@ -60,7 +60,7 @@ impl<E: std::error::Error> From<E> for DemoError {
 #[command(after_help = "\
 With --nodes, each host is a network namespace on this machine with its own daemon. Clients send requests to the published port of every \
 host during the whole demonstration, also while the leader is killed and a new version is rolled out. Requests that fail while one host is \
-disconnected are counted separately.
+disconnected are counted separately. A volume moves to that host while a client writes, and its standby replaces it.
 
 At the end, the application gets a route, and the cluster aborts the canary of a version that fails requests.
 

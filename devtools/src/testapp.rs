@@ -27,7 +27,8 @@ const HEADERS_MAX: u32 = 128 << 10;
 #[command(after_help = "\
 The application speaks HTTP/1.1, HTTP/2 without TLS and WebSocket on one port. It describes each request in JSON; the query may have \
 delay_ms=NUMBER and status=CODE. A WebSocket and the gRPC method testapp.Echo/Say send each message back. /login accepts a cookie \
-user=NAME, and names the user in X-User. /file?path=FILE sends a file, and /healthz the health.")]
+user=NAME, and names the user in X-User. /file?path=FILE sends a file, and /healthz the health. With --entries, \
+/entries?text=TEXT adds a line to that file, and /entries sends it.")]
 pub struct Args {
     /// Check the health of the application that runs on this port, and exit with 0 (healthy) or 1
     #[arg(long)]
@@ -56,6 +57,9 @@ pub struct Args {
     /// Ignore SIGTERM
     #[arg(long)]
     ignore_term: bool,
+    /// Keep the lines that clients send to /entries in this file
+    #[arg(long, value_name = "FILE", env = "ENTRIES")]
+    entries: Option<String>,
     /// Port to listen on
     #[arg(long, value_name = "PORT", env = "PORT", default_value_t = 8080)]
     port: u16,

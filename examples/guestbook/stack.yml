@@ -39,6 +39,13 @@ networks:
 
 volumes:
   entries:
+    # Another node keeps a copy, which lacks at most a minute of writes.
+    standby: {copies: 1, interval: 1m}
+    backup:
+      to: ${BACKUPS:-/var/backups/guestbook}
+      secret: backup
+      schedule: "0 3 * * *"
+      keep: {daily: 7, weekly: 4}
 
 configs:
   nginx:
@@ -47,3 +54,5 @@ configs:
 secrets:
   db-password:
     file: db-password
+  backup:
+    file: backup-secret

@@ -171,9 +171,14 @@ pub(super) fn request(address: SocketAddr) -> std::io::Result<String> {
 
 /// Like [`request`], with another time limit for the connection and for each read of the response.
 pub(super) fn request_within(address: SocketAddr, timeout: Duration) -> std::io::Result<String> {
+    exchange(address, "GET /", timeout)
+}
+
+/// Like [`request_within`], with another method and path, such as `POST /entries`.
+pub(super) fn exchange(address: SocketAddr, request: &str, timeout: Duration) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
-    stream.write_all(b"GET / HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n")?;
+    stream.write_all(format!("{request} HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n").as_bytes())?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
     if text.starts_with("HTTP/1.1 200") {

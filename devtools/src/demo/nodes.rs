@@ -16,8 +16,10 @@ use super::load::{Load, Requests, request, request_within};
 use super::route::RouteDemo;
 use super::{Args, DemoError, PORT, STEP_TIMEOUT, line};
 
+mod ledger;
 mod writes;
 
+use ledger::Ledger;
 use writes::Writer;
 
 /// Number of managers. With three, the cluster works without one of them.
@@ -55,6 +57,7 @@ struct Measurements {
     restarted: usize,
     requests: Requests,
     writes: writes::Counts,
+    ledger: Ledger,
 }
 
 impl Measurements {
@@ -71,12 +74,17 @@ impl Measurements {
             "node_loss_failed_requests": failed_during_loss, "heal_s": self.heal,
             "writes": self.writes.acknowledged, "failed_writes": self.writes.failed, "lost_writes": self.writes.lost,
             "restarted_tasks": self.restarted, "failed_requests": failed,
+            "volume_move_s": self.ledger.moved, "volume_promote_s": self.ledger.promoted,
+            "volume_writes": self.ledger.acknowledged.len(), "lost_volume_writes": self.ledger.lost.len(),
         })
     }
 
     /// Whether no request failed without a lost host, no write was lost, and no container restarted needlessly.
     fn passed(&self) -> bool {
-        self.requests.failed == 0 && self.writes.lost == 0 && self.restarted == 0
+        self.requests.failed == 0
+            && self.writes.lost == 0
+            && self.ledger.lost.is_empty()
+            && self.restarted == 0
     }
 }
 
@@ -187,9 +195,16 @@ impl ClusterDemo<'_> {
         line(
             "\n# from now on, clients send requests to every host, and another client writes to the managers",
         );
+        let last = self
+            .hosts
+            .all()
+            .last()
+            .ok_or_else(|| DemoError::new("the demo has no hosts"))?;
+        results.ledger = self.move_a_volume(last)?;
         results.scale = self.timed(3, &["service", "scale", &format!("shop_web={SCALED_WEB_TASKS}")])?;
         self.lose_the_leader(results)?;
-        self.lose_a_worker(load, results)?;
+        self.wait_for_the_standby(&results.ledger)?;
+        self.lose_a_worker(last, load, results)?;
         line(
             "\n# rolling out a new version: each old task serves until its replacement is ready and its connections have ended",
         );
@@ -312,11 +327,8 @@ impl ClusterDemo<'_> {
         Ok(())
     }
 
-    fn lose_a_worker(&self, load: &Load, results: &mut Measurements) -> Result<(), DemoError> {
+    fn lose_a_worker(&self, lost: &Host, load: &Load, results: &mut Measurements) -> Result<(), DemoError> {
         let manager = self.host(1);
-        let Some(lost) = self.hosts.all().last() else {
-            return Ok(());
-        };
         line(format!(
             "\n# disconnecting the worker {} from the other hosts; clients can still reach it",
             lost.name
@@ -346,6 +358,7 @@ impl ClusterDemo<'_> {
         load.set_host_lost(false);
         self.run_shown(1, &["node", "ls"])?;
         self.run_shown(1, &["service", "ps", "shop_web"])?;
+        self.promote_the_standby(&mut results.ledger)?;
         line(format!(
             "\n# reconnecting {}: its replaced tasks stop, and its clients reach the tasks on other hosts",
             lost.name
@@ -448,7 +461,7 @@ impl ClusterDemo<'_> {
 /// Prints the results of the demo as a table.
 fn print_summary(results: &Measurements) {
     let requests = &results.requests;
-    let writes = &results.writes;
+    let (writes, ledger) = (&results.writes, &results.ledger);
     line("");
     for (label, value) in [
         ("all hosts joined", format!("{:.2} s", results.join)),
@@ -474,6 +487,15 @@ fn print_summary(results: &Measurements) {
             ),
         ),
         ("  reconnected", format!("{:.2} s", results.heal)),
+        ("volume moved", format!("{:.2} s", ledger.moved)),
+        (
+            "  its host lost: standby promoted",
+            format!("{:.2} s", ledger.promoted),
+        ),
+        (
+            "  entries acknowledged / lost",
+            format!("{} / {}", ledger.acknowledged.len(), ledger.lost.len()),
+        ),
         ("new version rolled out", format!("{:.2} s", results.update)),
         ("killed container replaced", format!("{:.3} s", results.replace)),
         (

@@ -1,6 +1,7 @@
 //! The answers of the test application to HTTP/1.1, HTTP/2 and gRPC requests.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,6 +51,11 @@ pub(super) async fn respond(request: Request<Incoming>, client: IpAddr, args: &A
         ("/login", _) => return login(request.headers()),
         ("/file", Some(path)) => return file(path),
         _ => {}
+    }
+    if let ("/entries", Some(path)) = (request.uri().path(), &args.entries) {
+        return query
+            .get("text")
+            .map_or_else(|| file(path), |entry| add_entry(path, entry));
     }
     let delay = number("delay_ms").unwrap_or(args.delay_ms);
     if delay > 0 {
@@ -110,6 +116,19 @@ fn file(path: &str) -> Answer {
         Ok(content) if path.ends_with(".html") => typed(text(StatusCode::OK, content), "text/html"),
         Ok(content) => text(StatusCode::OK, content),
         Err(e) => text(StatusCode::NOT_FOUND, format!("{path}: {e}")),
+    }
+}
+
+/// Appends a line to a file, and answers when it is on disk.
+fn add_entry(path: &str, entry: &str) -> Answer {
+    let file = std::fs::File::options().create(true).append(true).open(path);
+    let written = file.and_then(|mut file| {
+        file.write_all(format!("{entry}\n").as_bytes())?;
+        file.sync_all()
+    });
+    match written {
+        Ok(()) => text(StatusCode::OK, "ok"),
+        Err(e) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{path}: {e}")),
     }
 }
 
