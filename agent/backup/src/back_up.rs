@@ -91,20 +91,41 @@ fn check_counts(
     Ok(())
 }
 
+/// Makes the backup unless it exists, and removes those that earlier tries have made under its ID. They have another time than the
+/// backups that the other volumes of the group get now.
 pub(crate) fn back_up(repository: &OpenRepository, new: &NewBackup) -> Result<StoredBackup, String> {
-    let activity = &repository.activity;
     let lock = lock(repository)?;
     repository.store.tidy();
-    let all = repository.snapshots()?.0;
-    let mut own = all
+    let mut own: Vec<_> = repository.snapshots()?.0.iter().map(tags::describe).collect();
+    own.retain(|backup| backup.lineage == Some(new.lineage));
+    let made = match own
         .iter()
-        .map(tags::describe)
-        .filter(|backup| backup.lineage == Some(new.lineage));
-    if let Some(made) = own.clone().find(|backup| backup.id == new.id) {
-        return Ok(made);
+        .find(|backup| backup.id == new.id && backup.at_ms == new.at_ms)
+    {
+        Some(made) => made.clone(),
+        None => store(repository, new, own.last(), &lock)?,
+    };
+    for earlier in own
+        .iter()
+        .filter(|backup| backup.id == new.id && **backup != made)
+    {
+        // If the key may not delete, a restore takes the later one.
+        let _ = repository
+            .store
+            .remove(&format!("snapshots/{}", earlier.restic_id));
     }
+    Ok(made)
+}
+
+fn store(
+    repository: &OpenRepository,
+    new: &NewBackup,
+    parent: Option<&StoredBackup>,
+    lock: &RepositoryLock,
+) -> Result<StoredBackup, String> {
+    let activity = &repository.activity;
     let mut options = BackupOptions::default();
-    options.parent_opts.parents = own.next_back().map(|last| last.restic_id).into_iter().collect();
+    options.parent_opts.parents = Vec::from_iter(parent.map(|parent| parent.restic_id.clone()));
     options.parent_opts.force = options.parent_opts.parents.is_empty();
     // rustic 0.13 compares inodes only with this flag. Without them, two files with equal times could pass for each other.
     options.parent_opts.ignore_inode = true;

@@ -33,7 +33,7 @@ pub enum RepositoryOperation {
     },
 }
 
-/// A backup to make. If the repository has one with this ID and lineage, no second one is made.
+/// A backup to make. It replaces one with this ID and lineage, unless that one has the same time.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NewBackup {
     /// The ID of the backup.

@@ -199,15 +199,17 @@ fn a_restore_has_every_property_and_each_change() {
     let mut repository = bench.open();
     let first = back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
     assert_eq!(
-        back_up::back_up(&repository, &bench.new_backup("one", 2)),
+        back_up::back_up(&repository, &bench.new_backup("one", 1)),
         Ok(first)
     );
+    // An order that is repeated with a later moment replaces its backup.
+    back_up::back_up(&repository, &bench.new_backup("two", 2)).unwrap();
     // The size and the mtime stay, as in a mirror that was patched.
     let rows = File::options().write(true).open(bench.path("data/same")).unwrap();
     let mtime = rows.metadata().unwrap().modified().unwrap();
     rows.write_all_at(b"changed", 5).unwrap();
     rows.set_modified(mtime).unwrap();
-    let second = back_up::back_up(&repository, &bench.new_backup("two", 2)).unwrap();
+    let second = back_up::back_up(&repository, &bench.new_backup("two", 3)).unwrap();
     assert_eq!(ids(&mut repository), ["one", "two"]);
     let summary = repository.snapshots().unwrap().0[1].summary.clone().unwrap();
     assert!(summary.files_unmodified >= 450, "{summary:?}");

@@ -439,10 +439,7 @@ impl RunningStep {
         if let Err(why) = saved.thin_out(volume, secret, id, &watcher) {
             tracing::warn!(volume = name, "old backups stay until the next backup: {why}");
         }
-        Ok(StepSuccess {
-            pulled: Some(backed_up.at),
-            ..stored(backed_up)
-        })
+        Ok(stored(backed_up))
     }
 
     fn restore(&self, name: &str, number: u64, source: &RestoreSource, blame: Blame) -> StepResult {

@@ -24,7 +24,6 @@ use serde::{Deserialize, Serialize};
 use volume_backup::check_space;
 use volume_copies::{CopyProgress, FolderTotals, copy_folder, measure_folder, remove_folder};
 
-
 use self::backups::VolumeRepository;
 use crate::records;
 
@@ -396,7 +395,10 @@ impl SavedFolders {
         volume: &Volume,
         secret: &[u8],
         id: &str,
-        (mirror, totals): (&Path, FolderTotals), at: Timestamp, watcher: Watcher<'_>) -> Result<Bytes, String> {
+        (mirror, totals): (&Path, FolderTotals),
+        at: Timestamp,
+        watcher: Watcher<'_>,
+    ) -> Result<Bytes, String> {
         self.attempt("back up", || {
             let spec =
                 (volume.upkeep.protection.backup.as_ref()).ok_or("it has no backup settings any more")?;
@@ -405,7 +407,8 @@ impl SavedFolders {
                 volume: self.volume.clone(),
                 lineage: volume.meta.created_at.0,
                 folder: mirror.into(),
-                at_ms: at.0, expected: Some((totals.entries, totals.bytes)),
+                at_ms: at.0,
+                expected: Some((totals.entries, totals.bytes)),
             };
             VolumeRepository::new(spec, &self.volume, secret)?.back_up(new, watcher)
         })

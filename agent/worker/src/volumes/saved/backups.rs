@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use model::spec::BackupSpec;
 use model::Bytes;
+use model::spec::BackupSpec;
 use proto::types::{SavedContents, SavedKind};
 use volume_backup::{
     NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention, StoredBackup,
