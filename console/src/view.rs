@@ -18,6 +18,7 @@ pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod task;
 pub(crate) mod trouble;
+pub(crate) mod volumes;
 
 #[cfg(test)]
 mod tests;

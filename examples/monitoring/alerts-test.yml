@@ -79,3 +79,71 @@ tests:
             exp_annotations:
               summary: The authority issues no certificate for new.test
               description: "Run: rswarm route check new.test"
+  - name: volumes that the leader reports as blocked, late, full, diverged or without a backup
+    interval: 1m
+    input_series:
+      - {series: 'rswarm_manager_leader{job="rswarm", instance="h1"}', values: 1x12}
+      - {series: 'rswarm_manager_leader{job="rswarm", instance="h2"}', values: 0x12}
+      - {series: 'rswarm_volume_blocked{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
+      - {series: 'rswarm_volume_blocked{job="rswarm", instance="h1", volume="good"}', values: 0x12}
+      - {series: 'rswarm_volume_standbys_late{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
+      - {series: 'rswarm_volume_standbys_late{job="rswarm", instance="h1", volume="good"}', values: 0x12}
+      - {series: 'rswarm_volume_backup_failed{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
+      - {series: 'rswarm_volume_backup_failed{job="rswarm", instance="h1", volume="good"}', values: 0x12}
+      - {series: 'rswarm_volume_diverged_copies{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
+      - {series: 'rswarm_volume_diverged_copies{job="rswarm", instance="h1", volume="good"}', values: 0x12}
+      - {series: 'rswarm_volume_blocked{job="rswarm", instance="h2", volume="good"}', values: 1x12}
+      - {series: 'rswarm_volume_backup_age_seconds{job="rswarm", instance="h1", volume="bad"}', values: 180000x12}
+      - {series: 'rswarm_volume_next_backup_timestamp_seconds{job="rswarm", instance="h1", volume="bad"}', values: 9x12}
+      - {series: 'rswarm_volume_backup_age_seconds{job="rswarm", instance="h1", volume="good"}', values: 90000x12}
+      - {series: 'rswarm_volume_next_backup_timestamp_seconds{job="rswarm", instance="h1", volume="good"}', values: 9x12}
+      - {series: 'rswarm_volume_backup_age_seconds{job="rswarm", instance="h1", volume="manual"}', values: 180000x12}
+      - {series: 'rswarm_volume_used_bytes{job="rswarm", instance="h1", volume="bad"}', values: 95x12}
+      - {series: 'rswarm_volume_size_bytes{job="rswarm", instance="h1", volume="bad"}', values: 100x12}
+      - {series: 'rswarm_volume_used_bytes{job="rswarm", instance="h1", volume="good"}', values: 85x12}
+      - {series: 'rswarm_volume_size_bytes{job="rswarm", instance="h1", volume="good"}', values: 100x12}
+      - {series: 'rswarm_volume_used_bytes{job="rswarm", instance="h1", volume="unlimited"}', values: 95x12}
+      - {series: 'rswarm_volume_size_bytes{job="rswarm", instance="h1", volume="unlimited"}', values: 0x12}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: VolumeUnavailable
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: critical}
+            exp_annotations:
+              summary: No task can use volume bad
+              description: "Run: rswarm volume inspect --cluster bad"
+      - eval_time: 12m
+        alertname: VolumeStandbyLate
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: warning}
+            exp_annotations:
+              summary: Volume bad lacks a current standby
+              description: "Run: rswarm volume inspect --cluster bad"
+      - eval_time: 12m
+        alertname: VolumeBackupFailed
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: warning}
+            exp_annotations:
+              summary: The last backup of bad has failed
+              description: "Run: rswarm volume inspect --cluster bad"
+      - eval_time: 12m
+        alertname: VolumeBackupOld
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: critical}
+            exp_annotations:
+              summary: The newest backup of bad is older than 2 days
+              description: "Run: rswarm volume backup bad"
+      - eval_time: 12m
+        alertname: VolumeNearItsSize
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: warning}
+            exp_annotations:
+              summary: Volume bad is near its size
+              description: "Its tasks stop at the limit. Raise its size, or delete files."
+      - eval_time: 12m
+        alertname: VolumeHasDivergedCopy
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: warning}
+            exp_annotations:
+              summary: A copy of bad has writes that its home lacks
+              description: "Run: rswarm volume history bad"

@@ -80,6 +80,55 @@ groups:
         annotations:
           summary: "The authority issues no certificate for {{ $labels.host }}"
           description: "Run: rswarm route check {{ $labels.host }}"
+  - name: rswarm-volumes
+    rules:
+      - alert: VolumeUnavailable
+        expr: max by (volume, stack) (rswarm_volume_blocked and on (job, instance) rswarm_manager_leader == 1) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No task can use volume {{ $labels.volume }}"
+          description: "Run: rswarm volume inspect --cluster {{ $labels.volume }}"
+      - alert: VolumeStandbyLate
+        expr: max by (volume, stack) (rswarm_volume_standbys_late and on (job, instance) rswarm_manager_leader == 1) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Volume {{ $labels.volume }} lacks a current standby"
+          description: "Run: rswarm volume inspect --cluster {{ $labels.volume }}"
+      - alert: VolumeBackupFailed
+        expr: max by (volume, stack) (rswarm_volume_backup_failed and on (job, instance) rswarm_manager_leader == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.volume }} has failed"
+          description: "Run: rswarm volume inspect --cluster {{ $labels.volume }}"
+      # Use a longer time if your schedules are not daily.
+      - alert: VolumeBackupOld
+        expr: >-
+          max by (volume, stack) (rswarm_volume_backup_age_seconds and on (job, instance) rswarm_manager_leader == 1) > 2 * 86400
+          and on (volume) rswarm_volume_next_backup_timestamp_seconds > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The newest backup of {{ $labels.volume }} is older than 2 days"
+          description: "Run: rswarm volume backup {{ $labels.volume }}"
+      - alert: VolumeNearItsSize
+        expr: >-
+          max by (volume, stack) (rswarm_volume_used_bytes and on (job, instance) rswarm_manager_leader == 1)
+          / (max by (volume, stack) (rswarm_volume_size_bytes and on (job, instance) rswarm_manager_leader == 1) > 0) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Volume {{ $labels.volume }} is near its size"
+          description: "Its tasks stop at the limit. Raise its size, or delete files."
+      - alert: VolumeHasDivergedCopy
+        expr: max by (volume, stack) (rswarm_volume_diverged_copies and on (job, instance) rswarm_manager_leader == 1) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A copy of {{ $labels.volume }} has writes that its home lacks"
+          description: "Run: rswarm volume history {{ $labels.volume }}"
   - name: rswarm-cluster
     rules:
       - alert: NoLeader

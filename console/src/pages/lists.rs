@@ -12,11 +12,11 @@ use crate::live::LivePage;
 use crate::view::layout::Section;
 use crate::view::paging::{PAGE_ROWS, PageQuery};
 use crate::view::parts::{command, empty, heading};
-use crate::view::{lists, node, stack};
+use crate::view::{self, lists, node, stack};
 use crate::visit::Visit;
 
-/// Time between two updates of the traffic of routes, which is not in the log.
-const TRAFFIC_REFRESH: Duration = Duration::from_secs(3);
+/// Time between two updates of the traffic of routes and of the progress of volumes, which are not in the log.
+const REPORTS_REFRESH: Duration = Duration::from_secs(3);
 
 pub(super) async fn stacks(visit: Visit, query: PageQuery) -> Response {
     let page = LivePage::new(Section::Stacks, "Stacks", &[Kind::Service, Kind::Task]);
@@ -80,7 +80,7 @@ pub(super) async fn routes(visit: Visit, query: PageQuery) -> Response {
         "Routes",
         &[Kind::Service, Kind::Task, Kind::Certificate],
     );
-    let page = page.every(TRAFFIC_REFRESH);
+    let page = page.every(REPORTS_REFRESH);
     page.show_with(visit, query, |visit, query| async move {
         let list = query.select(
             client::routes::list(&visit.daemon, &[]).await?.routes,
@@ -102,6 +102,7 @@ pub(super) async fn volumes(visit: Visit, query: PageQuery) -> Response {
         "Volumes",
         &[Kind::Volume, Kind::Node, Kind::Task],
     );
+    let page = page.every(REPORTS_REFRESH);
     page.show_with(visit, query, |visit, query| async move {
         let list = query.select(reads::volumes(&visit.daemon).await?, |volume| volume.name.clone());
         let none = empty(
@@ -112,7 +113,7 @@ pub(super) async fn volumes(visit: Visit, query: PageQuery) -> Response {
             "Volumes",
             &query,
             &list,
-            lists::volumes(&list.rows),
+            view::volumes::list(&list.rows),
             none,
         ))
     })

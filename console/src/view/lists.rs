@@ -1,14 +1,14 @@
-//! The tables of services, tasks, routes and volumes, which several pages show.
+//! The tables of services, tasks and routes, which several pages show.
 
 use std::sync::Arc;
 
 use client::{docker, routes, status};
 use maud::{Markup, html};
+use model::Timestamp;
 use model::object::{Service, SlotKey, Task};
 use model::spec::{ImageRef, PublishMode, Route};
 use model::task_state::TaskState;
-use model::{Bytes, Timestamp};
-use proto::control::{ClusterVolume, RouteCertificate, RouteStatus};
+use proto::control::{RouteCertificate, RouteStatus};
 
 use super::PageParts;
 use super::health::{CountedService, HostNames, task_health};
@@ -214,36 +214,6 @@ pub(crate) fn routes(list: &[RouteStatus], now: Timestamp) -> Markup {
             ">Errors",
             ">P95",
             "Certificate",
-        ],
-        rows,
-    )
-}
-
-/// The table of volumes.
-pub(crate) fn volumes(volumes: &[ClusterVolume]) -> Markup {
-    let rows = html! {
-        @for volume in volumes {
-            @let usual = if volume.services.is_empty() { Tone::Idle } else { Tone::Good };
-            tr {
-                td { strong { (cut(&volume.name)) } }
-                td { (badge(if volume.is_blocked { Tone::Bad } else { usual }, &volume.state)) }
-                td { (volume.scope) }
-                td { @if !volume.home_id.is_empty() { a href=(path("nodes", &volume.home_id)) { (volume.home) } } }
-                td.num { @if volume.size_bytes > 0 { (Bytes(volume.size_bytes)) } }
-                td.wrap { @for service in &volume.services { (link("services", service)) " " } }
-                td.wrap { (cut(&volume.copies.join(", "))) }
-            }
-        }
-    };
-    table(
-        &[
-            "Volume",
-            "State",
-            "Scope",
-            "Home",
-            ">Size",
-            "Services",
-            "Files on other nodes",
         ],
         rows,
     )

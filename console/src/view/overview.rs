@@ -13,7 +13,7 @@ use proto::control::{ClusterVolume, RouteStatus};
 use super::health::{CountedService, ListedNode, node_health, rollout_health};
 use super::lists::{certificate_tone, nothing_runs};
 use super::parts::{Tone, badge, counted, cut, heading, notice, path, sentence};
-use super::{PageParts, node};
+use super::{PageParts, node, volumes};
 
 /// Maximum number of problems that are listed. With more, they have a common cause, and the worst ones show it.
 const PROBLEMS_MAX: usize = 12;
@@ -140,21 +140,10 @@ fn concerns(survey: &ClusterSurvey, now: Timestamp) -> Vec<Concern> {
             ));
         }
     }
-    for volume in survey
-        .volumes
-        .iter()
-        .filter(|volume| volume.is_blocked && !volume.services.is_empty())
-    {
-        let why = joined([
-            volume.state.clone(),
-            format!("needed by {}", volume.services.join(", ")),
-        ]);
-        all.push(Concern::new(
-            (Tone::Bad, "Volume waits"),
-            &volume.name,
-            "/volumes".into(),
-            why,
-        ));
+    for volume in &survey.volumes {
+        for (health, why) in volumes::concerns(volume) {
+            all.push(Concern::new(health, &volume.name, "/volumes".into(), joined(why)));
+        }
     }
     all.sort();
     all

@@ -6,8 +6,8 @@ use model::object::{Meta, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp};
-use proto::control::{ClusterVolume, Info, RouteCertificate, RouteStatus};
-use proto::types::{JobTally, ServiceStatus};
+use proto::control::{ClusterVolume, Info, RouteCertificate, RouteStatus, VolumeCopy, VolumeDetails};
+use proto::types::{Handover, JobTally, ServiceStatus, WorkProgress};
 
 use super::health::{CountedService, HostNames};
 use super::layout::Section;
@@ -130,6 +130,70 @@ fn the_overview_lists_the_worst_problem_first_with_its_reason() {
     ]
     .map(|text| page.find(text).expect(text));
     assert!(places.is_sorted(), "{page}");
+}
+
+#[test]
+fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
+    let details = VolumeDetails {
+        now_ms: NOW.0,
+        used_bytes: 1_200_000,
+        copies: vec![VolumeCopy {
+            node: "h3".into(),
+            is_standby: true,
+            lag_ms: Some(12_000),
+            ..Default::default()
+        }],
+        pause_ns: 171_000_000,
+        has_backups: true,
+        last_backup_ms: NOW.0 - 5 * 3_600_000,
+        ..Default::default()
+    };
+    let pages = |details| {
+        let volumes = vec![ClusterVolume {
+            details: Some(details),
+            ..Default::default()
+        }];
+        let (list, services) = (volumes::list(&volumes).0, vec![service("a", 1, 1, None)]);
+        let survey = ClusterSurvey {
+            volumes,
+            services,
+            ..Default::default()
+        };
+        (list, joined(overview::parts(&survey, NOW)))
+    };
+    let has = |page: &str, texts: &[&str]| assert!(texts.iter().all(|text| page.contains(text)), "{page}");
+    let (list, overview) = pages(details.clone());
+    has(&list, &["1.2MB", "h3, 12s behind", "171ms", "5 hours ago"]);
+    has(&overview, &["No problems"]);
+    let (list, overview) = pages(VolumeDetails {
+        is_late: true,
+        backup_error: "no <bucket>".into(),
+        diverged: 1,
+        handover: Some(Handover {
+            target: "h2".into(),
+            ..Default::default()
+        }),
+        progress: Some(WorkProgress {
+            done: 3,
+            total: 9,
+            ..Default::default()
+        }),
+        ..details
+    });
+    has(
+        &list,
+        &["copying to h2", r#"max="9" value="3""#, "no &lt;bucket&gt;"],
+    );
+    has(
+        &overview,
+        &[
+            "3 problems",
+            "Backup failed",
+            "Standby late",
+            "Diverged copy",
+            "Moving",
+        ],
+    );
 }
 
 #[test]

@@ -138,6 +138,14 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
         "service create -q --name done --mode replicated-job web:v1 sleep 0",
     )?;
     bed.ok(1, "service update -q --force web")?;
+    let folder = bed.hosts.dir().display();
+    fs::write(format!("{folder}/restic.env"), "RESTIC_PASSWORD=test")?;
+    bed.ok(1, &format!("secret create restic {folder}/restic.env"))?;
+    bed.ok(1, &format!(
+        "service create -q --name db --update-monitor 0s \
+         --mount src=data,dst=/data,volume-standby.copies=1,volume-backup.to={folder},volume-backup.secret=restic web:v1"
+    ))?;
+    bed.ok(1, "volume backup data")?;
     bed.ok(
         1,
         "service create -d --name checkout --restart-delay 0s --restart-max-attempts 2 web:v1 cat /missing",
