@@ -1,0 +1,176 @@
+//! Copies, measures and removes plain folders.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use rustix::fs::{self as sys, AtFlags};
+use rustix::io::Errno;
+
+use crate::blocks::{CHUNK, SEGMENT, next_data, read_padded, segment_length};
+use crate::entry::FolderTotals;
+use crate::error::{Attempt, CopyError, Result, below};
+use crate::manifest::FolderManifest;
+use crate::patch::{PatchedFile, Patcher, SpaceGuard, Unsynced};
+use crate::progress::CopyProgress;
+use crate::state::STATE;
+use crate::tree::{self, FileTree};
+use crate::walk::{FolderUse, FolderWalk};
+
+fn parent_and_name(path: &Path) -> Result<(&Path, &[u8])> {
+    let parts = path
+        .parent()
+        .zip(path.file_name())
+        .ok_or(Errno::INVAL)
+        .at("use the folder", path, b"")?;
+    Ok((
+        if parts.0.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            parts.0
+        },
+        parts.1.as_bytes(),
+    ))
+}
+
+pub(crate) fn create_private_folder(folder: &Path) -> Result<()> {
+    let created = fs::DirBuilder::new().mode(0o700).create(folder);
+    created
+        .and_then(|()| files::sync_parent(folder))
+        .at("create the folder", folder, b"")
+}
+
+/// Renames a folder to a missing or empty one, so that a power cut does not undo it.
+pub(crate) fn rename_folder(from: &Path, to: &Path) -> Result<()> {
+    let renamed = fs::rename(from, to).and_then(|()| files::sync_parent(to));
+    renamed
+        .and_then(|()| files::sync_parent(from))
+        .at("move a folder to", to, b"")
+}
+
+/// Makes `to`, which is missing or empty, an exact copy of a folder without writers, and syncs it. Files share their blocks where the
+/// file system can do that. The copy is made in `.NAME.partial` beside `to`, so `to` is never incomplete.
+///
+/// # Errors
+/// [`CopyError::Io`], [`CopyError::DiskFull`], [`CopyError::UnknownWriter`], [`CopyError::Cancelled`]. The partial copy is removed.
+pub fn copy_folder(from: &Path, to: &Path, progress: &CopyProgress) -> Result<FolderTotals> {
+    let (parent, name) = parent_and_name(to)?;
+    let partial = below(parent, &[b".", name, b".partial"].concat());
+    let source = FileTree::open(from)?;
+    remove_tree(&partial)?;
+    create_private_folder(&partial)?;
+    let copied = fill(&source, &partial, parent, progress).and_then(|totals| {
+        crash::point("volume.copy.before_rename");
+        rename_folder(&partial, to).map(|()| totals)
+    });
+    if copied.is_err() {
+        // The first error is the cause, and the next copy removes what is left.
+        let _ = remove_tree(&partial);
+    }
+    copied
+}
+
+fn fill(source: &FileTree, to: &Path, scratch: &Path, progress: &CopyProgress) -> Result<FolderTotals> {
+    progress.begin_step(measure_folder(&source.path, progress)?.used);
+    let (target, mut unsynced, space) = (FileTree::open(to)?, Unsynced::default(), SpaceGuard::default());
+    let mut patcher = Patcher::new(&target, &FolderManifest::empty(scratch)?, &mut unsynced);
+    let (mut walk, mut totals) = (
+        FolderWalk::new(source, Some(scratch), FolderUse::Sealed)?,
+        FolderTotals::default(),
+    );
+    while let Some(found) = walk.next()? {
+        progress.check()?;
+        patcher.advance(&found.entry.path)?;
+        let mut used = 0;
+        if !found.entry.is_file() {
+            patcher.put(&found.entry, None)?;
+        } else if let Some(from) = walk.open(&found)? {
+            let (file, mut end) = (patcher.open_file(&from.entry, None)?, 0);
+            let (size, path) = (from.entry.size, &from.entry.path);
+            while let Some(data) = next_data(&from.file, end, size).at("read", &source.path, path)? {
+                for start in (data.0..data.1).step_by(segment_length(SEGMENT, 0)) {
+                    progress.check()?;
+                    let length = segment_length(data.1 - start, 0);
+                    copy_range(&from.file, &file, start, length, &space).at("copy", &source.path, path)?;
+                    progress.advance(length as u64);
+                }
+                (end, used) = (data.1, used + data.1 - data.0);
+            }
+            walk.close(&from)?;
+            patcher.close_file(&file, &from.entry)?;
+        }
+        totals.add(&found.entry, used);
+    }
+    patcher.finish()?;
+    unsynced.sync(&target)?;
+    Ok(totals)
+}
+
+fn copy_range(
+    from: &File,
+    to: &PatchedFile,
+    mut offset: u64,
+    mut length: usize,
+    space: &SpaceGuard,
+) -> io::Result<()> {
+    space.admit(&to.file, length as u64)?;
+    while length > 0 {
+        let (mut read_at, mut write_at) = (offset, offset);
+        let count =
+            match sys::copy_file_range(from, Some(&mut read_at), &to.file, Some(&mut write_at), length) {
+                // The kernel copies only within one file system.
+                Ok(0) | Err(Errno::XDEV | Errno::INVAL | Errno::NOTSUP | Errno::NOSYS) => {
+                    let mut buffer = vec![0; length.min(CHUNK)];
+                    read_padded(from, &mut buffer, offset)?;
+                    to.write(offset, &buffer, true, space)?;
+                    buffer.len()
+                }
+                copied => copied?,
+            };
+        (offset, length) = (offset + count as u64, length - count);
+    }
+    Ok(())
+}
+
+/// Counts the contents of a folder, which may have writers, without reading its files. It writes nothing, so it does not remember the
+/// names of a file: each of them counts as a file, with its share of the space.
+///
+/// # Errors
+/// [`CopyError::Io`], [`CopyError::Cancelled`].
+pub fn measure_folder(folder: &Path, progress: &CopyProgress) -> Result<FolderTotals, CopyError> {
+    let tree = FileTree::open(folder)?;
+    let (mut walk, mut totals) = (
+        FolderWalk::new(&tree, None, FolderUse::Live)?,
+        FolderTotals::default(),
+    );
+    while let Some(found) = walk.next()? {
+        progress.check()?;
+        let used = found.status.stx_blocks * 512 / u64::from(found.status.stx_nlink.max(1));
+        totals.add(&found.entry, if found.entry.is_file() { used } else { 0 });
+    }
+    Ok(totals)
+}
+
+/// Removes a folder with its contents. A missing folder is no error. A replica loses its state first, so its rest is never whole.
+///
+/// # Errors
+/// [`CopyError::Io`], also at a mount point.
+pub fn remove_folder(folder: &Path) -> Result<()> {
+    if let Ok(tree) = FileTree::open(folder)
+        && sys::unlinkat(&tree.root, STATE, AtFlags::empty()).is_ok()
+    {
+        sys::fsync(&tree.root).at("sync", folder, b"")?;
+    }
+    remove_tree(folder)
+}
+
+fn remove_tree(folder: &Path) -> Result<()> {
+    let (parent, name) = parent_and_name(folder)?;
+    match File::open(parent) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        opened => tree::remove(opened.at("open", parent, b"")?.as_fd(), name).at("remove", folder, b""),
+    }
+}

@@ -1,0 +1,334 @@
+//! Asks a source for its manifest and for blocks, and trusts none of its answers.
+
+use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{Scope, ScopedJoinHandle};
+use std::time::SystemTime;
+
+use prost::Message;
+
+use crate::blocks::{SEGMENT, ZERO};
+use crate::delta::{NeededSegment, NeededSegments, SegmentPatch};
+use crate::entry::{Entry, FolderTotals, is_inside, order, split_path};
+use crate::error::{Attempt, CopyError, Result, invalid};
+use crate::manifest::{FolderManifest, RecordFile, unnamed_file};
+use crate::patch::SpaceGuard;
+use crate::progress::{CopyProgress, join, spread};
+use crate::wire::{
+    self, EntriesRange, PARTS_MAX, PAYLOAD_MAX, SegmentDelta, SegmentRequest, SourceAnswer, SourceLink,
+    SourceRequest,
+};
+
+/// Requests that wait for their answers at the same time. Each holds at most one segment of data.
+const IN_FLIGHT: usize = 8;
+/// Maximum number of pages in a manifest. That is about 60 million names.
+const PAGES_MAX: u64 = 1 << 20;
+/// Maximum bytes of the entries of a manifest.
+const ENTRIES_BYTES_MAX: u64 = 16 << 30;
+
+/// The requests of one pull.
+pub(crate) struct Fetcher<'a> {
+    link: &'a dyn SourceLink,
+    progress: &'a CopyProgress,
+    /// Empty until the source has told it.
+    checksum: String,
+    salt: u32,
+    pub received: AtomicU64,
+    pub changed: AtomicU64,
+}
+
+impl<'a> Fetcher<'a> {
+    pub(crate) fn new(link: &'a dyn SourceLink, checksum: Option<&str>, progress: &'a CopyProgress) -> Self {
+        let salt = SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .subsec_micros()
+            % 8;
+        let checksum = checksum.unwrap_or_default().to_owned();
+        Self {
+            link,
+            progress,
+            checksum,
+            salt,
+            received: 0.into(),
+            changed: 0.into(),
+        }
+    }
+
+    fn ask(&self, request: SourceRequest) -> Result<SourceAnswer> {
+        self.progress.check()?;
+        let request = SourceRequest {
+            checksum: self.checksum.clone(),
+            salt: self.salt,
+            ..request
+        };
+        let packed = self.link.call(wire::pack(&request));
+        self.progress.check()?;
+        let packed = packed.map_err(CopyError::Link)?;
+        self.received.fetch_add(packed.len() as u64, Ordering::Relaxed);
+        self.progress.count_received(packed.len() as u64);
+        let answer: SourceAnswer = wire::unpack(&packed)?;
+        if !self.checksum.is_empty() && answer.checksum != self.checksum {
+            return Err(CopyError::SourceChanged);
+        }
+        Ok(answer)
+    }
+
+    /// Builds the entries of the source from the pages of `have` and those that differ, and checks them.
+    pub(crate) fn entries(&mut self, have: &FolderManifest) -> Result<(RecordFile, FolderTotals)> {
+        if self.checksum == have.checksum() {
+            return Ok((have.entries.clone(), check_entries(&have.entries)?));
+        }
+        let (folder, space) = (&*have.entries.folder, SpaceGuard::default());
+        let file = unnamed_file(folder)?;
+        let missing = self.copy_known_pages(have, &file)?;
+        spread(&missing, IN_FLIGHT, |ranges| {
+            let answer = self.ask(SourceRequest {
+                ranges: ranges.clone(),
+                ..SourceRequest::default()
+            })?;
+            if answer.entries.len() != ranges.iter().map(|range| range.length as usize).sum::<usize>() {
+                return invalid("another part of its manifest than it announced");
+            }
+            let mut rest = answer.entries.as_slice();
+            space
+                .admit(&file, rest.len() as u64)
+                .at("write the manifest in", folder, b"")?;
+            for range in ranges {
+                let (first, later) = rest.split_at(range.length as usize);
+                file.write_all_at(first, range.offset)
+                    .at("write the manifest in", folder, b"")?;
+                rest = later;
+            }
+            Ok(())
+        })?;
+        let entries = RecordFile::new(Arc::new(file), folder)?;
+        if entries.checksum.to_string() != self.checksum {
+            return invalid("a manifest with a wrong checksum");
+        }
+        let totals = check_entries(&entries)?;
+        Ok((entries, totals))
+    }
+
+    /// Writes the pages that `have` shares with the source to `file`. Returns the other ranges, as one list for each request.
+    fn copy_known_pages(&mut self, have: &FolderManifest, file: &File) -> Result<Vec<Vec<EntriesRange>>> {
+        let known: HashMap<_, _> = have
+            .pages()?
+            .iter()
+            .map(|page| (page.hash, (page.offset, page.length)))
+            .collect();
+        let (mut missing, mut room) = (Vec::<Vec<EntriesRange>>::new(), 0);
+        let (mut first_page, mut offset) = (0, 0);
+        loop {
+            let answer = self.ask(SourceRequest {
+                first_page,
+                ..SourceRequest::default()
+            })?;
+            first_page += answer.pages.len() as u64;
+            let end = offset
+                + answer
+                    .pages
+                    .iter()
+                    .map(|page| u64::from(page.length))
+                    .sum::<u64>();
+            if answer.pages.is_empty()
+                || first_page > answer.page_count.min(PAGES_MAX)
+                || end > ENTRIES_BYTES_MAX
+            {
+                return invalid("a manifest that is empty or too large");
+            }
+            self.checksum = answer.checksum;
+            for page in answer.pages {
+                let mut left = page.length;
+                if let Some((from, _)) = known
+                    .get(page.hash.as_slice())
+                    .filter(|(_, length)| *length == u64::from(left))
+                {
+                    let mut bytes = vec![0; left as usize];
+                    let copied = have.entries.file.read_exact_at(&mut bytes, *from);
+                    let copied = copied.and_then(|()| file.write_all_at(&bytes, offset));
+                    copied.at("write the manifest in", &have.entries.folder, b"")?;
+                    offset += u64::from(left);
+                    continue;
+                }
+                while left > 0 {
+                    if room == 0 || missing.last().is_some_and(|ranges| ranges.len() == PARTS_MAX) {
+                        missing.push(Vec::new());
+                        room = u32::try_from(PAYLOAD_MAX).expect("a message has 1 MiB");
+                    }
+                    let length = left.min(room);
+                    missing
+                        .last_mut()
+                        .expect("a list was added")
+                        .push(EntriesRange { offset, length });
+                    (offset, left, room) = (offset + u64::from(length), left - length, room - length);
+                }
+            }
+            if first_page == answer.page_count {
+                return Ok(missing);
+            }
+        }
+    }
+
+    /// Fetches some segments with as many requests as their blocks need.
+    fn patches(&self, needs: Vec<NeededSegment>) -> Result<Vec<SegmentPatch>> {
+        let mut segments: Vec<_> = needs.iter().map(|need| self.request_for(need)).collect();
+        let (mut needs, mut patches, mut partial) =
+            (VecDeque::from(needs), Vec::new(), SegmentDelta::default());
+        while !needs.is_empty() {
+            let answer = self.ask(SourceRequest {
+                segments: segments.clone(),
+                ..SourceRequest::default()
+            })?;
+            let count = answer.deltas.len();
+            if count == 0 || count > needs.len() {
+                return invalid("other segments than were asked for");
+            }
+            for (index, mut delta) in answer.deltas.into_iter().enumerate() {
+                self.changed.fetch_add(delta.data.len() as u64, Ordering::Relaxed);
+                partial.blocks.append(&mut delta.blocks);
+                partial.zero_blocks.append(&mut delta.zero_blocks);
+                if partial.data.is_empty() {
+                    partial.data = delta.data;
+                } else {
+                    partial
+                        .data
+                        .reserve_exact(needs[0].length.saturating_sub(partial.data.len()));
+                    partial.data.append(&mut delta.data);
+                }
+                let blocks = needs[0].present.len();
+                if partial.data.len() > needs[0].length
+                    || partial.blocks.len() + partial.zero_blocks.len() > blocks
+                {
+                    return invalid("more bytes than it announced");
+                }
+                if index + 1 < count || answer.next_block == 0 {
+                    let need = needs.pop_front().expect("there is a need for each delta");
+                    patches.push(need.accept(std::mem::take(&mut partial))?);
+                } else if answer.next_block > segments[index].first_block
+                    && (answer.next_block as usize) < blocks
+                {
+                    segments[index].first_block = answer.next_block;
+                } else {
+                    return invalid("an answer that makes no progress");
+                }
+            }
+            segments.drain(..segments.len() - needs.len());
+        }
+        Ok(patches)
+    }
+
+    fn request_for(&self, need: &NeededSegment) -> SegmentRequest {
+        let count = need
+            .present
+            .iter()
+            .rposition(|hash| *hash != ZERO)
+            .map_or(0, |last| last + 1);
+        let hints = need.present[..count]
+            .iter()
+            .map(|hash| wire::hint(hash, self.salt))
+            .collect();
+        SegmentRequest {
+            entry: need.entry,
+            segment: need.segment,
+            first_block: 0,
+            hints,
+        }
+    }
+}
+
+/// Checks that the entries are a tree in the order of a manifest. Then no path leads out of the root, or through a link.
+fn check_entries(entries: &RecordFile) -> Result<FolderTotals> {
+    let (mut reader, mut totals) = (entries.read_from(0), FolderTotals::default());
+    let (mut folders, mut previous) = (Vec::<Vec<u8>>::new(), None::<Vec<u8>>);
+    while let Some(entry) = reader
+        .next::<Entry>()
+        .or_else(|_| invalid("a manifest that is not readable"))?
+    {
+        while folders.pop_if(|folder| !is_inside(&entry.path, folder)).is_some() {}
+        let is_in_place = match &previous {
+            None => entry.path.is_empty(),
+            Some(previous) => {
+                order(previous, &entry.path).is_lt()
+                    && folders
+                        .last()
+                        .is_some_and(|folder| folder == split_path(&entry.path).0)
+            }
+        };
+        if !is_in_place || !entry.is_valid() || entry.encode_to_vec() != reader.last {
+            let path: String = String::from_utf8_lossy(&entry.path).chars().take(200).collect();
+            return invalid(&format!("a manifest with the forbidden entry {path:?}"));
+        }
+        totals.add(&entry, entry.data_bytes());
+        if entry.is_folder() {
+            folders.push(entry.path.clone());
+        }
+        previous = Some(entry.path);
+    }
+    previous.map_or_else(|| invalid("a manifest without a root"), |_| Ok(totals))
+}
+
+/// Fetches segments ahead of their use, so that the round trips overlap, and returns them in order.
+pub(crate) struct PatchPipeline<'scope, 'env> {
+    scope: &'scope Scope<'scope, 'env>,
+    fetcher: &'env Fetcher<'env>,
+    needs: NeededSegments,
+    /// The need that did not fit into the last batch.
+    ahead: Option<NeededSegment>,
+    running: VecDeque<ScopedJoinHandle<'scope, Result<Vec<SegmentPatch>>>>,
+    ready: std::vec::IntoIter<SegmentPatch>,
+}
+
+impl<'scope, 'env> PatchPipeline<'scope, 'env> {
+    pub(crate) fn new(
+        scope: &'scope Scope<'scope, 'env>,
+        fetcher: &'env Fetcher<'env>,
+        needs: NeededSegments,
+    ) -> Self {
+        Self {
+            scope,
+            fetcher,
+            needs,
+            ahead: None,
+            running: VecDeque::new(),
+            ready: Vec::new().into_iter(),
+        }
+    }
+
+    fn next_batch(&mut self) -> Result<Vec<NeededSegment>> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(need) = self
+            .ahead
+            .take()
+            .map_or_else(|| self.needs.next(), |need| Ok(Some(need)))?
+        {
+            bytes += need.length as u64;
+            if bytes > SEGMENT || batch.len() == PARTS_MAX {
+                self.ahead = Some(need);
+                break;
+            }
+            batch.push(need);
+        }
+        Ok(batch)
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<SegmentPatch>> {
+        if self.ready.len() == 0 {
+            while self.running.len() < IN_FLIGHT {
+                let (batch, fetcher) = (self.next_batch()?, self.fetcher);
+                if batch.is_empty() {
+                    break;
+                }
+                self.running
+                    .push_back(self.scope.spawn(move || fetcher.patches(batch)));
+            }
+            if let Some(first) = self.running.pop_front() {
+                self.ready = join(first)?.into_iter();
+            }
+        }
+        Ok(self.ready.next())
+    }
+}

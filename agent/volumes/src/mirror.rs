@@ -1,0 +1,335 @@
+//! Renews the mirrors of live folders: passes while the writers run, and a last one while they are paused.
+//!
+//! A pass compares each changed file with its mirror, which is quicker than hashing it. It hashes only the blocks that it writes.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use crate::blocks::{
+    BLOCK, CHUNK, Hash, SEGMENT, UNKNOWN, ZERO, block_hash, is_zero, read_padded, segment_length,
+    segments_with_data,
+};
+use crate::error::{Attempt, CopyError, Result};
+use crate::manifest::{FolderManifest, ManifestRecord, ManifestWriter};
+use crate::patch::{PatchedFile, Patcher, SpaceGuard};
+use crate::progress::{CopyProgress, PauseClock, processors, spread};
+use crate::replica::Replica;
+use crate::state::{CopyLabel, boot};
+use crate::tree::{self, FileTree};
+use crate::walk::{FolderUse, FolderWalk, FoundFile};
+
+/// Maximum number of passes before the pause.
+const LIVE_PASSES_MAX: usize = 4;
+/// After a pass that wrote more bytes, the mirror is synced. Otherwise the kernel might slow down the writes in the pause.
+const DIRTY_MAX: u64 = 64 << 20;
+
+/// Pauses the writers of a group of folders.
+pub trait Freezer {
+    /// Pauses all writers, and then chooses a label for each folder of the group, in its order.
+    ///
+    /// # Errors
+    /// The cause, for people. No writer is paused then.
+    fn freeze(&mut self) -> Result<Vec<CopyLabel>, String>;
+
+    /// Lets the writers continue, and returns how long they were paused. It is called once after each successful [`Self::freeze`].
+    ///
+    /// # Errors
+    /// The pause did not hold all the time. The snapshot is discarded.
+    fn thaw(&mut self) -> Result<Duration, String>;
+}
+
+/// What a renewal has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RenewReport {
+    /// How long the writers were paused.
+    pub pause: Duration,
+    /// Bytes that all passes have written.
+    pub changed: u64,
+    /// Bytes of the files that were compared during the pause.
+    pub compared_in_pause: u64,
+}
+
+/// One folder of the group.
+struct Renewal<'a> {
+    live: FileTree,
+    mirror: &'a mut Replica,
+    manifest: FolderManifest,
+    /// Whether the stamps of live files in the manifest are from this boot. A power cut can keep a write and lose its ctime.
+    has_live_stamps: bool,
+}
+
+/// One pass over all folders of the group.
+struct MirrorPass<'a> {
+    pause: Option<PauseClock>,
+    space: SpaceGuard,
+    compared: u64,
+    progress: &'a CopyProgress,
+}
+
+/// Gives each mirror the contents that its live folder has during one pause of the writers, and syncs it.
+///
+/// # Errors
+/// [`CopyError::PauseTooLong`], [`CopyError::Freeze`], [`CopyError::UnknownWriter`], [`CopyError::DiskFull`], [`CopyError::Cancelled`];
+/// [`CopyError::Io`] if a live file cannot be read. The writers run again, and the mirrors may not be whole. If a live folder is
+/// missing, no mirror has changed.
+pub fn renew_mirrors(
+    group: &mut [(&Path, &mut Replica)],
+    freezer: &mut dyn Freezer,
+    max_pause: Duration,
+    progress: &CopyProgress,
+) -> Result<RenewReport> {
+    let mut renewals = Vec::new();
+    for (live, mirror) in group {
+        let live = FileTree::open(live)?;
+        mirror.finish_applying(progress)?;
+        let manifest = mirror.survey(false, progress)?;
+        let has_live_stamps = mirror.state.renewed_in.as_deref() == Some(boot());
+        renewals.push(Renewal {
+            live,
+            mirror,
+            manifest,
+            has_live_stamps,
+        });
+    }
+    for renewal in &mut renewals {
+        renewal.mirror.begin_patching(false)?;
+        renewal.mirror.remove_journal()?;
+    }
+    let changed = run_live_passes(&mut renewals, max_pause, progress)?;
+    let paused = run_paused_pass(&mut renewals, freezer, max_pause, progress);
+    for (index, Renewal { mirror, manifest, .. }) in renewals.into_iter().enumerate() {
+        let entries = manifest.entries.clone();
+        // This reaches the disk with the manifest whose stamps it is about.
+        let before = mirror.state.renewed_in.replace(boot().to_owned());
+        let whole = paused.as_ref().ok().map(|(labels, _)| (labels[index], &entries));
+        // After a failed pause, the manifest still saves the next renewal the work of the live passes.
+        let ended = mirror.end_patching(manifest, whole, progress);
+        if ended.is_err() {
+            mirror.state.renewed_in = before;
+        }
+        if paused.is_ok() {
+            ended?;
+        }
+    }
+    paused.map(|(_, report)| RenewReport {
+        changed: changed + report.changed,
+        ..report
+    })
+}
+
+/// Repeats passes until one is short, or not much shorter than the last. Returns the bytes written.
+fn run_live_passes(
+    renewals: &mut [Renewal<'_>],
+    max_pause: Duration,
+    progress: &CopyProgress,
+) -> Result<u64> {
+    let (mut changed, mut last) = (0, Duration::MAX);
+    for _ in 0..LIVE_PASSES_MAX {
+        let began = Instant::now();
+        let written = MirrorPass::run(renewals, None, progress)?.0;
+        changed += written;
+        if written > DIRTY_MAX {
+            for Renewal { mirror, .. } in renewals.iter_mut() {
+                mirror.unsynced.sync(&mirror.tree()?)?;
+            }
+        }
+        crash::point("volume.renew.after_pass");
+        let time = began.elapsed();
+        if time < max_pause / 4 || time > last / 2 {
+            break;
+        }
+        last = time;
+    }
+    Ok(changed)
+}
+
+fn run_paused_pass(
+    renewals: &mut [Renewal<'_>],
+    freezer: &mut dyn Freezer,
+    limit: Duration,
+    progress: &CopyProgress,
+) -> Result<(Vec<CopyLabel>, RenewReport)> {
+    let clock = PauseClock {
+        began: Instant::now(),
+        limit,
+    };
+    let labels = freezer.freeze().map_err(CopyError::Freeze)?;
+    crash::point("volume.renew.frozen");
+    let passed = MirrorPass::run(renewals, Some(clock), progress);
+    // The writers may have thawed by themselves after the limit, which explains every other error.
+    let in_time = clock.check();
+    crash::point("volume.renew.before_thaw");
+    let thawed = freezer.thaw();
+    crash::point("volume.renew.after_thaw");
+    in_time?;
+    let pause = thawed.map_err(CopyError::Freeze)?;
+    let (changed, compared_in_pause) = passed?;
+    assert_eq!(
+        labels.len(),
+        renewals.len(),
+        "the freezer gives each folder a label"
+    );
+    Ok((
+        labels,
+        RenewReport {
+            pause,
+            changed,
+            compared_in_pause,
+        },
+    ))
+}
+
+impl<'a> MirrorPass<'a> {
+    /// Returns the bytes that were written, and those that were compared.
+    fn run(
+        renewals: &mut [Renewal<'_>],
+        pause: Option<PauseClock>,
+        progress: &'a CopyProgress,
+    ) -> Result<(u64, u64)> {
+        let mut pass = Self {
+            pause,
+            space: SpaceGuard::default(),
+            compared: 0,
+            progress,
+        };
+        progress.begin_step(renewals.iter().map(|renewal| renewal.manifest.totals.used).sum());
+        for renewal in renewals {
+            renewal.manifest = pass.mirror_folder(renewal)?;
+            renewal.has_live_stamps = true;
+        }
+        Ok((pass.space.written.load(Ordering::Relaxed), pass.compared))
+    }
+
+    fn check(&self) -> Result<()> {
+        self.progress.check()?;
+        self.pause.map_or(Ok(()), PauseClock::check)
+    }
+
+    fn mirror_folder(&mut self, renewal: &mut Renewal<'_>) -> Result<FolderManifest> {
+        let Renewal {
+            live,
+            mirror,
+            manifest,
+            has_live_stamps,
+        } = renewal;
+        let usage = if self.pause.is_some() {
+            FolderUse::Paused
+        } else {
+            FolderUse::Live
+        };
+        let tree = mirror.tree()?;
+        let mut walk = FolderWalk::new(live, Some(&mirror.folder), usage)?;
+        let mut patcher = Patcher::new(&tree, manifest, &mut mirror.unsynced);
+        let mut writer = ManifestWriter::new(manifest.hashes.clone())?;
+        while let Some(found) = walk.next()? {
+            self.check()?;
+            let old = patcher.advance(&found.entry.path)?;
+            if !found.entry.is_file() {
+                patcher.put(&found.entry, old.as_ref().map(|old| &old.entry))?;
+                writer.push(&ManifestRecord::new(found.entry, []))?;
+                continue;
+            }
+            let old = old.filter(|old| old.entry.is_file());
+            let stamp = Some(tree::stamp(&found.status));
+            if let Some(same) = old
+                .as_ref()
+                .filter(|old| *has_live_stamps && old.note.live_stamp == stamp)
+            {
+                self.progress.advance(same.entry.data_bytes());
+                writer.push(same)?;
+            } else if let Some(file) = walk.open(&found)? {
+                let patched = patcher.open_file(&file.entry, old.as_ref())?;
+                let mut record =
+                    self.mirror_file((live, &file), (&tree, &patched), old.as_ref(), manifest)?;
+                record.note.live_stamp = walk.close(&file)?;
+                record.note.stamp = patcher.close_file(&patched, &record.entry)?;
+                writer.push(&record)?;
+            } else {
+                patcher.remove(&found.entry.path)?;
+            }
+        }
+        patcher.finish()?;
+        writer.finish()
+    }
+
+    fn mirror_file(
+        &mut self,
+        (live, from): (&FileTree, &FoundFile),
+        (mirror, to): (&FileTree, &PatchedFile),
+        old: Option<&ManifestRecord>,
+        manifest: &FolderManifest,
+    ) -> Result<ManifestRecord> {
+        let (size, path) = (from.entry.size, &from.entry.path);
+        let mut segments = segments_with_data(&from.file, size).at("read", &live.path, path)?;
+        segments.extend(
+            old.iter()
+                .flat_map(|old| old.entry.segments())
+                .map(|(segment, _)| segment),
+        );
+        segments.retain(|segment| segment_length(size, *segment) > 0);
+        segments.sort_unstable();
+        segments.dedup();
+        // While the writers run, they need the other processors.
+        let threads = if self.pause.is_some() { processors() } else { 1 };
+        let stored = spread(&segments, threads, |&segment| {
+            self.check()?;
+            let length = segment_length(size, segment);
+            let mut hashes = manifest.hashes.resized(old, segment, size);
+            let (mut new, mut present) = (vec![0; length.min(CHUNK)], vec![0; length.min(CHUNK)]);
+            for (start, hashes) in (0..length).step_by(CHUNK).zip(hashes.chunks_mut(CHUNK / BLOCK)) {
+                let (offset, new) = (
+                    segment * SEGMENT + start as u64,
+                    &mut new[..CHUNK.min(length - start)],
+                );
+                read_padded(&from.file, new, offset).at("read", &live.path, path)?;
+                let written = self.mirror_chunk(to, offset, new, &mut present[..new.len()], hashes);
+                written.at("write", &mirror.path, path)?;
+            }
+            self.progress.advance(length as u64);
+            manifest.hashes.store(segment, &hashes, old)
+        })?;
+        self.compared += segments
+            .iter()
+            .map(|segment| segment_length(size, *segment) as u64)
+            .sum::<u64>();
+        Ok(ManifestRecord::new(from.entry.clone(), stored))
+    }
+
+    /// Writes the blocks of `new` that differ from the mirror, and updates their hashes.
+    fn mirror_chunk(
+        &self,
+        to: &PatchedFile,
+        offset: u64,
+        new: &[u8],
+        present: &mut [u8],
+        hashes: &mut [Hash],
+    ) -> io::Result<()> {
+        if is_zero(hashes.as_flattened()) {
+            for (hash, block) in hashes.iter_mut().zip(new.chunks(BLOCK)) {
+                *hash = block_hash(block);
+            }
+            return if is_zero(hashes.as_flattened()) {
+                Ok(())
+            } else {
+                to.write(offset, new, true, &self.space)
+            };
+        }
+        if read_padded(&to.file, present, offset).is_err() {
+            hashes.fill(UNKNOWN);
+        }
+        for (index, (hash, (new, present))) in hashes
+            .iter_mut()
+            .zip(new.chunks(BLOCK).zip(present.chunks(BLOCK)))
+            .enumerate()
+        {
+            if *hash == UNKNOWN || new != present {
+                let was_zero = *hash == ZERO && is_zero(present);
+                to.write(offset + (index * BLOCK) as u64, new, was_zero, &self.space)?;
+                *hash = block_hash(new);
+            }
+        }
+        Ok(())
+    }
+}

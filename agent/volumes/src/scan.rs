@@ -1,0 +1,75 @@
+//! Makes the manifest of a folder, and reads only the files that have changed since the last one.
+
+use crate::blocks::{BLOCK, UNKNOWN, hash_segment, segment_length, segments_with_data};
+use crate::error::{Attempt, Result};
+use crate::manifest::{FolderManifest, HashFile, ManifestRecord, ManifestWriter};
+use crate::progress::{CopyProgress, processors, spread};
+use crate::tree::{self, FileTree};
+use crate::walk::{FolderUse, FolderWalk, FoundFile};
+
+pub(crate) fn scan(
+    tree: &FileTree,
+    last: &FolderManifest,
+    usage: FolderUse,
+    progress: &CopyProgress,
+) -> Result<FolderManifest> {
+    let mut walk = FolderWalk::new(tree, Some(&last.entries.folder), usage)?;
+    let (mut known, mut writer) = (last.read(), ManifestWriter::new(last.hashes.clone())?);
+    progress.begin_step(last.totals.used);
+    while let Some(found) = walk.next()? {
+        progress.check()?;
+        if !found.entry.is_file() {
+            writer.push(&ManifestRecord::new(found.entry, []))?;
+            continue;
+        }
+        let old = known.find(&found.entry.path)?;
+        if let Some(old) = old
+            .as_ref()
+            .filter(|old| old.note.stamp == Some(tree::stamp(&found.status)))
+        {
+            // The status is the judge of the properties: a file system may have rounded those that were set.
+            let mut record = ManifestRecord {
+                entry: found.entry,
+                note: old.note.clone(),
+            };
+            record.entry.attributes.clone_from(&old.entry.attributes);
+            record.entry.segments.clone_from(&old.entry.segments);
+            progress.advance(record.entry.data_bytes());
+            writer.push(&record)?;
+        } else if let Some(file) = walk.open(&found)? {
+            let mut record = read_file(tree, &file, old.as_ref(), &last.hashes, usage, progress)?;
+            record.note.stamp = walk.close(&file)?;
+            record.note.live_stamp = old
+                .filter(|old| old.entry == record.entry)
+                .and_then(|old| old.note.live_stamp);
+            writer.push(&record)?;
+        }
+    }
+    writer.finish()
+}
+
+fn read_file(
+    tree: &FileTree,
+    found: &FoundFile,
+    old: Option<&ManifestRecord>,
+    hashes: &HashFile,
+    usage: FolderUse,
+    progress: &CopyProgress,
+) -> Result<ManifestRecord> {
+    let FoundFile { file, entry, .. } = found;
+    let segments = segments_with_data(file, entry.size).at("read", &tree.path, &entry.path)?;
+    let stored = spread(&segments, processors(), |&segment| {
+        progress.check()?;
+        let length = segment_length(entry.size, segment);
+        let blocks = match hash_segment(file, entry.size, segment) {
+            // A bad sector in a replica is damage like any other: the next pull writes the segment again.
+            Err(error) if usage == FolderUse::Private && error.raw_os_error() == Some(libc::EIO) => {
+                vec![UNKNOWN; length.div_ceil(BLOCK)]
+            }
+            read => read.at("read", &tree.path, &entry.path)?,
+        };
+        progress.advance(length as u64);
+        hashes.store(segment, &blocks, old)
+    })?;
+    Ok(ManifestRecord::new(entry.clone(), stored))
+}

@@ -1,0 +1,324 @@
+//! Answers the requests of receivers from a folder and its manifest.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use rustix::fs::OFlags;
+
+use crate::blocks::{BLOCK, SEGMENT, ZERO, block_hash, block_length, read_padded, segment_length};
+use crate::entry::FolderTotals;
+use crate::error::{Attempt, CopyError, Result, below, invalid};
+use crate::manifest::{FolderManifest, ManifestPage, ManifestRecord};
+use crate::progress::CopyProgress;
+use crate::scan::scan;
+use crate::state::{DAMAGE_MARK, ReplicaState};
+use crate::tree::{self, FileTree};
+use crate::walk::FolderUse;
+use crate::wire::{
+    self, NO_HINT, PAGES_PER_ANSWER, PARTS_MAX, PAYLOAD_MAX, PageSummary, SegmentDelta, SegmentRequest,
+    SourceAnswer, SourceLink, SourceRequest,
+};
+
+/// Decoded pages that a source keeps. The page of a large file is needed for each of its segments.
+const CACHED_PAGES: usize = 4;
+
+/// The kinds of folders that are served.
+pub(crate) enum Served {
+    /// Its blocks are sent as they are at that time.
+    Live,
+    /// The flag tells the scanner that its cache is wrong.
+    Sealed { is_stale: Arc<AtomicBool> },
+    /// The folder with the state of the replica.
+    Replica(PathBuf),
+}
+
+pub(crate) struct ServedFolder {
+    pub tree: FileTree,
+    pub manifest: FolderManifest,
+    pub kind: Served,
+    pages: Vec<ManifestPage>,
+    cache: Mutex<VecDeque<(usize, Arc<[ManifestRecord]>)>>,
+}
+
+/// Serves one state of a folder to any number of receivers.
+#[derive(Clone)]
+pub struct CopySource(pub(crate) Arc<ServedFolder>);
+
+impl CopySource {
+    pub(crate) fn new(tree: FileTree, manifest: FolderManifest, kind: Served) -> Result<Self> {
+        let pages = manifest.pages()?;
+        Ok(Self(Arc::new(ServedFolder {
+            tree,
+            manifest,
+            kind,
+            pages,
+            cache: Mutex::default(),
+        })))
+    }
+
+    /// The hash over all names, properties and data, in hexadecimal digits.
+    pub fn checksum(&self) -> String {
+        self.0.manifest.checksum()
+    }
+
+    /// The counts and sizes of the folder.
+    pub fn totals(&self) -> FolderTotals {
+        self.0.manifest.totals
+    }
+
+    /// Answers one request. It reads less than 1 MiB of the files.
+    ///
+    /// # Errors
+    /// [`CopyError::Invalid`] for a bad request; [`CopyError::SourceChanged`] if the block of a replica was patched since; [`CopyError::Damaged`] or
+    /// [`CopyError::UnknownWriter`] if a block of a replica or a sealed folder has another hash; [`CopyError::Io`].
+    pub fn answer(&self, request: &[u8]) -> Result<Vec<u8>> {
+        let (request, served): (SourceRequest, _) = (wire::unpack(request)?, &self.0);
+        let mut answer = SourceAnswer {
+            checksum: self.checksum(),
+            ..SourceAnswer::default()
+        };
+        if request.ranges.len().max(request.segments.len()) > PARTS_MAX {
+            return invalid("a request with too many parts");
+        } else if !request.checksum.is_empty() && request.checksum != answer.checksum {
+            return Ok(wire::pack(&answer));
+        } else if !request.ranges.is_empty() {
+            served.add_entries(&request, &mut answer)?;
+        } else if !request.segments.is_empty() {
+            served.add_deltas(&request, &mut answer)?;
+        } else {
+            answer.page_count = served.pages.len() as u64;
+            let pages = served
+                .pages
+                .iter()
+                .skip(usize::try_from(request.first_page).unwrap_or(usize::MAX));
+            answer
+                .pages
+                .extend(pages.take(PAGES_PER_ANSWER).map(|page| PageSummary {
+                    hash: page.hash.to_vec(),
+                    length: u32::try_from(page.length).expect("records and pages are bounded"),
+                }));
+        }
+        Ok(wire::pack(&answer))
+    }
+}
+
+impl SourceLink for CopySource {
+    fn call(&self, request: Vec<u8>) -> Result<Vec<u8>, String> {
+        self.answer(&request).map_err(causes::chain)
+    }
+}
+
+impl ServedFolder {
+    /// The error for a file that differs from the manifest. It also makes the owner of the folder read everything again.
+    fn mismatch(&self, path: &[u8]) -> CopyError {
+        let path = below(&self.tree.path, path);
+        match &self.kind {
+            Served::Live => CopyError::SourceChanged,
+            Served::Sealed { is_stale } => {
+                is_stale.store(true, Ordering::SeqCst);
+                CopyError::UnknownWriter(path)
+            }
+            Served::Replica(folder) => {
+                let whole = ReplicaState::read(folder)
+                    .ok()
+                    .flatten()
+                    .and_then(|state| state.status.whole);
+                if whole.is_none_or(|whole| whole.checksum != self.manifest.checksum()) {
+                    return CopyError::SourceChanged;
+                }
+                let marked = File::create(folder.join(DAMAGE_MARK)).at("write to", folder, b"");
+                marked
+                    .err()
+                    .unwrap_or_else(|| CopyError::Damaged(format!("{path:?} differs from its hashes")))
+            }
+        }
+    }
+
+    fn add_entries(&self, request: &SourceRequest, answer: &mut SourceAnswer) -> Result<()> {
+        let size = self.pages.last().map_or(0, |page| page.offset + page.length);
+        for range in &request.ranges {
+            let (start, length) = (answer.entries.len(), range.length as usize);
+            if start + length > PAYLOAD_MAX || range.offset.saturating_add(range.length.into()) > size {
+                return invalid("a request beyond the manifest");
+            }
+            answer.entries.resize(start + length, 0);
+            let read = self
+                .manifest
+                .entries
+                .file
+                .read_exact_at(&mut answer.entries[start..], range.offset);
+            read.at("read the manifest of", &self.tree.path, b"")?;
+        }
+        Ok(())
+    }
+
+    fn page(&self, number: usize) -> Result<Arc<[ManifestRecord]>> {
+        if let Some((_, records)) = self.cache.lock().iter().find(|(cached, _)| *cached == number) {
+            return Ok(records.clone());
+        }
+        let page = &self.pages[number];
+        let end = self
+            .pages
+            .get(number + 1)
+            .map_or(self.manifest.totals.entries + 1, |next| next.first);
+        let mut reader = self.manifest.read_from(page.offset, page.notes_offset);
+        let records: Arc<[_]> = (page.first..end)
+            .map_while(|_| reader.next().transpose())
+            .collect::<Result<_>>()?;
+        let mut cache = self.cache.lock();
+        cache.truncate(CACHED_PAGES - 1);
+        cache.push_front((number, records.clone()));
+        Ok(records)
+    }
+
+    fn add_deltas(&self, request: &SourceRequest, answer: &mut SourceAnswer) -> Result<()> {
+        let (mut room, mut page) = (PAYLOAD_MAX, (usize::MAX, Arc::from([])));
+        for wanted in &request.segments {
+            let number = self
+                .pages
+                .partition_point(|page| page.first <= wanted.entry)
+                .saturating_sub(1);
+            if page.0 != number {
+                page = (number, self.page(number)?);
+            }
+            let position = usize::try_from(wanted.entry - self.pages[number].first).unwrap_or(usize::MAX);
+            let record = page
+                .1
+                .get(position)
+                .filter(|record| segment_length(record.entry.size, wanted.segment) > 0);
+            let Some(record) = record else {
+                return invalid("a request for data that the manifest does not have");
+            };
+            let (delta, next_block) = self.delta(record, wanted, request.salt, &mut room)?;
+            answer.deltas.push(delta);
+            answer.next_block = next_block;
+            if room < BLOCK {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The differing blocks that fit into `room`, and the first block that was not looked at (0: none).
+    fn delta(
+        &self,
+        record: &ManifestRecord,
+        wanted: &SegmentRequest,
+        salt: u32,
+        room: &mut usize,
+    ) -> Result<(SegmentDelta, u32)> {
+        let (root, path) = (&self.tree.path, &record.entry.path);
+        let hashes = self
+            .manifest
+            .hashes
+            .load(record, wanted.segment)
+            .ok_or_else(|| self.mismatch(path))?;
+        let length = segment_length(record.entry.size, wanted.segment);
+        let (mut delta, mut next_block, mut bytes) = (SegmentDelta::default(), 0, 0);
+        for (block, hash) in (0u32..).zip(&hashes).skip(wanted.first_block as usize) {
+            let theirs = wanted.hints.get(block as usize).copied().unwrap_or(0);
+            if theirs != NO_HINT && theirs == wire::hint(hash, salt) {
+                continue;
+            } else if *room < BLOCK {
+                next_block = block;
+                break;
+            } else if *hash == ZERO {
+                delta.zero_blocks.push(block);
+                *room -= 2;
+            } else {
+                delta.blocks.push(block);
+                bytes += block_length(length, block as usize);
+                *room -= block_length(length, block as usize);
+            }
+        }
+        if bytes == 0 {
+            return Ok((delta, next_block));
+        }
+        delta.data = vec![0; bytes];
+        // A live file that has vanished is sent as zeros. The next pass removes it.
+        if let Some((file, _)) =
+            tree::open_file(self.tree.root.as_fd(), path, OFlags::RDONLY).at("open", root, path)?
+        {
+            let mut start = 0;
+            for run in delta.blocks.chunk_by(|a, b| a + 1 == *b) {
+                let end = bytes.min(start + run.len() * BLOCK);
+                let offset = wanted.segment * SEGMENT + u64::from(run[0]) * BLOCK as u64;
+                match read_padded(&file, &mut delta.data[start..end], offset) {
+                    Err(_) if matches!(self.kind, Served::Replica(_)) => return Err(self.mismatch(path)),
+                    read => read.at("read", root, path)?,
+                }
+                start = end;
+            }
+        }
+        let mut blocks = delta.blocks.iter().zip(delta.data.chunks(BLOCK));
+        if !matches!(self.kind, Served::Live)
+            && blocks.any(|(block, data)| block_hash(data) != hashes[*block as usize])
+        {
+            return Err(self.mismatch(path));
+        }
+        Ok((delta, next_block))
+    }
+}
+
+/// Scans a folder again and again. Each scan reads only the files that may have changed since the last one.
+pub struct FolderScanner {
+    folder: PathBuf,
+    scratch: PathBuf,
+    last: Option<FolderManifest>,
+    is_stale: Arc<AtomicBool>,
+}
+
+impl FolderScanner {
+    /// `scratch` is an existing folder on the same file system, outside `folder`. It only gets files without a name.
+    pub fn new(folder: &Path, scratch: &Path) -> Self {
+        Self {
+            folder: folder.to_owned(),
+            scratch: scratch.to_owned(),
+            last: None,
+            is_stale: Arc::default(),
+        }
+    }
+
+    /// Scans the folder while containers write to it. The result is no state that the folder ever had, but it is near to one.
+    ///
+    /// # Errors
+    /// [`CopyError::Io`] if a file cannot be read; [`CopyError::DiskFull`]; [`CopyError::Cancelled`].
+    pub fn scan_live(&mut self, progress: &CopyProgress) -> Result<CopySource> {
+        self.scan(FolderUse::Live, Served::Live, progress)
+    }
+
+    /// Scans the folder after all its writers have ended.
+    ///
+    /// # Errors
+    /// Those of [`Self::scan_live`], and [`CopyError::UnknownWriter`].
+    pub fn scan_sealed(&mut self, progress: &CopyProgress) -> Result<CopySource> {
+        self.scan(
+            FolderUse::Sealed,
+            Served::Sealed {
+                is_stale: self.is_stale.clone(),
+            },
+            progress,
+        )
+    }
+
+    fn scan(&mut self, usage: FolderUse, kind: Served, progress: &CopyProgress) -> Result<CopySource> {
+        if self.is_stale.swap(false, Ordering::SeqCst) {
+            self.last = None;
+        }
+        let last = match &self.last {
+            Some(last) if usage == FolderUse::Live => last.clone().compacted()?,
+            Some(last) => last.clone(),
+            None => FolderManifest::empty(&self.scratch)?,
+        };
+        let tree = FileTree::open(&self.folder)?;
+        let manifest = scan(&tree, &last, usage, progress)?;
+        self.last = Some(manifest.clone());
+        CopySource::new(tree, manifest, kind)
+    }
+}
