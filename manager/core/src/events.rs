@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{AcmeFailure, Availability, Certificate, Node, NodeRole, NodeState, Object, Service};
+use model::object::{
+    AcmeFailure, Availability, Certificate, Node, NodeRole, NodeState, Object, Service, WorkKind, WorkOutcome,
+};
 use model::spec::{ATTACHMENT_LABEL, ServiceMode};
 
 use crate::state::{Kind, State};
@@ -11,9 +13,9 @@ use crate::txn::{Change, Changes};
 /// An event of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// Kind of the object: service, node, network, secret, config, certificate or issuer.
+    /// Kind of the object: service, node, network, secret, config, volume, certificate or issuer.
     pub kind: &'static str,
-    /// What happened: create, update or remove.
+    /// What happened: create, update or remove; for a volume also the work that has ended, such as move or backup.
     pub action: &'static str,
     /// ID of the object.
     pub id: String,
@@ -149,15 +151,84 @@ fn event(change: &Change) -> Option<ClusterEvent> {
     })
 }
 
+/// The events of a volume: it becomes late or stops being late, or work on it ends. As in Docker, the ID is the name.
+fn volume_events(change: &Change) -> Vec<ClusterEvent> {
+    let (Some(Object::Volume(was)), Some(Object::Volume(is))) = (&change.before, &change.after) else {
+        return Vec::new();
+    };
+    let event = |action, facts: Facts| {
+        let facts = facts
+            .into_iter()
+            .chain([("name", is.name.clone())])
+            .filter(|(_, value)| !value.is_empty());
+        ClusterEvent {
+            kind: Kind::Volume.as_str(),
+            action,
+            id: is.name.clone(),
+            attributes: facts.map(|(key, value)| (key.to_owned(), value)).collect(),
+        }
+    };
+    let ended = |outcome: &WorkOutcome| {
+        let action = match outcome.kind {
+            WorkKind::Move | WorkKind::Drain => "move",
+            WorkKind::Restore => "restore",
+            WorkKind::Promotion => "promote",
+            WorkKind::Failover => "failover",
+            WorkKind::Snapshot => "snapshot",
+            WorkKind::Backup => "backup",
+            WorkKind::Removal => "remove-snapshot",
+        };
+        let facts = vec![
+            (
+                "result",
+                if outcome.error.is_empty() {
+                    "succeeded"
+                } else {
+                    "failed"
+                }
+                .to_owned(),
+            ),
+            ("error", outcome.error.clone()),
+            ("id", outcome.id.clone()),
+            (
+                "node.id",
+                outcome.node.map(|node| node.to_string()).unwrap_or_default(),
+            ),
+        ];
+        event(action, facts)
+    };
+    let (was, is) = (&was.upkeep, &is.upkeep);
+    let late = || {
+        event(
+            "update",
+            vec![
+                ("late.old", was.is_late.to_string()),
+                ("late.new", is.is_late.to_string()),
+            ],
+        )
+    };
+    let new = is
+        .outcomes
+        .iter()
+        .filter(|outcome| !was.outcomes.contains(outcome));
+    new.map(ended)
+        .chain((was.is_late != is.is_late).then(late))
+        .collect()
+}
+
 /// The events of a log entry.
 pub fn events(changes: &Changes) -> Vec<ClusterEvent> {
-    changes.items.iter().filter_map(event).collect()
+    let all = changes.items.iter();
+    all.flat_map(|change| event(change).into_iter().chain(volume_events(change)))
+        .collect()
 }
 
 /// The changes between two states, for a manager that received a newer state as a whole.
 pub fn changes_between(old: &State, new: &State) -> Changes {
     let objects = |state: &State| -> BTreeMap<_, Object> {
-        let kinds = Kind::ALL.iter().filter(|kind| has_events(**kind));
+        let kinds = Kind::ALL
+            .iter()
+            .filter(|kind| has_events(**kind) || **kind == Kind::Volume);
         let all = kinds.flat_map(|kind| state.objects_of(*kind));
         all.map(|object| (object.key(), object)).collect()
     };

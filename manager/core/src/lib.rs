@@ -23,6 +23,9 @@ pub mod admit;
 // The leader's loop: changes of the state become the next transaction.
 pub mod plan;
 
+// Another loop of the leader moves volumes, and looks after their standbys and backups.
+pub mod upkeep;
+
 // The leader tells each node its tasks, and when a task may stop.
 pub mod assignments;
 pub mod challenge_acks;

@@ -48,6 +48,7 @@ pub(crate) fn reconcile(
         return None;
     };
     let mut wake = Wake::default();
+    let is_shut_out = leave::for_handover(scratch, &service, now, ids);
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);
     if service.spec.mode.is_job() {
         job::drive(scratch, id, now, ids, &mut wake);
@@ -58,7 +59,10 @@ pub(crate) fn reconcile(
     }
     let wanted = wanted_slots(scratch, &service);
     close_slots(scratch, &service, &wanted);
-    update::drive(scratch, id, &wanted, now, ids, &mut wake);
+    // The end of the handover resumes the rollout.
+    if !is_shut_out {
+        update::drive(scratch, id, &wanted, now, ids, &mut wake);
+    }
     // The rollout may have changed the spec back to the earlier one.
     let service = scratch.service(id).cloned().unwrap_or(service);
     let mut slots = by_slot(scratch, id);

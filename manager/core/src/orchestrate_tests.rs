@@ -20,6 +20,7 @@ use crate::node_health::UnregisteredNodes;
 use crate::plan::{Dirty, Plan, plan};
 use crate::state::State;
 use crate::txn::{Action, Entry, Txn};
+use crate::upkeep::{self, VolumeReports};
 
 /// Creates a worker node that is ready.
 pub(crate) fn node(id: u128, hostname: &str) -> Node {
@@ -65,8 +66,13 @@ pub(crate) struct Sim {
     pub(crate) state: State,
     pub(crate) now: Timestamp,
     pub(crate) ids: Counter,
-    dead: BTreeSet<NodeId>,
+    pub(crate) dead: BTreeSet<NodeId>,
     dirty: Dirty,
+    pub(crate) reports: VolumeReports,
+    /// When the loop for the upkeep of volumes runs next.
+    pub(crate) upkeep_at: Option<Timestamp>,
+    /// Whether a plan looks only at the objects that have changed, and at no time.
+    pub(crate) follows_changes: bool,
     /// Lowest number of running tasks since the test last reset this field.
     pub(crate) fewest: usize,
     pub(crate) most: usize,
@@ -80,6 +86,9 @@ impl Sim {
             ids: Counter::default(),
             dead: BTreeSet::new(),
             dirty: Dirty::default(),
+            reports: VolumeReports::new(START),
+            upkeep_at: None,
+            follows_changes: false,
             fewest: usize::MAX,
             most: 0,
         };
@@ -121,6 +130,9 @@ impl Sim {
         };
         let changes = self.state.apply(&entry).expect("decided on this very state");
         self.dirty.add(&changes);
+        if upkeep::concerns(&self.state, &changes) {
+            self.upkeep_at = Some(self.now);
+        }
         self.state.check().expect("sound after every entry");
     }
 
@@ -180,7 +192,9 @@ impl Sim {
     /// Makes one plan for all objects, as a leader with which all nodes have registered.
     fn plan(&mut self) -> Plan {
         let mut dirty = self.dirty.take();
-        dirty.add_everything();
+        if !self.follows_changes {
+            dirty.add_everything();
+        }
         plan(
             &self.state,
             &dirty,
@@ -194,12 +208,35 @@ impl Sim {
     pub(crate) fn settle(&mut self) {
         for _ in 0..PLANS_MAX {
             let next = self.plan();
-            if next.txn.is_empty() {
+            if !next.txn.is_empty() {
+                self.commit(next.txn);
+            } else if !self.plan_upkeep() {
                 return;
             }
-            self.commit(next.txn);
         }
         panic!("{PLANS_MAX} plans were not enough: {:?}", self.tasks("web"));
+    }
+
+    /// Applies a plan for the upkeep of volumes. Returns whether it changed anything.
+    fn plan_upkeep(&mut self) -> bool {
+        let next = upkeep::plan(&self.state, &mut self.reports, self.now);
+        let is_due = self.upkeep_at.is_some_and(|at| at <= self.now);
+        assert!(
+            is_due || next.txn.is_empty(),
+            "nothing has woken the loop for {next:?}"
+        );
+        if is_due {
+            self.upkeep_at = next.wake;
+        }
+        if next.txn.is_empty() {
+            return false;
+        }
+        self.commit(next.txn);
+        assert_eq!(
+            upkeep::plan(&self.state, &mut self.reports, self.now).txn,
+            Txn::default()
+        );
+        true
     }
 
     pub(crate) fn agents(&mut self) {

@@ -14,7 +14,7 @@ use crate::node_health::UnregisteredNodes;
 use crate::orchestrate;
 use crate::schedule;
 use crate::stacks;
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, is_closed, is_stranded};
 use crate::txn::{Changes, Txn};
 use crate::volumes;
 
@@ -86,7 +86,15 @@ impl Dirty {
                     self.room = true;
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
-                Key::Network(_) | Key::Cluster | Key::Volume(_) => self.room = true,
+                Key::Network(_) | Key::Cluster => self.room = true,
+                Key::Volume(_) => {
+                    self.room = true;
+                    if let Some(Object::Volume(volume)) = &change.after
+                        && (is_closed(volume) || is_stranded(volume))
+                    {
+                        self.nodes.extend(volume.home);
+                    }
+                }
                 Key::Task(_) => {
                     for object in change.before.iter().chain(change.after.iter()) {
                         if let Object::Task(task) = object {

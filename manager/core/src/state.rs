@@ -11,6 +11,7 @@ mod scratch;
 pub(crate) mod stack_history;
 mod tasks_by_node;
 mod users;
+mod volumes;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ pub use node_loads::NodeReservations;
 pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
 pub(crate) use users::{references, refers_to, user_of, user_of_object};
+pub use volumes::has_upkeep;
+pub(crate) use volumes::{has_work, is_closed, is_stranded, says_stranded};
 
 /// All objects that the cluster stores. A clone is cheap, and does not change with the original.
 #[derive(Debug, Clone, Default)]
@@ -69,6 +72,7 @@ pub struct State {
     files: OrdSet<(VolumeId, NodeId)>,
     /// The volumes that reserve space or that their homes must adopt, by their homes.
     by_home: OrdSet<(NodeId, VolumeId)>,
+    upkeep: volumes::UpkeepIndex,
     dependencies: dependencies::DependencyIndex,
     loads: node_loads::NodeLoads,
     // The value is the holder: within one entry the next holder may be written before the last one releases the
@@ -558,7 +562,8 @@ impl State {
             Object::Access(o) => self.access.put(o),
             Object::Volume(o) => {
                 let entry = home_entry(&o);
-                let old = self.volumes.insert(o.id, o);
+                let old = self.volumes.insert(o.id, o.clone());
+                self.upkeep.replace(old.as_deref(), Some(&o));
                 self.unindex_home(old);
                 self.by_home.extend(entry);
             }
@@ -670,6 +675,7 @@ impl State {
             Key::Access(id) => self.access.delete(id),
             Key::Volume(id) => {
                 let old = self.volumes.remove(&id);
+                self.upkeep.replace(old.as_deref(), None);
                 self.unindex_home(old);
             }
         }
@@ -732,6 +738,7 @@ impl State {
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity
             || rebuilt.files != self.files
+            || rebuilt.upkeep != self.upkeep
             || rebuilt.dependencies != self.dependencies
             || !rebuilt.loads.agrees(&self.loads)
             || rebuilt.addresses != self.addresses

@@ -14,7 +14,7 @@ use crate::orchestrate_tests::Sim;
 use crate::txn::{Action, Txn};
 use crate::volumes::listing;
 
-fn volume(name: &str, scope: Option<&str>) -> Mount {
+pub(crate) fn volume(name: &str, scope: Option<&str>) -> Mount {
     Mount {
         kind: MountKind::Volume {
             name: name.into(),
@@ -32,7 +32,7 @@ fn volume(name: &str, scope: Option<&str>) -> Mount {
     }
 }
 
-fn service(name: &str, replicas: u32, volumes: &[&str]) -> ServiceSpec {
+pub(crate) fn service(name: &str, replicas: u32, volumes: &[&str]) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: name.into(),
         mode: ServiceMode::Replicated { replicas },
@@ -43,13 +43,13 @@ fn service(name: &str, replicas: u32, volumes: &[&str]) -> ServiceSpec {
     spec
 }
 
-fn on(mut spec: ServiceSpec, host: &str) -> ServiceSpec {
+pub(crate) fn on(mut spec: ServiceSpec, host: &str) -> ServiceSpec {
     spec.task.placement.constraints = vec![format!("node.hostname=={host}")];
     spec
 }
 
 impl Sim {
-    fn live(&self, service: &str) -> Vec<&Task> {
+    pub(crate) fn live(&self, service: &str) -> Vec<&Task> {
         let all = self
             .state
             .tasks()
@@ -58,7 +58,7 @@ impl Sim {
     }
 
     /// The node of the only live task of a service, which must run.
-    fn host_of(&self, service: &str) -> u128 {
+    pub(crate) fn host_of(&self, service: &str) -> u128 {
         let tasks = self.live(service);
         assert_eq!(tasks.len(), 1, "{tasks:?}");
         assert_eq!(tasks[0].status.state, TaskState::Running, "{:?}", tasks[0].status);
@@ -66,17 +66,17 @@ impl Sim {
     }
 
     /// The reason of the only live task of a service, which must have no node.
-    fn waits(&self, service: &str) -> &str {
+    pub(crate) fn waits(&self, service: &str) -> &str {
         let tasks = self.live(service);
         assert_eq!((tasks.len(), tasks[0].node), (1, None));
         &tasks[0].status.error
     }
 
-    fn reports(&mut self, node: u128, name: &str, content: VolumeContent) {
+    pub(crate) fn reports(&mut self, node: u128, name: &str, content: VolumeContent) {
         self.describes(node, |about| about.volumes.extend([(name.into(), content)]));
     }
 
-    fn describes(&mut self, node: u128, change: impl FnOnce(&mut NodeDescription)) {
+    pub(crate) fn describes(&mut self, node: u128, change: impl FnOnce(&mut NodeDescription)) {
         let known = self.state.node(NodeId(node)).unwrap();
         let mut description = known.description.clone();
         change(&mut description);
@@ -90,13 +90,13 @@ impl Sim {
         });
     }
 
-    fn rehome(&mut self, name: &str, node: Option<&str>) {
+    pub(crate) fn rehome(&mut self, name: &str, node: Option<&str>) {
         let made = admit::rehome_volume(&self.state, name, node);
         self.admit(made);
         self.run(10);
     }
 
-    fn remove_web(&mut self) {
+    pub(crate) fn remove_web(&mut self) {
         let gone = admit::remove_services(&self.state, &["web".into()]);
         self.admit(gone);
         self.run(10);
@@ -124,6 +124,9 @@ fn a_task_waits_for_its_drained_lost_or_removed_home_and_says_so() {
     let mut sim = Sim::new(3);
     sim.create(service("web", 1, &["data"]));
     let home = sim.host_of("web");
+    for other in (1..=3).filter(|node| *node != home) {
+        sim.reports(other, "data", VolumeContent::Files);
+    }
     sim.node_spec(home, |s| s.availability = Availability::Drain);
     sim.run(30);
     assert!(
@@ -230,7 +233,7 @@ fn the_scope_node_frees_a_task_that_waits_for_its_home() {
     let mut sim = Sim::new(2);
     sim.create(service("web", 1, &["data"]));
     let home = sim.host_of("web");
-    sim.node_spec(home, |s| s.availability = Availability::Drain);
+    sim.node_seen(home, NodeState::Down);
     sim.run(10);
     sim.update(|s| s.task.container.mounts = vec![volume("data", Some("node"))]);
     sim.run(30);

@@ -4,6 +4,7 @@
 //! there or wait.
 
 pub mod listing;
+pub(crate) mod users;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
 use model::{Level, NodeId, ServiceId, template};
 
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, is_closed, is_stranded};
 
 /// The volumes of a task spec whose files are on the disk of a node.
 pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
@@ -26,6 +27,35 @@ pub fn of_task(task: &Task) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
     on_disk(&task.spec)
         .filter(move |v| !(v.is_named_by_node_or_task() || is_global && v.is_named_by_slot()))
         .filter_map(|v| Some((template::expand_without_node(v.name, task).ok()?, v)))
+}
+
+/// Whether a task mounts the volume with this name.
+pub(crate) fn uses(task: &Task, name: &str) -> bool {
+    // Claims need no template. A task has none for a volume that got its home later.
+    task.volumes.iter().any(|claim| claim.name == name)
+        || task.volumes.len() < on_disk(&task.spec).count() && of_task(task).any(|(own, _)| own == name)
+}
+
+/// Whether a volume was made for a restore that has not succeeded yet.
+pub fn is_unfilled(volume: &Volume) -> bool {
+    volume.home.is_none() && volume.role == VolumeRole::Take
+}
+
+/// The volumes of a task that the managers know.
+fn known_to<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Volume>> {
+    of_task(task).filter_map(|(name, _)| state.volume(&name))
+}
+
+/// Whether a handover keeps a task from one of its volumes.
+pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
+    let is_closed_here = |v: &Arc<Volume>| is_closed(v) && (task.node.is_none() || task.node == v.home);
+    state.has_closed_volumes() && known_to(state, task).any(is_closed_here)
+}
+
+/// Whether a task on a drained node has data there that the managers will move.
+pub(crate) fn waits_for_move(state: &State, task: &Task) -> bool {
+    let here = || known_to(state, task).filter(|v| v.home.is_some() && v.home == task.node);
+    state.level() >= Level::COPIES && here().any(|v| v.may_have_data) && !here().any(|v| is_stranded(v))
 }
 
 /// Whether a task can write to the volume with this name. A task that only reads, such as one for backups, says nothing
@@ -72,7 +102,7 @@ pub(crate) fn tasks_with<'a>(state: &'a State, name: &'a str) -> impl Iterator<I
 }
 
 /// The host name of a node, or words for a node that the cluster does not have any more.
-pub(crate) fn host_name(state: &State, node: NodeId) -> String {
+pub fn host_name(state: &State, node: NodeId) -> String {
     state.node(node).map_or_else(
         || format!("the removed node {}", node.short()),
         |n| n.description.hostname.clone(),
@@ -111,11 +141,9 @@ pub(crate) fn record_use(scratch: &mut Scratch, service: ServiceId) {
             let started = task.running_at.filter(|at| *at >= known.meta.created_at);
             let role = started.map_or(known.role, |_| VolumeRole::Home);
             if (role, true) != (known.role, known.may_have_data) {
-                let used = Volume {
-                    role,
-                    may_have_data: true,
-                    ..(**known).clone()
-                };
+                let mut used = (**known).clone();
+                (used.role, used.may_have_data) = (role, true);
+                used.upkeep.origin.take_if(|_| role == VolumeRole::Home);
                 scratch.put(Object::Volume(Arc::new(used)));
             }
         }

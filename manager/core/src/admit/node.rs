@@ -44,7 +44,11 @@ pub fn update_node(
     spec.drain = drain(state, &node, &spec, now)?;
     let mut warnings = Vec::new();
     if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
-        warnings.extend(super::volume::drain_warnings(state, node.id));
+        warnings.extend(super::volume_home::drain_warnings(
+            state,
+            node.id,
+            spec.drain.unwrap_or_default().order,
+        ));
     }
     if spec.role != node.spec.role {
         match spec.role {
@@ -186,7 +190,7 @@ pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result
             ));
         }
         if !force {
-            super::volume::check_node_removal(&scratch, id)?;
+            super::volume_home::check_node_removal(&scratch, id)?;
         }
         super::join::orphan(&mut scratch, id, "its node was removed");
         scratch.delete(key);

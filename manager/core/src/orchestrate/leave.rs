@@ -4,14 +4,74 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{Availability, Drain, Key, Node, NodeState, Service, Task};
+use model::ids::IdSource;
+use model::object::{Availability, Drain, Key, Node, NodeState, Service, SlotKey, Task};
 use model::spec::{ServiceMode, UpdateOrder};
 use model::task_state::DesiredState;
 use model::{Level, NodeId, TaskId, Timestamp};
 
-use super::Wake;
+use super::{Wake, make_task};
 use crate::schedule::constraint;
 use crate::state::{Scratch, State};
+use crate::volumes;
+
+/// Stops the tasks of a service whose volumes are being handed over. Each slot gets a successor with the spec that it ran, whatever its
+/// restart policy and its history say. Returns whether any task has to wait for a handover.
+pub(super) fn for_handover(
+    scratch: &mut Scratch,
+    service: &Service,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> bool {
+    if !scratch.has_closed_volumes() {
+        return false;
+    }
+    let mut slots: BTreeMap<(SlotKey, u64), Vec<Arc<Task>>> = BTreeMap::new();
+    for task in scratch.tasks_of_service(service.id).filter(|t| t.is_live()) {
+        slots
+            .entry((task.slot, task.iteration))
+            .or_default()
+            .push(task.clone());
+    }
+    let mut is_shut_out = false;
+    for (place, tasks) in slots {
+        is_shut_out |= tasks.iter().any(|t| volumes::is_shut_out(scratch, t));
+        let (stopped, staying): (Vec<_>, Vec<_>) = tasks
+            .iter()
+            .partition(|t| t.node.is_some() && volumes::is_shut_out(scratch, t));
+        for task in &stopped {
+            scratch.edit_task(task.id, |t| {
+                t.desired = DesiredState::Shutdown;
+                t.status.message = "its volume is moved or restored".into();
+            });
+        }
+        // A new task that runs beside the old one counts only when it is ready.
+        let rank = |t: &&Arc<Task>| {
+            (
+                t.desired == DesiredState::Ready || t.is_ready(),
+                t.meta.created_at,
+            )
+        };
+        if let Some(last) = stopped
+            .into_iter()
+            .max_by_key(rank)
+            .filter(|_| staying.is_empty())
+        {
+            let spec = (last.spec.clone(), last.spec_version);
+            make_task(
+                scratch,
+                service,
+                place,
+                spec,
+                DesiredState::Ready,
+                last.run_at.max(now),
+                now,
+                ids,
+            );
+        }
+    }
+    is_shut_out
+}
 
 /// Stops the tasks of a service that must leave their nodes and serve no clients. Returns the tasks that must leave,
 /// but first wait until another task has replaced them.
@@ -24,7 +84,12 @@ pub(super) fn enforce(
     let mut handing_over = BTreeSet::new();
     for (task, reason, rule) in leaving(scratch, service) {
         let over = rule.deadline_at.is_some_and(|at| at <= now);
-        if rule.order == UpdateOrder::StartFirst && !over && serves(scratch, service, &task) {
+        let may_stay = rule.order == UpdateOrder::StartFirst && !over;
+        if may_stay && leaves_with_its_data(scratch, &task) {
+            rule.deadline_at.iter().for_each(|at| wake.at(*at));
+            continue;
+        }
+        if may_stay && serves(scratch, service, &task) {
             rule.deadline_at.iter().for_each(|at| wake.at(*at));
             handing_over.insert(task.id);
             continue;
@@ -67,13 +132,19 @@ fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Dr
     found
 }
 
+/// Whether a task runs on while its volumes are copied away from its drained node.
+fn leaves_with_its_data(state: &State, task: &Task) -> bool {
+    let is_drained = |n: &Arc<Node>| n.spec.availability == Availability::Drain;
+    task.node.and_then(|id| state.node(id)).is_some_and(is_drained) && volumes::waits_for_move(state, task)
+}
+
 /// Whether a task must leave its node. This is also true for a task without a node.
 pub(super) fn must_leave(state: &State, task: &Task) -> bool {
     let stays = |n: &Arc<Node>| {
         n.spec.availability != Availability::Drain
             && constraint::all_hold(n, &task.spec.placement.constraints)
     };
-    !task.node.and_then(|id| state.node(id)).is_some_and(stays)
+    !task.node.and_then(|id| state.node(id)).is_some_and(stays) || volumes::is_shut_out(state, task)
 }
 
 /// The settings for tasks that must leave because the labels of their node changed.

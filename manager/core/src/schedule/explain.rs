@@ -7,8 +7,8 @@ use model::task_state::TaskState;
 use model::{Bytes, NanoCpus, ServiceId, TaskId};
 
 use super::filter::{self, ExclusionReason};
-use super::homes::{HomeRule, VolumeNeeds};
-use crate::state::State;
+use super::homes::{HomeRule, VolumeNeeds, waits_for_handover, way_out};
+use crate::state::{State, says_stranded};
 use crate::volumes::host_name;
 use crate::{allocate, host_ports};
 
@@ -55,7 +55,13 @@ pub(super) fn waits_for_volume(
         HomeRule::At(home, name) => (*home, name),
     };
     let waits = format!("waits for volume {name} on {}", host_name(state, home));
-    let reset = format!("`rswarm volume reset {name}` starts with an empty volume instead");
+    let upkeep = state.volume(name).map(|volume| &volume.upkeep);
+    let reset = way_out(state, name);
+    if let Some(handover) = upkeep.and_then(|upkeep| upkeep.handover.as_ref())
+        && state.node(home).is_none_or(|node| !filter::takes(node))
+    {
+        return Some(waits_for_handover(state, name, handover));
+    }
     let Some(node) = state.node(home) else {
         return Some(format!(
             "{waits}: if that host has joined again, run `rswarm volume adopt {name} NODE`; {reset}"
@@ -72,8 +78,12 @@ pub(super) fn waits_for_volume(
             format!("{waits}, which is down: the task starts when {host} is back; {reset}")
         }
         (Some(ExclusionReason::NotReady), NodeState::Ready) => {
+            let stranded = upkeep.and_then(|upkeep| upkeep.outcomes.iter().find(|o| says_stranded(o)));
             format!(
-                "{waits}, which is drained: the task starts after `rswarm node update --availability active {host}`"
+                "{waits}, which is drained: the task starts after `rswarm node update --availability active {host}`{}",
+                stranded
+                    .map(|outcome| format!(", or when the volume can move: {}", outcome.error))
+                    .unwrap_or_default()
             )
         }
         (Some(why), _) => format!(
@@ -91,6 +101,21 @@ pub(crate) fn home_of(state: &State, task: &Task) -> Option<(model::NodeId, Stri
         HomeRule::At(home, name) => Some((home, name)),
         HomeRule::Anywhere | HomeRule::Beside(_) | HomeRule::Nowhere(_) => None,
     }
+}
+
+/// The reason why a node would not take a task if it were the home of the task's volumes; `None` if it would.
+pub(crate) fn refusal_apart_from_volumes(state: &State, node: &Node, task: &Task) -> Option<String> {
+    let at_home = VolumeNeeds {
+        rule: HomeRule::At(node.id, String::new()),
+        ..VolumeNeeds::default()
+    };
+    let refused = filter::check_by(
+        state,
+        node,
+        task,
+        &filter::Requirements::with(state, task, at_home),
+    )?;
+    Some(reason(state, node, refused, task))
 }
 
 fn words(refused: ExclusionReason) -> &'static str {

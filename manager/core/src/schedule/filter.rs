@@ -63,10 +63,14 @@ impl Requirements {
     /// Parses the requirements of a task. A constraint that cannot be parsed holds on no node. The manager refuses such
     /// constraints when a service is created.
     pub(super) fn of(state: &State, task: &Task) -> Self {
+        Self::with(state, task, VolumeNeeds::of(state, task))
+    }
+
+    /// As [`Self::of`], with other demands of the volumes.
+    pub(super) fn with(state: &State, task: &Task, volumes: VolumeNeeds) -> Self {
         let all = task.spec.placement.constraints.iter();
         let constraints: Option<Vec<Constraint>> = all.map(|c| constraint::parse(c).ok()).collect();
         let neighbours = Neighbours::of(state, task);
-        let volumes = VolumeNeeds::of(state, task);
         let is_size_alone = constraints.iter().flatten().all(|c| !c.names_one_node())
             && neighbours.is_empty()
             && volumes.is_free()

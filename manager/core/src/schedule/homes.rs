@@ -3,13 +3,13 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use model::object::{Node, NodeState, Service, Task};
+use model::object::{Handover, Node, NodeState, Service, Task, Volume, WorkKind};
 use model::spec::{MountKind, VolumeScope};
 use model::{Bytes, Level, NodeId};
 
 use super::constraint::all_hold;
 use super::survey::{Survey, earlier_tasks, has_one_task, survey};
-use crate::state::State;
+use crate::state::{State, is_closed};
 use crate::volumes::{self, host_name};
 
 /// The nodes that the volumes of a task allow. The default allows every node.
@@ -119,6 +119,13 @@ impl VolumeNeeds {
 
 /// The rule that follows from the volumes of the task itself.
 fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
+    if let Some(why) = surveys
+        .iter()
+        .filter(|_| state.has_upkeep())
+        .find_map(|s| held_back(state, &s.volume))
+    {
+        return HomeRule::Nowhere(why);
+    }
     if let Some(Survey { volume, rivals }) = surveys.iter().find(|s| !s.rivals.is_empty()) {
         let (name, mut hosts) = (
             &volume.name,
@@ -136,13 +143,70 @@ fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
     let Some((home, name)) = homes.next() else {
         return HomeRule::Anywhere;
     };
+    let is_lost = |id| state.node(id).is_none_or(|n| n.status.state == NodeState::Down);
+    let lost = |id, name| {
+        format!(
+            "waits for volume {name} on {}, which is lost: {}",
+            host_name(state, id),
+            way_out(state, name)
+        )
+    };
     match homes.find(|(other, _)| *other != home) {
         None => HomeRule::At(home, name.clone()),
+        // The way out of a lost home comes first.
+        Some(_) if is_lost(home) => HomeRule::Nowhere(lost(home, name)),
+        Some((other, other_name)) if is_lost(other) => HomeRule::Nowhere(lost(other, other_name)),
         Some((other, other_name)) => HomeRule::Nowhere(format!(
-            "volume {name} is on {}, but volume {other_name} is on {}: copy the files of one to the other node, and run `rswarm volume adopt NAME NODE`",
+            "volume {name} is on {}, but volume {other_name} is on {}: bring them together with `rswarm volume move NAME NODE`",
             host_name(state, home),
             host_name(state, other)
         )),
+    }
+}
+
+/// The command with which tasks start although the home of a volume is lost.
+pub(super) fn way_out(state: &State, name: &str) -> String {
+    let upkeep = state.volume(name).map(|volume| &volume.upkeep);
+    let is_up = |id: &&NodeId| {
+        state
+            .node(**id)
+            .is_some_and(|n| n.status.state != NodeState::Down)
+    };
+    if let Some(standby) = upkeep.and_then(|upkeep| upkeep.standbys.iter().find(is_up)) {
+        let host = host_name(state, *standby);
+        format!(
+            "`rswarm volume promote {name} --accept-loss` uses the standby on {host} instead, and `rswarm service why` tells what that lacks"
+        )
+    } else if upkeep.is_some_and(|upkeep| upkeep.protection.backup.is_some()) {
+        format!("`rswarm volume restore {name} latest` uses the last backup instead")
+    } else {
+        format!("`rswarm volume reset {name}` starts with an empty volume instead")
+    }
+}
+
+/// The reason of a task that waits for a move or a restore.
+pub(super) fn waits_for_handover(state: &State, name: &str, handover: &Handover) -> String {
+    let work = if handover.kind == WorkKind::Restore {
+        "is restored on"
+    } else {
+        "has moved to"
+    };
+    format!(
+        "waits until volume {name} {work} {}",
+        host_name(state, handover.target)
+    )
+}
+
+/// The reason why no task may use a volume at the moment. A task that would give it another scope or home waits for the whole handover.
+fn held_back(state: &State, surveyed: &Volume) -> Option<String> {
+    let known = state.volume_by_id(surveyed.id)?;
+    let (name, is_unfilled) = (&known.name, volumes::is_unfilled(known));
+    match &known.upkeep.handover {
+        Some(handover) => (is_closed(known) || surveyed.home.is_none() || surveyed.epoch != known.epoch)
+            .then(|| waits_for_handover(state, name, handover)),
+        None => is_unfilled.then(|| {
+            format!("the restore of volume {name} has failed: restore it again, or start empty with `rswarm volume reset {name}`")
+        }),
     }
 }
 

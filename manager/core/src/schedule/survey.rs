@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{Key, Meta, Object, Service, Task, Volume, VolumeClaim, VolumeRole};
+use model::object::{Key, Meta, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeRole};
 use model::spec::{DiskVolume, ServiceMode, VolumeScope};
 use model::task_state::TaskState;
 use model::{Bytes, NodeId};
@@ -35,7 +35,7 @@ pub(crate) fn survey(
     let is_current = || {
         state
             .service(task.service)
-            .is_none_or(|s| s.spec_version == task.spec_version || s.spec.task == *task.spec)
+            .is_none_or(|s| s.spec_version == task.spec_version || s.spec.task.runs_like(&task.spec))
     };
     // A volume that an operator made with options, as for a file server, has no files on the disk of a node.
     let is_mounted = |home: Option<NodeId>| {
@@ -95,10 +95,22 @@ pub(crate) fn survey(
             VolumeRole::Create
         },
         may_have_data: home.is_some(),
-        upkeep: model::object::Upkeep::default(),
+        upkeep: known.map_or_else(Upkeep::default, |v| upkeep_of_other_contents(&v.upkeep)),
     };
     let rivals = holders;
     Survey { volume, rivals }
+}
+
+/// What stays when a volume gets another scope. The new contents descend from no copy, so the nodes keep their copies as diverged ones.
+fn upkeep_of_other_contents(old: &Upkeep) -> Upkeep {
+    Upkeep {
+        standbys: old.standbys.clone(),
+        leftovers: old.leftovers.clone(),
+        orders: old.orders.clone(),
+        outcomes: old.outcomes.clone(),
+        last_work: old.last_work,
+        ..Upkeep::default()
+    }
 }
 
 /// The size that one of these services gives to a volume; zero if none does.
@@ -168,6 +180,8 @@ pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -
     for Survey { mut volume, .. } in surveys {
         if volume.scope == VolumeScope::Cluster {
             volume.home = Some(node);
+            volume.upkeep.standbys.retain(|standby| *standby != node);
+            volume.upkeep.leftovers.retain(|left| left.node != node);
             claims.push(volume.claim());
         }
         // A volume that an operator resets meanwhile must not be claimed with its old epoch.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::object::{Availability, NodeState, Volume, VolumeRole};
+use model::object::{Availability, NodeState, Volume, VolumeRole, WorkKind};
 use model::spec::VolumeScope;
 use model::{Bytes, NodeId};
 
-use super::{host_name, of_task, shared_by};
+use super::{host_name, is_unfilled, of_task, shared_by};
 use crate::state::State;
 
 /// One volume with its home and its users.
@@ -62,12 +62,22 @@ pub fn list(state: &State) -> Vec<VolumeRow> {
             (false, false) => "not in use",
         };
         let problem = volume.and_then(|v| problem(state, v));
+        let is_waited_for = home.is_some() || volume.is_some_and(|v| is_unfilled(v));
+        let late = volume.filter(|v| v.upkeep.is_late).map(|_| "late");
+        let handover = volume.and_then(|v| v.upkeep.handover.as_ref());
+        let work = handover.map(|h| {
+            if h.kind == WorkKind::Restore {
+                "restoring"
+            } else {
+                "moving"
+            }
+        });
         VolumeRow {
             name: name.clone(),
             scope: volume.map_or(VolumeScope::Node, |v| v.scope),
             home: home.map(|node| (node, host_name(state, node))),
-            state: problem.unwrap_or(usual),
-            is_blocked: is_contested || (home.is_some() && problem.is_some()),
+            state: work.or(problem).or(late).unwrap_or(usual),
+            is_blocked: is_contested || (is_waited_for && problem.is_some() && work.is_none()),
             size: volume.map(|v| v.size).unwrap_or_default(),
             services,
             copies,
@@ -78,6 +88,9 @@ pub fn list(state: &State) -> Vec<VolumeRow> {
 
 /// The reason why tasks cannot use the data of a volume; `None` if they can.
 fn problem(state: &State, volume: &Volume) -> Option<&'static str> {
+    if is_unfilled(volume) {
+        return Some("restore failed");
+    }
     let Some(home) = volume.home else {
         return (volume.role == VolumeRole::Reset).then_some("starts empty");
     };

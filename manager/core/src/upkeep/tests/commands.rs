@@ -11,7 +11,7 @@ use crate::admit::{
 
 const BACKUP: &str = "backup.to=/backups,backup.secret=key";
 
-/// Histories such as `data:b1 data:s1@2 wal:?`: a backup, a snapshot on node 2, and a problem. Later words are newer.
+/// Histories such as `data:b1 data:s1@2 wal:?`: a backup, a snapshot on node 2, and a problem. The digits of a word are its time.
 fn histories(text: &str) -> VolumeHistories {
     let mut all = VolumeHistories::new();
     for (at, (name, word)) in (0..).zip(text.split(' ').filter_map(|word| word.split_once(':'))) {
@@ -19,12 +19,16 @@ fn histories(text: &str) -> VolumeHistories {
         let (id, node) = word
             .split_once('@')
             .map_or((word, None), |(id, node)| (id, node.parse().ok().map(NodeId)));
+        let time = word
+            .replace(|c: char| !c.is_ascii_digit(), "")
+            .parse()
+            .unwrap_or(0);
         match id {
             "?" => history.problems.push("n1 cannot list the backups".into()),
             _ => history.saved.push(SavedVolume {
-                id: id.into(),
+                id: id.split('+').next().unwrap().into(),
                 kind: node.map_or(SavedKind::Backup, |_| SavedKind::Snapshot),
-                at: Timestamp(at),
+                at: Timestamp(time),
                 node,
                 restic_id: node.map_or(format!("abcd{at}ef"), |_| String::new()),
             }),
@@ -161,7 +165,7 @@ fn each_refusal_names_the_volume_and_the_way_out() {
         ("move data n2", "rswarm volume promote data"),
         ("snapshot data", "down"),
     ]);
-    hosts.write_at(Level::ACCESS);
+    hosts.write_at(Level::HOMES);
     let all = ["move data", "promote data", "snapshot data", "backup data", "rm data s", "update data max_pause=1s", "restore data s", "restore data s to=new"];
     check(&hosts, &all.map(|line| (line, "E_LEVEL: volume data")));
 }
@@ -174,7 +178,8 @@ fn a_restore_takes_one_moment_of_the_group() {
         ("restore data latest | data:b1 wal:b1 data:b2 wal:b2 data:s@1 wal:s@1", "ok data+wal b2 on 1"),
         ("restore data latest | data:b1 wal:b1 data:b2", "ok data+wal b1 on 1. volume data has a newer backup"),
         ("restore data latest only= | data:b1 wal:b1 data:b2", "ok data b2 on 1. volume wal keeps its contents"),
-        ("restore data latest | data:b1 wal:b2", "volume wal has no contents b1: choose an ID from `rswarm volume history wal`, or restore data alone"),
+        ("restore data latest | data:b1 wal:b2", "volume wal has no contents b1 of the same moment: choose an ID from `rswarm volume history wal`, or restore data alone"),
+        ("restore data b1 | data:b1 wal:b1+5", "volume wal has no contents b1 of the same moment"),
         ("restore data latest | data:b1 wal:?", "n1 cannot list the backups"),
         ("restore data abcd2 | data:b1 wal:b1 data:b2 wal:b2", "ok data+wal b2"),
         ("restore data abcd | data:b1 wal:b1 data:b2 wal:b2", "give more of restic's ID"),

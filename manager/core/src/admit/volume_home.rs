@@ -1,0 +1,266 @@
+//! Carries out the decisions of operators about the homes of volumes, and checks the drain and the removal of a home.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::{Key, Meta, NodeState, Object, SlotKey, Task, Upkeep, Volume, VolumeRole, WorkOutcome};
+use model::spec::{UpdateOrder, VolumeScope, check_name};
+use model::{Bytes, Level, NodeId};
+
+use super::{Admitted, Refusal, RefusalKind, level};
+use crate::state::{Kind, Scratch, State, volume_id};
+use crate::upkeep::{Group, VolumeReports};
+use crate::volumes::{self, host_name};
+
+/// Maximum number of volumes or services that one message names.
+const NAMED_MAX: usize = 10;
+
+/// Tells what a drain means for the services that have volumes on the node.
+pub(super) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
+    let (host, reports) = (host_name(state, node), VolumeReports::new(state.time()));
+    let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
+    let warning = |task: &Arc<Task>| {
+        let service = &task.service_name;
+        if let Some((name, _)) = volumes::of_task(task).find(|(name, _)| is_here(name)) {
+            let waits = format!(
+                "service {service} stops, and waits until {host} is active again: its volume {name} is there"
+            );
+            let group = Group::of(state, &reports, &name, state.time());
+            return Some(match group.and_then(|group| group.choose_node()) {
+                _ if state.level() < Level::COPIES => waits,
+                Err(why) => format!("{waits}, and {why}"),
+                Ok(_) => format!(
+                    "volume {name} moves to another node, and service {service} stops {}: `rswarm volume ls --cluster` shows the progress",
+                    if order == UpdateOrder::StartFirst {
+                        "for the last changes"
+                    } else {
+                        "until all of it is copied"
+                    }
+                ),
+            });
+        }
+        // The user has not chosen that this volume stays behind.
+        let is_replica = matches!(task.slot, SlotKey::Replica(_));
+        let (name, _) = volumes::of_task(task).find(|(name, v)| {
+            is_replica && v.scope.is_none() && state.nodes_that_mount(name).next().is_none()
+        })?;
+        let advice = if state.level() < Level::HOMES {
+            "after `rswarm swarm update --level newest`, tasks wait for their volumes"
+        } else {
+            "the volume has the scope node; with the scope cluster, tasks wait for it"
+        };
+        Some(format!(
+            "service {service} starts on another node without the files of its volume {name}: {advice}"
+        ))
+    };
+    let mut seen = BTreeSet::new();
+    let all: BTreeSet<String> = state
+        .tasks_of_node(node)
+        .filter(|t| t.is_live())
+        .filter_map(warning)
+        .filter(|text| seen.insert(text.clone()))
+        .take(NAMED_MAX)
+        .collect();
+    all.into_iter().collect()
+}
+
+/// Refuses the removal of a node that has the only copy of a volume.
+pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
+    let at_home = state
+        .volumes()
+        .filter(|v| v.home == Some(node) && v.may_have_data);
+    let described = |v: &Arc<Volume>| match (v.upkeep.standbys.is_empty(), v.upkeep.last_backup) {
+        (false, _) => format!("{} (`rswarm volume promote` uses its standby)", v.name),
+        (true, Some(_)) => format!("{} (`rswarm volume restore` uses its backup)", v.name),
+        (true, None) => v.name.clone(),
+    };
+    let names: BTreeSet<String> = at_home.map(described).collect();
+    if names.is_empty() {
+        return check_standby_removal(state, node);
+    }
+    Err(Refusal::new(
+        RefusalKind::InUse,
+        format!(
+            "node {} has the only copy with all writes of these volumes: {}: move each one with `rswarm volume move NAME`, give it up with `rswarm volume reset NAME`, or use --force, after which their tasks wait",
+            host_name(state, node),
+            Vec::from_iter(names.into_iter().take(NAMED_MAX)).join(", ")
+        ),
+    ))
+}
+
+/// Refuses the removal of a node that may have the last copy of a volume whose home is lost.
+fn check_standby_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
+    let is_up = |id: &NodeId| state.node(*id).is_some_and(|n| n.status.state != NodeState::Down);
+    let is_last = |v: &&Arc<Volume>| v.may_have_data && !v.home.iter().chain(&v.upkeep.standbys).any(is_up);
+    state.volumes_kept_by(node).find(is_last).map_or(Ok(()), |volume| {
+        let (host, name) = (host_name(state, node), &volume.name);
+        Err(Refusal::new(RefusalKind::InUse, format!(
+            "node {host} may have the last copy of volume {name}, whose home is lost: start the node and run `rswarm volume promote {name}`, or use --force"
+        )))
+    })
+}
+
+/// Gives a volume other contents: the folder that `node` has under its name, or without a node an empty folder. No
+/// files are deleted.
+///
+/// # Errors
+/// [`Refusal`] if the volume or the node is missing, during a move, or while a task that uses the volume may run.
+pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Admitted, Refusal> {
+    check_name("volume", name)?;
+    level::require(
+        state,
+        Level::HOMES,
+        &format!("volume {name}: a home"),
+        "start its tasks on any node",
+    )?;
+    let known = state.volume(name);
+    let is_reported = state.nodes_with_files(name).next().is_some();
+    if known.is_none() && !is_reported {
+        return Err(missing(name));
+    }
+    known.map_or(Ok(()), |volume| check_no_handover(volume))?;
+    let home = match node.map(|node| state.find(Kind::Node, node)).transpose()? {
+        Some(Key::Node(id)) => Some(id),
+        Some(_) | None => None,
+    };
+    if let Some(home) = home {
+        let has_files =
+            state.nodes_with_files(name).any(|n| n == home) || known.is_some_and(|v| v.home == Some(home));
+        if !has_files {
+            return Err(Refusal::invalid(format!(
+                "node {} reports no files in a volume {name}: `rswarm volume ls --cluster` shows the nodes that do, a few seconds after the files were written",
+                host_name(state, home)
+            )));
+        }
+    } else if known.is_some_and(|v| v.scope == VolumeScope::Node) {
+        return Err(Refusal::invalid(format!(
+            "volume {name} has the scope node, so no task waits for it: `rswarm volume rm {name}` removes its folder on one node"
+        )));
+    }
+    let mut scratch = Scratch::new(state);
+    let placed: Vec<Arc<Task>> = volumes::tasks_with(state, name)
+        .filter(|t| t.node.is_some())
+        .cloned()
+        .collect();
+    if let Some(task) = placed.iter().find(|t| home.is_none() || t.node != home) {
+        return Err(Refusal::new(
+            RefusalKind::InUse,
+            format!(
+                "volume {name} is in use by task {}: stop it first ({})",
+                task.name(),
+                match task.slot {
+                    SlotKey::Replica(_) => format!("rswarm service scale {}=0", task.service_name),
+                    SlotKey::Node(_) => format!("rswarm service rm {}", task.service_name),
+                }
+            ),
+        ));
+    }
+    let id = volume_id(name);
+    if home.is_none() || known.is_none_or(|v| v.home != home) || placed.is_empty() {
+        scratch.put(Object::Volume(Arc::new(Volume {
+            id,
+            meta: known.map_or_else(Meta::default, |v| v.meta),
+            name: name.to_owned(),
+            scope: VolumeScope::Cluster,
+            home,
+            epoch: known.map_or(1, |v| v.epoch + 1),
+            role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
+            may_have_data: home.is_some(),
+            size: known.map(|v| v.size).unwrap_or_default(),
+            upkeep: known
+                .map(|v| for_other_contents(state, v, home))
+                .unwrap_or_default(),
+        })));
+        // A waiting task that gets a node meanwhile would use the former contents.
+        for task in volumes::tasks_with(state, name) {
+            scratch.require_unchanged(Key::Task(task.id));
+        }
+    }
+    Ok(Admitted::new(scratch, vec![Key::Volume(id)]))
+}
+
+/// The upkeep of a volume whose contents descend from none of its copies, so that nodes set these aside.
+fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upkeep {
+    let mut upkeep = Upkeep {
+        ancestry: Vec::new(),
+        origin: None,
+        ..old.upkeep.clone()
+    };
+    for order in std::mem::take(&mut upkeep.orders) {
+        upkeep.record(WorkOutcome {
+            number: order.number,
+            kind: order.kind,
+            at: state.time(),
+            error: "an operator has given the volume other contents".into(),
+            id: order.id,
+            node: order.node.or(old.home),
+            bytes: Bytes(0),
+            time: Duration::ZERO,
+        });
+    }
+    // After `swarm restore`, the folder may be sealed for a move that the managers do not know.
+    if state.level() >= Level::COPIES
+        && home.is_some()
+        && old.home.is_some_and(|old| state.node(old).is_none())
+    {
+        upkeep.last_work = upkeep.next_work(state.time());
+    }
+    upkeep.standbys.retain(|node| Some(*node) != home);
+    upkeep.leftovers.retain(|left| Some(left.node) != home);
+    upkeep
+}
+
+fn check_no_handover(volume: &Volume) -> Result<(), Refusal> {
+    if volume.upkeep.handover.is_none() {
+        return Ok(());
+    }
+    let name = &volume.name;
+    let why = format!(
+        "volume {name} is being moved or restored: wait for the end, or use `rswarm volume move --cancel {name}`"
+    );
+    Err(Refusal::new(RefusalKind::InUse, why))
+}
+
+/// Makes the managers forget volumes. If one of them is in use, none is forgotten.
+///
+/// # Errors
+/// [`Refusal`] if a volume is missing or moves, or if a service or a task uses it.
+pub fn remove_volumes(state: &State, names: &[String]) -> Result<Admitted, Refusal> {
+    let mut scratch = Scratch::new(state);
+    let (mut keys, mut warnings) = (Vec::new(), Vec::new());
+    for name in names {
+        let volume = state.volume(name).ok_or_else(|| missing(name))?;
+        let key = Key::Volume(volume.id);
+        let service = volumes::services_with(state, name).map(|s| &s.spec.name);
+        if let Some(user) = service
+            .chain(volumes::tasks_with(state, name).map(|t| &t.service_name))
+            .next()
+        {
+            return Err(Refusal::new(
+                RefusalKind::InUse,
+                format!(
+                    "volume {name} is in use by service {user}: remove the service, and wait until its tasks have ended"
+                ),
+            ));
+        }
+        check_no_handover(volume)?;
+        let hosts = BTreeSet::from_iter(volume.upkeep.other_nodes().map(|node| host_name(state, node)));
+        if !hosts.is_empty() {
+            let hosts = Vec::from_iter(hosts).join(", ");
+            warnings.push(format!("the copies of volume {name} stay on {hosts}: `rswarm volume rm {name}` on each of these nodes deletes its copy"));
+        }
+        scratch.delete(key);
+        keys.push(key);
+    }
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, keys)
+    })
+}
+
+/// The refusal for a volume that the managers do not know.
+pub fn missing(name: &str) -> Refusal {
+    let message = format!("volume {name:.80} not found: `rswarm volume ls --cluster` shows those that exist");
+    Refusal::new(RefusalKind::NotFound, message)
+}

@@ -1,0 +1,98 @@
+//! Indexes of the volumes that have upkeep. Plain volumes are in none of them, so that placing a task writes none.
+
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use model::object::{HandoverPhase, Volume, VolumeRole, WorkKind, WorkOutcome};
+use model::spec::Protection;
+use model::{NodeId, VolumeId};
+
+use super::{State, volume_id};
+
+/// Whether a volume needs work of the managers or of its nodes, alone or as a part of its group.
+pub fn has_upkeep(volume: &Volume) -> bool {
+    !volume.upkeep.group.is_empty() || volume.upkeep.last_work > 0 || has_work(volume)
+}
+
+/// Whether a volume itself has settings, copies or work. After their end, its home may still have a seal or a mirror to remove.
+pub(crate) fn has_work(volume: &Volume) -> bool {
+    let upkeep = &volume.upkeep;
+    upkeep.is_set_by_services
+        || upkeep.protection != Protection::default()
+        || !upkeep.orders.is_empty()
+        || upkeep.other_nodes().next().is_some()
+        || volume.role == VolumeRole::Take
+        || is_stranded(volume)
+}
+
+/// Whether an outcome says that no node can take a volume from its drained home. It stays only as long as that is so.
+pub(crate) fn says_stranded(outcome: &WorkOutcome) -> bool {
+    outcome.kind == WorkKind::Drain && outcome.node.is_none()
+}
+
+/// Whether no node can take a volume from its drained home.
+pub(crate) fn is_stranded(volume: &Volume) -> bool {
+    volume.upkeep.outcomes.iter().any(says_stranded)
+}
+
+/// Whether no task may use a volume, because it is about to get another home or other contents.
+pub(crate) fn is_closed(volume: &Volume) -> bool {
+    (volume.upkeep.handover.as_ref()).is_some_and(|handover| handover.phase >= HandoverPhase::Stopping)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct UpkeepIndex {
+    /// The volumes, each after the id of its group's name.
+    by_group: OrdSet<(VolumeId, VolumeId)>,
+    by_node: OrdSet<(NodeId, VolumeId)>,
+    closed: OrdSet<VolumeId>,
+}
+
+impl UpkeepIndex {
+    pub(super) fn replace(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
+        let nodes = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
+        if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
+            self.by_group.remove(&(volume_id(old.group()), old.id));
+            self.closed.remove(&old.id);
+            for node in nodes(old) {
+                self.by_node.remove(&(node, old.id));
+            }
+        }
+        if let Some(new) = new.filter(|volume| has_upkeep(volume)) {
+            self.by_group.insert((volume_id(new.group()), new.id));
+            self.closed.extend(is_closed(new).then_some(new.id));
+            self.by_node
+                .extend(nodes(new).into_iter().map(|node| (node, new.id)));
+        }
+    }
+}
+
+impl State {
+    /// Whether any volume has upkeep.
+    pub(crate) fn has_upkeep(&self) -> bool {
+        !self.upkeep.by_group.is_empty()
+    }
+
+    /// Whether a handover keeps the tasks from any volume.
+    pub(crate) fn has_closed_volumes(&self) -> bool {
+        !self.upkeep.closed.is_empty()
+    }
+
+    /// The volumes that have upkeep.
+    pub(crate) fn volumes_with_upkeep(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        (self.upkeep.by_group.iter()).filter_map(|(_, id)| self.volumes.get(id))
+    }
+
+    /// The volumes with upkeep that are stored as members of the group with this name.
+    pub(crate) fn volumes_of_group(&self, name: &str) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
+        let group = volume_id(name);
+        let ids = (self.upkeep.by_group).range((group, VolumeId(0))..=(group, VolumeId(u128::MAX)));
+        ids.filter_map(|(_, id)| self.volumes.get(id))
+    }
+
+    /// The volumes in whose upkeep a node has a part.
+    pub(crate) fn volumes_kept_by(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        let ids = (self.upkeep.by_node).range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
+        ids.filter_map(|(_, id)| self.volumes.get(id))
+    }
+}

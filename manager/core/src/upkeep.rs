@@ -1,0 +1,188 @@
+//! The upkeep of volumes: the leader calls [`plan`] in a loop of its own. It turns the state and the reports of nodes into moves,
+//! standbys, failovers and backups.
+//!
+//! All decisions concern a group: the volumes of one home that have a common task or service. The orchestrator stops the tasks for a
+//! handover, and the scheduler lets their successors wait.
+
+// What nodes and operators are told.
+mod details;
+mod duties;
+
+// The steps of a plan. Commands use the same functions.
+mod drain;
+mod handover;
+mod orders;
+mod promotion;
+mod settings;
+mod standbys;
+
+// Which nodes can take a group.
+mod fit;
+
+mod group;
+mod reports;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use model::object::{Availability, Node, Object, Service, Task, Volume};
+use model::spec::Mount;
+use model::{Level, Timestamp, VolumeId};
+
+pub use details::{VolumeCopy, VolumeDetails, describe, why};
+pub use duties::{duties, nodes_with_new_duties};
+pub(crate) use group::Group;
+pub use group::HomeLoss;
+pub use promotion::BestCopy;
+pub use reports::VolumeReports;
+
+use crate::state::{Scratch, State, has_upkeep, volume_id};
+use crate::txn::{Changes, Txn};
+use crate::volumes::users::{Users, VolumeUser};
+use crate::volumes::{of_task, on_disk};
+
+/// Maximum number of steps for one group in one plan. No chain of steps is so long.
+const STEPS_MAX: usize = 24;
+/// Number of changed objects after which a plan leaves the other groups to the next one, so that an entry stays small.
+const CHANGES_MAX: usize = 512;
+
+/// The result of one call of [`plan`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct UpkeepPlan {
+    /// The next transaction; empty if nothing must change.
+    pub txn: Txn,
+    /// The time of the next call if nothing happens before; absent: only a change or a report needs one.
+    pub wake: Option<Timestamp>,
+}
+
+/// Plans the next transaction. After it is applied, the next plan is empty, unless several hundred volumes had to change.
+pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> UpkeepPlan {
+    if state.level() < Level::COPIES {
+        return UpkeepPlan::default();
+    }
+    reports.observe(state);
+    let mut open = candidates(state);
+    if open.is_empty() {
+        return UpkeepPlan::default();
+    }
+    let (users, mut scratch, mut wake) = (Users::of(state), Scratch::new(state), None);
+    while let Some(id) = open.pop_first().filter(|_| scratch.touched() < CHANGES_MAX) {
+        let mut changed = BTreeSet::new();
+        for _ in 0..STEPS_MAX {
+            let Some(volume) = scratch.volume_by_id(id) else {
+                break;
+            };
+            let mut group = Group::around(&scratch, reports, &users, volume, now);
+            let members: Vec<VolumeId> = group.volumes.iter().map(|v| v.id).collect();
+            if !step(&mut group) {
+                wake = wake.into_iter().chain(group.wake).min();
+                for member in &members {
+                    open.remove(member);
+                    changed.remove(member);
+                }
+                // These volumes have left the group.
+                open.append(&mut changed);
+                break;
+            }
+            changed.extend(members);
+            group.into_decision().store(&mut scratch);
+        }
+    }
+    UpkeepPlan {
+        txn: scratch.into_txn(),
+        wake,
+    }
+}
+
+/// Takes the first step that changes a group. Returns whether there was one.
+fn step<'a>(group: &mut Group<'a>) -> bool {
+    // Steps that need reports about the present version come before those that change it without haste.
+    let steps: [fn(&mut Group<'a>); 15] = [
+        Group::find_home,
+        Group::follow_services,
+        Group::align,
+        Group::confirm_home,
+        Group::drive_handover,
+        Group::fail_over,
+        Group::stop_stale_tasks,
+        Group::end_orders,
+        Group::forget_failed_restore,
+        Group::leave_drained_home,
+        Group::choose_standbys,
+        Group::expire_leftovers,
+        Group::order_due_backup,
+        Group::judge_lateness,
+        Group::release_home,
+    ];
+    steps.into_iter().any(|step| {
+        step(group);
+        group.is_changed()
+    })
+}
+
+/// The volumes that have upkeep, or may get some.
+fn candidates(state: &State) -> BTreeSet<VolumeId> {
+    let mut all: BTreeSet<VolumeId> = state.volumes_with_upkeep().map(|v| v.id).collect();
+    for service in state.services().filter(|service| protects(service)) {
+        let user = VolumeUser {
+            service: service.clone(),
+            slot: None,
+        };
+        all.extend(user.volumes(state).iter().map(|(name, _)| volume_id(name)));
+    }
+    all.extend(
+        state
+            .volumes()
+            .filter(|v| must_leave_home(state, v))
+            .map(|v| v.id),
+    );
+    all
+}
+
+fn protects(service: &Service) -> bool {
+    (service.spec.task.container.mounts.iter()).any(Mount::has_protection)
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.spec.availability == Availability::Drain
+}
+
+fn must_leave_home(state: &State, volume: &Volume) -> bool {
+    (volume.home).is_some_and(|home| state.node(home).is_none_or(|node| is_drained(node)))
+}
+
+/// Whether [`plan`] must run after a log entry. `state` contains the entry.
+pub fn concerns(state: &State, changes: &Changes) -> bool {
+    let is_tended = |volume: &Volume| has_upkeep(volume) || must_leave_home(state, volume);
+    let task_matters = |task: &Task| {
+        on_disk(&task.spec).next().is_some()
+            && (state
+                .service(task.service)
+                .is_some_and(|service| protects(service))
+                || (task.node.and_then(|id| state.node(id))).is_some_and(|node| is_drained(node))
+                || state.has_upkeep()
+                    && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_upkeep(v))))
+    };
+    let matters = |object: &Object| {
+        if let Object::Task(task) = object {
+            task_matters(task)
+        } else if let Object::Volume(volume) = object {
+            is_tended(volume)
+        } else if let Object::Service(service) = object {
+            on_disk(&service.spec.task).next().is_some()
+        } else {
+            matches!(object, Object::Node(_) | Object::Cluster(_))
+        }
+    };
+    let stage = |task: &Task| (task.node, task.is_live(), task.status.state.is_terminal());
+    changes
+        .items
+        .iter()
+        .any(|change| match (&change.before, &change.after) {
+            (Some(Object::Task(was)), Some(Object::Task(is))) if stage(was) == stage(is) => false,
+            (Some(Object::Service(was)), Some(Object::Service(is))) if was.spec == is.spec => false,
+            (before, after) => before.iter().chain(after).any(matters),
+        })
+}

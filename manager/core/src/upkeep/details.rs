@@ -1,0 +1,273 @@
+//! Tells operators about the copies of volumes, the work on them, and the ways out of a loss.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::object::{Handover, Task, Volume, VolumeOrder, VolumeRole, WorkKind, WorkOutcome};
+use model::spec::VolumeScope;
+use model::volume_duty::{FolderState, WorkProgress};
+use model::{Bytes, NodeId, Timestamp};
+
+use super::group::{Group, HomeFolder, HomeLoss};
+use super::promotion::in_seconds;
+use super::reports::VolumeReports;
+use crate::state::State;
+use crate::volumes::listing::{self, VolumeRow};
+use crate::volumes::users::Users;
+use crate::volumes::{is_unfilled, of_task};
+
+/// The copies of a volume with the scope `cluster`, and the work on it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct VolumeDetails {
+    /// Whether the reports of the nodes were known. Without them, sizes, lags, pause and progress are missing.
+    pub has_reports: bool,
+    /// The epoch of the volume.
+    pub epoch: u64,
+    /// Space that the files take; zero: not measured yet.
+    pub used: Bytes,
+    /// The settings in effect, such as `standby.interval`.
+    pub settings: BTreeMap<String, String>,
+    /// The other volumes that move with this one.
+    pub group: Vec<String>,
+    /// The standbys, and then the leftovers.
+    pub copies: Vec<VolumeCopy>,
+    /// The number of standbys in the settings.
+    pub copies_wanted: u32,
+    /// Whether the volume has fewer standbys than it should, or too old ones.
+    pub is_late: bool,
+    /// How long the last snapshot paused the tasks.
+    pub pause: Duration,
+    /// Whether the settings have a place for backups.
+    pub has_backups: bool,
+    /// The time of the contents in the last backup that succeeded.
+    pub last_backup: Option<Timestamp>,
+    /// When the next backup is due.
+    pub next_backup: Option<Timestamp>,
+    /// Why the last backup failed; empty: it did not.
+    pub backup_error: String,
+    /// The move or restore in progress.
+    pub handover: Option<Handover>,
+    /// Work that nodes have not finished yet, oldest first.
+    pub orders: Vec<VolumeOrder>,
+    /// How the last work ended, oldest first.
+    pub outcomes: Vec<WorkOutcome>,
+    /// How far the long work is.
+    pub progress: Option<WorkProgress>,
+    /// Sentences for people, each with its node and the way out.
+    pub problems: Vec<String>,
+    /// Number of copies with writes that the home lacks.
+    pub diverged: u32,
+    /// Whether the home has the folder of this epoch.
+    pub is_taken: bool,
+    /// Whether the volume may have data, and its home is down, removed or without the folder.
+    pub is_lost: bool,
+}
+
+/// A copy of a volume on another node than its home.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeCopy {
+    /// The node.
+    pub node: NodeId,
+    /// Its host name.
+    pub host: String,
+    /// Whether the node keeps the copy up to date.
+    pub is_standby: bool,
+    /// The time of writes that the copy lacks at most; absent: it is not whole, or its node is silent.
+    pub lag: Option<Duration>,
+    /// When a copy that is no standby is deleted.
+    pub until: Option<Timestamp>,
+}
+
+/// Describes the volumes with these names, or without names all of them. Unknown names are left out. A volume with the scope `node`
+/// has no details, and neither has one that only nodes report.
+pub fn describe(
+    state: &State,
+    reports: Option<&VolumeReports>,
+    names: &[String],
+    now: Timestamp,
+) -> Vec<(VolumeRow, Option<VolumeDetails>)> {
+    let (users, none) = (Users::of(state), VolumeReports::new(now));
+    let is_wanted = |row: &VolumeRow| {
+        let is_void = |v: &Volume| is_unfilled(v) && v.upkeep.handover.is_none() && row.services.is_empty();
+        names.contains(&row.name) || names.is_empty() && !state.volume(&row.name).is_some_and(|v| is_void(v))
+    };
+    let described = listing::list(state).into_iter().filter(is_wanted).map(|mut row| {
+        let Some(volume) = state
+            .volume(&row.name)
+            .filter(|v| v.scope == VolumeScope::Cluster)
+        else {
+            return (row, None);
+        };
+        let group = Group::around(state, reports.unwrap_or(&none), &users, volume, now);
+        if group.loss_of_home() == Some(HomeLoss::Emptied) && volume.upkeep.handover.is_none() {
+            (row.state, row.is_blocked) = ("data lost", true);
+        }
+        (row, Some(group.details(volume, reports.is_some())))
+    });
+    described.collect()
+}
+
+/// Why a task has no use of a volume whose home is lost, with the loss of the best copy and the command that uses it; `None` if the
+/// task has no such volume.
+pub fn why(state: &State, reports: &VolumeReports, task: &Task, now: Timestamp) -> Option<String> {
+    let groups = of_task(task).filter_map(|(name, _)| Group::of(state, reports, &name, now).ok());
+    groups
+        .filter(|group| group.handover().is_none())
+        .find_map(|group| group.advice())
+}
+
+impl Group<'_> {
+    /// What has happened to a lost home, and the way out.
+    fn advice(&self) -> Option<String> {
+        let (lost, name) = (self.lost_words(self.loss_of_home()?), self.name());
+        let way_out = match self.best_copy(None) {
+            Ok(copy) => format!(
+                "The {} on {} lacks up to {} of writes. To use it: rswarm volume promote {name} --accept-loss",
+                if self.first().upkeep.standbys.contains(&copy.node) {
+                    "standby"
+                } else {
+                    "copy"
+                },
+                self.host(copy.node),
+                in_seconds(copy.loss)
+            ),
+            Err(_) => format!("No node that is up has a whole copy: {}", self.last_resort()),
+        };
+        let failover = self.failover().and_then(Result::err);
+        let failover = failover.map(|why| format!("The managers do not fail over now: {why}. "));
+        Some(format!("{lost}. {}{way_out}", failover.unwrap_or_default()))
+    }
+
+    fn problems(&self, volume: &Volume, has_reports: bool) -> Vec<String> {
+        let (upkeep, name) = (&volume.upkeep, &volume.name);
+        let mut all = Vec::from_iter(self.advice().filter(|_| has_reports && upkeep.handover.is_none()));
+        if self.must_leave() && self.handover().is_none() && self.loss_of_home().is_none() {
+            let failed = upkeep
+                .outcomes
+                .iter()
+                .rfind(|o| o.kind == WorkKind::Drain)
+                .filter(|o| !o.error.is_empty());
+            let retried = failed.map(|o| {
+                format!(
+                    "the move from the drained home has failed, and is tried again: {}",
+                    o.error
+                )
+            });
+            all.extend(
+                self.check_source()
+                    .and_then(|()| self.choose_node())
+                    .err()
+                    .or(retried),
+            );
+        }
+        let wanted = upkeep.protection.standby.map_or(0, |spec| spec.copies as usize);
+        if upkeep.is_late && upkeep.standbys.len() < wanted {
+            let mut others = self
+                .ranked_nodes()
+                .into_iter()
+                .filter(|node| !upkeep.standbys.contains(node));
+            let why = others
+                .find_map(|node| Some(format!("{}: {}", self.host(node), self.can_get_copy(node).err()?)));
+            let why = why.unwrap_or_else(|| "let another node join, or lower standby.copies".into());
+            all.push(format!(
+                "volume {name} has {} of {wanted} standbys: {why}",
+                upkeep.standbys.len()
+            ));
+        }
+        let away = upkeep.standbys.iter().filter(|node| self.is_away(**node));
+        all.extend(away.map(|node| {
+            format!(
+                "the standby on {} is down: start it, or wait until another node replaces it",
+                self.host(*node)
+            )
+        }));
+        if self.home_folder(volume) == HomeFolder::Unreadable {
+            all.push(format!("the home cannot read the folder of volume {name}: look at its disk, and at the log of its daemon"));
+        }
+        for (node, report) in self
+            .reports
+            .nodes_with(name)
+            .filter(|(node, _)| !self.is_away(*node))
+        {
+            let host = self.host(node);
+            all.extend((!report.problem.is_empty()).then(|| format!("{host}: {}", report.problem)));
+            let is_rival =
+                report.folder_epoch > volume.epoch || self.loss_of_home() == Some(HomeLoss::Removed);
+            if report.folder == FolderState::Claimed && is_rival {
+                all.push(format!(
+                    "{host} has a folder of epoch {}, and the volume has epoch {}: to use it, run `rswarm volume adopt {name} {host}`",
+                    report.folder_epoch, volume.epoch
+                ));
+            }
+        }
+        all
+    }
+
+    fn details(&self, volume: &Volume, has_reports: bool) -> VolumeDetails {
+        let upkeep = &volume.upkeep;
+        let copy = |node: NodeId, until: Option<Timestamp>| VolumeCopy {
+            node,
+            host: self.host(node),
+            is_standby: until.is_none(),
+            lag: self
+                .copy_on(node)
+                .filter(|_| !self.is_away(node))
+                .map(|copy| copy.loss),
+            until,
+        };
+        let standbys = upkeep.standbys.iter().map(|node| copy(*node, None));
+        let leftovers = upkeep
+            .leftovers
+            .iter()
+            .map(|left| copy(left.node, Some(left.until)));
+        let last_backup = upkeep
+            .outcomes
+            .iter()
+            .rfind(|outcome| outcome.kind == WorkKind::Backup);
+        let last_backup = last_backup.filter(|_| upkeep.protection.backup.is_some());
+        let workers = upkeep
+            .handover
+            .iter()
+            .map(|h| h.target)
+            .chain(volume.home)
+            .chain(upkeep.other_nodes());
+        let mut workers = workers.filter(|node| !self.is_away(*node));
+        let diverged = self
+            .reports
+            .nodes_with(&volume.name)
+            .map(|(_, report)| report.diverged);
+        VolumeDetails {
+            has_reports,
+            epoch: volume.epoch,
+            used: self.used(volume),
+            settings: upkeep.protection.settings(),
+            group: self
+                .names()
+                .into_iter()
+                .filter(|name| *name != volume.name)
+                .collect(),
+            copies: standbys.chain(leftovers).collect(),
+            copies_wanted: upkeep.protection.standby.map_or(0, |spec| spec.copies),
+            is_late: upkeep.is_late,
+            pause: volume
+                .home
+                .and_then(|home| self.report(home, volume))
+                .map(|r| r.pause)
+                .unwrap_or_default(),
+            has_backups: upkeep.protection.backup.is_some(),
+            last_backup: upkeep.last_backup,
+            next_backup: upkeep.next_backup,
+            backup_error: last_backup
+                .map(|outcome| outcome.error.clone())
+                .unwrap_or_default(),
+            handover: upkeep.handover.clone(),
+            orders: upkeep.orders.clone(),
+            outcomes: upkeep.outcomes.clone(),
+            progress: workers.find_map(|node| self.report(node, volume)?.progress.clone()),
+            problems: self.problems(volume, has_reports),
+            diverged: diverged.fold(0, u32::saturating_add),
+            is_lost: volume.may_have_data && self.loss_of_home().is_some(),
+            is_taken: volume.home.is_some() && volume.role != VolumeRole::Take,
+        }
+    }
+}

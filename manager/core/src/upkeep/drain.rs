@@ -1,0 +1,83 @@
+//! Moves the volumes of services away from drained nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::{HandoverPhase, Volume, VolumeRole, WorkKind, WorkOutcome};
+
+use super::group::Group;
+use crate::state::{is_stranded, says_stranded};
+
+/// Maximum number of volumes that leave one node at the same time. A group counts once.
+pub(super) const PARALLEL_MAX: usize = 4;
+/// Time between a failed move and the next attempt. It doubles with each failure in a row.
+pub(super) const RETRY_FIRST: Duration = Duration::from_secs(10);
+/// The time between two attempts doubles at most this often, to about ten minutes.
+const DOUBLINGS_MAX: usize = 6;
+
+impl Group<'_> {
+    /// Whether the home is drained, and has data that a service needs.
+    pub(super) fn must_leave(&self) -> bool {
+        let is_drained = self
+            .home()
+            .and_then(|home| self.state.node(home))
+            .is_some_and(|n| super::is_drained(n));
+        is_drained
+            && self.volumes.iter().any(|v| v.may_have_data)
+            && (!self.users.is_empty() || self.unfinished_task().is_some())
+    }
+
+    /// Begins the move, or records that no node can take the group. Only then do its tasks stop as on any drained node.
+    pub(super) fn leave_drained_home(&mut self) {
+        let must_leave = self.must_leave();
+        if let Some(handover) = self.handover() {
+            if !must_leave && (handover.kind, handover.phase) == (WorkKind::Drain, HandoverPhase::Copying) {
+                self.abort("the drain has ended, or no service needs the volume any more");
+            }
+            return self.forget_stranding();
+        }
+        let Some(home) = self.home().filter(|_| must_leave) else {
+            return self.forget_stranding();
+        };
+        if !self.is_ready(home)
+            || self.outsider.is_some()
+            || self.volumes.iter().any(|v| v.role == VolumeRole::Take)
+        {
+            return;
+        }
+        let leaves =
+            |v: &&Arc<Volume>| v.home == Some(home) && v.upkeep.handover.is_some() && v.group() == v.name;
+        let has_turn = self.state.volumes_kept_by(home).filter(leaves).count() < PARALLEL_MAX;
+        if !has_turn || !self.is_retry_due() {
+            return;
+        }
+        match self.check_source().and_then(|()| self.choose_node()) {
+            Ok(target) => drop(self.begin(WorkKind::Drain, target, None)),
+            Err(_) if self.volumes.iter().all(is_stranded) => self.wait_for_room(),
+            Err(error) => {
+                self.forget_stranding();
+                let number = self.take_number();
+                let outcome = WorkOutcome {
+                    error,
+                    ..self.outcome(number, WorkKind::Drain, None)
+                };
+                self.edit(|v| v.upkeep.record(outcome.clone()));
+            }
+        }
+    }
+
+    fn forget_stranding(&mut self) {
+        if self.volumes.iter().any(is_stranded) {
+            self.edit(|v| v.upkeep.outcomes.retain(|outcome| !says_stranded(outcome)));
+        }
+    }
+
+    fn is_retry_due(&mut self) -> bool {
+        let moves = self.first().upkeep.outcomes.iter().rev();
+        let moves = moves.filter(|o| matches!(o.kind, WorkKind::Drain | WorkKind::Move) && !says_stranded(o));
+        let mut failures = moves.take_while(|o| o.kind == WorkKind::Drain && !o.error.is_empty());
+        let Some(last) = failures.next() else { return true };
+        let at = last.at + RETRY_FIRST * (1 << failures.count().min(DOUBLINGS_MAX));
+        self.has_come(at)
+    }
+}

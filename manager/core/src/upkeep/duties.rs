@@ -1,0 +1,102 @@
+//! What each node must know for its part in the upkeep of volumes.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::NodeId;
+use model::object::{Key, Kind, Object, Secret, Volume, WorkKind};
+use model::volume_duty::VolumeDuty;
+
+use crate::state::{State, has_upkeep};
+use crate::txn::Changes;
+use crate::volumes::on_disk;
+use crate::volumes::users::Users;
+
+/// Maximum number of images in one duty.
+const IMAGES_MAX: usize = 16;
+
+/// The duties of a node, sorted by the names of their volumes.
+pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
+    let users = LazyCell::new(|| Users::of(state));
+    let duty = |volume: &Arc<Volume>| {
+        let upkeep = &volume.upkeep;
+        let is_target = upkeep
+            .handover
+            .as_ref()
+            .is_some_and(|handover| handover.target == node);
+        let may_get_tasks = is_target || upkeep.standbys.contains(&node);
+        let users = may_get_tasks.then(|| users.of_volume(state, &volume.name));
+        let images = users
+            .iter()
+            .flatten()
+            .map(|user| &user.service.spec.task.container.image);
+        let home = volume.home.and_then(|home| state.node(home));
+        VolumeDuty {
+            volume: volume.clone(),
+            home_address: home
+                .map(|home| home.description.address.clone())
+                .unwrap_or_default(),
+            secret: secret_for(state, volume, node).cloned(),
+            images: BTreeSet::from_iter(images)
+                .into_iter()
+                .take(IMAGES_MAX)
+                .cloned()
+                .collect(),
+        }
+    };
+    let mut all: Vec<VolumeDuty> = state.volumes_kept_by(node).map(duty).collect();
+    all.sort_by(|a, b| a.volume.name.cmp(&b.volume.name));
+    all
+}
+
+/// The secret of the repository that a node must read or write now.
+fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a Arc<Secret>> {
+    let upkeep = &volume.upkeep;
+    let writes =
+        volume.home == Some(node) && upkeep.orders.iter().any(|order| order.kind == WorkKind::Backup);
+    let restore = upkeep
+        .handover
+        .as_ref()
+        .filter(|handover| handover.target == node);
+    let read = restore.and_then(|handover| handover.restore.as_ref()?.backup.as_ref());
+    let place = read.or(upkeep.protection.backup.as_ref().filter(|_| writes))?;
+    let Key::Secret(id) = state.named(Kind::Secret, &place.secret)? else {
+        return None;
+    };
+    state.secret(id)
+}
+
+/// The nodes whose duties a log entry may have changed. `state` contains the entry.
+pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeId> {
+    let nodes_of = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
+    let address = |object: &Option<Object>| match object {
+        Some(Object::Node(node)) => Some(node.description.address.clone()),
+        _ => None,
+    };
+    let image = |object: &Option<Object>| match object {
+        Some(Object::Service(s)) if on_disk(&s.spec.task).next().is_some() => Some((
+            s.spec.task.container.image.clone(),
+            s.spec.task.container.mounts.clone(),
+        )),
+        _ => None,
+    };
+    let (mut nodes, mut concerns_all) = (BTreeSet::new(), false);
+    for change in &changes.items {
+        for object in change.before.iter().chain(&change.after) {
+            if let Object::Volume(volume) = object
+                && has_upkeep(volume)
+            {
+                nodes.extend(nodes_of(volume));
+            }
+        }
+        concerns_all |= state.has_upkeep()
+            && (matches!(change.key, Key::Secret(_))
+                || address(&change.before) != address(&change.after)
+                || image(&change.before) != image(&change.after));
+    }
+    if concerns_all {
+        nodes.extend(state.volumes_with_upkeep().flat_map(|volume| nodes_of(volume)));
+    }
+    nodes
+}

@@ -1,0 +1,257 @@
+//! Decides which nodes can take the volumes of a group, and their tasks.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::object::{Availability, Node, NodeState, SlotKey, Task, Volume};
+use model::task_state::{DesiredState, TaskState};
+use model::volume_duty::FolderState;
+use model::{Bytes, NodeId, TaskId};
+
+use super::group::Group;
+use crate::schedule::{constraint, explain, filter};
+use crate::{allocate, volumes};
+
+/// Maximum number of nodes whose reasons one message has.
+const NAMED_MAX: usize = 3;
+
+impl Group<'_> {
+    /// Checks that a node can become the home now.
+    ///
+    /// # Errors
+    /// The reason as one sentence, with the volume and the way out.
+    pub(crate) fn check_node(&self, node: NodeId) -> Result<(), String> {
+        let refused = |why| format!("volume {} cannot go to {}: {why}", self.name(), self.host(node));
+        self.can_become_home(node).map_err(refused)
+    }
+
+    /// The best node to become the home.
+    ///
+    /// # Errors
+    /// One sentence with the reasons of the first nodes.
+    pub(crate) fn choose_node(&self) -> Result<NodeId, String> {
+        let mut reasons = Vec::new();
+        for node in self.ranked_nodes() {
+            match self.can_become_home(node) {
+                Ok(()) => return Ok(node),
+                Err(why) => reasons.push(format!("{}: {why}", self.host(node))),
+            }
+        }
+        let more = reasons.len().saturating_sub(NAMED_MAX);
+        reasons.truncate(NAMED_MAX);
+        reasons.extend((more > 0).then(|| format!("and {more} more")));
+        reasons.extend(
+            reasons
+                .is_empty()
+                .then(|| "the cluster has no other node: let one join".to_owned()),
+        );
+        Err(format!(
+            "no node can take volume {} ({})",
+            self.name(),
+            reasons.join("; ")
+        ))
+    }
+
+    /// All nodes but the home, the best first: a node that has not failed, has a copy, and has few duties and tasks.
+    pub(super) fn ranked_nodes(&self) -> Vec<NodeId> {
+        let upkeep = &self.first().upkeep;
+        let rank = |node: &Arc<Node>| {
+            let last = upkeep
+                .outcomes
+                .iter()
+                .rfind(|outcome| outcome.node == Some(node.id));
+            let left = upkeep.leftovers.iter().find(|left| left.node == node.id);
+            (
+                !filter::takes(node),
+                last.filter(|outcome| !outcome.error.is_empty())
+                    .map(|outcome| outcome.at),
+                !upkeep.standbys.contains(&node.id),
+                Reverse(left.map(|left| left.until)),
+                self.state.volumes_kept_by(node.id).count(),
+                self.state.node_load(node.id).fullness,
+                node.id,
+            )
+        };
+        let others = self.state.nodes().filter(|node| Some(node.id) != self.home());
+        let mut ranks: Vec<_> = others.map(rank).collect();
+        ranks.sort_unstable();
+        ranks.into_iter().map(|(.., node)| node).collect()
+    }
+
+    pub(super) fn can_become_home(&self, node: NodeId) -> Result<(), String> {
+        self.can_get_copy(node)?;
+        self.has_room_for_tasks(node)
+    }
+
+    /// Whether a node can begin a copy, and run the users as soon as it has room.
+    pub(super) fn can_get_copy(&self, id: NodeId) -> Result<(), String> {
+        let node = self.open_node(id)?;
+        if node.status.state != NodeState::Ready {
+            return Err("the node has not registered yet: try again in a moment".into());
+        }
+        if node.spec.availability == Availability::Pause {
+            return Err("the node is paused: make it active first".into());
+        }
+        self.suits_users(node)?;
+        self.has_no_stray_folder(node)?;
+        self.has_space(node)
+    }
+
+    /// The node, unless it is down, drained or removed.
+    pub(super) fn open_node(&self, id: NodeId) -> Result<&Node, String> {
+        match self.state.node(id) {
+            None => Err("the node is not in the cluster: choose another one".into()),
+            Some(n) if n.status.state == NodeState::Down => {
+                Err("the node is down: start it, or choose another one".into())
+            }
+            Some(n) if super::is_drained(n) => Err("the node is drained: make it active first".into()),
+            Some(node) => Ok(node),
+        }
+    }
+
+    /// Whether a node satisfies the constraints and platforms of all users.
+    pub(super) fn suits_users(&self, node: &Node) -> Result<(), String> {
+        let Some(user) = self
+            .users
+            .iter()
+            .find(|user| !filter::suits(node, &user.service.spec.task))
+        else {
+            return Ok(());
+        };
+        let (name, rules) = (
+            &user.service.spec.name,
+            &user.service.spec.task.placement.constraints,
+        );
+        Err(if constraint::all_hold(node, rules) {
+            format!("the image of service {name} does not run on its platform: choose another node")
+        } else {
+            let rules = rules.join(", ");
+            format!(
+                "it does not satisfy the constraints of service {name} ({rules:.200}): change them, or the labels of the node"
+            )
+        })
+    }
+
+    /// Whether the names are free on a node. The node itself sets aside a folder of an earlier epoch.
+    pub(super) fn has_no_stray_folder(&self, node: &Node) -> Result<(), String> {
+        let is_taken = |v: &&Volume| match self.report(node.id, v) {
+            None => {
+                node.description.volumes.contains_key(&v.name) && v.upkeep.other_nodes().all(|n| n != node.id)
+            }
+            Some(report) => match report.folder {
+                FolderState::Missing => false,
+                FolderState::Claimed => report.folder_epoch >= v.epoch,
+                FolderState::Stray | FolderState::Unreadable => true,
+            },
+        };
+        self.volumes.iter().find(is_taken).map_or(Ok(()), |Volume { name, .. }| {
+            Err(format!(
+                "the node has a stray folder of volume {name}: save what you need of it, and run `rswarm volume rm {name}` there"
+            ))
+        })
+    }
+
+    /// The volumes of other groups that are on their way to a node.
+    fn arriving(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        self.state.volumes_kept_by(node).filter(move |v| {
+            let arrives = v
+                .upkeep
+                .handover
+                .as_ref()
+                .is_some_and(|handover| handover.target == node);
+            arrives && v.home != Some(node) && self.volumes.iter().all(|own| own.id != v.id)
+        })
+    }
+
+    /// The space that the files of a volume take, as far as a node has told.
+    pub(super) fn used(&self, volume: &Volume) -> Bytes {
+        let nodes = volume.home.iter().chain(&volume.upkeep.standbys);
+        let mut sizes = nodes.filter_map(|node| Some(self.report(*node, volume)?.used));
+        sizes.find(|used| used.0 > 0).unwrap_or_default()
+    }
+
+    fn has_space(&self, node: &Node) -> Result<(), String> {
+        let sum = |sizes: &mut dyn Iterator<Item = Bytes>| {
+            Bytes(sizes.fold(0, |sum, size| sum.saturating_add(size.0)))
+        };
+        let disk = node.description.volume_disk;
+        let wanted = sum(&mut self.volumes.iter().map(|v| v.size));
+        let reserved = sum(&mut self
+            .arriving(node.id)
+            .map(|v| v.size)
+            .chain([self.state.reserved_disk(node.id)]));
+        if wanted.0 > 0 && disk.0 > 0 && wanted.0.saturating_add(reserved.0) > disk.0 {
+            return Err(format!(
+                "its disk is too small: the size is {wanted}, and other volumes reserve {reserved} of {disk}: choose another node"
+            ));
+        }
+        let new = self
+            .volumes
+            .iter()
+            .filter(|v| self.report(node.id, v).is_none_or(|report| !report.has_copy));
+        let files = sum(&mut new.map(|v| self.used(v)));
+        let free = self.reports.free(node.id).or((disk.0 > 0).then_some(disk));
+        if let Some(free) = free.filter(|free| *free < files) {
+            return Err(format!(
+                "its disk is too small: the files take {files}, and at most {free} are free: free some space"
+            ));
+        }
+        if node.description.disk_is_short {
+            return Err("its disk is nearly full: free some space".into());
+        }
+        Ok(())
+    }
+
+    /// A task as it would be on a node after a move.
+    fn moved(&self, task: &Task, node: NodeId) -> Arc<Task> {
+        let service = self.state.service(task.service);
+        let changing = service.filter(|s| s.update.as_ref().is_some_and(|update| update.state.is_active()));
+        let mut moved = Task {
+            node: Some(node),
+            desired: DesiredState::Running,
+            spec: changing.map_or_else(|| task.spec.clone(), |s| Arc::new(s.spec.task.clone())),
+            host_ports: allocate::host_ports(self.state, task),
+            granted: Default::default(),
+            ..task.clone()
+        };
+        moved.status.state = TaskState::Assigned;
+        Arc::new(moved)
+    }
+
+    /// Whether the scheduler would place all tasks of the group on a node, beside those of the groups that are on their way there.
+    pub(super) fn has_room_for_tasks(&self, id: NodeId) -> Result<(), String> {
+        let node = self.open_node(id)?;
+        let waiting = self.users.iter().flat_map(|user| user.tasks(self.state));
+        let own = self
+            .tasks_on(self.home())
+            .chain(waiting.filter(|t| t.node.is_none()));
+        let others = self.arriving(id).flat_map(|v| {
+            let placed = v.home.into_iter().flat_map(|home| self.state.tasks_of_node(home));
+            placed
+                .chain(self.state.unplaced())
+                .filter(|t| volumes::uses(t, &v.name))
+        });
+        let (mut gone, mut moved, mut probes) = (Vec::<TaskId>::new(), BTreeMap::new(), BTreeMap::new());
+        for (task, is_own) in own.map(|t| (t, true)).chain(others.map(|t| (t, false))) {
+            gone.push(task.id);
+            if task.is_live() && matches!(task.slot, SlotKey::Replica(_)) {
+                let slot = (task.service, task.slot, task.iteration);
+                let there: &Arc<Task> = moved.entry(slot).or_insert_with(|| self.moved(task, id));
+                probes.extend(is_own.then(|| (task.service, there.clone())));
+            }
+        }
+        let trial = self.state.as_if(&gone, moved.into_values());
+        // The tasks of a service ask for the same, so one of them stands for all.
+        for probe in probes.values() {
+            if let Some(why) = explain::refusal_apart_from_volumes(&trial.as_if(&[probe.id], []), node, probe)
+            {
+                return Err(format!(
+                    "it cannot run task {}: {why}: make room there, or choose another node",
+                    probe.name()
+                ));
+            }
+        }
+        Ok(())
+    }
+}

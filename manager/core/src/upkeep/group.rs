@@ -1,0 +1,480 @@
+//! A group of volumes during one decision: its members, users and tasks, and what is known about its home.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::{
+    Key, LEFTOVER_TIME, Leftover, Meta, NodeState, Object, Origin, Task, Upkeep, Volume, VolumeRole,
+    WorkKind, WorkOutcome,
+};
+use model::spec::VolumeScope;
+use model::task_state::DesiredState;
+use model::volume_duty::{FolderState, VolumeReport};
+use model::{Bytes, NodeId, ServiceId, TaskId, Timestamp};
+
+use super::reports::VolumeReports;
+use crate::state::{Scratch, State, has_upkeep, is_closed, volume_id};
+use crate::volumes::users::{Users, VolumeUser};
+use crate::volumes::{self, host_name};
+
+/// Time between two searches for a node while none has room.
+const ROOM_WAIT: Duration = Duration::from_secs(15);
+
+/// Why the home of a group cannot give its data any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HomeLoss {
+    /// The node is down.
+    Down,
+    /// The node is not in the cluster.
+    Removed,
+    /// The node is up, but a folder is missing.
+    Emptied,
+}
+
+/// What the home has last reported about the folder of a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HomeFolder {
+    /// The home has not reported.
+    Unknown,
+    /// The home has the folder of the present epoch.
+    Present,
+    /// The home has not made, adopted or taken the folder yet.
+    Unmade,
+    /// The home cannot read the folder.
+    Unreadable,
+    /// The home should have the folder, but has none or another one.
+    Gone,
+}
+
+/// The volumes of one home that have a common task or service, directly or through other volumes. Its functions change copies of the
+/// volumes.
+pub(crate) struct Group<'a> {
+    pub(super) state: &'a State,
+    pub(super) reports: &'a VolumeReports,
+    pub(super) now: Timestamp,
+    /// At least one volume, sorted by name.
+    pub(super) volumes: Vec<Volume>,
+    pub(super) users: Vec<VolumeUser>,
+    /// A volume that would be a member if no handover were in progress.
+    pub(super) outsider: Option<String>,
+    /// When the group must be looked at again.
+    pub(super) wake: Option<Timestamp>,
+    pub(super) effects: Effects,
+}
+
+/// The parts of a decision besides the new volumes.
+#[derive(Default)]
+pub(super) struct Effects {
+    has_edits: bool,
+    pub(super) stops: Vec<TaskId>,
+    /// Whether the managers forget the volumes.
+    pub(super) deletes: bool,
+}
+
+/// A decision about a group, which does not borrow the state.
+pub(super) struct Decision {
+    volumes: Vec<Volume>,
+    users: Vec<VolumeUser>,
+    effects: Effects,
+    now: Timestamp,
+}
+
+impl<'a> Group<'a> {
+    /// The group of the volume with this name.
+    ///
+    /// # Errors
+    /// One sentence if the managers do not know the volume, or if it has the scope `node`.
+    pub(crate) fn of(
+        state: &'a State,
+        reports: &'a VolumeReports,
+        name: &str,
+        now: Timestamp,
+    ) -> Result<Self, String> {
+        let volume = state.volume(name).ok_or_else(|| {
+            format!("volume {name:.80} has no home: a volume gets one with the first task of a service, or by `rswarm volume adopt {name:.80} NODE`")
+        })?;
+        if volume.scope == VolumeScope::Node {
+            return Err(format!(
+                "volume {name} has the scope node, so each node has a folder of its own: give it the scope cluster first"
+            ));
+        }
+        Ok(Self::around(state, reports, &Users::of(state), volume, now))
+    }
+
+    /// A new volume that a restore will fill. Until then it has no home, and its tasks wait.
+    ///
+    /// # Errors
+    /// One sentence if the volume exists, unless a restore has failed to fill it.
+    pub(crate) fn of_new(
+        state: &'a State,
+        reports: &'a VolumeReports,
+        name: &str,
+        size: Bytes,
+        now: Timestamp,
+    ) -> Result<Self, String> {
+        let new = Volume {
+            id: volume_id(name),
+            meta: Meta::default(),
+            name: name.to_owned(),
+            scope: VolumeScope::Cluster,
+            home: None,
+            epoch: 1,
+            role: VolumeRole::Take,
+            may_have_data: false,
+            size,
+            upkeep: Upkeep::default(),
+        };
+        let volume = state.volume(name).map_or(&new, |known| known);
+        if !volumes::is_unfilled(volume) {
+            return Err(format!(
+                "volume {name} exists: choose another name, or restore into that volume"
+            ));
+        }
+        Ok(Self::around(state, reports, &Users::of(state), volume, now))
+    }
+
+    /// The group of `seed`. During a handover, a group keeps its members.
+    pub(super) fn around(
+        state: &'a State,
+        reports: &'a VolumeReports,
+        all_users: &Users,
+        seed: &Volume,
+        now: Timestamp,
+    ) -> Self {
+        let home = seed.home.filter(|_| seed.scope == VolumeScope::Cluster);
+        let is_beside = |v: &Volume| home.is_some() && v.home == home && v.scope == VolumeScope::Cluster;
+        let stored = |v: &Volume| state.volumes_of_group(v.group()).filter(|other| is_beside(other));
+        let mut fixed: BTreeMap<String, bool> = BTreeMap::new();
+        let mut is_fixed = |v: &Volume| {
+            let has_handover = || stored(v).any(|other| other.upkeep.handover.is_some());
+            has_upkeep(v) && *fixed.entry(v.group().to_owned()).or_insert_with(has_handover)
+        };
+        let is_seed_fixed = is_fixed(seed);
+        let (mut members, mut users, mut outsider) = (Vec::new(), BTreeMap::new(), None);
+        let (mut open, mut seen) = (vec![seed.clone()], BTreeSet::from([seed.name.clone()]));
+        while let Some(volume) = open.pop() {
+            let own = all_users.of_volume(state, &volume.name);
+            // Volumes without users stay together, so that their copies keep the same moments.
+            let is_idle = |v: &Volume| own.is_empty() && all_users.of_volume(state, &v.name).is_empty();
+            let mates = stored(&volume).filter(|other| is_seed_fixed || is_idle(other));
+            let mut linked: Vec<String> = mates.map(|other| other.name.clone()).collect();
+            for user in own {
+                users.entry((user.service.id, user.slot)).or_insert_with(|| {
+                    linked.extend(user.volumes(state).into_iter().map(|(name, _)| name));
+                    user
+                });
+            }
+            if let Some(home) = home {
+                linked.extend(all_users.linked_by_old_tasks(state, home, &volume.name));
+            }
+            let new = linked.into_iter().filter(|name| seen.insert(name.clone()));
+            for other in new
+                .filter_map(|name| state.volume(&name))
+                .filter(|v| is_beside(v))
+            {
+                if is_seed_fixed && other.group() == seed.group() || !is_seed_fixed && !is_fixed(other) {
+                    open.push((**other).clone());
+                } else {
+                    outsider = Some(other.name.clone());
+                }
+            }
+            members.push(volume);
+        }
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        Self {
+            state,
+            reports,
+            now,
+            volumes: members,
+            users: users.into_values().collect(),
+            outsider,
+            wake: None,
+            effects: Effects::default(),
+        }
+    }
+
+    /// The volumes, sorted by name.
+    pub(crate) fn volumes(&self) -> &[Volume] {
+        &self.volumes
+    }
+
+    /// The names of the volumes, sorted.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.volumes.iter().map(|v| v.name.clone()).collect()
+    }
+
+    pub(super) fn first(&self) -> &Volume {
+        &self.volumes[0]
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.first().name
+    }
+
+    /// The node with the data.
+    pub(crate) fn home(&self) -> Option<NodeId> {
+        self.first().home
+    }
+
+    pub(super) fn host(&self, node: NodeId) -> String {
+        host_name(self.state, node)
+    }
+
+    pub(super) fn is_ready(&self, node: NodeId) -> bool {
+        (self.state.node(node)).is_some_and(|n| n.status.state == NodeState::Ready)
+    }
+
+    /// Whether a node is down or not in the cluster.
+    pub(super) fn is_away(&self, node: NodeId) -> bool {
+        (self.state.node(node)).is_none_or(|n| n.status.state == NodeState::Down)
+    }
+
+    pub(super) fn report(&self, node: NodeId, volume: &Volume) -> Option<&'a VolumeReport> {
+        self.reports.get(node, &volume.name)
+    }
+
+    /// The report of a node that has acted on the present version of a volume.
+    pub(super) fn current_report(&self, node: NodeId, volume: &Volume) -> Option<&'a VolumeReport> {
+        self.report(node, volume)
+            .filter(|report| report.version == volume.meta.version)
+    }
+
+    pub(super) fn home_folder(&self, volume: &Volume) -> HomeFolder {
+        let Some(report) = volume.home.and_then(|home| self.report(home, volume)) else {
+            return HomeFolder::Unknown;
+        };
+        let is_missing = report.folder == FolderState::Missing;
+        match (report.folder, volume.role) {
+            (FolderState::Claimed, _) if report.folder_epoch == volume.epoch => HomeFolder::Present,
+            (FolderState::Unreadable, _) => HomeFolder::Unreadable,
+            (_, VolumeRole::Home) => HomeFolder::Gone,
+            (_, VolumeRole::Adopt) if is_missing => HomeFolder::Gone,
+            (_, VolumeRole::Take)
+                if is_missing
+                    && !report.has_copy
+                    && matches!(volume.upkeep.origin, Some(Origin::Copy(_))) =>
+            {
+                HomeFolder::Gone
+            }
+            (_, VolumeRole::Create | VolumeRole::Reset | VolumeRole::Adopt | VolumeRole::Take) => {
+                HomeFolder::Unmade
+            }
+        }
+    }
+
+    /// Whether the home is up, and has reported all folders.
+    pub(super) fn is_home_sound(&self) -> bool {
+        self.home().is_some_and(|home| self.is_ready(home))
+            && self
+                .volumes
+                .iter()
+                .all(|v| self.home_folder(v) == HomeFolder::Present)
+    }
+
+    /// The first volume whose folder is gone, as the home says about its present version.
+    pub(super) fn emptied(&self) -> Option<&Volume> {
+        let home = self.home()?;
+        (self.volumes.iter())
+            .find(|v| self.home_folder(v) == HomeFolder::Gone && self.current_report(home, v).is_some())
+    }
+
+    /// Why the home cannot give the data any more; `None` if it can, or if there is no home.
+    pub(crate) fn loss_of_home(&self) -> Option<HomeLoss> {
+        match self.state.node(self.home()?).map(|node| node.status.state) {
+            None => Some(HomeLoss::Removed),
+            Some(NodeState::Down) => Some(HomeLoss::Down),
+            Some(NodeState::Ready | NodeState::Unknown) => self.emptied().map(|_| HomeLoss::Emptied),
+        }
+    }
+
+    /// A sentence about a lost home, such as `volume data is on h3, which is down`.
+    pub(super) fn lost_words(&self, loss: HomeLoss) -> String {
+        let host = self.home().map(|home| self.host(home)).unwrap_or_default();
+        let name = &self.emptied().unwrap_or(self.first()).name;
+        match loss {
+            HomeLoss::Down => format!("volume {name} is on {host}, which is down"),
+            HomeLoss::Removed => format!("volume {name} is on {host}"),
+            HomeLoss::Emptied => format!("the folder of volume {name} is missing on {host}"),
+        }
+    }
+
+    pub(super) fn is_used_by(&self, task: &Task) -> bool {
+        self.volumes.iter().any(|v| volumes::uses(task, &v.name))
+    }
+
+    /// The tasks on a node that use the volumes, also those that have ended.
+    pub(super) fn tasks_on(&self, node: Option<NodeId>) -> impl Iterator<Item = &'a Arc<Task>> {
+        let all = node.into_iter().flat_map(|node| self.state.tasks_of_node(node));
+        all.filter(|task| self.is_used_by(task))
+    }
+
+    /// A task on the home that has not ended.
+    pub(super) fn unfinished_task(&self) -> Option<&'a Arc<Task>> {
+        self.tasks_on(self.home()).find(|t| !t.status.state.is_terminal())
+    }
+
+    /// Whether a time has come. If not, the group is looked at again then.
+    pub(super) fn has_come(&mut self, at: Timestamp) -> bool {
+        if at > self.now {
+            self.wake = self.wake.into_iter().chain([at]).min();
+        }
+        at <= self.now
+    }
+
+    /// Looks at the group again soon, because no node has room for it. Room and disk space become free without a change that concerns it.
+    pub(super) fn wait_for_room(&mut self) {
+        self.has_come(self.now + ROOM_WAIT);
+    }
+
+    /// Changes each volume.
+    pub(super) fn edit(&mut self, mut change: impl FnMut(&mut Volume)) {
+        for volume in &mut self.volumes {
+            let before = volume.clone();
+            change(volume);
+            self.effects.has_edits |= *volume != before;
+        }
+    }
+
+    pub(super) fn is_changed(&self) -> bool {
+        self.effects.has_edits || self.effects.deletes || !self.effects.stops.is_empty()
+    }
+
+    /// Takes the number for new work.
+    pub(super) fn take_number(&mut self) -> u64 {
+        let numbers = self.volumes.iter().map(|v| v.upkeep.next_work(self.now));
+        let number = numbers.max().unwrap_or_default();
+        self.edit(|v| v.upkeep.last_work = number);
+        number
+    }
+
+    /// The outcome of work that has succeeded now, without further facts.
+    pub(super) fn outcome(&self, number: u64, kind: WorkKind, node: Option<NodeId>) -> WorkOutcome {
+        WorkOutcome {
+            number,
+            kind,
+            at: self.now,
+            error: String::new(),
+            id: String::new(),
+            node,
+            bytes: Bytes(0),
+            time: Duration::ZERO,
+        }
+    }
+
+    /// Gives all volumes the same group name, standbys and leftovers. Volumes without any upkeep get no group name.
+    pub(super) fn align(&mut self) {
+        let (home, now) = (self.home(), self.now);
+        let is_other = |node: NodeId| Some(node) != home && self.state.node(node).is_some();
+        let (mut standbys, mut leftovers) = (Vec::new(), Vec::<Leftover>::new());
+        for node in self.volumes.iter().flat_map(|v| &v.upkeep.standbys) {
+            standbys.extend(Some(*node).filter(|node| is_other(*node) && !standbys.contains(node)));
+        }
+        for left in self.volumes.iter().flat_map(|v| &v.upkeep.leftovers) {
+            match leftovers.iter_mut().find(|known| known.node == left.node) {
+                Some(known) if known.until < left.until => *known = *left,
+                None if is_other(left.node) && !standbys.contains(&left.node) => leftovers.push(*left),
+                Some(_) | None => {}
+            }
+        }
+        let mut members = self.volumes.clone();
+        for volume in &mut members {
+            (volume.upkeep.standbys, volume.upkeep.leftovers) = (standbys.clone(), leftovers.clone());
+            volume.upkeep.group.clear();
+        }
+        let is_named = members.len() > 1 && members.iter().any(has_upkeep);
+        let name = if is_named {
+            self.name().to_owned()
+        } else {
+            String::new()
+        };
+        self.edit(|v| {
+            v.upkeep.standbys.clone_from(&standbys);
+            v.upkeep.leftovers.clone_from(&leftovers);
+            v.upkeep.group.clone_from(&name);
+            if v.scope == VolumeScope::Node {
+                standbys.iter().for_each(|node| leave_copy(v, *node, now));
+            }
+        });
+    }
+
+    pub(super) fn into_decision(self) -> Decision {
+        Decision {
+            volumes: self.volumes,
+            users: self.users,
+            effects: self.effects,
+            now: self.now,
+        }
+    }
+
+    /// The state after the changes of a command.
+    pub(crate) fn into_scratch(mut self) -> Scratch {
+        self.align();
+        let mut scratch = Scratch::new(self.state);
+        self.into_decision().store(&mut scratch);
+        scratch
+    }
+}
+
+/// Makes a node a leftover of a volume, whatever its part was before.
+pub(super) fn leave_copy(volume: &mut Volume, node: NodeId, now: Timestamp) {
+    volume.upkeep.standbys.retain(|standby| *standby != node);
+    volume.upkeep.leftovers.retain(|left| left.node != node);
+    volume.upkeep.leftovers.push(Leftover {
+        node,
+        until: now + LEFTOVER_TIME,
+        is_expired: false,
+    });
+}
+
+impl Decision {
+    pub(super) fn store(self, scratch: &mut Scratch) {
+        let mut has_reopened = false;
+        for mut volume in self.volumes {
+            let old = scratch.volume_by_id(volume.id).cloned();
+            scratch.require_unchanged(Key::Volume(volume.id));
+            for known in old.as_deref().into_iter().chain([&volume]) {
+                let nodes = known.home.into_iter().chain(known.upkeep.other_nodes());
+                nodes.for_each(|node| scratch.require_unchanged(Key::Node(node)));
+            }
+            let has_new_tasks =
+                |old: &Volume| old.epoch != volume.epoch || is_closed(old) && !is_closed(&volume);
+            has_reopened |= old.as_deref().is_some_and(has_new_tasks);
+            if self.effects.deletes {
+                scratch.delete(Key::Volume(volume.id));
+            } else if old.as_deref() != Some(&volume) {
+                // No report is about the version that the entry will give.
+                (volume.meta.version, volume.meta.updated_at) = (u64::MAX, self.now);
+                scratch.put(Object::Volume(Arc::new(volume)));
+            }
+        }
+        for id in self.effects.stops {
+            scratch.edit_task(id, |t| {
+                t.desired = DesiredState::Shutdown;
+                t.status.message = "its volume has another home or other contents".into();
+            });
+        }
+        for user in &self.users {
+            scratch.require_unchanged(Key::Service(user.service.id));
+            if has_reopened {
+                resume_rollout(scratch, user, self.now);
+            }
+        }
+    }
+}
+
+/// Lets a rollout continue after its tasks have waited for their volume. The wait counts neither against its deadline, nor as a sign
+/// that the tasks have no place.
+fn resume_rollout(scratch: &mut Scratch, user: &VolumeUser, now: Timestamp) {
+    if !(user.service.update.as_ref()).is_some_and(|update| update.state.is_active()) {
+        return;
+    }
+    let id: ServiceId = user.service.id;
+    scratch.edit_service(id, |s| {
+        s.update.iter_mut().for_each(|update| update.started_at = now)
+    });
+    let waiting = user.tasks(scratch).filter(|t| t.node.is_none() && t.is_live());
+    for task in Vec::from_iter(waiting.map(|t| t.id)) {
+        scratch.edit_task(task, |t| t.status.error.clear());
+    }
+}

@@ -1,0 +1,212 @@
+//! Snapshots, backups and removals: adds orders, turns their results into outcomes, and fires the schedules of backups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::cron;
+use model::object::{HandoverPhase, ORDERS_MAX, Volume, VolumeOrder, WorkKind, WorkOutcome};
+use model::spec::BackupSpec;
+use model::volume_duty::WorkResult;
+use model::{Bytes, NodeId, Timestamp};
+
+use super::group::Group;
+
+/// Time between a failed backup and the next attempt, if the volume has a schedule. It doubles with each failure in a row.
+pub(super) const RETRY_FIRST: Duration = Duration::from_secs(120);
+/// Number of further attempts after a failed backup. After them, only the schedule starts backups.
+pub(super) const RETRIES_MAX: usize = 4;
+
+fn is_part_of(order: &VolumeOrder, volume: &Volume) -> bool {
+    volume.upkeep.orders.contains(order)
+        && (order.kind != WorkKind::Backup || volume.upkeep.protection.backup.is_some())
+}
+
+/// Records the outcome of an order in a volume that has it. `saved` is the time of the contents.
+fn close(volume: &mut Volume, order: &VolumeOrder, outcome: &WorkOutcome, saved: Timestamp) {
+    let is_backup = order.kind == WorkKind::Backup && is_part_of(order, volume);
+    let upkeep = &mut volume.upkeep;
+    let Some(place) = upkeep.orders.iter().position(|own| own == order) else {
+        return;
+    };
+    upkeep.orders.remove(place);
+    let backups = upkeep
+        .outcomes
+        .iter()
+        .rev()
+        .filter(|o| o.kind == WorkKind::Backup);
+    let failures = backups.take_while(|o| !o.error.is_empty()).count();
+    if is_backup && outcome.error.is_empty() {
+        upkeep.last_backup = Some(saved);
+    } else if is_backup && failures < RETRIES_MAX {
+        upkeep.next_backup = upkeep
+            .next_backup
+            .map(|at| at.min(outcome.at + RETRY_FIRST * (1 << failures)));
+    }
+    upkeep.record(outcome.clone());
+}
+
+impl Group<'_> {
+    fn orders(&self) -> Vec<VolumeOrder> {
+        let all = self.volumes.iter().flat_map(|v| &v.upkeep.orders);
+        let by_number: BTreeMap<_, _> = all.map(|order| ((order.number, &order.id), order)).collect();
+        by_number.into_values().cloned().collect()
+    }
+
+    /// An ID from the time, such as `20261226-154406`, that no recent work of the group has.
+    fn new_id(&self) -> String {
+        let time = self.now.rfc3339().replace(['-', ':'], "").replace('T', "-");
+        let stem = time.split('.').next().unwrap_or_default();
+        let is_used = |id: &String| {
+            let has = |v: &Volume| {
+                v.upkeep.orders.iter().any(|o| o.id == *id) || v.upkeep.outcomes.iter().any(|o| o.id == *id)
+            };
+            self.volumes.iter().any(has)
+        };
+        let mut ids = std::iter::once(stem.to_owned()).chain((2..).map(|count| format!("{stem}-{count}")));
+        ids.find(|id| !is_used(id)).unwrap_or_default()
+    }
+
+    /// Why a node cannot do an order now; `None` as the node means the home.
+    fn obstacle(&self, kind: WorkKind, node: Option<NodeId>) -> Option<String> {
+        let name = self.name();
+        if kind == WorkKind::Backup && self.volumes.iter().all(|v| v.upkeep.protection.backup.is_none()) {
+            return Some(format!(
+                "volume {name} has no place for backups: set backup.to and backup.secret in its stack file, or with `rswarm volume update`"
+            ));
+        }
+        let Some(node) = node.or(self.home()) else {
+            return Some(format!(
+                "volume {name} has no data yet: start a service that uses it"
+            ));
+        };
+        if self.is_away(node) {
+            return Some(format!(
+                "volume {name} needs {}, which is down or removed: try again when it is back",
+                self.host(node)
+            ));
+        }
+        let loss = self.loss_of_home().filter(|_| kind != WorkKind::Removal)?;
+        Some(format!(
+            "{}: promote a standby, or restore the volume",
+            self.lost_words(loss)
+        ))
+    }
+
+    /// Orders a snapshot, a backup or a removal from `node`, by default the home. An empty `id` is made from the time. Returns the
+    /// number of the work, and the ID.
+    ///
+    /// # Errors
+    /// One sentence if the node cannot do the work, or has too much of it.
+    pub(crate) fn add_order(
+        &mut self,
+        kind: WorkKind,
+        id: &str,
+        node: Option<NodeId>,
+    ) -> Result<(u64, String), String> {
+        if self.handover().is_some_and(|h| {
+            h.phase > HandoverPhase::Copying || kind == WorkKind::Removal && h.restore.is_some()
+        }) {
+            self.check_no_handover()?;
+        }
+        self.obstacle(kind, node).map_or(Ok(()), Err)?;
+        let (name, orders) = (self.name(), self.orders());
+        if orders.len() >= ORDERS_MAX {
+            return Err(format!(
+                "volume {name} has {ORDERS_MAX} snapshots, backups and removals to do: wait until one has ended"
+            ));
+        }
+        if orders.iter().any(|order| order.id == id) {
+            return Err(format!(
+                "volume {name} has work on {id} in progress: wait until it has ended"
+            ));
+        }
+        let id = if id.is_empty() {
+            self.new_id()
+        } else {
+            id.to_owned()
+        };
+        let order = VolumeOrder {
+            number: self.take_number(),
+            kind,
+            id,
+            node,
+        };
+        self.edit(|v| v.upkeep.orders.push(order.clone()));
+        Ok((order.number, order.id))
+    }
+
+    fn fail_order(&mut self, order: &VolumeOrder, error: &str) {
+        let outcome = WorkOutcome {
+            id: order.id.clone(),
+            error: format!("{error:.1000}"),
+            ..self.outcome(order.number, order.kind, order.node.or(self.home()))
+        };
+        self.edit(|v| close(v, order, &outcome, outcome.at));
+    }
+
+    /// Ends the orders that the home has not finished.
+    pub(super) fn fail_orders_of_home(&mut self, error: &str) {
+        for order in self.orders().iter().filter(|order| order.node.is_none()) {
+            self.fail_order(order, error);
+        }
+    }
+
+    /// Ends the orders that have a result for all volumes, have failed for one, or cannot be done.
+    pub(super) fn end_orders(&mut self) {
+        for order in self.orders() {
+            let node = order.node.or(self.home());
+            let result = |v: &Volume| {
+                self.report(node?, v)?
+                    .results
+                    .iter()
+                    .find(|r| r.number == order.number)
+            };
+            let parts: Vec<Option<&WorkResult>> = self
+                .volumes
+                .iter()
+                .filter(|v| is_part_of(&order, v))
+                .map(result)
+                .collect();
+            let results = || parts.iter().flatten();
+            if let Some(failed) = results().find(|result| !result.error.is_empty()) {
+                self.fail_order(&order, &failed.error);
+            } else if !parts.is_empty() && parts.iter().all(Option::is_some) {
+                let outcome = WorkOutcome {
+                    id: order.id.clone(),
+                    bytes: Bytes(results().fold(0, |sum, result| sum.saturating_add(result.bytes.0))),
+                    time: results().map(|result| result.pause).max().unwrap_or_default(),
+                    ..self.outcome(order.number, order.kind, node)
+                };
+                let saved = results()
+                    .filter_map(|result| Some(result.moment?.at))
+                    .min()
+                    .unwrap_or(self.now);
+                self.edit(|v| close(v, &order, &outcome, saved));
+            } else if let Some(why) = self.obstacle(order.kind, order.node) {
+                self.fail_order(&order, &why);
+            } else if parts.is_empty() {
+                self.fail_order(&order, "the settings for backups were removed");
+            }
+        }
+    }
+
+    /// Orders the backup that is due, and sets the next time in the same entry. Missed times give one backup, as soon as the home can
+    /// make it. A time at which a backup is still in progress gives none.
+    pub(super) fn order_due_backup(&mut self) {
+        let due = self.volumes.iter().filter_map(|v| v.upkeep.next_backup).min();
+        if !due.is_some_and(|at| self.has_come(at)) || !self.is_home_sound() {
+            return;
+        }
+        let is_busy = self.orders().iter().any(|order| order.kind == WorkKind::Backup);
+        if !is_busy && self.add_order(WorkKind::Backup, "", None).is_err() {
+            return;
+        }
+        let now = self.now;
+        self.edit(|v| {
+            if v.upkeep.next_backup.is_some_and(|at| at <= now) {
+                let times = v.upkeep.protection.backup.as_ref().and_then(BackupSpec::times);
+                v.upkeep.next_backup = times.and_then(|times| cron::next_run(&times, now).ok());
+            }
+        });
+    }
+}

@@ -1,0 +1,324 @@
+//! Replaces a lost home: by a copy, or by the same folder on a host that has joined again.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::{Moment, Origin, Task, Volume, VolumeRole, WorkKind, WorkOutcome};
+use model::spec::OnDisconnect;
+use model::task_state::TaskState;
+use model::units::format_duration;
+use model::volume_duty::FolderState;
+use model::{NodeId, Timestamp};
+
+use super::group::{Group, HomeLoss};
+use super::handover::change_home;
+
+/// Time after the first report of a host, in which others may join with a later epoch of the same volume.
+pub(super) const JOIN_WAIT: Duration = Duration::from_secs(10);
+
+/// A whole copy of all volumes of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BestCopy {
+    /// The node with the copy.
+    pub node: NodeId,
+    /// The time of its contents.
+    pub at: Timestamp,
+    /// The time of writes that it lacks at most.
+    pub loss: Duration,
+}
+
+/// A time for people, rounded up to seconds.
+pub(super) fn in_seconds(time: Duration) -> String {
+    format_duration(Duration::from_secs(
+        time.as_secs() + u64::from(time.subsec_nanos() > 0),
+    ))
+}
+
+impl Group<'_> {
+    /// The moment of a whole copy from which a volume descends. A copy of an earlier volume with the same name does not count.
+    fn moment_on(&self, node: NodeId, volume: &Volume) -> Option<Moment> {
+        let moment = self.report(node, volume)?.copy.as_ref()?.moment;
+        (volume.descends_from(moment) && moment.at >= volume.meta.created_at).then_some(moment)
+    }
+
+    /// The copy on a node, if it has all volumes at one time.
+    pub(super) fn copy_on(&self, node: NodeId) -> Option<BestCopy> {
+        let at = self.moment_on(node, self.first())?.at;
+        let has = |v: &Volume| self.moment_on(node, v).is_some_and(|moment| moment.at == at);
+        self.volumes.iter().all(has).then(|| BestCopy {
+            node,
+            at,
+            loss: self.written_until().since(at),
+        })
+    }
+
+    /// The last time at which the home may have had writes that count.
+    fn written_until(&self) -> Timestamp {
+        let until = self.home().and_then(|home| match self.loss_of_home()? {
+            HomeLoss::Down | HomeLoss::Removed => self.reports.last_contact(self.state, home),
+            HomeLoss::Emptied => self.reports.unchanged_since(home, &self.emptied()?.name),
+        });
+        until.unwrap_or(self.now)
+    }
+
+    /// The copies that could become the home, the best first. A node that may be deleting or patching its copy has none.
+    fn usable_copies(&self) -> Vec<BestCopy> {
+        let upkeep = &self.first().upkeep;
+        let may_be_changed = |node| {
+            let is_stale = self
+                .volumes
+                .iter()
+                .any(|v| self.current_report(node, v).is_none());
+            let is_target = self.handover().is_some_and(|handover| handover.target == node);
+            is_target && !upkeep.standbys.contains(&node)
+                || (upkeep.leftovers.iter()).any(|left| left.node == node && (left.is_expired || is_stale))
+        };
+        let nodes = self.reports.nodes_with(self.name()).map(|(node, _)| node);
+        let nodes =
+            nodes.filter(|node| self.is_ready(*node) && Some(*node) != self.home() && !may_be_changed(*node));
+        let mut copies: Vec<BestCopy> = nodes.filter_map(|node| self.copy_on(node)).collect();
+        copies.sort_by_cached_key(|copy| (Reverse(copy.at), self.can_serve(copy.node).is_err(), copy.node));
+        copies
+    }
+
+    /// Whether the users could run on a node that has a copy.
+    fn can_serve(&self, node: NodeId) -> Result<(), String> {
+        self.suits_users(self.open_node(node)?)?;
+        self.has_room_for_tasks(node)
+    }
+
+    /// The newest copy, or that of `node`.
+    ///
+    /// # Errors
+    /// One sentence with the way out if the home is not lost, or if no node that is up has a whole copy.
+    pub(crate) fn best_copy(&self, node: Option<NodeId>) -> Result<BestCopy, String> {
+        let name = self.name();
+        if self.loss_of_home().is_none() {
+            return Err(match self.home() {
+                Some(home) => format!(
+                    "volume {name} is on {}, which is up: `rswarm volume move {name} NODE` changes the home without a loss",
+                    self.host(home)
+                ),
+                None => format!("volume {name} has no data yet, so no copy can replace it"),
+            });
+        }
+        if self
+            .handover()
+            .is_some_and(|handover| handover.kind == WorkKind::Restore)
+        {
+            self.check_no_handover()?;
+        }
+        let mut copies = self.usable_copies().into_iter();
+        if let Some(copy) = copies.find(|copy| node.is_none_or(|node| node == copy.node)) {
+            return Ok(copy);
+        }
+        let place = node.map_or("no node that is up has a".into(), |node| {
+            format!("{} is down, or has no", self.host(node))
+        });
+        Err(format!(
+            "{place} whole copy of volume {}: {}",
+            self.names().join(" and "),
+            self.last_resort()
+        ))
+    }
+
+    /// What an operator can do about a lost home without a copy.
+    pub(super) fn last_resort(&self) -> String {
+        let name = self.name();
+        let Some(saved) = self.volumes.iter().find(|v| v.upkeep.protection.backup.is_some()) else {
+            return format!("bring its home back, or start empty with `rswarm volume reset {name}`");
+        };
+        let backup = saved.upkeep.last_backup.map_or("the newest backup".into(), |at| {
+            format!(
+                "the last backup, which lacks up to {} of writes",
+                in_seconds(self.written_until().since(at))
+            )
+        });
+        format!(
+            "bring its home back, or run `rswarm volume restore {} latest` for {backup}",
+            saved.name
+        )
+    }
+
+    /// Makes a result of [`Self::best_copy`] the home. Returns the number of the work.
+    pub(crate) fn promote(&mut self, copy: &BestCopy) -> u64 {
+        self.take_over(copy, WorkKind::Promotion)
+    }
+
+    fn take_over(&mut self, copy: &BestCopy, kind: WorkKind) -> u64 {
+        self.abort("the home was lost");
+        self.fail_orders_of_home("the home was lost");
+        let (number, now, reports) = (self.take_number(), self.now, self.reports);
+        let outcome = WorkOutcome {
+            time: copy.loss,
+            ..self.outcome(number, kind, Some(copy.node))
+        };
+        self.edit(|v| {
+            let seen = reports.get(copy.node, &v.name);
+            if let Some(moment) = seen.and_then(|report| Some(report.copy.as_ref()?.moment)) {
+                change_home(v, (copy.node, seen), (Origin::Copy(moment), Some(moment)), now);
+                v.upkeep.record(outcome.clone());
+            }
+        });
+        self.stop_stale_tasks();
+        number
+    }
+
+    /// Stops the tasks that have a claim for an earlier epoch.
+    pub(super) fn stop_stale_tasks(&mut self) {
+        let Some(home) = self.home().filter(|_| self.volumes.iter().any(|v| v.epoch > 1)) else {
+            return;
+        };
+        let is_stale = |task: &&Arc<Task>| {
+            let is_old = |v: &Volume| {
+                task.volumes
+                    .iter()
+                    .any(|claim| claim.name == v.name && claim.epoch < v.epoch)
+            };
+            task.is_live() && self.volumes.iter().any(is_old)
+        };
+        let nodes: BTreeSet<NodeId> = self
+            .first()
+            .upkeep
+            .other_nodes()
+            .filter(|node| *node != home)
+            .collect();
+        let tasks = nodes.into_iter().flat_map(|node| self.state.tasks_of_node(node));
+        let stale: Vec<_> = tasks.filter(is_stale).map(|task| task.id).collect();
+        self.effects.stops.extend(stale);
+    }
+
+    /// Promotes a copy if the settings ask for it, and nothing speaks against it.
+    pub(super) fn fail_over(&mut self) {
+        match self.failover() {
+            Some(Ok(copy)) => drop(self.take_over(&copy, WorkKind::Failover)),
+            Some(Err(_)) => self.wait_for_room(),
+            None => {}
+        }
+    }
+
+    /// The copy to which the managers fail over now, or why they do not; `None` if the home is not lost, or the failover is manual.
+    pub(super) fn failover(&self) -> Option<Result<BestCopy, String>> {
+        let upkeep = &self.first().upkeep;
+        let standby = upkeep
+            .protection
+            .standby
+            .filter(|_| upkeep.protection.fails_over())?;
+        let loss = self.loss_of_home()?;
+        Some(
+            self.check_fence(loss)
+                .and_then(|()| self.copy_within(standby.max_loss)),
+        )
+    }
+
+    /// Checks that no task can write on the lost home any more. A task with `stop_after` becomes Orphaned only when the log says that
+    /// its node has been silent for longer.
+    fn check_fence(&self, loss: HomeLoss) -> Result<(), String> {
+        if loss == HomeLoss::Removed {
+            return Err("the managers cannot tell whether the removed node still runs tasks".into());
+        }
+        if self.handover().is_some() {
+            return Err("a restore is in progress".into());
+        }
+        if self.users.is_empty() {
+            return Err("no service uses the volume".into());
+        }
+        let unfenced =
+            |name: &str| format!("{name} has no on_disconnect.stop_after, so it may still run there");
+        if let Some(user) = self
+            .users
+            .iter()
+            .find(|u| u.service.spec.task.on_disconnect == OnDisconnect::Keep)
+        {
+            return Err(unfenced(&format!("service {}", user.service.spec.name)));
+        }
+        let last_start = self.tasks_on(self.home()).filter_map(|t| t.running_at).max();
+        for task in self.tasks_on(self.home()) {
+            let state = task.status.state;
+            // A node that has started another task since then has stopped this one first.
+            let was_left =
+                state == TaskState::Orphaned && last_start.is_none_or(|at| at <= task.meta.updated_at);
+            if loss == HomeLoss::Down && was_left && task.spec.on_disconnect == OnDisconnect::Keep {
+                return Err(unfenced(&format!("task {}", task.name())));
+            }
+            // A node without the folder starts no task.
+            if !state.is_terminal() && (loss == HomeLoss::Down || state >= TaskState::Starting) {
+                return Err(format!("task {} may still run there", task.name()));
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_within(&self, max_loss: Duration) -> Result<BestCopy, String> {
+        let upkeep = &self.first().upkeep;
+        let has_reported = |node: NodeId| {
+            self.volumes
+                .iter()
+                .all(|v| self.current_report(node, v).is_some())
+        };
+        if let Some(silent) = upkeep
+            .standbys
+            .iter()
+            .find(|node| !self.is_away(**node) && !has_reported(**node))
+        {
+            return Err(format!(
+                "the standby on {} has not reported yet",
+                self.host(*silent)
+            ));
+        }
+        let mut first_reason = None;
+        for copy in self
+            .usable_copies()
+            .into_iter()
+            .filter(|copy| has_reported(copy.node))
+        {
+            let host = self.host(copy.node);
+            let why = if copy.loss > max_loss {
+                format!(
+                    "the copy on {host} lacks more than the max_loss of {}",
+                    format_duration(max_loss)
+                )
+            } else if let Err(why) = self.can_serve(copy.node) {
+                format!("{host}: {why}")
+            } else {
+                return Ok(copy);
+            };
+            first_reason.get_or_insert(why);
+        }
+        Err(first_reason.unwrap_or_else(|| "no standby that is up has a whole copy".into()))
+    }
+
+    /// Gives the volumes of a home that is not in the cluster to the node that has their folders: the same host with a new id. The
+    /// highest epoch wins. If two nodes have it, or its folder is sealed for a move that may have succeeded, an operator decides.
+    pub(super) fn find_home(&mut self) {
+        if self.loss_of_home() != Some(HomeLoss::Removed) || self.handover().is_some() {
+            return;
+        }
+        let holder = |volume: &Volume| {
+            let all = self.reports.nodes_with(&volume.name);
+            let folders =
+                all.filter(|(_, r)| r.folder == FolderState::Claimed && r.folder_epoch >= volume.epoch);
+            let mut folders: Vec<_> = folders.collect();
+            let epoch = folders.iter().map(|(_, report)| report.folder_epoch).max()?;
+            folders.retain(|(_, report)| report.folder_epoch == epoch);
+            let [(node, report)] = folders[..] else {
+                return None;
+            };
+            let since = self.reports.first_at(node)?;
+            (report.sealed_for == 0 && self.is_ready(node)).then_some((volume.id, node, epoch, since))
+        };
+        let mut found: Vec<_> = self.volumes.iter().filter_map(holder).collect();
+        found.retain(|(.., since)| self.has_come(*since + JOIN_WAIT));
+        for (id, node, epoch, _) in found {
+            self.edit(|v| {
+                if v.id == id {
+                    v.upkeep.ancestry.retain(|_| epoch == v.epoch);
+                    (v.home, v.epoch, v.role, v.upkeep.origin) = (Some(node), epoch, VolumeRole::Home, None);
+                    v.may_have_data = true;
+                }
+            });
+        }
+    }
+}

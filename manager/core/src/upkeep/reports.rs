@@ -1,0 +1,136 @@
+//! What the nodes have reported about volumes. Each leadership has its own reports.
+
+use std::collections::BTreeMap;
+
+use model::object::{Node, NodeState};
+use model::volume_duty::{NodeVolumeReports, VolumeReport};
+use model::{Bytes, NodeId, Timestamp};
+
+use crate::state::State;
+
+/// The last report of each node. The report of a node that is down stays, because it tells how old its copies are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeReports {
+    since: Timestamp,
+    nodes: BTreeMap<NodeId, NodeReports>,
+    /// The last contact with each node that is down, or was down when it was removed.
+    contacts: BTreeMap<NodeId, Timestamp>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct NodeReports {
+    first_at: Timestamp,
+    volumes: NodeVolumeReports,
+    /// For each volume: since when the node has the same state of the folder, and has or lacks a whole copy.
+    unchanged_since: BTreeMap<String, Timestamp>,
+}
+
+impl VolumeReports {
+    /// No reports, for a leadership that begins at `now`.
+    pub fn new(now: Timestamp) -> Self {
+        Self {
+            since: now,
+            nodes: BTreeMap::new(),
+            contacts: BTreeMap::new(),
+        }
+    }
+
+    /// Replaces the reports of a node. Returns whether [`super::plan`] must run, because more than the progress has changed.
+    pub fn record(&mut self, node: NodeId, volumes: NodeVolumeReports, now: Timestamp) -> bool {
+        let old = self.nodes.remove(&node);
+        let before = |name: &String| old.as_ref().and_then(|old| Some((old.volumes.get(name)?, old)));
+        let since = |name: &String, new: &VolumeReport| {
+            let (was, old) = before(name)?;
+            let is_same = (was.folder, was.copy.is_some()) == (new.folder, new.copy.is_some());
+            old.unchanged_since.get(name).copied().filter(|_| is_same)
+        };
+        let unchanged_since = volumes
+            .iter()
+            .map(|(name, new)| (name.clone(), since(name, new).unwrap_or(now)));
+        let unchanged_since = unchanged_since.collect();
+        let facts = |report: &VolumeReport| VolumeReport {
+            progress: None,
+            received: Bytes(0),
+            free: Bytes(0),
+            used: Bytes(0),
+            ..report.clone()
+        };
+        let is_news = old.as_ref().is_none_or(|old| old.volumes.len() != volumes.len())
+            || (volumes.iter())
+                .any(|(name, new)| before(name).is_none_or(|(was, _)| facts(was) != facts(new)));
+        let first_at = old.map_or(now, |old| old.first_at);
+        self.nodes.insert(
+            node,
+            NodeReports {
+                first_at,
+                volumes,
+                unchanged_since,
+            },
+        );
+        is_news
+    }
+
+    /// Forgets the reports of a node that begins a new session. Its disk may have changed meanwhile.
+    pub fn forget(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+        self.contacts.remove(&node);
+    }
+
+    /// What a node has last reported about a volume.
+    pub fn get(&self, node: NodeId, name: &str) -> Option<&VolumeReport> {
+        self.nodes.get(&node)?.volumes.get(name)
+    }
+
+    /// The nodes that report something under the name of a volume.
+    pub fn nodes_with<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (NodeId, &'a VolumeReport)> {
+        (self.nodes.iter()).filter_map(move |(node, own)| Some((*node, own.volumes.get(name)?)))
+    }
+
+    /// When the leadership began.
+    pub(super) fn since(&self) -> Timestamp {
+        self.since
+    }
+
+    /// When a node first reported in its session.
+    pub(super) fn first_at(&self, node: NodeId) -> Option<Timestamp> {
+        Some(self.nodes.get(&node)?.first_at)
+    }
+
+    /// Since when a node has the same state of a volume's folder, and has or lacks a whole copy.
+    pub(super) fn unchanged_since(&self, node: NodeId, name: &str) -> Option<Timestamp> {
+        self.nodes.get(&node)?.unchanged_since.get(name).copied()
+    }
+
+    /// The free space on the disk of a node; `None` if it has reported none.
+    pub(super) fn free(&self, node: NodeId) -> Option<Bytes> {
+        let all = self.nodes.get(&node)?.volumes.values().map(|report| report.free);
+        all.filter(|free| free.0 > 0).min()
+    }
+
+    /// The time after which a node was certainly silent, until it went down. Changes of the node by operators make
+    /// the time in the state later, so this leader remembers the earliest one.
+    pub(super) fn last_contact(&self, state: &State, node: NodeId) -> Option<Timestamp> {
+        let stored = state.node(node).and_then(|node| stored_contact(node));
+        stored.into_iter().chain(self.contacts.get(&node).copied()).min()
+    }
+
+    /// Learns which nodes are down, and forgets the nodes that no volume refers to any more.
+    pub(super) fn observe(&mut self, state: &State) {
+        self.nodes.retain(|node, _| state.node(*node).is_some());
+        self.contacts.retain(|node, _| {
+            let is_away = state
+                .node(*node)
+                .is_none_or(|n| n.status.state == NodeState::Down);
+            is_away && state.volumes_kept_by(*node).next().is_some()
+        });
+        for node in state.nodes() {
+            if let Some(contact) = stored_contact(node) {
+                self.contacts.entry(node.id).or_insert(contact);
+            }
+        }
+    }
+}
+
+fn stored_contact(node: &Node) -> Option<Timestamp> {
+    (node.status.state == NodeState::Down).then(|| node.meta.updated_at - node.status.silent)
+}

@@ -1,0 +1,490 @@
+//! Tests of moves, drains and restores.
+
+use model::object::{Drain, Origin, RestoreSource, UpdateState, VolumeContent, WorkKind};
+use model::spec::{FailureAction, RestartCondition, ServiceMode, UpdateOrder, VolumeScope};
+use model::task_state::TaskState;
+
+use super::*;
+use crate::upkeep::drain::{PARALLEL_MAX, RETRY_FIRST};
+use crate::upkeep::handover::{FAILED_KEPT, FINISHING_MAX, STOPPING_MAX};
+use crate::volume_tests::volume;
+
+const NEVER_PREPARED: Fault = |_, report| report.prepared_for = 0;
+
+fn fail(report: &mut VolumeReport, number: u64) {
+    report.results.push(WorkResult {
+        number,
+        error: "disk full".into(),
+        ..WorkResult::default()
+    });
+}
+
+#[test]
+fn a_move_stops_the_task_only_for_the_last_changes_and_leaves_nothing_behind() {
+    let mut hosts = Hosts::with(3, database(""));
+    hosts.follows_changes = true;
+    hosts.fault = NEVER_PREPARED;
+    hosts.move_to(3).unwrap();
+    hosts.steps(4);
+    assert_eq!((hosts.host_of("web"), hosts.described().0), (1, "moving"));
+    assert_eq!(duties(&hosts.state, NodeId(3))[1].images, ["db"]);
+    assert_has(&hosts.move_to(2).unwrap_err(), "--cancel");
+    assert!(admit::rehome_volume(&hosts.state, "data", Some("n1")).is_err());
+    hosts.fault = |_, report| report.sealed = None;
+    hosts.steps(4);
+    assert_eq!((hosts.phase(), hosts.home()), (Some(HandoverPhase::Finishing), 1));
+    assert_eq!(hosts.waits("web"), "waits until volume data has moved to n3");
+    hosts.fault = |_, _| {};
+    hosts.steps(9);
+    hosts.assert_at(3, 2);
+    assert_eq!((hosts.leftovers(), hosts.upkeep().ancestry.len()), (vec![1], 1));
+    assert_eq!(
+        (hosts.outcome().error.as_str(), hosts.outcome().time.as_secs()),
+        ("", 1)
+    );
+    hosts.skip(24 * 3600);
+    assert!(!hosts.state.has_upkeep(), "{:?}", hosts.upkeep());
+}
+
+#[test]
+fn any_fault_before_the_end_leaves_the_home_in_charge() {
+    type Row = (&'static str, fn(&mut Hosts));
+    let rows: [Row; 9] = [
+        ("n2: disk full", |h| h.fault = |_, r| fail(r, r.prepared_for)),
+        ("n1: disk full", |h| h.fault = |_, r| fail(r, r.sealed_for)),
+        ("another checksum", |h| {
+            h.fault = |_, r| r.copy.iter_mut().for_each(|c| c.checksum = "cd".into())
+        }),
+        ("n2: the node is down", |h| h.down(2, 9)),
+        ("n2: the node is drained", |h| h.drain(2)),
+        ("cancelled", |h| {
+            h.steps(1);
+            h.command(|group| group.cancel()).unwrap();
+        }),
+        ("have not finished", |h| {
+            h.fault = |_, r| r.copy.iter_mut().for_each(|c| c.checksum.clear());
+            h.steps(4);
+            h.skip(FINISHING_MAX.as_secs());
+            assert_eq!(h.phase(), Some(HandoverPhase::Finishing));
+            h.skip(10);
+        }),
+        ("task web.1 has not stopped", |h| {
+            h.dead.insert(NodeId(1));
+            h.steps(2);
+            h.skip(STOPPING_MAX.as_secs());
+            assert_eq!(h.phase(), Some(HandoverPhase::Stopping));
+            h.skip(10);
+            h.dead.clear();
+        }),
+        ("which is down", |h| {
+            h.down(1, 9);
+            h.steps(2);
+            h.revive(1);
+        }),
+    ];
+    for (words, fault) in rows {
+        let mut hosts = Hosts::with(2, database(""));
+        hosts.move_to(2).unwrap();
+        fault(&mut hosts);
+        hosts.steps(14);
+        assert_has(&hosts.outcome().error, words);
+        hosts.assert_at(1, 1);
+        assert_eq!(hosts.disks[&1]["data"].sealed_for, 0, "{words}");
+    }
+}
+
+#[test]
+fn a_node_that_cannot_take_the_group_is_refused_with_the_reason() {
+    fn beside(hosts: &mut Hosts, change: fn(&mut ServiceSpec)) {
+        let mut spec = service("other", 1, &["wal"]);
+        change(&mut spec);
+        hosts.add(spec);
+    }
+    type Row = (&'static str, fn(&mut Hosts));
+    let rows: [Row; 9] = [
+        ("is down", |h| h.down(2, 9)),
+        ("is drained", |h| h.drain(2)),
+        ("is paused", |h| {
+            h.node_spec(2, |s| s.availability = Availability::Pause)
+        }),
+        ("stray folder of volume wal", |h| {
+            h.reports(2, "wal", VolumeContent::Files)
+        }),
+        ("nearly full", |h| {
+            h.describes(2, |about| about.disk_is_short = true)
+        }),
+        ("constraints of service other", |h| {
+            beside(h, |s| *s = on(s.clone(), "n1"))
+        }),
+        ("task other.1: insufficient resources", |h| {
+            h.describes(2, |about| about.memory = Bytes(1 << 30));
+            beside(h, |s| s.task.resources.reservations.memory = Bytes(2 << 30));
+        }),
+        ("the files take 2KiB, and at most 1KiB", |h| {
+            h.describes(2, |about| about.volume_disk = Bytes(1024));
+            h.command(|group| group.add_order(WorkKind::Snapshot, "", None))
+                .unwrap();
+            h.fault = |_, report| report.used = Bytes(1024);
+            h.steps(1);
+        }),
+        ("the size is 2GiB", |h| {
+            h.describes(2, |about| about.volume_disk = Bytes(1 << 30));
+            beside(h, |s| {
+                if let MountKind::Volume { labels, .. } = &mut s.task.container.mounts[0].kind {
+                    labels.insert(model::spec::VOLUME_SIZE_LABEL.into(), "2g".into());
+                }
+            });
+        }),
+    ];
+    for (words, change) in rows {
+        let mut hosts = Hosts::with(2, database(""));
+        change(&mut hosts);
+        assert_has(&hosts.move_to(2).unwrap_err(), words);
+        assert_has(&hosts.command(|group| group.begin_move(None)).unwrap_err(), words);
+    }
+}
+
+#[test]
+fn every_kind_of_user_starts_again_at_once_on_the_new_home() {
+    type Row = (usize, fn(&mut ServiceSpec));
+    let rows: [Row; 4] = [
+        (1, |s| s.task.restart.condition = RestartCondition::None),
+        (1, |s| s.task.restart.delay = Duration::from_secs(600)),
+        (1, |s| {
+            s.task.restart.condition = RestartCondition::OnFailure;
+            s.mode = ServiceMode::ReplicatedJob {
+                completions: 1,
+                max_concurrent: 1,
+            }
+        }),
+        (3, |s| {
+            s.mode = ServiceMode::Replicated { replicas: 3 };
+            s.task.container.mounts =
+                vec![volume("data", Some("cluster")), volume("own{{.Task.Slot}}", None)];
+        }),
+    ];
+    for (count, change) in rows {
+        let mut spec = database("");
+        change(&mut spec);
+        let mut hosts = Hosts::with(2, spec);
+        hosts.follows_changes = true;
+        hosts.move_to(2).unwrap();
+        hosts.steps(12);
+        assert_eq!(
+            Vec::from_iter(hosts.running().iter().map(|t| t.node)),
+            vec![Some(NodeId(2)); count]
+        );
+        assert_eq!(hosts.tasks("web").len(), 2 * count);
+    }
+}
+
+#[test]
+fn a_move_neither_ends_nor_hurries_nor_fails_a_rollout() {
+    // The order, the new image, the steps before the move; the state of the rollout and the images after it.
+    let rows = [
+        (
+            UpdateOrder::StopFirst,
+            "new",
+            1,
+            UpdateState::Updating,
+            ["new", "db"],
+        ),
+        (
+            UpdateOrder::StartFirst,
+            "unready",
+            6,
+            UpdateState::Updating,
+            ["db", "db"],
+        ),
+        (
+            UpdateOrder::StartFirst,
+            "missing",
+            6,
+            UpdateState::Paused,
+            ["db", "db"],
+        ),
+    ];
+    for (order, image, steps, state, images) in rows {
+        let mut spec = service("web", 2, &[]);
+        spec.task.container.mounts = vec![volume("data", Some("cluster"))];
+        (spec.update.order, spec.update.failure_action) = (order, FailureAction::Pause);
+        (spec.update.parallelism, spec.update.progress_deadline) = (1, Duration::from_secs(30));
+        let mut hosts = Hosts::with(2, spec);
+        hosts.update(|spec| spec.task.container.image = image.into());
+        hosts.steps(steps);
+        hosts.move_to(2).unwrap();
+        hosts.fault = |_, report| report.sealed = None;
+        hosts.steps(3);
+        hosts.skip(60);
+        hosts.fault = |_, _| {};
+        hosts.steps(10);
+        let found = (
+            hosts.home(),
+            hosts.web().update.as_ref().unwrap().state,
+            hosts.images(),
+        );
+        assert_eq!(found, (2, state, images.to_vec()), "{image}");
+    }
+}
+
+#[test]
+fn a_drain_copies_while_the_task_runs_and_its_deadline_stops_only_the_task() {
+    for deadline in [None, Some(Duration::from_secs(60))] {
+        let mut hosts = Hosts::with(2, database(""));
+        hosts.fault = NEVER_PREPARED;
+        hosts.node_spec(1, |spec| {
+            spec.availability = Availability::Drain;
+            spec.drain = Some(Drain {
+                order: UpdateOrder::StartFirst,
+                deadline,
+                deadline_at: None,
+            });
+        });
+        hosts.steps(3);
+        assert_eq!(
+            (hosts.host_of("web"), hosts.phase()),
+            (1, Some(HandoverPhase::Copying))
+        );
+        hosts.skip(61);
+        assert_eq!(hosts.running().len(), usize::from(deadline.is_none()));
+        assert!(deadline.is_none() || hosts.waits("web").contains("has moved to n2"));
+        hosts.fault = |_, _| {};
+        hosts.steps(12);
+        hosts.assert_at(2, 2);
+        assert_eq!(hosts.outcome().kind, WorkKind::Drain);
+    }
+}
+
+#[test]
+fn a_drain_without_a_target_stops_the_task_says_why_and_moves_later() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.follows_changes = true;
+    hosts.down(2, 9);
+    let spec = model::object::NodeSpec {
+        availability: Availability::Drain,
+        ..Default::default()
+    };
+    let drained = admit::update_node(&hosts.state, "n1", None, spec, &BTreeSet::new(), hosts.now);
+    assert_has(&hosts.admit(drained).warnings[0], "n2: the node is down");
+    hosts.steps(3);
+    assert_has(hosts.waits("web"), "n2: the node is down");
+    assert_eq!(
+        (hosts.described().0, hosts.upkeep().outcomes.len()),
+        ("home drained", 1)
+    );
+    hosts.revive(2);
+    hosts.steps(12);
+    hosts.assert_at(2, 2);
+}
+
+#[test]
+fn a_failed_drain_is_tried_again_later_and_later_until_the_node_is_active() {
+    let mut hosts = Hosts::with(3, database(""));
+    hosts.fault = |_, report| fail(report, report.prepared_for);
+    hosts.drain(1);
+    let first = RETRY_FIRST.as_secs();
+    for (seconds, failures) in [(0, 1), (first - 2, 1), (2, 2), (first, 2), (first, 3)] {
+        hosts.skip(seconds);
+        assert_eq!(
+            (hosts.upkeep().outcomes.len(), hosts.host_of("web")),
+            (failures, 1)
+        );
+    }
+    assert_eq!(
+        Vec::from_iter(hosts.upkeep().outcomes.iter().map(|o| o.node.unwrap().0)),
+        [2, 3, 2]
+    );
+    assert_has(&hosts.described().1.problems[0], "tried again: n2: disk full");
+    hosts.fault = NEVER_PREPARED;
+    hosts.skip(4 * first);
+    hosts.node_spec(1, |spec| spec.availability = Availability::Active);
+    hosts.steps(1);
+    assert_has(&hosts.outcome().error, "the drain has ended");
+}
+
+#[test]
+fn a_drain_moves_few_groups_at_a_time_spreads_them_and_leaves_unused_ones() {
+    let mut hosts = Hosts::with(3, database(""));
+    hosts.remove_web();
+    (2..=3).for_each(|node| hosts.drain(node));
+    hosts.add(service("many", 6, &["own{{.Task.Slot}}"]));
+    (2..=3).for_each(|node| hosts.node_spec(node, |spec| spec.availability = Availability::Active));
+    hosts.drain(1);
+    hosts.settle();
+    assert_eq!(
+        hosts
+            .state
+            .volumes()
+            .filter(|v| v.upkeep.handover.is_some())
+            .count(),
+        PARALLEL_MAX
+    );
+    hosts.steps(16);
+    let on = |node| {
+        hosts
+            .state
+            .volumes()
+            .filter(|v| v.home == Some(NodeId(node)))
+            .count()
+    };
+    assert_eq!([1, 2, 3].map(on), [2, 3, 3]);
+    assert!(
+        hosts
+            .live("many")
+            .iter()
+            .all(|t| t.status.state == TaskState::Running)
+    );
+}
+
+#[test]
+fn a_volume_that_no_task_has_made_leaves_a_drained_node_without_a_copy() {
+    let mut spec = database("");
+    spec.task.container.image = "slow".into();
+    let mut hosts = Hosts::with(2, spec);
+    hosts.fault = |_, report| (report.folder, report.prepared_for) = (FolderState::Missing, 0);
+    hosts.drain(1);
+    hosts.steps(8);
+    assert_eq!(
+        (hosts.live("web")[0].node, hosts.data().role),
+        (Some(NodeId(2)), VolumeRole::Create)
+    );
+}
+
+#[test]
+fn a_new_common_user_or_scope_waits_for_the_end_of_a_move() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.fault = NEVER_PREPARED;
+    hosts.move_to(2).unwrap();
+    hosts.add(service("other", 1, &["wal", "more"]));
+    hosts.fault = |_, _| {};
+    hosts.steps(2);
+    assert_has(&hosts.outcome().error, "volume more has got a common user");
+    assert_eq!(hosts.described().1.group, ["more", "wal"]);
+    hosts.fault = NEVER_PREPARED;
+    hosts.move_to(2).unwrap();
+    hosts.update(|spec| spec.task.container.mounts[0] = volume("data", Some("node")));
+    hosts.steps(2);
+    assert_eq!(
+        (hosts.data().scope, hosts.phase()),
+        (VolumeScope::Cluster, Some(HandoverPhase::Copying))
+    );
+}
+
+#[test]
+fn a_task_of_an_earlier_spec_keeps_its_volumes_in_one_group() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.update(|spec| spec.task.container.mounts.truncate(1));
+    assert_eq!(hosts.described().1.group, ["wal"]);
+    hosts.steps(10);
+    assert!(hosts.described().1.group.is_empty());
+}
+
+fn sources(names: &[&str]) -> BTreeMap<String, RestoreSource> {
+    let backup = model::spec::BackupSpec {
+        secret: "key".into(),
+        ..Default::default()
+    };
+    let source = |name: &str| RestoreSource {
+        volume: name.into(),
+        id: "one".into(),
+        backup: Some(backup.clone()),
+    };
+    names
+        .iter()
+        .map(|name| ((*name).to_owned(), source(name)))
+        .collect()
+}
+
+#[test]
+fn a_restore_descends_from_the_old_contents_only_on_the_same_home() {
+    // The target, whether the home is lost; the next home, and the length of the ancestry.
+    for (target, is_lost, home, ancestry) in [(None, false, 1, 1), (Some(2), false, 2, 0), (None, true, 2, 0)]
+    {
+        let mut hosts = Hosts::with(2, database(""));
+        if is_lost {
+            hosts.lose(1, 9);
+        }
+        let (number, _) = hosts
+            .command(|g| g.begin_restore(&sources(&["data", "wal"]), target.map(NodeId)))
+            .unwrap();
+        let has_secret = |node| {
+            duties(&hosts.state, NodeId(node))
+                .iter()
+                .any(|duty| duty.secret.is_some())
+        };
+        assert_eq!(
+            (hosts.described().0, has_secret(home), has_secret(3 - home)),
+            ("restoring", true, false)
+        );
+        while hosts.phase().is_some() {
+            assert!(hosts.now.since(hosts.data().meta.updated_at).as_secs() < 5);
+            hosts.steps(1);
+        }
+        assert_eq!(
+            (hosts.upkeep().origin, hosts.outcome().id.as_str()),
+            (Some(Origin::Restored(number)), "one")
+        );
+        hosts.steps(8);
+        hosts.assert_at(home, 2);
+        assert_eq!(hosts.upkeep().ancestry.len(), ancestry);
+    }
+}
+
+#[test]
+fn a_restore_of_one_volume_keeps_the_group_together_and_its_failure_ends_the_seal() {
+    let mut hosts = Hosts::with(2, database(""));
+    let apart = hosts.command(|g| g.begin_restore(&sources(&["data"]), Some(NodeId(2))));
+    assert_has(&apart.unwrap_err(), "volume wal would stay on n1");
+    hosts.fault = |_, report| fail(report, report.sealed_for);
+    hosts
+        .command(|g| g.begin_restore(&sources(&["data"]), None))
+        .unwrap();
+    hosts.steps(12);
+    assert_eq!(
+        (hosts.outcome().error.as_str(), hosts.disks[&1]["data"].sealed_for),
+        ("n1: disk full", 0)
+    );
+    assert!(!hosts.state.has_upkeep());
+    hosts.fault = |_, _| {};
+    hosts
+        .command(|g| g.begin_restore(&sources(&["data"]), None))
+        .unwrap();
+    hosts.steps(12);
+    assert_eq!(
+        (
+            hosts.host_of("web"),
+            hosts.data().epoch,
+            hosts.state.volume("wal").unwrap().epoch
+        ),
+        (1, 2, 1)
+    );
+}
+
+#[test]
+fn tasks_wait_for_a_new_volume_and_never_start_empty_after_its_restore_has_failed() {
+    for (fails, is_used) in [(false, true), (true, true), (true, false)] {
+        let mut hosts = Hosts::with(2, database(""));
+        let mut group = Group::of_new(&hosts.state, &hosts.reports, "new", Bytes(0), hosts.now).unwrap();
+        group.begin_restore(&sources(&["new"]), Some(NodeId(2))).unwrap();
+        let txn = group.into_scratch().into_txn();
+        hosts.commit(txn);
+        hosts.fault = NEVER_PREPARED;
+        if is_used {
+            hosts.add(service("other", 1, &["new"]));
+            assert_has(hosts.waits("other"), "until volume new is restored on n2");
+        }
+        hosts.fault = if fails {
+            |_, r| fail(r, r.prepared_for)
+        } else {
+            |_, _| {}
+        };
+        hosts.steps(10);
+        assert!(hosts.state.volume("new").is_some());
+        hosts.skip(FAILED_KEPT.as_secs());
+        match (fails, is_used) {
+            (false, _) => assert_eq!(hosts.host_of("other"), 2),
+            (true, true) => assert_has(hosts.waits("other"), "restore of volume new has failed"),
+            (true, false) => assert_eq!(hosts.state.volume("new"), None),
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Tests of lost homes: promotion, failover, and hosts that join again.
+
+use model::Timestamp;
+use model::object::{Object, WorkKind};
+
+use super::*;
+use crate::upkeep::promotion::JOIN_WAIT;
+
+const AUTO: &str = "standby.interval=10s,standby.max_loss=30s,standby.failover=auto";
+
+impl Hosts {
+    fn promote(&mut self, node: Option<u128>) -> Result<u64, String> {
+        self.command(|group| Ok(group.promote(&group.best_copy(node.map(NodeId))?)))
+    }
+
+    fn remove_node(&mut self, node: u128, force: bool) -> Result<(), String> {
+        let removed =
+            admit::remove_nodes(&self.state, &[format!("n{node}")], force).map_err(|e| e.to_string())?;
+        self.commit(removed.txn);
+        Ok(())
+    }
+}
+
+#[test]
+fn an_operator_promotes_the_newest_copy_and_is_told_what_it_lacks() {
+    let mut hosts = Hosts::with(3, database("standby.copies=2"));
+    assert_has(&hosts.promote(None).unwrap_err(), "which is up");
+    hosts.silent.insert(2);
+    hosts.skip(10);
+    hosts.silent.insert(3);
+    hosts.skip(40);
+    hosts.lose(1, 9);
+    hosts.skip(100);
+    hosts.node_spec(1, |spec| spec.labels.extend([("is".into(), "broken".into())]));
+    let told = "volume data is on n1, which is down. The standby on n3 lacks up to 41s of writes. To use it: rswarm volume promote data --accept-loss";
+    assert_eq!(hosts.why(), told);
+    assert_has(hosts.waits("web"), "rswarm volume promote data --accept-loss");
+    assert_has(&hosts.remove_node(1, false).unwrap_err(), "promote");
+    let moment = hosts.disks[&3]["data"].copy.clone().unwrap().moment;
+    hosts.promote(None).unwrap();
+    hosts.silent = [1].into();
+    hosts.steps(8);
+    hosts.assert_at(3, 2);
+    assert_eq!(
+        (hosts.standbys(), hosts.leftovers(), &hosts.upkeep().ancestry),
+        (vec![2], vec![1], &vec![moment])
+    );
+    assert_eq!(
+        (hosts.outcome().kind, hosts.outcome().time.as_secs()),
+        (WorkKind::Promotion, 41)
+    );
+    hosts.remove_node(1, false).unwrap();
+}
+
+#[test]
+fn a_copy_counts_only_if_it_has_all_volumes_at_one_moment_of_their_past() {
+    let changes: [fn(&mut VolumeReport); 4] = [
+        |report| report.copy = None,
+        |report| report.copy.as_mut().unwrap().moment.at.0 -= 1,
+        |report| report.copy.as_mut().unwrap().moment.epoch = 7,
+        |report| report.copy.as_mut().unwrap().moment.at = Timestamp(1),
+    ];
+    for (row, change) in changes.into_iter().enumerate() {
+        let mut hosts = Hosts::with(2, database(&format!("{AUTO},backup.to=/b,backup.secret=key")));
+        hosts
+            .disks
+            .get_mut(&2)
+            .unwrap()
+            .values_mut()
+            .take(1 + row / 3)
+            .for_each(change);
+        hosts.silent.insert(1);
+        hosts.work(2);
+        hosts.lose(1, 13);
+        assert_has(
+            &hosts.promote(None).unwrap_err(),
+            "no node that is up has a whole copy",
+        );
+        assert_has(&hosts.why(), "rswarm volume restore data latest");
+    }
+}
+
+#[test]
+fn a_failover_waits_for_the_fence_and_for_the_reports_to_a_new_leader() {
+    let mut hosts = Hosts::with(3, database(&format!("{AUTO},standby.copies=2")));
+    hosts.lose(1, 9);
+    assert_has(&hosts.why(), "task web.1 may still run there");
+    hosts.new_leader();
+    hosts.silent.insert(3);
+    hosts.down(1, 13);
+    hosts.steps(3);
+    assert_has(&hosts.why(), "the standby on n3 has not reported yet");
+    hosts.silent.remove(&3);
+    hosts.steps(9);
+    hosts.assert_at(2, 2);
+    assert_eq!(hosts.outcome().kind, WorkKind::Failover);
+    hosts.revive(1);
+    hosts.steps(3);
+    assert_eq!((hosts.standbys(), hosts.upkeep().is_late), (vec![3, 1], false));
+}
+
+#[test]
+fn the_managers_say_why_they_do_not_fail_over() {
+    type Row = (&'static str, fn(&mut Hosts));
+    let rows: [Row; 5] = [
+        ("lacks more than the max_loss of 30s", |h| {
+            h.silent.insert(2);
+            h.skip(31);
+            h.silent = [1].into();
+        }),
+        ("n2: the node is drained", |h| h.drain(2)),
+        ("task web.1 has no on_disconnect", |h| {
+            let mut task = h.live("web")[0].clone();
+            std::sync::Arc::make_mut(&mut task.spec).on_disconnect = OnDisconnect::Keep;
+            h.commit(Txn {
+                expect: Vec::new(),
+                actions: vec![Action::Put(Object::Task(task.into()))],
+            });
+        }),
+        ("the removed node", |h| h.remove_node(1, true).unwrap()),
+        ("no service uses", |h| h.remove_web()),
+    ];
+    for (words, change) in rows {
+        let mut hosts = Hosts::with(2, database(AUTO));
+        change(&mut hosts);
+        hosts.lose(1, 13);
+        assert_eq!(hosts.home(), 1, "{words}");
+        assert_has(&hosts.described().1.problems[0], words);
+        hosts.promote(Some(2)).unwrap();
+    }
+}
+
+#[test]
+fn a_home_without_its_folder_is_lost_but_one_that_cannot_read_it_is_not() {
+    for (settings, folder) in [
+        (AUTO, FolderState::Missing),
+        ("standby.copies=1", FolderState::Missing),
+        (AUTO, FolderState::Unreadable),
+    ] {
+        let mut hosts = Hosts::with(2, database(settings));
+        hosts.fault = match folder == FolderState::Missing {
+            true => |node, r| r.folder = if node == 1 { FolderState::Missing } else { r.folder },
+            false => |node, r| {
+                r.folder = if node == 1 {
+                    FolderState::Unreadable
+                } else {
+                    r.folder
+                }
+            },
+        };
+        hosts.steps(3);
+        assert_eq!(
+            (hosts.home(), hosts.described().0 == "data lost"),
+            (1, folder == FolderState::Missing)
+        );
+        assert!(hosts.move_to(2).is_err());
+        if folder == FolderState::Unreadable {
+            assert_has(&hosts.promote(None).unwrap_err(), "which is up");
+            continue;
+        }
+        if settings == AUTO {
+            hosts.update(|spec| spec.task.force_update += 1);
+        } else {
+            hosts.promote(None).unwrap();
+        }
+        hosts.steps(16);
+        hosts.assert_at(2, 2);
+    }
+}
+
+#[test]
+fn a_leftover_keeps_its_copy_while_the_home_is_lost() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.move_to(2).unwrap();
+    hosts.steps(12);
+    hosts.silent.insert(1);
+    hosts.skip(24 * 3600);
+    assert!(hosts.upkeep().leftovers[0].is_expired);
+    hosts.lose(2, 9);
+    assert!(!hosts.upkeep().leftovers[0].is_expired);
+    assert!(hosts.promote(None).is_err(), "the node may have deleted its copy");
+    hosts.down(1, 9);
+    assert_has(
+        &hosts.remove_node(1, false).unwrap_err(),
+        "may have the last copy of volume data",
+    );
+    hosts.revive(1);
+    hosts.steps(1);
+    hosts.promote(None).unwrap();
+    hosts.steps(8);
+    hosts.assert_at(1, 3);
+    assert_eq!(
+        Vec::from_iter(hosts.upkeep().ancestry.iter().map(|end| end.epoch)),
+        [1]
+    );
+}
+
+#[test]
+fn a_volume_finds_its_folder_on_a_host_that_has_joined_again() {
+    // The epochs and seals of the folders on nodes 2 and 3; the next home and its epoch.
+    let rows = [
+        ([(1, 0), (0, 0)], Some((2, 1))),
+        ([(1, 0), (4, 0)], Some((3, 4))),
+        ([(2, 0), (2, 0)], None),
+        ([(1, 0), (2, 77)], None),
+    ];
+    for (folders, found) in rows {
+        let mut hosts = Hosts::with(3, database(""));
+        hosts.remove_node(1, true).unwrap();
+        hosts.new_leader();
+        for (node, (folder_epoch, sealed_for)) in (2..).zip(folders) {
+            let report = VolumeReport {
+                folder: FolderState::Claimed,
+                folder_epoch,
+                sealed_for,
+                ..VolumeReport::default()
+            };
+            hosts.disks.insert(
+                node,
+                ["data", "wal"]
+                    .map(|name| (name.to_owned(), report.clone()))
+                    .into(),
+            );
+            hosts.steps(2);
+        }
+        hosts.skip(JOIN_WAIT.as_secs());
+        hosts.steps(5);
+        match found {
+            Some((node, epoch)) => hosts.assert_at(node, epoch),
+            None => assert_has(
+                &hosts.described().1.problems.concat(),
+                "rswarm volume adopt data n3",
+            ),
+        }
+    }
+}

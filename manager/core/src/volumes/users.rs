@@ -1,0 +1,160 @@
+//! Finds the services that use a volume, without a look at the tasks of other services.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::object::{Service, SlotKey, Task};
+use model::spec::{Mount, ServiceMode};
+use model::task_state::DesiredState;
+use model::{NodeId, template};
+
+use super::{of_task, on_disk, shared_by};
+use crate::state::State;
+
+/// One slot of a service, or all of its slots.
+#[derive(Debug, Clone)]
+pub(crate) struct VolumeUser {
+    pub(crate) service: Arc<Service>,
+    /// The number of the replica; absent: all slots.
+    pub(crate) slot: Option<u32>,
+}
+
+impl VolumeUser {
+    /// The volumes in the present spec that can have a home, each with its name. A name may come more than once.
+    pub(crate) fn volumes(&self, state: &State) -> Vec<(String, &Mount)> {
+        let mut all = Vec::new();
+        for mount in &self.service.spec.task.container.mounts {
+            let Some(volume) = mount.disk_volume().filter(|v| !v.is_named_by_node_or_task()) else {
+                continue;
+            };
+            let slots = match self.slot {
+                None if volume.is_named_by_slot() => slots(state, &self.service),
+                slot => BTreeSet::from([slot.unwrap_or(1)]),
+            };
+            let names = (slots.into_iter()).filter_map(|slot| name_in(&self.service, slot, volume.name));
+            all.extend(names.map(|name| (name, mount)));
+        }
+        all
+    }
+
+    /// The tasks of this user, also those that have ended.
+    pub(crate) fn tasks<'a>(&self, state: &'a State) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
+        let id = self.service.id;
+        let one = self.slot.map(|n| state.tasks_of_slot(id, SlotKey::Replica(n)));
+        let all = self.slot.is_none().then(|| state.tasks_of_service(id));
+        one.into_iter().flatten().chain(all.into_iter().flatten())
+    }
+}
+
+/// The services with volumes, by the names of these.
+#[derive(Debug, Default)]
+pub(crate) struct Users {
+    shared: BTreeMap<String, Vec<Arc<Service>>>,
+    /// For each volume that is named by slot: the text before the number, the template, and the service.
+    by_slot: Vec<(String, String, Arc<Service>)>,
+    /// For the nodes that were asked for: the volumes of each unfinished task that its service does not describe any more.
+    old_tasks: RefCell<BTreeMap<NodeId, Vec<Vec<String>>>>,
+}
+
+impl Users {
+    pub(crate) fn of(state: &State) -> Self {
+        let mut users = Self::default();
+        for service in state.services() {
+            for (name, _) in shared_by(service) {
+                users.shared.entry(name).or_default().push(service.clone());
+            }
+            let is_replicated = !service.spec.mode.is_global();
+            for volume in on_disk(&service.spec.task).filter(|v| is_replicated && v.is_named_by_slot()) {
+                let [one, two] = [1, 2].map(|n| name_in(service, n, volume.name).unwrap_or_default());
+                let common = one.chars().zip(two.chars()).take_while(|(a, b)| a == b);
+                let start = common.map(|(letter, _)| letter).collect();
+                users.by_slot.push((start, volume.name.into(), service.clone()));
+            }
+        }
+        users
+    }
+
+    /// The volumes that have a common task with a volume, if this task has an earlier spec, or its slot or service is gone.
+    pub(crate) fn linked_by_old_tasks(&self, state: &State, node: NodeId, name: &str) -> Vec<String> {
+        let is_old = |t: &&Arc<Task>| {
+            let is_described = state
+                .service(t.service)
+                .is_some_and(|s| s.spec_version == t.spec_version);
+            !t.status.state.is_terminal() && (!is_described || t.desired == DesiredState::Remove)
+        };
+        let mut known = self.old_tasks.borrow_mut();
+        let lists = known.entry(node).or_insert_with(|| {
+            let names = |task: &Arc<Task>| Vec::from_iter(of_task(task).map(|(name, _)| name));
+            state
+                .tasks_of_node(node)
+                .filter(is_old)
+                .map(names)
+                .filter(|names| names.len() > 1)
+                .collect()
+        });
+        lists
+            .iter()
+            .filter(|names| names.iter().any(|own| own == name))
+            .flatten()
+            .cloned()
+            .collect()
+    }
+
+    /// The users of a volume. A user may come more than once.
+    pub(crate) fn of_volume(&self, state: &State, name: &str) -> Vec<VolumeUser> {
+        let user = |service: &Arc<Service>, slot| VolumeUser {
+            service: service.clone(),
+            slot,
+        };
+        let shared = self.shared.get(name).into_iter().flatten();
+        let mut all: Vec<VolumeUser> = shared.map(|service| user(service, None)).collect();
+        for (start, template, service) in &self.by_slot {
+            let rest = name.strip_prefix(start.as_str()).unwrap_or_default();
+            let mut numbers = (1..=rest.len()).map_while(|digits| rest.get(..digits)?.parse::<u32>().ok());
+            let slot = numbers.find(|n| name_in(service, *n, template).is_some_and(|own| own == name));
+            all.extend(
+                slot.filter(|n| has_slot(state, service, *n))
+                    .map(|n| user(service, Some(n))),
+            );
+        }
+        all
+    }
+}
+
+fn name_in(service: &Service, slot: u32, name: &str) -> Option<String> {
+    if !name.contains("{{") {
+        return Some(name.to_owned());
+    }
+    let task = Task {
+        service: service.id,
+        service_name: service.spec.name.clone(),
+        service_labels: service.spec.labels.clone(),
+        slot: SlotKey::Replica(slot),
+        ..Task::default()
+    };
+    template::expand_without_node(name, &task).ok()
+}
+
+/// The number of slots that a service has also while it has no task: it sleeps, or waits for its next run.
+fn resting_slots(service: &Service) -> u32 {
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } if service.is_asleep => replicas,
+        ServiceMode::ReplicatedJob { completions, .. } => completions,
+        ServiceMode::Replicated { .. } | ServiceMode::Global | ServiceMode::GlobalJob => 0,
+    }
+}
+
+fn has_slot(state: &State, service: &Service, slot: u32) -> bool {
+    let mut tasks = state.tasks_of_slot(service.id, SlotKey::Replica(slot));
+    (1..=resting_slots(service)).contains(&slot) || tasks.any(|t| t.desired != DesiredState::Remove)
+}
+
+fn slots(state: &State, service: &Service) -> BTreeSet<u32> {
+    let tasks = (state.tasks_of_service(service.id)).filter(|t| t.desired != DesiredState::Remove);
+    let open = tasks.filter_map(|task| match task.slot {
+        SlotKey::Replica(number) => Some(number),
+        SlotKey::Node(_) => None,
+    });
+    open.chain(1..=resting_slots(service)).collect()
+}
