@@ -133,8 +133,16 @@ async fn names(client: &Client, named: Named) -> Result<BTreeSet<String>, Fail> 
         }
         Named::Volume => {
             let request = ListVolumesRequest::default();
-            let reply = client.host().list_volumes(request).await?.into_inner();
-            reply.volumes.into_iter().map(|volume| volume.name).collect()
+            let mut host = client.host();
+            // Without managers, the volumes of this host must still come in time.
+            let of_cluster =
+                tokio::time::timeout(TIMEOUT / 2, crate::command::volume::cluster::list(client, &[]));
+            let (own, of_cluster) = tokio::join!(host.list_volumes(request), of_cluster);
+            let own = own.into_iter().flat_map(|reply| reply.into_inner().volumes);
+            let of_cluster = of_cluster.into_iter().flatten().flatten();
+            own.map(|volume| volume.name)
+                .chain(of_cluster.map(|volume| volume.name))
+                .collect()
         }
         Named::Container => {
             let request = ListContainersRequest {

@@ -16,12 +16,11 @@ use proto::control::WatchRequest;
 use proto::types::Kind;
 
 pub(crate) use display::ProgressOutput;
-pub(crate) use exit_code::{INTERRUPTED, ROLLED_BACK};
+pub(crate) use exit_code::{INTERRUPTED, ROLLED_BACK, TIMED_OUT};
 pub(crate) use followed::{Target, last_rollout};
 pub(crate) use waiting::{OnCrashes, Waited};
 
 use crate::client::{Client, Fail};
-use exit_code::TIMED_OUT;
 use waiting::Waiting;
 
 /// Waits until a service has converged, and returns the exit code of the command.
@@ -110,7 +109,7 @@ async fn id_of(client: &Client, target: &Target<'_>, is_one_of_many: bool) -> Re
 }
 
 /// Sleeps until a time, or for ever.
-async fn sleep_until(time: Option<Instant>) {
+pub(crate) async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time.into()).await,
         None => std::future::pending().await,

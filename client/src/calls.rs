@@ -17,6 +17,7 @@ use proto::control::logins_client::LoginsClient;
 use proto::control::policies_client::PoliciesClient;
 use proto::control::tokens_client::TokensClient;
 use proto::control::usage_client::UsageClient;
+use proto::control::volumes_client::VolumesClient;
 use proto::control::{
     CreateReply, CreateRequest, Filter, GetInfoRequest, GetRequest, Info, ListRequest, RemoveRequest, Spec,
     UpdateReply, UpdateRequest, spec,
@@ -347,6 +348,11 @@ impl<E: CallError> Client<E> {
     /// Returns a client for calls about the past use of services and nodes.
     pub fn usage(&self) -> UsageClient<Transport> {
         UsageClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls about the copies of volumes.
+    pub fn volumes(&self) -> VolumesClient<Transport> {
+        VolumesClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
     }
 
     /// Returns a client for calls to this host.

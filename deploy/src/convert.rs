@@ -17,6 +17,7 @@ mod placement;
 mod ports;
 mod project_paths;
 mod project_volumes;
+mod protection;
 mod resources;
 mod routes;
 mod service;
@@ -77,6 +78,7 @@ pub(crate) fn convert(
         })
         .unzip();
     job::let_end(&file.services, &mut services, stack.report);
+    protection::fence(&file.services, &mut services, &mut stack);
     dependencies::check(&file.services, &services, stack.report);
     let (networks, external_networks) = network::networks(&mut stack);
     let (secrets, external_secrets) = data::objects(&mut stack);

@@ -233,6 +233,15 @@ pub fn volume(name: &str) -> MountKind {
     }
 }
 
+/// Whether a field of `--mount` is a setting such as `volume-standby.copies`. The managers check its name and its value.
+fn is_protection_field(key: &str) -> bool {
+    let section = key.split('.').next();
+    matches!(
+        section,
+        Some("volume-max-pause" | "volume-standby" | "volume-backup")
+    )
+}
+
 /// Parses `type=volume|bind|tmpfs,source=…,target=…,readonly`, as in the flag `--mount`.
 ///
 /// # Errors
@@ -277,6 +286,13 @@ pub fn parse_mount(text: &str) -> Result<Mount, String> {
             ("volume-size", MountKind::Volume { labels, .. }) => {
                 let size: model::Bytes = value.parse().map_err(|why| format!("{text}: {why}"))?;
                 labels.insert(model::spec::VOLUME_SIZE_LABEL.into(), size.0.to_string());
+            }
+            (key, MountKind::Volume { labels, .. }) if is_protection_field(key) => {
+                let key = key.trim_start_matches("volume-").replace('-', "_");
+                labels.insert(
+                    format!("{}{key}", model::spec::PROTECTION_LABEL_PREFIX),
+                    value.clone(),
+                );
             }
             ("volume-label", MountKind::Volume { labels, .. }) => {
                 let (k, v) = value.split_once('=').unwrap_or((value, ""));
@@ -629,6 +645,15 @@ mod tests {
             let error = parse_host(text).unwrap_err();
             assert!(error.contains(wrong), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_mount_has_the_settings_for_copies_of_its_volume() {
+        let text = "src=v,dst=/v,volume-max-pause=5s,volume-standby.max_loss=2m,volume-backup.to=/a-b,volume-backup.secret=k";
+        let settings = parse_mount(text).unwrap().protection().unwrap().settings();
+        let values = ["max_pause", "standby.max_loss", "backup.to"].map(|key| settings[key].as_str());
+        assert_eq!(values, ["5s", "2m0s", "/a-b"]);
+        assert!(parse_mount("type=bind,src=/v,dst=/v,volume-standby.copies=1").is_err());
     }
 
     #[test]

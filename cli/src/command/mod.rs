@@ -76,7 +76,7 @@ pub(crate) enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(network::Command),
-    /// Manage volumes of this node
+    /// Manage volumes, and their snapshots, backups and standbys
     #[command(subcommand)]
     Volume(volume::Command),
     #[command(subcommand)]

@@ -20,11 +20,11 @@ use crate::client::{Client, Fail};
 use crate::command::remove::remove_each;
 use crate::command::service_list::{TASK_FILTERS, task_rows};
 use crate::command::swarm;
+use crate::command::volume;
 use crate::pretty;
+use crate::progress::TIMED_OUT;
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
-/// Exit code after the time limit of `--timeout`.
-const TIMED_OUT: u8 = 4;
 /// Interval between checks of a drained node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -89,6 +89,8 @@ With start-first, a task that is ready keeps running until its replacement is re
 limits how many of its tasks move at the same time. Tasks that are not ready are stopped at once, as are tasks of services with \
 --on-disconnect stop-after, which must never run twice.
 
+A volume of a service moves with its tasks. They run on while its files are copied, and stop for the last changes.
+
 A task that no other node can take stays until the deadline: `rswarm service ps` and `rswarm service why` show the reason. \
 `rswarm node update --availability active` ends the drain.")]
     Drain {
@@ -98,7 +100,7 @@ A task that no other node can take stays until the deadline: `rswarm service ps`
         /// Stop the tasks that are left after this time, such as 5m [default: keep tasks that no other node can take]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         deadline: Option<Duration>,
-        /// Wait until no service has a task on the node any more
+        /// Wait until no service has a task on the node any more, and no volume is moving
         #[arg(long)]
         wait: bool,
         /// Stop waiting after this time, such as 10m, and exit with code 4; the node stays drained [default: no limit]
@@ -203,19 +205,28 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
     let began = Instant::now();
     let host = &node.description.hostname;
     let mut last = String::new();
+    let mut moves = volume::drain::DrainedVolumes::new(node.id);
     loop {
         let tasks = client.list(Kind::Task, &[format!("node={}", node.id)]).await?;
         let left = left_on(&tasks, node.id);
-        if left.is_empty() {
+        let is_moving = moves.look(client).await?;
+        if left.is_empty() && !is_moving {
             return Ok(true);
         }
         let text = format!("{} ({})", count(&left), describe_left(client, &left).await?);
-        if text != last {
-            render::progress(&format!("{host}: {text} left"));
+        if text != last && !left.is_empty() {
+            moves.suspend(|| render::progress(&format!("{host}: {text} left")));
             last.clone_from(&text);
         }
         if let Some(limit) = timeout.filter(|limit| began.elapsed() > *limit) {
             let limit = format_duration(limit);
+            drop(moves);
+            if is_moving {
+                render::progress(&format!(
+                    "{host} is drained, but volumes still move after {limit}: rswarm volume ls --cluster shows how far they are"
+                ));
+                return Ok(false);
+            }
             render::progress(&format!(
                 "{host} is drained, but {text} still run there after {limit}: rswarm service why SERVICE says what no other node can take, \
                  and rswarm node drain --deadline ends the wait for it"

@@ -447,6 +447,7 @@ async fn restore(
         reply.node_id
     ));
     join_line("worker", &reply.token, &reply.address);
+    super::volume::copies::advise_after_restore(client).await;
     Ok(())
 }
 

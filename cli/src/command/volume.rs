@@ -1,6 +1,9 @@
-//! `volume`: manages the volumes of this node, and the homes of volumes in the cluster.
+//! `volume`: manages the volumes of this node, and the homes and copies of volumes in the cluster.
 
 pub(crate) mod cluster;
+pub(crate) mod copies;
+pub(crate) mod drain;
+mod work;
 
 use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
 use serde_json::{Value, json};
@@ -59,17 +62,22 @@ pub(crate) enum Command {
     },
     /// Display detailed information on one or more volumes
     Inspect {
+        /// Show the home, the copies, the backups and the work of a volume, whichever node has it
+        #[arg(long)]
+        cluster: bool,
         /// Volumes to inspect
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
         #[command(flatten)]
         how: InspectArgs,
     },
+    #[command(flatten)]
+    OfCopies(copies::CopyCommand),
     Prune(prune::VolumeArgs),
     /// Remove one or more volumes and their data
     #[command(alias = "remove")]
     Rm {
-        /// Remove the volume from its home, whichever node that is, and let the managers forget it
+        /// Remove the volume with its snapshots and standbys from all nodes, and let the managers forget it. Backups stay
         #[arg(long)]
         cluster: bool,
         /// Do not fail if a volume does not exist, or if its plugin fails: the plugin may then keep the data
@@ -152,10 +160,20 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let rows: Vec<Value> = reply.volumes.iter().map(value).collect();
             render::list(&rows, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &args)?;
         }
-        Command::Inspect { volumes, how } => {
+        Command::OfCopies(command) => return copies::run(client, command).await,
+        Command::Inspect {
+            cluster,
+            volumes,
+            how,
+        } => {
             let mut results = Vec::new();
             for name in &volumes {
-                results.push(inspect_one(client, name).await.map(Into::into));
+                let found = if cluster {
+                    cluster::inspect(client, name).await
+                } else {
+                    inspect_one(client, name).await
+                };
+                results.push(found.map(Into::into));
             }
             render::inspect_found(results, &how)?;
         }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use deploy::ProjectVolumes;
+use model::NodeId;
 use model::object::NodeState;
 use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
 use proto::control::{ClusterVolume, RemoveRequest};
 use proto::host::RemoveVolumesRequest;
 use proto::types::Kind;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::frontend::Messages;
 use super::node_volumes::{NodeVolumeList, POLL_INTERVAL, cluster_volumes, node_volumes};
@@ -138,7 +139,28 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
             }
         }
     }
+    known
+        .iter()
+        .for_each(|volume| add_copies(&mut plan, volume, nodes));
     plan
+}
+
+/// Adds the standbys and former homes of a volume that goes. They do not list their copies as volumes.
+fn add_copies(plan: &mut VolumePlan, volume: &ClusterVolume, nodes: &[NodeVolumeList]) {
+    let name = &volume.name;
+    let Some(numbers) = plan.remove.get_mut(name) else {
+        return;
+    };
+    for copy in volume.details.iter().flat_map(|details| &details.copies) {
+        match nodes.iter().position(|node| node.id.to_string() == copy.node_id && node.volumes.is_some()) {
+            Some(number) if numbers.contains(&number) => {}
+            Some(number) => numbers.push(number),
+            None => plan.stay.push(format!(
+                "volume {name} keeps a copy on {}, which does not answer: run `rswarm volume rm {name}` there when it is back",
+                copy.node
+            )),
+        }
+    }
 }
 
 /// What is known about the volumes of a stack, apart from the labels that they have on their nodes.
@@ -213,29 +235,49 @@ async fn remove_volume<E: CallError>(
         Ok(_) | Err(_) => {}
     }
     for node in nodes {
-        loop {
-            let request = RemoveVolumesRequest {
-                names: vec![name.to_owned()],
-                ..RemoveVolumesRequest::default()
-            };
-            match client.host_of(Some(node.id)).remove_volumes(request).await {
-                Err(status) if status.code() == Code::FailedPrecondition && Instant::now() < deadline => {
-                    sleep(POLL_INTERVAL).await
-                }
-                // Nodes share the volume of a plugin, so an earlier one may have removed it.
-                Err(status) if status.code() != Code::NotFound => {
-                    return Err(format!("on {}: {}", node.host, status.message()));
-                }
-                Ok(_) | Err(_) => break,
-            }
-        }
+        let request = RemoveVolumesRequest {
+            names: vec![name.to_owned()],
+            ..RemoveVolumesRequest::default()
+        };
+        let removed = remove_until(client, node.id, request, deadline).await;
+        removed.map_err(|status| format!("on {}: {}", node.host, status.message()))?;
     }
     Ok(())
 }
 
+/// Removes volumes on one node, which may need some seconds to learn that nothing uses them any more. A missing volume is no error.
+///
+/// # Errors
+/// The node refuses, or does not answer.
+pub async fn remove_on_node<E: CallError>(
+    client: &Client<E>,
+    node: NodeId,
+    request: RemoveVolumesRequest,
+) -> Result<(), Status> {
+    remove_until(client, node, request, Instant::now() + SETTLE_LIMIT).await
+}
+
+async fn remove_until<E: CallError>(
+    client: &Client<E>,
+    node: NodeId,
+    request: RemoveVolumesRequest,
+    deadline: Instant,
+) -> Result<(), Status> {
+    loop {
+        match client.host_of(Some(node)).remove_volumes(request.clone()).await {
+            Err(status) if status.code() == Code::FailedPrecondition && Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await
+            }
+            // Nodes share the volume of a plugin, so an earlier one may have removed it.
+            Err(status) if status.code() != Code::NotFound => return Err(status),
+            Ok(_) | Err(_) => return Ok(()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use model::NodeId;
+    use proto::control::{VolumeCopy, VolumeDetails};
     use proto::host::Volume;
 
     use super::*;
@@ -256,6 +298,10 @@ mod tests {
             name: name.into(),
             home: home.into(),
             ..ClusterVolume::default()
+        };
+        let copy = |number| VolumeCopy {
+            node_id: NodeId(number).to_string(),
+            ..VolumeCopy::default()
         };
         let first = [
             ("shop_cache", "shop"),
@@ -283,19 +329,25 @@ mod tests {
         let known = [
             at("shop_far", "h3"),
             at("other", "h3"),
-            at("shop_new", "h1"),
+            ClusterVolume {
+                details: Some(VolumeDetails {
+                    copies: vec![copy(2), copy(3)],
+                    ..VolumeDetails::default()
+                }),
+                ..at("shop_new", "h1")
+            },
             at("shop_old", "h1"),
         ];
         let plan = plan("shop", &names, &nodes, &known);
         let wanted = [
             ("shop_cache".to_owned(), vec![0, 1]),
-            ("shop_new".to_owned(), vec![]),
+            ("shop_new".to_owned(), vec![1]),
         ];
         assert_eq!(plan.remove, wanted.into());
         let named = |lines: &[String]| {
             Vec::from_iter(lines.iter().filter_map(|line| line.split(' ').nth(1))).join(" ")
         };
-        assert_eq!(named(&plan.stay), "shop_far");
+        assert_eq!(named(&plan.stay), "shop_far shop_new");
         assert_eq!(named(&plan.notes), "shop_old shop_other");
     }
 }

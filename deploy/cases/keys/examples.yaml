@@ -592,6 +592,30 @@ configs:
 --- # right: rswarm's own keys of a volume
 services: {a: {image: x, volumes: ["v:/v"]}}
 volumes: {v: {scope: node, size: 1g}}
+--- # right: standbys and backups
+services: {a: {image: x, volumes: ["v:/v"]}}
+volumes:
+  v:
+    max_pause: 5s
+    standby: {copies: 2, interval: 30s, failover: auto, max_loss: 5m}
+    backup:
+      to: s3://s3.example.com/shop
+      secret: s
+      schedule: "0 3 * * *"
+      timezone: Europe/Berlin
+      keep: {last: 3, hourly: 24, daily: 7, weekly: 4, monthly: 12, yearly: 2}
+secrets: {s: {file: key.txt}}
+--- # wrong: copies of volumes
+services: {a: {image: x}}
+volumes:
+  v: {max_pause: long, standby: true, backup: /mnt, backing: btrfs}
+  w:
+    standby: {copies: 5, interval: often, failover: yes, max_loss: little}
+    backup: {to: [a], secret: [a], schedule: [a], timezone: [a], keep: 7}
+  x: {backup: {keep: {last: -1, hourly: a, daily: a, weekly: a, monthly: a, yearly: a}}}
+--- # refused: another backing of a volume
+services: {a: {image: x}}
+volumes: {v: {backing: btrfs}}
 --- # right: the mode of a tmpfs
 services: {a: {image: x, volumes: [{type: tmpfs, target: /tmp, tmpfs: {mode: 01777}}]}}
 --- # right: a secret from a driver

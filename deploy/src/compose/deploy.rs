@@ -26,6 +26,8 @@ pub(crate) struct ComposeDeploy {
     pub restart_policy: Option<ComposeRestart>,
     pub placement: ComposePlacement,
     pub on_disconnect: OnDisconnect,
+    /// Position of `on_disconnect`, if the file asks for `keep`.
+    pub keeps_at: Option<Position>,
     pub autoscale: Option<ComposeAutoscale>,
     pub priority: Option<u32>,
 }
@@ -59,6 +61,7 @@ impl ComposeDeploy {
                 .map(ComposePlacement::read)
                 .unwrap_or_default(),
             on_disconnect: stop_after.map_or(OnDisconnect::Keep, OnDisconnect::StopAfter),
+            keeps_at: (node.get("on_disconnect").filter(|_| stop_after.is_none())).map(|rule| rule.at),
             autoscale: node.get("autoscale").map(ComposeAutoscale::read),
             priority: parsed(node, "priority"),
         }

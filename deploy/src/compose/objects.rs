@@ -81,6 +81,39 @@ pub(crate) struct ComposeVolume {
     pub scope: Option<Positioned<String>>,
     pub size: Option<model::Bytes>,
     pub labels: Labels,
+    pub protection: Vec<ProtectionSection>,
+}
+
+/// One of the keys `max_pause`, `standby` and `backup` of a volume.
+#[derive(Debug)]
+pub(crate) struct ProtectionSection {
+    pub name: String,
+    pub at: Position,
+    /// The values below the key, as [`model::spec::Protection::from_settings`] takes them.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl ProtectionSection {
+    fn read(entry: &YamlEntry) -> Option<Self> {
+        // An empty mapping must not count as no setting.
+        let mut settings = BTreeMap::from_iter(match entry.key.as_str() {
+            "max_pause" => None,
+            "standby" => Some(("standby.copies".to_owned(), "1".to_owned())),
+            "backup" => Some(("backup.keep.last".to_owned(), "0".to_owned())),
+            _ => return None,
+        });
+        let mut open = vec![(entry.key.clone(), &entry.node)];
+        while let Some((key, node)) = open.pop() {
+            open.extend(
+                node.entries()
+                    .iter()
+                    .map(|inner| (format!("{key}.{}", inner.key), &inner.node)),
+            );
+            settings.extend(node.scalar().map(|value| (key, value.to_owned())));
+        }
+        let (name, at) = (entry.key.clone(), entry.at);
+        Some(Self { name, at, settings })
+    }
 }
 
 impl ComposeVolume {
@@ -99,7 +132,18 @@ impl ComposeVolume {
                 value: pairs(node, "driver_opts"),
             }),
             labels: pairs(node, "labels"),
+            protection: node
+                .entries()
+                .iter()
+                .filter_map(ProtectionSection::read)
+                .collect(),
         }
+    }
+
+    /// The key of the secret for its backups.
+    pub(crate) fn backup_secret(&self) -> Option<&str> {
+        let mut sections = self.protection.iter();
+        sections.find_map(|section| Some(section.settings.get("backup.secret")?.trim()))
     }
 }
 

@@ -62,6 +62,13 @@ impl StackContext<'_> {
         }
     }
 
+    /// The name in the cluster of the secret with this key.
+    pub(super) fn secret_name(&self, key: &str) -> Result<String, String> {
+        let declared = self.file.secrets.by_key(key);
+        let declared = declared.ok_or_else(|| format!("undefined secret \"{key}\""))?;
+        Ok(self.name(&declared.object))
+    }
+
     fn prefixed(&self, key: &str) -> String {
         format!("{}_{key}", self.namespace)
     }

@@ -9,6 +9,7 @@ use model::spec::{
 
 use super::context::{StackContext, derived_name};
 use super::mounted::{self, Mounted};
+use super::protection;
 use crate::compose::{ComposeMode, ComposeMountKind, ComposeService, ComposeVolume, ComposeVolumeOptions};
 
 pub(super) fn mounts<'a>(service: &'a ComposeService, stack: &mut StackContext<'a>) -> Vec<Mount> {
@@ -76,6 +77,7 @@ fn volume(
                 .size
                 .map(|size| (VOLUME_SIZE_LABEL.into(), size.0.to_string())),
         );
+        labels.extend(protection::labels(volume, stack));
         if let Some(word) = &volume.scope {
             match VolumeScope::parse(&word.value) {
                 Ok(scope) => drop(labels.insert(VOLUME_SCOPE_LABEL.into(), scope.as_str().into())),

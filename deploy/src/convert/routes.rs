@@ -43,9 +43,7 @@ pub(super) fn allow_from(service: &ComposeService, stack: &mut StackContext<'_>)
 }
 
 fn name_secret(key: &mut String, stack: &StackContext<'_>) -> Result<(), String> {
-    let declared = stack.file.secrets.by_key(key);
-    let declared = declared.ok_or_else(|| format!("undefined secret \"{key}\""))?;
-    *key = stack.name(&declared.object);
+    *key = stack.secret_name(key)?;
     Ok(())
 }
 

@@ -46,13 +46,17 @@ pub(super) fn select(tree: &mut YamlNode, active: &[String], bases: &BTreeSet<St
             report.problem(services.at, "services", message);
         }
     });
-    for kind in ["networks", "volumes", "secrets", "configs"] {
+    // Volumes come last, because they tell which secrets the disabled services use.
+    for kind in ["networks", "secrets", "configs", "volumes"] {
         // Compose reads the file of a secret only for a service. Swarm stores all secrets.
         let only_used = report.reading == Reading::Compose && matches!(kind, "secrets" | "configs");
         if tree.entries_of(kind).is_empty() || (disabled.is_empty() && !only_used) {
             continue;
         }
-        let (needed, left) = (used(tree.entries_of("services"), kind), used(&disabled, kind));
+        let (needed, left) = (
+            used(tree, tree.entries_of("services"), kind),
+            used(tree, &disabled, kind),
+        );
         let is_kept = |key: &str| needed.contains(key) || !(only_used || left.contains(key));
         let kept: Vec<bool> = tree
             .entries_of(kind)
@@ -115,7 +119,7 @@ fn check_dependencies(service: &YamlEntry, disabled: &BTreeMap<&str, &YamlNode>,
 }
 
 /// The keys of the objects of one kind that the services use.
-fn used<'a>(services: &'a [YamlEntry], kind: &str) -> BTreeSet<&'a str> {
+fn used<'a>(tree: &'a YamlNode, services: &'a [YamlEntry], kind: &str) -> BTreeSet<&'a str> {
     let mut all = BTreeSet::new();
     for service in services.iter().map(|service| &service.node) {
         if kind == "networks" && service.entries_of(kind).is_empty() {
@@ -124,6 +128,10 @@ fn used<'a>(services: &'a [YamlEntry], kind: &str) -> BTreeSet<&'a str> {
         for route in service.items_of("routes").iter().filter(|_| kind == "secrets") {
             let secrets = [("auth", "basic"), ("tls", "secret")].into_iter();
             all.extend(secrets.filter_map(|(outer, key)| route.get(outer)?.text_of(key)));
+        }
+        for mount in service.items_of("volumes").iter().filter(|_| kind == "secrets") {
+            let secret = |key| tree.get("volumes")?.get(key)?.get("backup")?.text_of("secret");
+            all.extend(mount.text_of("source").and_then(secret));
         }
         for user in [Some(service), service.get("build")].into_iter().flatten() {
             all.extend(user.entries_of(kind).iter().map(|entry| entry.key.as_str()));

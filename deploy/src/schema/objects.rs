@@ -1,5 +1,7 @@
 //! The keys at the top level of a file, and those of networks, volumes, secrets and configs.
 
+use model::spec::STANDBY_COPIES_MAX;
+
 use super::service::SERVICE;
 use super::{
     NO_GATEWAY, NO_MODELS, OWN_ADDRESSES, Shape, SwarmRule, WHOLE_SUBNET, ignored, refused, unneeded, used,
@@ -68,9 +70,43 @@ const VOLUME: Shape = Shape::Object(&[
     used("external", Shape::External),
     used("scope", Shape::Text),
     used("size", Shape::Size),
+    used("max_pause", Shape::Duration),
+    used("standby", STANDBY),
+    used("backup", BACKUP),
+    refused(
+        "backing",
+        "is not supported, because a volume is always a folder: remove the key, and raise max_pause if snapshots need more time",
+    ),
     used("driver", Shape::Text),
     used("driver_opts", Shape::Pairs(false)),
     used("labels", Shape::Pairs(false)),
+]);
+
+const STANDBY: Shape = Shape::Object(&[
+    used("copies", Shape::Int(0, STANDBY_COPIES_MAX as i64)),
+    used("interval", Shape::Duration),
+    used("failover", Shape::Word(&["manual", "auto"])),
+    used("max_loss", Shape::Duration),
+]);
+
+const KEPT: Shape = Shape::Int(0, u16::MAX as i64);
+
+const BACKUP: Shape = Shape::Object(&[
+    used("to", Shape::Text),
+    used("secret", Shape::Text),
+    used("schedule", Shape::Text),
+    used("timezone", Shape::Text),
+    used(
+        "keep",
+        Shape::Object(&[
+            used("last", KEPT),
+            used("hourly", KEPT),
+            used("daily", KEPT),
+            used("weekly", KEPT),
+            used("monthly", KEPT),
+            used("yearly", KEPT),
+        ]),
+    ),
 ]);
 
 const SECRET: Shape = Shape::Object(&[

@@ -159,7 +159,8 @@ impl Service {
     /// Specs are compared by content, not by number. So a rollback does not replace tasks that still run the earlier
     /// spec. Host ports count, because a task keeps those with which it began.
     pub fn is_current(&self, task: &Task) -> bool {
-        task.spec_version == self.spec_version || (*task.spec == self.spec.task && self.has_host_ports(task))
+        task.spec_version == self.spec_version
+            || (task.spec.runs_like(&self.spec.task) && self.has_host_ports(task))
     }
 
     /// Whether a task has the present host ports of the service, or will get them.

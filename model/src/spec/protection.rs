@@ -83,7 +83,10 @@ pub struct BackupSpec {
 
 /// For each period, the number of the newest ones from which one backup stays. If all are zero, all backups stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[expect(missing_docs, reason = "the fields are restic's flags --keep-last to --keep-yearly")]
+#[expect(
+    missing_docs,
+    reason = "the fields are restic's flags --keep-last to --keep-yearly"
+)]
 pub struct KeepRules {
     pub last: u32,
     pub hourly: u32,
@@ -96,7 +99,14 @@ pub struct KeepRules {
 impl KeepRules {
     /// The numbers, in the order of [`KEEP_PERIODS`].
     pub fn counts(self) -> [u32; 6] {
-        [self.last, self.hourly, self.daily, self.weekly, self.monthly, self.yearly]
+        [
+            self.last,
+            self.hourly,
+            self.daily,
+            self.weekly,
+            self.monthly,
+            self.yearly,
+        ]
     }
 }
 
@@ -137,19 +147,27 @@ impl BackupSpec {
         match self.times() {
             Some(times) => drop(CronSchedule::new(&times).map_err(|why| format!("backup.schedule: {why}"))?),
             None if self.timezone.is_empty() => {}
-            None => return Err("backup.timezone needs backup.schedule: add it, or leave out the time zone".into()),
+            None => {
+                return Err(
+                    "backup.timezone needs backup.schedule: add it, or leave out the time zone".into(),
+                );
+            }
         }
         Ok(())
     }
 }
 
 fn check_place(to: &str) -> Result<(), String> {
-    const FORMS: &str = "write s3://HOST/BUCKET[/PATH], s3:http://HOST:PORT/BUCKET[/PATH] or the absolute path of a folder";
+    const FORMS: &str =
+        "write s3://HOST/BUCKET[/PATH], s3:http://HOST:PORT/BUCKET[/PATH] or the absolute path of a folder";
     let refuse = |why: &str| Err(format!("backup.to {why}: {FORMS}"));
     if to.is_empty() {
         return refuse("is missing");
     }
-    if to.len() > PLACE_MAX || to.contains(char::is_control) || to.split('/').any(|part| part == ".." || part == ".") {
+    if to.len() > PLACE_MAX
+        || to.contains(char::is_control)
+        || to.split('/').any(|part| part == ".." || part == ".")
+    {
         return refuse("is too long, or contains a control character, \".\" or \"..\"");
     }
     if to.starts_with('/') {
@@ -163,7 +181,10 @@ fn check_place(to: &str) -> Result<(), String> {
     let mut parts = rest.split('/');
     let (host, bucket) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if rest.contains('@') {
-        return Err("backup.to contains a login: put AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY into the secret".into());
+        return Err(
+            "backup.to contains a login: put AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY into the secret"
+                .into(),
+        );
     }
     if host.is_empty() || bucket.is_empty() || rest.contains([' ', '?', '#']) {
         return refuse("lacks the host or the bucket, or contains a space, \"?\" or \"#\"");
@@ -187,7 +208,13 @@ fn time(key: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Durat
 }
 
 fn standby(settings: &mut BTreeMap<&str, &str>) -> Result<Option<StandbySpec>, String> {
-    let values = ["standby.copies", "standby.interval", "standby.failover", "standby.max_loss"].map(|key| settings.remove(key));
+    let values = [
+        "standby.copies",
+        "standby.interval",
+        "standby.failover",
+        "standby.max_loss",
+    ]
+    .map(|key| settings.remove(key));
     let [copies, interval, failover, max_loss] = values;
     if values.iter().all(Option::is_none) {
         return Ok(None);
@@ -196,9 +223,13 @@ fn standby(settings: &mut BTreeMap<&str, &str>) -> Result<Option<StandbySpec>, S
         .filter(|copies| *copies <= STANDBY_COPIES_MAX)
         .ok_or_else(|| format!("standby.copies is no number from 0 to {STANDBY_COPIES_MAX}"))?;
     let bounds = (STANDBY_INTERVAL_MIN, STANDBY_TIME_MAX);
-    let interval = interval.map_or(Ok(STANDBY_INTERVAL_DEFAULT), |text| time("standby.interval", text, bounds))?;
+    let interval = interval.map_or(Ok(STANDBY_INTERVAL_DEFAULT), |text| {
+        time("standby.interval", text, bounds)
+    })?;
     let usual_loss = STANDBY_TIME_MAX.min(interval * INTERVALS_OF_LOSS);
-    let max_loss = max_loss.map_or(Ok(usual_loss), |text| time("standby.max_loss", text, (Duration::ZERO, STANDBY_TIME_MAX)))?;
+    let max_loss = max_loss.map_or(Ok(usual_loss), |text| {
+        time("standby.max_loss", text, (Duration::ZERO, STANDBY_TIME_MAX))
+    })?;
     if max_loss < interval {
         let [max_loss, interval] = [max_loss, interval].map(format_duration);
         return Err(format!(
@@ -210,7 +241,12 @@ fn standby(settings: &mut BTreeMap<&str, &str>) -> Result<Option<StandbySpec>, S
         "auto" => Failover::Auto,
         other => return Err(format!("standby.failover is {other:.40}: use manual or auto")),
     };
-    Ok((copies > 0).then_some(StandbySpec { copies, interval, failover, max_loss }))
+    Ok((copies > 0).then_some(StandbySpec {
+        copies,
+        interval,
+        failover,
+        max_loss,
+    }))
 }
 
 fn backup(settings: &mut BTreeMap<&str, &str>) -> Result<Option<BackupSpec>, String> {
@@ -219,13 +255,28 @@ fn backup(settings: &mut BTreeMap<&str, &str>) -> Result<Option<BackupSpec>, Str
     for (count, period) in counts.iter_mut().zip(KEEP_PERIODS) {
         let key = format!("backup.keep.{period}");
         let text = settings.remove(key.as_str()).unwrap_or("0");
-        *count = (text.parse::<u16>().map(u32::from)).map_err(|_| format!("{key} is {text:.40}: use a number from 0 to {}", u16::MAX))?;
+        *count = (text.parse::<u16>().map(u32::from))
+            .map_err(|_| format!("{key} is {text:.40}: use a number from 0 to {}", u16::MAX))?;
     }
     let [last, hourly, daily, weekly, monthly, yearly] = counts;
-    let [to, secret, schedule, timezone] = ["backup.to", "backup.secret", "backup.schedule", "backup.timezone"]
-        .map(|key| settings.remove(key).unwrap_or_default().to_owned());
-    let keep = KeepRules { last, hourly, daily, weekly, monthly, yearly };
-    Ok((settings.len() < before).then_some(BackupSpec { to, secret, schedule, timezone, keep }))
+    let [to, secret, schedule, timezone] =
+        ["backup.to", "backup.secret", "backup.schedule", "backup.timezone"]
+            .map(|key| settings.remove(key).unwrap_or_default().to_owned());
+    let keep = KeepRules {
+        last,
+        hourly,
+        daily,
+        weekly,
+        monthly,
+        yearly,
+    };
+    Ok((settings.len() < before).then_some(BackupSpec {
+        to,
+        secret,
+        schedule,
+        timezone,
+        keep,
+    }))
 }
 
 impl Protection {
@@ -234,11 +285,17 @@ impl Protection {
     /// # Errors
     /// One sentence with the key and the way out.
     pub fn from_settings<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
-        let mut settings: BTreeMap<&str, &str> = settings.into_iter().map(|(key, value)| (key, value.trim())).collect();
+        let mut settings: BTreeMap<&str, &str> = settings
+            .into_iter()
+            .map(|(key, value)| (key, value.trim()))
+            .collect();
         settings.retain(|_, value| !value.is_empty());
         let bounds = (Duration::from_millis(1), MAX_PAUSE_MAX);
         let protection = Self {
-            max_pause: settings.remove("max_pause").map(|text| time("max_pause", text, bounds)).transpose()?,
+            max_pause: settings
+                .remove("max_pause")
+                .map(|text| time("max_pause", text, bounds))
+                .transpose()?,
             standby: standby(&mut settings)?,
             backup: backup(&mut settings)?,
         };
@@ -256,26 +313,41 @@ impl Protection {
     /// # Errors
     /// As for [`Self::from_settings`].
     pub fn from_labels(labels: &Labels) -> Result<Self, String> {
-        Self::from_settings(labels.iter().filter_map(|(label, value)| Some((protection_key(label)?, value.as_str()))))
+        Self::from_settings(
+            labels
+                .iter()
+                .filter_map(|(label, value)| Some((protection_key(label)?, value.as_str()))),
+        )
     }
 
     /// The keys and values from which [`Self::from_settings`] gives these settings again.
     pub fn settings(&self) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
-        let mut add = |key: &str, value: String| all.extend((!value.is_empty()).then(|| (key.to_owned(), value)));
-        add("max_pause", self.max_pause.map(format_duration).unwrap_or_default());
+        let mut add =
+            |key: &str, value: String| all.extend((!value.is_empty()).then(|| (key.to_owned(), value)));
+        add(
+            "max_pause",
+            self.max_pause.map(format_duration).unwrap_or_default(),
+        );
         if let Some(standby) = self.standby {
             add("standby.copies", standby.copies.to_string());
             add("standby.interval", format_duration(standby.interval));
             add("standby.max_loss", format_duration(standby.max_loss));
-            add("standby.failover", if self.fails_over() { "auto" } else { "manual" }.into());
+            add(
+                "standby.failover",
+                if self.fails_over() { "auto" } else { "manual" }.into(),
+            );
         }
         if let Some(backup) = &self.backup {
             add("backup.to", backup.to.clone());
             add("backup.secret", backup.secret.clone());
             add("backup.schedule", backup.schedule.clone());
             add("backup.timezone", backup.timezone.clone());
-            for (period, count) in KEEP_PERIODS.into_iter().zip(backup.keep.counts()).filter(|(_, count)| *count > 0) {
+            for (period, count) in KEEP_PERIODS
+                .into_iter()
+                .zip(backup.keep.counts())
+                .filter(|(_, count)| *count > 0)
+            {
                 add(&format!("backup.keep.{period}"), count.to_string());
             }
         }
@@ -284,7 +356,8 @@ impl Protection {
 
     /// Whether the managers promote a standby by themselves.
     pub fn fails_over(&self) -> bool {
-        self.standby.is_some_and(|standby| standby.failover == Failover::Auto)
+        self.standby
+            .is_some_and(|standby| standby.failover == Failover::Auto)
     }
 
     /// Longest time for which a snapshot may pause the tasks.
@@ -294,14 +367,25 @@ impl Protection {
 }
 
 impl Mount {
+    /// Whether the mount has a label with a setting of [`Protection`].
+    pub fn has_protection(&self) -> bool {
+        matches!(&self.kind, MountKind::Volume { labels, .. } if labels.keys().any(|label| protection_key(label).is_some()))
+    }
+
+    /// Removes the labels with the settings of [`Protection`].
+    pub fn remove_protection(&mut self) {
+        if let MountKind::Volume { labels, .. } = &mut self.kind {
+            labels.retain(|label, _| protection_key(label).is_none());
+        }
+    }
+
     /// The protection that the mount gives to its volume; `None` if it has no such setting, or a malformed one, which no stored spec
     /// has.
     pub fn protection(&self) -> Option<Protection> {
         let MountKind::Volume { labels, .. } = &self.kind else {
             return None;
         };
-        let is_set = labels.keys().any(|label| protection_key(label).is_some());
-        is_set.then(|| Protection::from_labels(labels).ok())?
+        self.has_protection().then(|| Protection::from_labels(labels).ok())?
     }
 }
 
@@ -330,7 +414,10 @@ mod tests {
             assert_eq!(again, Ok(protection), "{text}");
         }
         let standby = read("standby.copies=1").unwrap().standby.unwrap();
-        assert_eq!((standby.interval.as_secs(), standby.max_loss.as_secs()), (60, 300));
+        assert_eq!(
+            (standby.interval.as_secs(), standby.max_loss.as_secs()),
+            (60, 300)
+        );
     }
 
     #[test]
@@ -346,10 +433,22 @@ mod tests {
             ("backup.to=/b", "backup.secret is missing"),
             ("backup.to=b,backup.secret=k", "neither S3 nor an absolute path"),
             ("backup.to=/b/../c,backup.secret=k", "\"..\""),
-            ("backup.to=s3://bucket,backup.secret=k", "lacks the host or the bucket"),
-            ("backup.to=s3://me:s3cret@host/b,backup.secret=k", "contains a login"),
-            ("backup.to=/b,backup.secret=k,backup.schedule=often", "backup.schedule: "),
-            ("backup.to=/b,backup.secret=k,backup.keep.last=-1", "backup.keep.last is -1"),
+            (
+                "backup.to=s3://bucket,backup.secret=k",
+                "lacks the host or the bucket",
+            ),
+            (
+                "backup.to=s3://me:s3cret@host/b,backup.secret=k",
+                "contains a login",
+            ),
+            (
+                "backup.to=/b,backup.secret=k,backup.schedule=often",
+                "backup.schedule: ",
+            ),
+            (
+                "backup.to=/b,backup.secret=k,backup.keep.last=-1",
+                "backup.keep.last is -1",
+            ),
         ] {
             let why = read(text).unwrap_err();
             assert!(why.contains(words) && !why.contains("s3cret"), "{text}: {why}");
@@ -361,10 +460,16 @@ mod tests {
         for (to, repository) in [
             ("/mnt/backups/", "/mnt/backups/data"),
             ("s3://s3.example.com/shop", "s3:https://s3.example.com/shop/data"),
-            ("s3:http://192.0.2.1:9000/shop", "s3:http://192.0.2.1:9000/shop/data"),
+            (
+                "s3:http://192.0.2.1:9000/shop",
+                "s3:http://192.0.2.1:9000/shop/data",
+            ),
             ("s3:s3.example.com/shop/a", "s3:s3.example.com/shop/a/data"),
         ] {
-            let backup = read(&format!("backup.to={to},backup.secret=k")).unwrap().backup.unwrap();
+            let backup = read(&format!("backup.to={to},backup.secret=k"))
+                .unwrap()
+                .backup
+                .unwrap();
             assert_eq!(backup.repository("data"), repository);
         }
     }

@@ -211,4 +211,18 @@ impl TaskSpec {
         let host = self.host_network.then_some(HOST_NETWORK);
         host.into_iter().chain(self.no_network.then_some(NO_NETWORK))
     }
+
+    /// Whether two specs give the same containers. The standbys and backups of volumes have no effect on a container.
+    pub fn runs_like(&self, other: &Self) -> bool {
+        let is_protected = |spec: &Self| spec.container.mounts.iter().any(super::Mount::has_protection);
+        let bare = |spec: &Self| {
+            let mut spec = spec.clone();
+            spec.container
+                .mounts
+                .iter_mut()
+                .for_each(super::Mount::remove_protection);
+            spec
+        };
+        self == other || ((is_protected(self) || is_protected(other)) && bare(self) == bare(other))
+    }
 }

@@ -1,8 +1,12 @@
-//! The commands for volumes that the managers answer: `ls --cluster`, `rm --cluster`, `adopt` and `reset`.
+//! The commands for volumes that the managers answer: `ls --cluster`, `inspect --cluster`, `rm --cluster`, `adopt` and `reset`.
 
-use proto::control::{ClusterVolume, ListClusterVolumesRequest, RehomeVolumeRequest, RemoveRequest};
+use client::volumes;
+use model::Timestamp;
+use proto::control::{
+    ClusterVolume, DescribeVolumesRequest, ListClusterVolumesRequest, RehomeVolumeRequest, RemoveRequest,
+};
 use proto::host::RemoveVolumesRequest;
-use proto::types::Kind;
+use proto::types::{HandoverPhase, Kind};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -17,26 +21,78 @@ pub(crate) async fn list(client: &Client, filters: &[String]) -> Result<Vec<Clus
     Ok(reply.into_inner().volumes)
 }
 
-/// Prints volumes with their scopes and homes.
-pub(crate) fn print(volumes: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> {
+/// Prints volumes with their scopes and homes. The columns about copies appear only if a volume has some.
+pub(crate) fn print(all: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> {
     let row = |v: &ClusterVolume| {
-        let size = (v.size_bytes > 0).then(|| model::Bytes(v.size_bytes).to_string());
         json!({
             "ID": v.name, "Name": v.name, "Scope": v.scope, "Home": v.home, "State": v.state,
-            "Services": v.services.join(","), "Copies": v.copies.join(","), "Size": size.unwrap_or_default(),
+            "Services": v.services.join(","), "Copies": v.copies.join(","),
+            "Size": volumes::limit(v), "Used": volumes::used(v), "Usage": volumes::usage(v),
+            "Standby": volumes::standbys(v), "Pause": volumes::pause(v), "Backup": volumes::backup(v), "Work": volumes::work(v),
         })
     };
-    let rows: Vec<Value> = volumes.iter().map(row).collect();
-    let columns = [
+    let rows: Vec<Value> = all.iter().map(row).collect();
+    let mut columns = vec![
         ("NAME", "Name"),
         ("SCOPE", "Scope"),
         ("HOME", "Home"),
-        ("SIZE", "Size"),
+        ("SIZE", "Usage"),
+        ("STANDBY", "Standby"),
+        ("PAUSE", "Pause"),
+        ("BACKUP", "Backup"),
         ("STATE", "State"),
+        ("WORK", "Work"),
         ("SERVICES", "Services"),
         ("FILES ON OTHER NODES", "Copies"),
     ];
+    columns.retain(|(_, field)| {
+        !["Standby", "Pause", "Backup", "Work"].contains(field) || rows.iter().any(|row| row[field] != "")
+    });
     render::list(&rows, &columns, args)
+}
+
+/// Returns the JSON about a volume of the cluster.
+pub(super) async fn inspect(client: &Client, name: &str) -> Result<Value, Fail> {
+    let request = DescribeVolumesRequest {
+        names: vec![name.into()],
+    };
+    let reply = client.volumes().describe_volumes(request).await?.into_inner();
+    let found = reply.volumes.first().map(described);
+    found.ok_or_else(|| Fail::new(format!("the managers did not describe the volume {name}")))
+}
+
+fn described(v: &ClusterVolume) -> Value {
+    let details = v.details.clone().unwrap_or_default();
+    let time = |ms: u64| (ms > 0).then(|| Timestamp(ms).rfc3339());
+    let ms = |ns: u64| ns.div_ceil(1_000_000);
+    let copies = details.copies.iter().map(|copy| {
+        json!({"Node": copy.node, "NodeID": copy.node_id, "Standby": copy.is_standby, "LagMs": copy.lag_ms, "Until": time(copy.until_ms)})
+    });
+    let handover = details.handover.as_ref().map(|handover| {
+        let phase = match handover.phase() {
+            HandoverPhase::Copying => "copying",
+            HandoverPhase::Stopping => "stopping",
+            HandoverPhase::Finishing => "finishing",
+        };
+        json!({"Kind": volumes::work_kind(handover.kind()), "Target": handover.target, "Phase": phase, "BeganAt": time(handover.began_at_ms)})
+    });
+    let progress = (details.progress.as_ref())
+        .map(|now| json!({"Activity": now.activity, "DoneBytes": now.done, "TotalBytes": now.total}));
+    let outcomes = details.outcomes.iter().map(|end| {
+        json!({
+            "Kind": volumes::work_kind(end.kind()), "At": time(end.at_ms), "Error": end.error, "ID": end.id, "Node": end.node,
+            "Bytes": end.bytes, "TimeMs": ms(end.time_ns),
+        })
+    });
+    json!({
+        "Name": v.name, "Scope": v.scope, "Home": v.home, "HomeID": v.home_id, "State": v.state, "Blocked": v.is_blocked,
+        "Services": v.services, "FilesOnOtherNodes": v.copies, "Epoch": details.epoch, "Taken": details.is_taken,
+        "SizeBytes": v.size_bytes, "UsedBytes": details.used_bytes, "Settings": details.settings, "Group": details.group,
+        "Copies": Vec::from_iter(copies), "CopiesWanted": details.copies_wanted, "Late": details.is_late, "PauseMs": ms(details.pause_ns),
+        "LastBackup": time(details.last_backup_ms), "NextBackup": time(details.next_backup_ms), "BackupError": details.backup_error,
+        "Diverged": details.diverged, "Problems": details.problems, "Work": volumes::work(v), "Handover": handover, "Progress": progress,
+        "Outcomes": Vec::from_iter(outcomes),
+    })
 }
 
 /// Makes the folder of `node` the contents of a volume; without a node, an empty folder.
@@ -47,7 +103,7 @@ pub(super) async fn rehome(client: &Client, name: &str, node: Option<String>) ->
     Ok(())
 }
 
-/// Makes the managers forget each volume, and removes its folder on its home.
+/// Makes the managers forget each volume, and removes its folder on its home and its copies on other nodes.
 pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), Fail> {
     let known = list(client, &[]).await?;
     for name in names {
@@ -62,32 +118,50 @@ pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Re
             force,
         };
         client.control().remove(request).await?;
-        if let Some((volume, home)) = volume.and_then(|v| Some((v, v.home_id.parse().ok()?))) {
-            let request = RemoveVolumesRequest {
-                names: vec![name.clone()],
-                force: true,
-                local_only: true,
-            };
-            let removed = client.host_of(Some(home)).remove_volumes(request).await;
-            if let Err(status) = removed {
-                let problem = format!(
-                    "the cluster has forgotten volume {name}, but its files are still on {}: {}: run `rswarm volume rm {name}` there",
-                    volume.home,
-                    status.message()
-                );
-                if !force {
-                    return Err(Fail::new(problem));
-                }
-                render::warn(&problem);
-            }
+        let problems = match volume {
+            Some(volume) => remove_files(client, volume).await,
+            None => Vec::new(),
+        };
+        if !force && !problems.is_empty() {
+            return Err(Fail::new(problems.join("\n")));
         }
-        if let Some(volume) = volume.filter(|v| !v.copies.is_empty()) {
-            render::warn(&format!(
-                "{} still has files under the name {name}, and a new service would use them: run `rswarm volume rm {name}` there",
-                volume.copies.join(", ")
-            ));
-        }
+        problems.iter().for_each(|text| render::warn(text));
         render::line(name);
     }
     Ok(())
+}
+
+/// Removes the files of a volume that the managers have forgotten. Returns a sentence for each node that keeps them.
+async fn remove_files(client: &Client, volume: &ClusterVolume) -> Vec<String> {
+    let name = &volume.name;
+    let copies = volume.details.iter().flat_map(|details| &details.copies);
+    let holders = Vec::from_iter(
+        [(&volume.home_id, &volume.home)]
+            .into_iter()
+            .chain(copies.map(|copy| (&copy.node_id, &copy.node))),
+    );
+    let removals = holders.iter().map(|(id, host)| async move {
+        let request = RemoveVolumesRequest {
+            names: vec![name.clone()],
+            force: true,
+            local_only: true,
+        };
+        let status = client::stack::remove_on_node(client, id.parse().ok()?, request).await.err()?;
+        Some(format!(
+            "the cluster has forgotten volume {name}, but its files are still on {host}: {}: run `rswarm volume rm {name}` there",
+            status.message()
+        ))
+    });
+    let problems = futures::future::join_all(removals).await;
+    let strays = volume
+        .copies
+        .iter()
+        .filter(|stray| holders.iter().all(|(_, host)| host != stray));
+    let strays = Vec::from_iter(strays.map(String::as_str)).join(", ");
+    if !strays.is_empty() {
+        render::warn(&format!(
+            "{strays} still has files under the name {name}, and a new service would use them: run `rswarm volume rm {name}` there"
+        ));
+    }
+    problems.into_iter().flatten().collect()
 }

@@ -65,7 +65,8 @@ pub(super) fn restart_dependents(
     let has_new_spec = |state: &State, id| match (before.service(id), state.service(id)) {
         // A revision that changes only routes replaces no task.
         (Some(old), Some(new)) => {
-            let keeps_tasks = old.spec.task == new.spec.task && new.endpoint.has_host_ports_of(&old.endpoint);
+            let keeps_tasks =
+                old.spec.task.runs_like(&new.spec.task) && new.endpoint.has_host_ports_of(&old.endpoint);
             old.spec_version != new.spec_version && !keeps_tasks
         }
         (old, new) => old.is_some() != new.is_some(),

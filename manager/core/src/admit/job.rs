@@ -31,7 +31,7 @@ pub(super) fn change(
     endpoint: Endpoint,
     now: Timestamp,
 ) -> Result<(), Refusal> {
-    let other = spec.task != service.spec.task || !endpoint.has_host_ports_of(&service.endpoint);
+    let other = !spec.task.runs_like(&service.spec.task) || !endpoint.has_host_ports_of(&service.endpoint);
     let mut status = service.job.clone().unwrap_or_default();
     if spec.schedule != service.spec.schedule {
         status.next_at = job::next_of(&spec, now).map_err(|e| at(&spec, &e))?;

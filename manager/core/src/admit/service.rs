@@ -16,7 +16,7 @@ use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check, t
 
 use super::{
     Admitted, Refusal, check_version, dependencies, health, job, level, network, owner, route, spelling,
-    validate, volume,
+    validate, volume, volume_settings,
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
@@ -42,6 +42,7 @@ pub fn create_service(
     let id = add(&mut scratch, spec, now, ids, &mut warnings)?;
     dependencies::check(state, &scratch, [id])?;
     volume::check_agreement(&scratch, [id], &mut warnings)?;
+    volume_settings::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
     Ok(Admitted {
         warnings,
@@ -383,6 +384,7 @@ pub fn update_service(
     }
     dependencies::check(state, &scratch, [id])?;
     volume::check_agreement(&scratch, [id], &mut warnings)?;
+    volume_settings::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
     Ok(Admitted {
         warnings,
@@ -407,8 +409,8 @@ pub(super) fn named<'a>(
 }
 
 /// Replaces the spec of a service. Only a change of the task spec starts a rollout. Scaling and labels do not affect a
-/// running or paused rollout, nor the spec for a rollback (traps D4, D5). Other routes, `allow_from` or canary weights
-/// make a revision without a rollout.
+/// running or paused rollout, nor the spec for a rollback (traps D4, D5). Other routes, `allow_from`, canary weights,
+/// standbys or backups make a revision without a rollout.
 pub(super) fn change(
     scratch: &mut Scratch,
     id: ServiceId,
@@ -458,11 +460,11 @@ pub(super) fn change(
     if spec.mode.is_job() {
         return job::change(scratch, &service, spec, endpoint, now);
     }
-    let rollout = spec.task != old.task || !endpoint.has_host_ports_of(&service.endpoint);
+    let rollout = !spec.task.runs_like(&old.task) || !endpoint.has_host_ports_of(&service.endpoint);
     scratch.edit_service(id, |s| s.endpoint = endpoint);
     if rollout {
         revision::begin(scratch, id, spec, now);
-    } else if route::changes_access(old, &spec) && !service.is_between_specs() {
+    } else if (route::changes_access(old, &spec) || spec.task != old.task) && !service.is_between_specs() {
         revision::replace(scratch, id, spec, now);
     } else {
         if spec.effective_routes() != old.effective_routes() || spec.allow_from != old.allow_from {

@@ -248,6 +248,7 @@ impl<'a> StackUpdate<'a> {
         }
         let services = self.services();
         super::volume::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
+        super::volume_settings::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
         super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);

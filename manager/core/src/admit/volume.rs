@@ -1,24 +1,21 @@
-//! Checks the volumes of services and nodes, and carries out the decisions of operators about volumes.
+//! Checks the scopes and sizes of the volumes of services, and warns about uses that lose or mix data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Key, Meta, Object, Service, SlotKey, Task, Volume, VolumeRole};
+use model::object::Service;
 use model::spec::{
     Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL,
-    VolumeScope, check_name,
+    VolumeScope,
 };
-use model::{Bytes, Level, NodeId, ServiceId};
+use model::{Bytes, Level, ServiceId};
 
-use super::{Admitted, Refusal, RefusalKind, level};
+use super::{Refusal, level};
 use crate::schedule::{constraint, survey};
-use crate::state::{Kind, Scratch, State, volume_id};
+use crate::state::State;
 use crate::volumes::{self, host_name};
 
-/// Maximum number of volumes or services that one message names.
-const NAMED_MAX: usize = 10;
-
-/// Refuses a scope or a size of a volume that hosts with an older build do not know.
+/// Refuses the settings of a volume that hosts with an older build do not know.
 pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     for mount in &spec.task.container.mounts {
         let MountKind::Volume { name, labels, .. } = &mount.kind else {
@@ -29,6 +26,13 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
             let what = format!("service {}: volume {volume}: {setting}", spec.name);
             level::require(state, Level::HOMES, &what, they_would)
         };
+        if mount.has_protection() {
+            let what = format!(
+                "service {}: volume {volume}: standby, backup or max_pause",
+                spec.name
+            );
+            level::require(state, Level::COPIES, &what, "make no copy")?;
+        }
         if labels.contains_key(VOLUME_SIZE_LABEL) {
             require("a size", "ignore it")?;
         }
@@ -229,164 +233,4 @@ fn twin(state: &State, spec: &ServiceSpec, mount: &Mount, together: &BTreeSet<Se
         "service {} runs the same program on volume {} as service {}: if it replaces that service, remove the old one (stack deploy --prune, or up --remove-orphans)",
         spec.name, volume.name, other.spec.name
     ))
-}
-
-/// Tells which services cannot run while a node is drained.
-pub(super) fn drain_warnings(state: &State, node: NodeId) -> Vec<String> {
-    let host = host_name(state, node);
-    let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
-    let warning = |task: &Arc<Task>| {
-        let service = &task.service_name;
-        if let Some((name, _)) = volumes::of_task(task).find(|(name, _)| is_here(name)) {
-            return Some(format!(
-                "service {service} stops, and waits until {host} is active again: its volume {name} is there"
-            ));
-        }
-        // The user has not chosen that this volume stays behind.
-        let is_replica = matches!(task.slot, SlotKey::Replica(_));
-        let (name, _) = volumes::of_task(task).find(|(name, v)| {
-            is_replica && v.scope.is_none() && state.nodes_that_mount(name).next().is_none()
-        })?;
-        let advice = if state.level() < Level::HOMES {
-            "after `rswarm swarm update --level newest`, tasks wait for their volumes"
-        } else {
-            "the volume has the scope node; with the scope cluster, tasks wait for it"
-        };
-        Some(format!(
-            "service {service} starts on another node without the files of its volume {name}: {advice}"
-        ))
-    };
-    let all: BTreeSet<String> = state
-        .tasks_of_node(node)
-        .filter(|t| t.is_live())
-        .filter_map(warning)
-        .collect();
-    all.into_iter().take(NAMED_MAX).collect()
-}
-
-/// Refuses the removal of a node that has the only copy of a volume.
-pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
-    let at_home = state
-        .volumes()
-        .filter(|v| v.home == Some(node) && v.may_have_data);
-    let names: BTreeSet<&str> = at_home.map(|v| v.name.as_str()).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(Refusal::new(
-        RefusalKind::InUse,
-        format!(
-            "node {} has the only copy of these volumes: {}: give each one up with `rswarm volume reset NAME`, or use --force, after which their tasks wait",
-            host_name(state, node),
-            Vec::from_iter(names.into_iter().take(NAMED_MAX)).join(", ")
-        ),
-    ))
-}
-
-/// Gives a volume other contents: the folder that `node` has under its name, or without a node an empty folder. No
-/// files are deleted.
-///
-/// # Errors
-/// [`Refusal`] if the volume or the node is missing, or while a task that uses the volume may run.
-pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Admitted, Refusal> {
-    check_name("volume", name)?;
-    level::require(
-        state,
-        Level::HOMES,
-        &format!("volume {name}: a home"),
-        "start its tasks on any node",
-    )?;
-    let known = state.volume(name);
-    let is_reported = state.nodes_with_files(name).next().is_some();
-    if known.is_none() && !is_reported {
-        return Err(missing(name));
-    }
-    let home = match node.map(|node| state.find(Kind::Node, node)).transpose()? {
-        Some(Key::Node(id)) => Some(id),
-        Some(_) | None => None,
-    };
-    if let Some(home) = home {
-        let has_files =
-            state.nodes_with_files(name).any(|n| n == home) || known.is_some_and(|v| v.home == Some(home));
-        if !has_files {
-            return Err(Refusal::invalid(format!(
-                "node {} reports no files in a volume {name}: `rswarm volume ls --cluster` shows the nodes that do, a few seconds after the files were written",
-                host_name(state, home)
-            )));
-        }
-    } else if known.is_some_and(|v| v.scope == VolumeScope::Node) {
-        return Err(Refusal::invalid(format!(
-            "volume {name} has the scope node, so no task waits for it: `rswarm volume rm {name}` removes its folder on one node"
-        )));
-    }
-    let mut scratch = Scratch::new(state);
-    let placed: Vec<Arc<Task>> = volumes::tasks_with(state, name)
-        .filter(|t| t.node.is_some())
-        .cloned()
-        .collect();
-    if let Some(task) = placed.iter().find(|t| home.is_none() || t.node != home) {
-        return Err(Refusal::new(
-            RefusalKind::InUse,
-            format!(
-                "volume {name} is in use by task {}: stop it first ({})",
-                task.name(),
-                match task.slot {
-                    SlotKey::Replica(_) => format!("rswarm service scale {}=0", task.service_name),
-                    SlotKey::Node(_) => format!("rswarm service rm {}", task.service_name),
-                }
-            ),
-        ));
-    }
-    let id = volume_id(name);
-    if home.is_none() || known.is_none_or(|v| v.home != home) || placed.is_empty() {
-        scratch.put(Object::Volume(Arc::new(Volume {
-            id,
-            meta: known.map_or_else(Meta::default, |v| v.meta),
-            name: name.to_owned(),
-            scope: VolumeScope::Cluster,
-            home,
-            epoch: known.map_or(1, |v| v.epoch + 1),
-            role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
-            may_have_data: home.is_some(),
-            size: known.map(|v| v.size).unwrap_or_default(),
-            upkeep: known.map(|v| v.upkeep.clone()).unwrap_or_default(),
-        })));
-        // A waiting task that gets a node meanwhile would use the former contents.
-        for task in volumes::tasks_with(state, name) {
-            scratch.require_unchanged(Key::Task(task.id));
-        }
-    }
-    Ok(Admitted::new(scratch, vec![Key::Volume(id)]))
-}
-
-/// Makes the managers forget volumes. If one of them is in use, none is forgotten.
-///
-/// # Errors
-/// [`Refusal`] if a volume is missing, or if a service or a task uses it.
-pub fn remove_volumes(state: &State, names: &[String]) -> Result<Admitted, Refusal> {
-    let mut scratch = Scratch::new(state);
-    let mut keys = Vec::new();
-    for name in names {
-        let key = Key::Volume(state.volume(name).ok_or_else(|| missing(name))?.id);
-        let service = volumes::services_with(state, name).map(|s| &s.spec.name);
-        if let Some(user) = service
-            .chain(volumes::tasks_with(state, name).map(|t| &t.service_name))
-            .next()
-        {
-            return Err(Refusal::new(
-                RefusalKind::InUse,
-                format!(
-                    "volume {name} is in use by service {user}: remove the service, and wait until its tasks have ended"
-                ),
-            ));
-        }
-        scratch.delete(key);
-        keys.push(key);
-    }
-    Ok(Admitted::new(scratch, keys))
-}
-
-fn missing(name: &str) -> Refusal {
-    let message = format!("volume {name:.80} not found: `rswarm volume ls --cluster` shows those that exist");
-    Refusal::new(RefusalKind::NotFound, message)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{NodeState, NodeStatus, Service, Task};
+use model::object::{NodeState, NodeStatus, Service, Task, Upkeep};
 use model::spec::Reservations;
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, Timestamp};
@@ -296,7 +296,15 @@ fn risk(
     let is_bound =
         !(after.nodes()).any(|node| !lost.contains(&node.id) && filter::suits(node, &service.spec.task));
     let (kind, reason) = if let Some((_, volume)) = home.filter(|(home, _)| lost.contains(home)) {
-        (RiskKind::Data, format!("volume {volume} is there"))
+        let upkeep = after.volume(&volume).map(|known| &known.upkeep);
+        let has_standby = |upkeep: &&Upkeep| upkeep.standbys.iter().any(|node| !lost.contains(node));
+        let way_out = match upkeep.filter(has_standby) {
+            // The simulation has no reports about copies, so it makes no failover.
+            Some(upkeep) if upkeep.protection.fails_over() && !upkeep.is_late => return None,
+            Some(_) => ", and its standby needs `rswarm volume promote`",
+            None => "",
+        };
+        (RiskKind::Data, format!("volume {volume} is there{way_out}"))
     } else if is_bound {
         (RiskKind::Bound, bond(service))
     } else if let Some(task) = newest {

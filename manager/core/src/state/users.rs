@@ -12,9 +12,18 @@ pub(crate) fn references(task: &TaskSpec) -> impl Iterator<Item = Key> + '_ {
         .chain(task.container.configs.iter().map(|c| Key::Config(c.id)))
 }
 
-/// Whether a spec needs an object. A route names its secrets, and so always means their present versions.
+/// Whether a spec needs an object. Routes and backups name their secrets, and so always mean the present versions.
 pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
-    let is_named = || (spec.routes.iter().flat_map(Route::secrets)).any(|name| name == object.name());
+    let is_named = || {
+        let mut backups = spec
+            .task
+            .container
+            .mounts
+            .iter()
+            .filter_map(|m| m.protection()?.backup);
+        (spec.routes.iter().flat_map(Route::secrets)).any(|name| name == object.name())
+            || backups.any(|backup| backup.secret == object.name())
+    };
     references(&spec.task).any(|used| used == object.key())
         || (matches!(object, Object::Secret(secret) if !secret.is_earlier) && is_named())
 }

@@ -1,0 +1,231 @@
+//! Tests of the standbys and backups that services and stacks give to volumes.
+
+use model::Level;
+use model::spec::{MountKind, PROTECTION_LABEL_PREFIX, STOP_AFTER_MIN, SecretSpec, ServiceSpec, StackSpec};
+
+use super::*;
+use crate::admit;
+use crate::orchestrate_tests::{Sim, spec};
+use crate::state::Kind;
+
+const BACKUP: &str = "data backup.to=/b backup.secret=key";
+
+/// A service with one replica. Each text is the name of a volume, followed by its settings.
+fn service(name: &str, volumes: &[&str]) -> ServiceSpec {
+    let mount = |(number, text): (usize, &&str)| {
+        let mut words = text.split(' ');
+        let name = words.next().unwrap().into();
+        let settings = words.filter_map(|word| word.split_once('='));
+        let labels = settings
+            .map(|(key, value)| (format!("{PROTECTION_LABEL_PREFIX}{key}"), value.into()))
+            .collect();
+        let kind = MountKind::Volume {
+            name,
+            no_copy: false,
+            subpath: String::new(),
+            driver: String::new(),
+            options: BTreeMap::new(),
+            labels,
+        };
+        Mount {
+            kind,
+            target: format!("/{number}"),
+            read_only: false,
+        }
+    };
+    let mut spec = ServiceSpec {
+        name: name.into(),
+        ..spec("db", 1)
+    };
+    spec.task.container.mounts = volumes.iter().enumerate().map(mount).collect();
+    spec
+}
+
+fn fenced(mut spec: ServiceSpec) -> ServiceSpec {
+    spec.task.on_disconnect = OnDisconnect::StopAfter(STOP_AFTER_MIN);
+    spec
+}
+
+fn several(spec: ServiceSpec) -> ServiceSpec {
+    ServiceSpec {
+        mode: ServiceMode::Replicated { replicas: 2 },
+        ..spec
+    }
+}
+
+/// Deploys the services with the secret `key`, or without any.
+fn deploy(sim: &mut Sim, services: Vec<ServiceSpec>, key: Option<&str>) -> Result<Admitted, Refusal> {
+    let secret = |data: &str| SecretSpec {
+        name: "key".into(),
+        data: data.into(),
+        ..SecretSpec::default()
+    };
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services,
+        secrets: Vec::from_iter(key.map(secret)),
+        ..StackSpec::default()
+    };
+    admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids)
+}
+
+fn running(services: Vec<ServiceSpec>) -> Sim {
+    let mut sim = Sim::new(2);
+    let made = deploy(&mut sim, services, Some("one"));
+    sim.admit(made);
+    sim.run(10);
+    sim
+}
+
+#[test]
+fn settings_that_cannot_protect_the_data_are_refused() {
+    let auto = "data standby.failover=auto";
+    let global = |spec| ServiceSpec {
+        mode: ServiceMode::Global,
+        ..spec
+    };
+    for (services, wanted) in [
+        (
+            vec![
+                service("a", &["data standby.copies=1"]),
+                service("b", &["data standby.copies=2"]),
+            ],
+            "different settings for standby.copies",
+        ),
+        (vec![service("a", &[auto])], "service a would write on to data"),
+        (
+            vec![fenced(service("a", &[auto, "wal"])), service("b", &["wal"])],
+            "service b would write on to wal",
+        ),
+        (
+            vec![fenced(service("a", &[auto, "wal standby.copies=1"]))],
+            "give them the same failover",
+        ),
+        (
+            vec![several(service("a", &["data standby.copies=1"]))],
+            "would get the scope node",
+        ),
+        (
+            vec![service("a", &[BACKUP]), service("b", &["data scope=node"])],
+            "a service gives it the scope node",
+        ),
+        (
+            vec![global(service("a", &["data-{{.Task.Slot}} standby.copies=1"]))],
+            "has no slots",
+        ),
+        (
+            vec![service("a", &["data backup.to=/b backup.secret=other"])],
+            "secret other for its backups does not exist",
+        ),
+    ] {
+        let refusal = deploy(&mut Sim::new(2), services, Some("one"))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.contains(wanted) && refusal.contains("volume data"),
+            "{refusal}"
+        );
+    }
+    let mut old = Sim::new(2);
+    old.write_at(Level::new(4));
+    let refusal = deploy(&mut old, vec![service("a", &[BACKUP])], Some("one")).unwrap_err();
+    assert!(
+        refusal
+            .to_string()
+            .contains("volume data: standby, backup or max_pause: this needs level 5")
+    );
+    let mut sim = running(vec![several(service("a", &["data"]))]);
+    let refusal = deploy(&mut sim, vec![service("a", &[BACKUP])], Some("one")).unwrap_err();
+    assert!(refusal.to_string().contains("it has the scope node"), "{refusal}");
+}
+
+#[test]
+fn a_deploy_warns_once_about_effects_that_the_file_does_not_show() {
+    for (services, wanted) in [
+        (
+            vec![service("a", &["data standby.copies=1"]), service("b", &["data"])],
+            None,
+        ),
+        (
+            vec![several(service("a", &["data-{{.Task.Slot}} standby.copies=1"]))],
+            None,
+        ),
+        (
+            vec![service("a", &["data standby.copies=2"])],
+            Some("needs 3 nodes"),
+        ),
+        (
+            vec![service("a", &["data standby.copies=1", "wal"])],
+            Some("with wal, so these get the same standbys"),
+        ),
+        (vec![service("a", &[BACKUP, "wal"])], Some("do not contain wal")),
+        (
+            vec![fenced(service("a", &["data standby.failover=auto"]))],
+            Some("lose their quorum: a after 10s"),
+        ),
+    ] {
+        let mut sim = Sim::new(2);
+        let made = deploy(&mut sim, services.clone(), Some("one"));
+        let mut warnings = sim.admit(made).warnings;
+        warnings.retain(|text| text.starts_with("volume"));
+        assert_eq!(warnings.len(), usize::from(wanted.is_some()), "{warnings:?}");
+        assert!(
+            warnings.concat().contains(wanted.unwrap_or_default()),
+            "{warnings:?}"
+        );
+        assert_eq!(deploy(&mut sim, services, Some("one")).unwrap().warnings, [""; 0]);
+    }
+}
+
+#[test]
+fn other_settings_and_their_rollback_replace_no_task() {
+    let mut sim = running(vec![service("web", &["data"])]);
+    let first = sim.running()[0].id;
+    let made = deploy(&mut sim, vec![service("web", &[BACKUP])], Some("one"));
+    sim.admit(made);
+    sim.run(10);
+    assert!(sim.web().spec.task.container.mounts[0].has_protection());
+    let back = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
+    sim.admit(back);
+    sim.run(10);
+    assert!(!sim.web().spec.task.container.mounts[0].has_protection());
+    assert_eq!(
+        Vec::from_iter(sim.tasks("web").iter().map(|task| task.id)),
+        [first]
+    );
+}
+
+#[test]
+fn the_secret_of_backups_stays_although_no_container_has_it() {
+    let mut sim = running(vec![service("web", &[BACKUP])]);
+    let refusal = admit::remove_unused(&sim.state, Kind::Secret, &["key".into()]).unwrap_err();
+    assert!(refusal.to_string().contains("in use by service web"), "{refusal}");
+    for (key, wanted) in [(Some("two"), "two"), (None, "two")] {
+        let made = deploy(&mut sim, vec![service("web", &[BACKUP])], key);
+        sim.admit(made);
+        sim.run(10);
+        assert_eq!(
+            secret_named(&sim.state, "key").unwrap().spec.data,
+            wanted.as_bytes()
+        );
+    }
+}
+
+#[test]
+fn a_new_size_below_the_use_is_refused() {
+    let mut sim = running(vec![service("web", &["data size=10m"])]);
+    for (mount, used, is_refused) in [
+        ("data size=1m", 2 << 20, true),
+        ("data size=3m", 2 << 20, false),
+        ("data size=1m", 0, false),
+        // A volume that has outgrown its size must not block other changes.
+        ("data size=10m max_pause=1s", 20 << 20, false),
+    ] {
+        let admitted = deploy(&mut sim, vec![service("web", &[mount])], None).unwrap();
+        assert_eq!(
+            check_sizes(&sim.state, &admitted, |_| Bytes(used)).is_err(),
+            is_refused,
+            "{mount}"
+        );
+    }
+}
