@@ -77,8 +77,10 @@ impl<'a> ContentsChoice<'a> {
 
     /// Whether a volume has the same contents as `line`, in the same place.
     fn has(&self, name: &str, line: &SavedVolume) -> bool {
+        // A backup that was repeated after a crash can have one ID for two moments.
+        let is_of_moment = |own: &SavedVolume| line.node.is_some() || own.at == line.at;
         self.lines(name)
-            .any(|own| (&own.id, own.node) == (&line.id, line.node))
+            .any(|own| (&own.id, own.node) == (&line.id, line.node) && is_of_moment(own))
     }
 
     /// The newest backup that all of these volumes have. If there is none: the newest one of the named volume.
@@ -166,7 +168,7 @@ impl<'a> ContentsChoice<'a> {
                 None => {}
             }
             if !self.has(name, line) {
-                return Err(self.lacks(name, &format!("contents {}", line.id)));
+                return Err(self.lacks(name, &format!("contents {} of the same moment", line.id)));
             }
             sources.push(RestoreSource {
                 volume: name.clone(),

@@ -52,7 +52,9 @@ impl ControlRpc {
             None => return Err(Status::invalid_argument("the request has no stack")),
         };
         let turn = TURN.acquire().await.expect("the semaphore is never closed");
-        let (state, now) = (self.read().await?, self.manager.require_cluster()?.log.now());
+        let cluster = self.manager.require_cluster()?;
+        let (state, now) = (self.read().await?, cluster.log.now());
+        let volumes = cluster.dispatcher.volumes.clone();
         let compute = move || -> Result<wire::StackPlan, Refusal> {
             // The turn ends with the work, also if the caller has left before.
             let _turn = turn;
@@ -61,7 +63,9 @@ impl ControlRpc {
             let sight = Sight::new(&state, &rights);
             sight.require(Role::Deploy, Some(&asked.namespace))?;
             let admitted = match decide {
-                Some(mut decide) => origin.decide(&state, |state| decide(state, now, ids))?,
+                Some(mut decide) => origin.decide(&state, |state| {
+                    volumes.with_sizes_checked(state, decide(state, now, ids)?)
+                })?,
                 None => Admitted::default(),
             };
             let mut plan = match request.survive {
