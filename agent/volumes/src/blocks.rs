@@ -7,7 +7,9 @@ use std::os::unix::fs::FileExt;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-/// Bytes that have one hash, and that travel together.
+/// Bytes of the smallest hole, and of the smallest piece that travels.
+pub(crate) const PAGE: usize = 4 << 10;
+/// Bytes that have one stored hash.
 pub(crate) const BLOCK: usize = 16 << 10;
 /// Bytes whose blocks have one hash above them.
 pub(crate) const SEGMENT: u64 = 4 << 20;

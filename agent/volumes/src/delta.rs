@@ -17,6 +17,7 @@ use crate::wire::SegmentDelta;
 pub(crate) struct NeededSegment {
     /// The position of its file in the wanted manifest.
     pub entry: u64,
+    pub path: Vec<u8>,
     pub segment: u64,
     pub length: usize,
     /// The hashes of the blocks that the copy has.
@@ -127,6 +128,7 @@ impl NeededSegments {
             if let Some(segment) = self.segments.next() {
                 return Ok(Some(NeededSegment {
                     entry: self.entries_read - 1,
+                    path: self.entry.path.clone(),
                     segment,
                     length: segment_length(self.entry.size, segment),
                     present: self.hashes.resized(self.old.as_ref(), segment, self.entry.size),

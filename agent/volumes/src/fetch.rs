@@ -10,13 +10,15 @@ use std::time::SystemTime;
 
 use prost::Message;
 
-use crate::blocks::{SEGMENT, ZERO};
+use crate::blocks::{PAGE, SEGMENT, ZERO};
 use crate::delta::{NeededSegment, NeededSegments, SegmentPatch};
 use crate::entry::{Entry, FolderTotals, is_inside, order, split_path};
 use crate::error::{Attempt, CopyError, Result, invalid};
 use crate::manifest::{FolderManifest, RecordFile, unnamed_file};
 use crate::patch::SpaceGuard;
 use crate::progress::{CopyProgress, join, spread};
+use crate::refine::{add_page_hints, fill_in_known_pages, is_worth_refining};
+use crate::tree::FileTree;
 use crate::wire::{
     self, EntriesRange, PARTS_MAX, PAYLOAD_MAX, SegmentDelta, SegmentRequest, SourceAnswer, SourceLink,
     SourceRequest,
@@ -174,8 +176,8 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Fetches some segments with as many requests as their blocks need.
-    fn patches(&self, needs: Vec<NeededSegment>) -> Result<Vec<SegmentPatch>> {
-        let mut segments: Vec<_> = needs.iter().map(|need| self.request_for(need)).collect();
+    fn patches(&self, tree: &FileTree, needs: Vec<NeededSegment>) -> Result<Vec<SegmentPatch>> {
+        let mut segments = self.requests_for(tree, &needs)?;
         let (mut needs, mut patches, mut partial) =
             (VecDeque::from(needs), Vec::new(), SegmentDelta::default());
         while !needs.is_empty() {
@@ -191,6 +193,7 @@ impl<'a> Fetcher<'a> {
                 self.changed.fetch_add(delta.data.len() as u64, Ordering::Relaxed);
                 partial.blocks.append(&mut delta.blocks);
                 partial.zero_blocks.append(&mut delta.zero_blocks);
+                partial.known_pages.append(&mut delta.known_pages);
                 if partial.data.is_empty() {
                     partial.data = delta.data;
                 } else {
@@ -202,11 +205,13 @@ impl<'a> Fetcher<'a> {
                 let blocks = needs[0].present.len();
                 if partial.data.len() > needs[0].length
                     || partial.blocks.len() + partial.zero_blocks.len() > blocks
+                    || partial.known_pages.len() > needs[0].length.div_ceil(PAGE)
                 {
                     return invalid("more bytes than it announced");
                 }
                 if index + 1 < count || answer.next_block == 0 {
                     let need = needs.pop_front().expect("there is a need for each delta");
+                    fill_in_known_pages(tree, &need, &mut partial)?;
                     patches.push(need.accept(std::mem::take(&mut partial))?);
                 } else if answer.next_block > segments[index].first_block
                     && (answer.next_block as usize) < blocks
@@ -219,6 +224,21 @@ impl<'a> Fetcher<'a> {
             segments.drain(..segments.len() - needs.len());
         }
         Ok(patches)
+    }
+
+    fn requests_for(&self, tree: &FileTree, needs: &[NeededSegment]) -> Result<Vec<SegmentRequest>> {
+        let mut segments: Vec<_> = needs.iter().map(|need| self.request_for(need)).collect();
+        if needs.iter().any(is_worth_refining) {
+            let listed = self.ask(SourceRequest {
+                segments: segments.clone(),
+                is_listing: true,
+                ..SourceRequest::default()
+            })?;
+            for ((need, differing), request) in needs.iter().zip(&listed.deltas).zip(&mut segments) {
+                add_page_hints(tree, need, differing, self.salt, request)?;
+            }
+        }
+        Ok(segments)
     }
 
     fn request_for(&self, need: &NeededSegment) -> SegmentRequest {
@@ -234,8 +254,8 @@ impl<'a> Fetcher<'a> {
         SegmentRequest {
             entry: need.entry,
             segment: need.segment,
-            first_block: 0,
             hints,
+            ..SegmentRequest::default()
         }
     }
 }
@@ -275,6 +295,8 @@ fn check_entries(entries: &RecordFile) -> Result<FolderTotals> {
 pub(crate) struct PatchPipeline<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
     fetcher: &'env Fetcher<'env>,
+    /// The files of the receiver.
+    tree: &'env FileTree,
     needs: NeededSegments,
     /// The need that did not fit into the last batch.
     ahead: Option<NeededSegment>,
@@ -286,11 +308,13 @@ impl<'scope, 'env> PatchPipeline<'scope, 'env> {
     pub(crate) fn new(
         scope: &'scope Scope<'scope, 'env>,
         fetcher: &'env Fetcher<'env>,
+        tree: &'env FileTree,
         needs: NeededSegments,
     ) -> Self {
         Self {
             scope,
             fetcher,
+            tree,
             needs,
             ahead: None,
             running: VecDeque::new(),
@@ -318,12 +342,12 @@ impl<'scope, 'env> PatchPipeline<'scope, 'env> {
     pub(crate) fn next(&mut self) -> Result<Option<SegmentPatch>> {
         if self.ready.len() == 0 {
             while self.running.len() < IN_FLIGHT {
-                let (batch, fetcher) = (self.next_batch()?, self.fetcher);
+                let (batch, fetcher, tree) = (self.next_batch()?, self.fetcher, self.tree);
                 if batch.is_empty() {
                     break;
                 }
                 self.running
-                    .push_back(self.scope.spawn(move || fetcher.patches(batch)));
+                    .push_back(self.scope.spawn(move || fetcher.patches(tree, batch)));
             }
             if let Some(first) = self.running.pop_front() {
                 self.ready = join(first)?.into_iter();

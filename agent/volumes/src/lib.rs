@@ -30,6 +30,7 @@ mod walk;
 mod delta;
 mod fetch;
 mod journal;
+mod refine;
 mod source;
 mod wire;
 

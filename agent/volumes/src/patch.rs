@@ -12,15 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustix::fs::{self as sys, AtFlags, FallocateFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::blocks::{ZEROS, is_zero};
+use crate::blocks::{PAGE, ZEROS, is_zero};
 use crate::entry::{Entry, is_inside, split_path};
 use crate::error::{Attempt, CopyError, Result, below};
 use crate::manifest::{ChangeStamp, FolderManifest, ManifestReader, ManifestRecord};
 use crate::progress::spread;
 use crate::tree::{self, FileTree, Inode, open_below, unless_gone};
 
-/// The smallest hole.
-const PAGE: usize = 4096;
 /// With more changed files than this, one sync of the file system is cheaper than a sync of each.
 const UNSYNCED_MAX: usize = 512;
 /// Syncs that wait together share a commit of the file system's journal.
@@ -71,13 +69,17 @@ impl Unsynced {
 /// Stops a copy before it fills the disk.
 #[derive(Default)]
 pub(crate) struct SpaceGuard {
+    /// Bytes that were written, also over old ones.
     pub written: AtomicU64,
+    allocated: AtomicU64,
 }
 
 impl SpaceGuard {
+    /// Is called before a write that takes new space. The first is checked too, or repeated attempts would use up the reserve.
     pub(crate) fn admit(&self, file: &File, bytes: u64) -> io::Result<()> {
-        let before = self.written.fetch_add(bytes, Ordering::Relaxed);
-        if before / RESERVE_STEP != (before + bytes) / RESERVE_STEP {
+        let bytes = bytes.next_multiple_of(PAGE as u64);
+        let before = self.allocated.fetch_add(bytes, Ordering::Relaxed);
+        if before == 0 || before / RESERVE_STEP != (before + bytes) / RESERVE_STEP {
             let disk = sys::fstatvfs(file)?;
             if disk.f_bavail * disk.f_frsize < RESERVE.min(disk.f_blocks * disk.f_frsize / 50) {
                 return Err(Errno::NOSPC.into());
@@ -103,7 +105,10 @@ impl PatchedFile {
         was_zero: bool,
         space: &SpaceGuard,
     ) -> io::Result<()> {
-        space.admit(&self.file, data.len() as u64)?;
+        space.written.fetch_add(data.len() as u64, Ordering::Relaxed);
+        if was_zero {
+            space.admit(&self.file, data.len() as u64)?;
+        }
         let mut start = 0;
         while start < data.len() {
             let mut pages = data[start..].chunks(PAGE).map(is_zero);

@@ -82,6 +82,7 @@ impl Replica {
             let mut pipeline = PatchPipeline::new(
                 scope,
                 &fetcher,
+                &tree,
                 NeededSegments::new(have, &want, wanted.is_some()),
             );
             patch_folder(patcher, &have.hashes, &want, &mut || pipeline.next(), progress)
@@ -141,9 +142,10 @@ impl Replica {
         progress: &CopyProgress,
     ) -> Result<()> {
         let (mut journal, needs) = JournalWriter::open(&self.folder, have, want)?;
+        let tree = self.tree()?;
         progress.begin_step(0);
         thread::scope(|scope| {
-            let mut pipeline = PatchPipeline::new(scope, fetcher, needs);
+            let mut pipeline = PatchPipeline::new(scope, fetcher, &tree, needs);
             while let Some(patch) = pipeline.next()? {
                 journal.push(&patch.delta)?;
                 progress.advance(patch.need.length as u64);

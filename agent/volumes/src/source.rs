@@ -16,13 +16,14 @@ use crate::entry::FolderTotals;
 use crate::error::{Attempt, CopyError, Result, below, invalid};
 use crate::manifest::{FolderManifest, ManifestPage, ManifestRecord};
 use crate::progress::CopyProgress;
+use crate::refine::leave_out_known_pages;
 use crate::scan::scan;
 use crate::state::{DAMAGE_MARK, ReplicaState};
 use crate::tree::{self, FileTree};
 use crate::walk::FolderUse;
 use crate::wire::{
-    self, NO_HINT, PAGES_PER_ANSWER, PARTS_MAX, PAYLOAD_MAX, PageSummary, SegmentDelta, SegmentRequest,
-    SourceAnswer, SourceLink, SourceRequest,
+    self, EQUAL_HINT, NO_HINT, PAGES_PER_ANSWER, PARTS_MAX, PAYLOAD_MAX, PageSummary, SegmentDelta,
+    SegmentRequest, SourceAnswer, SourceLink, SourceRequest,
 };
 
 /// Decoded pages that a source keeps. The page of a large file is needed for each of its segments.
@@ -195,7 +196,7 @@ impl ServedFolder {
             let Some(record) = record else {
                 return invalid("a request for data that the manifest does not have");
             };
-            let (delta, next_block) = self.delta(record, wanted, request.salt, &mut room)?;
+            let (delta, next_block) = self.delta(record, wanted, request, &mut room)?;
             answer.deltas.push(delta);
             answer.next_block = next_block;
             if room < BLOCK {
@@ -210,7 +211,7 @@ impl ServedFolder {
         &self,
         record: &ManifestRecord,
         wanted: &SegmentRequest,
-        salt: u32,
+        request: &SourceRequest,
         room: &mut usize,
     ) -> Result<(SegmentDelta, u32)> {
         let (root, path) = (&self.tree.path, &record.entry.path);
@@ -223,13 +224,16 @@ impl ServedFolder {
         let (mut delta, mut next_block, mut bytes) = (SegmentDelta::default(), 0, 0);
         for (block, hash) in (0u32..).zip(&hashes).skip(wanted.first_block as usize) {
             let theirs = wanted.hints.get(block as usize).copied().unwrap_or(0);
-            if theirs != NO_HINT && theirs == wire::hint(hash, salt) {
+            if theirs == EQUAL_HINT || theirs != NO_HINT && theirs == wire::hint(hash, request.salt) {
                 continue;
             } else if *room < BLOCK {
                 next_block = block;
                 break;
             } else if *hash == ZERO {
                 delta.zero_blocks.push(block);
+                *room -= 2;
+            } else if request.is_listing {
+                delta.blocks.push(block);
                 *room -= 2;
             } else {
                 delta.blocks.push(block);
@@ -262,6 +266,7 @@ impl ServedFolder {
         {
             return Err(self.mismatch(path));
         }
+        leave_out_known_pages(&mut delta, wanted, request.salt);
         Ok((delta, next_block))
     }
 }

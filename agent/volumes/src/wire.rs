@@ -38,6 +38,9 @@ pub(crate) struct SourceRequest {
     /// Selects the bytes of a hash that make its hint.
     #[prost(uint32, tag = "5")]
     pub salt: u32,
+    /// Whether the answer only lists the differing blocks, without their data.
+    #[prost(bool, tag = "6")]
+    pub is_listing: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -61,6 +64,11 @@ pub(crate) struct SegmentRequest {
     /// The [`hint`] of each block of the receiver; missing ones are 0.
     #[prost(fixed32, repeated, tag = "4")]
     pub hints: Vec<u32>,
+    /// The blocks, in order, whose four pages have a hint in `page_hints`.
+    #[prost(uint32, repeated, tag = "5")]
+    pub hinted_blocks: Vec<u32>,
+    #[prost(fixed32, repeated, tag = "6")]
+    pub page_hints: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -100,10 +108,15 @@ pub(crate) struct SegmentDelta {
     /// The blocks that have become zeros.
     #[prost(uint32, repeated, tag = "3")]
     pub zero_blocks: Vec<u32>,
+    /// The pages of the segment that `data` has as zeros, because the receiver has them.
+    #[prost(uint32, repeated, tag = "4")]
+    pub known_pages: Vec<u32>,
 }
 
 /// The hint that equals no block.
 pub(crate) const NO_HINT: u32 = u32::MAX;
+/// The hint that equals every block.
+pub(crate) const EQUAL_HINT: u32 = 1;
 
 /// Four bytes of a hash. If two blocks have the same by chance, the hash of the segment shows it, and the next pull has another salt.
 pub(crate) fn hint(hash: &Hash, salt: u32) -> u32 {
@@ -112,15 +125,14 @@ pub(crate) fn hint(hash: &Hash, salt: u32) -> u32 {
     } else if *hash == UNKNOWN {
         NO_HINT
     } else {
-        u32::from_le_bytes(hash.as_chunks().0[salt as usize % 8]).max(1)
+        u32::from_le_bytes(hash.as_chunks().0[salt as usize % 8]).max(EQUAL_HINT + 1)
     }
 }
 
 pub(crate) fn pack(message: &impl Message) -> Vec<u8> {
-    let plain = message.encode_to_vec();
-    // Full answers belong to a first copy, which the processor limits.
-    let level = if plain.len() > MESSAGE_MAX / 2 { 1 } else { 3 };
-    zstd::bulk::compress(&plain, level).expect("the level is valid, and the buffer has the worst size")
+    // The processor limits a first copy, and higher levels save little of a database.
+    zstd::bulk::compress(&message.encode_to_vec(), 1)
+        .expect("the level is valid, and the buffer has the worst size")
 }
 
 pub(crate) fn unpack<M: Message + Default>(packed: &[u8]) -> Result<M> {

@@ -111,7 +111,10 @@ impl SourceLink for Liar {
 
 #[test]
 fn wrong_answers_leave_a_standby_as_it_was() {
-    let rows: [(&str, Lie); 11] = [
+    let rows: [(&str, Lie); 12] = [
+        ("other pages", |a| {
+            a.deltas.iter_mut().for_each(|delta| delta.known_pages.push(0))
+        }),
         ("wrong hash", |a| {
             a.deltas.iter_mut().for_each(|delta| delta.data[0] ^= 1)
         }),

@@ -101,7 +101,7 @@ fn a_small_change_among_many_files_sends_little() {
     let (source, wanted) = site.sealed(2);
     let report = replica.pull(&source, Some(&wanted), &idle()).unwrap();
     assert_eq!(report.changed, 16 << 10);
-    assert!(report.received < 32 << 10, "{report:?}");
+    assert!(report.received < 12 << 10, "{report:?}");
     let bytes = 1200 * 9 + 5 * MIB as u64;
     assert_eq!(
         report.totals,
@@ -295,6 +295,22 @@ fn a_full_disk_leaves_the_old_contents_or_nothing_whole() {
         assert!(is_full(site.renew(&mut replica, 3, || ()).unwrap_err()));
         assert_eq!(site.replica("small/copy").status().whole, None);
         remove_folder(&site.root.join("small/copy")).unwrap();
+    });
+}
+
+#[test]
+fn a_copy_leaves_the_last_space_to_others() {
+    with_own_mounts(|site| {
+        mount_memory(&site.root.join("small"), c"size=8m");
+        let mut mirror = site.pulled("small/copy", 1);
+        fs::write(site.root.join("small/other"), vec![1; 8 * MIB - (128 << 10)]).unwrap();
+        fs::write(site.live.join("a"), "data").unwrap();
+        assert!(matches!(
+            site.renew(&mut mirror, 2, || ()),
+            Err(CopyError::DiskFull { .. })
+        ));
+        fs::write(site.root.join("small/other"), "").unwrap();
+        site.renew(&mut mirror, 2, || ()).unwrap();
     });
 }
 
