@@ -10,3 +10,4 @@ mod tenants;
 mod tidy;
 mod traffic;
 mod traps;
+mod volumes;

@@ -67,6 +67,11 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a host is paused, or has had no time to act since its pause.
+pub(super) fn stands_still(cluster: &Cluster, host: &Host) -> bool {
+    host.paused_until.is_some() || cluster.now.since(host.resumed_at) < RESUMED
+}
+
 /// Whether a slot may have two tasks at the same time, because of a start-first rollout or a move.
 fn has_pairs(cluster: &Cluster, slot: (ServiceId, SlotKey)) -> bool {
     cluster.start_first.contains(&slot.0) || cluster.moved.contains(&slot)
@@ -80,7 +85,7 @@ fn count(
     slot: &mut Slot,
 ) -> Result<(), String> {
     slot.kept |= local.on_disconnect() == OnDisconnect::Keep;
-    let still = host.paused_until.is_some() || cluster.now.since(host.resumed_at) < RESUMED;
+    let still = stands_still(cluster, host);
     slot.moving += u32::from(!still);
     let task: Option<&Task> = cluster.state.task(id).map(|t| &**t);
     let over = |t: &Task| t.status.state.is_terminal();

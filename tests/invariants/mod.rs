@@ -18,12 +18,16 @@ mod ids_and_fences_are_new;
 mod jobs_keep_their_word;
 mod live_processes;
 mod log_time_is_steady;
+mod loss_is_bounded;
 mod moves_keep_serving;
+mod moves_lose_nothing;
 mod needed_versions_stay;
 mod networks_are_apart;
 mod never_empty_twice;
 mod new_tasks_are_watched;
 mod one_task_a_slot;
+mod one_writer_an_epoch;
+mod only_users_delete_writes;
 mod placement_is_allowed;
 mod ports_are_unique;
 mod readiness_is_told;
@@ -37,6 +41,7 @@ mod session_is_current;
 mod sleep_is_safe;
 mod slots_match_replicas;
 mod stacks_are_whole;
+mod standby_is_a_prefix;
 mod state_grows;
 mod state_is_sound;
 mod stops_have_a_reason;
@@ -48,6 +53,7 @@ mod transition_by_owner;
 mod verdicts_are_just;
 mod versions_grow;
 mod views_are_whole;
+mod volumes_stay_near;
 mod writers_leave_first;
 mod writes_have_one_record;
 
@@ -116,6 +122,7 @@ const ALWAYS: &[Always] = &[
     ("never_empty_twice", "I51", never_empty_twice::check),
     ("new_tasks_are_watched", "D2", new_tasks_are_watched::check),
     ("one_task_a_slot", "I20", one_task_a_slot::check),
+    ("one_writer_an_epoch", "I59", one_writer_an_epoch::check),
     (
         "placement_is_allowed",
         "I25, I26, I27",
@@ -144,6 +151,7 @@ const ALWAYS: &[Always] = &[
     ("verdicts_are_just", "I55", verdicts_are_just::check),
     ("versions_grow", "I11", versions_grow::check),
     ("views_are_whole", "I10", views_are_whole::check),
+    ("volumes_stay_near", "I64", volumes_stay_near::check),
     ("writers_leave_first", "I52", writers_leave_first::check),
     ("writes_have_one_record", "I58", writes_have_one_record::check),
 ];
@@ -161,6 +169,13 @@ const SETTLED: &[Property<State>] = &[
 const MOMENT: &[Property<Cluster>] = &[
     ("clients_leave_first", "I33", clients_leave_first::check),
     ("live_processes", "I21, I21b", live_processes::check),
+    ("never_empty_twice", "I51", never_empty_twice::check_folders),
+    ("one_writer_an_epoch", "I59", one_writer_an_epoch::check_writes),
+    ("moves_lose_nothing", "I60", moves_lose_nothing::check),
+    ("standby_is_a_prefix", "I61", standby_is_a_prefix::check),
+    ("loss_is_bounded", "I62", loss_is_bounded::check),
+    ("only_users_delete_writes", "I63", only_users_delete_writes::check),
+    ("volumes_stay_near", "I64", volumes_stay_near::check_reads),
 ];
 
 /// Whether a task must leave its node, because the node is drained or does not satisfy the constraints of the task any

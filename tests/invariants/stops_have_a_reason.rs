@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::schedule::filter;
-use model::object::{Node, NodeState, Service, SlotKey, Task};
+use model::object::{HandoverPhase, Node, NodeState, Service, SlotKey, Task};
 use model::spec::ServiceMode;
 use model::task_state::{DesiredState, TaskState};
 
@@ -24,6 +24,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         let makes_room = after.status.error.starts_with("preempted by ");
         let moves = after.moving > 0 && service.spec.leaves_first(&after.spec);
         if !makes_room
+            && !volume_says_so(seen, after)
             && !moves
             && service.is_current(after)
             && !slot_goes(seen, service, before)
@@ -76,6 +77,16 @@ fn run_is_over(seen: &Seen<'_>, service: &Service, task: &Task) -> bool {
         (t.slot, t.iteration, t.status.state) == (task.slot, task.iteration, TaskState::Complete)
     };
     !open || seen.after.tasks_of_service(service.id).any(|t| done(&t))
+}
+
+/// Whether a volume of the task is being handed over, or has a later epoch.
+fn volume_says_so(seen: &Seen<'_>, task: &Task) -> bool {
+    task.volumes.iter().any(|claim| {
+        seen.after.volume(&claim.name).is_some_and(|volume| {
+            let phase = volume.upkeep.handover.as_ref().map(|handover| handover.phase);
+            volume.epoch > claim.epoch || phase >= Some(HandoverPhase::Stopping)
+        })
+    })
 }
 
 /// Whether the node of the task must not run it any more.

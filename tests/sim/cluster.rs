@@ -16,11 +16,14 @@ use super::log::Source;
 use super::manager::Managers;
 use super::rng::Rng;
 use super::session::Flight;
+use super::volumes::VolumeFlaw;
+use super::volumes::leader::UpkeepLead;
+use super::volumes::ledger::VolumeLedger;
 use super::{Plant, Report};
 use crate::invariants;
 
 /// Number of events whose description is stored, to explain a failure.
-const LAST_MAX: usize = 40;
+const LAST_MAX: usize = 80;
 /// CPUs of each node, in nano-CPUs.
 pub const NODE_CPUS: u64 = 4_000_000_000;
 /// The simulated time advances at most this much at once. Then all managers and hosts do the work that is due.
@@ -39,6 +42,14 @@ pub struct Cluster {
     pub quiet: bool,
     /// The planted bug, if there is one.
     pub plant: Option<Plant>,
+    /// The planted bug in the upkeep of volumes, if there is one.
+    pub flaw: Option<VolumeFlaw>,
+    /// Whether the steps of that upkeep may fail or crash, and its messages be late.
+    pub has_volume_faults: bool,
+    /// What really happened to the contents of volumes.
+    pub ledger: VolumeLedger,
+    /// What the leader has in memory about volumes.
+    pub upkeep: UpkeepLead,
     /// Configured time between two heartbeats. Zero means the default of a cluster.
     pub heartbeat: Duration,
     /// The managers of the cluster, and their common log.
@@ -109,6 +120,10 @@ impl Cluster {
             faults: false,
             quiet: false,
             plant: None,
+            flaw: None,
+            has_volume_faults: false,
+            ledger: VolumeLedger::default(),
+            upkeep: UpkeepLead::new(Timestamp(0)),
             heartbeat: Duration::ZERO,
             managers: Managers::default(),
             hosts: BTreeMap::new(),
@@ -226,6 +241,7 @@ impl Cluster {
                 spec,
                 description: NodeDescription {
                     hostname: format!("n{id}"),
+                    address: format!("192.0.2.{id}:2377"),
                     platform: Platform {
                         os: "linux".into(),
                         arch: "amd64".into(),
@@ -291,9 +307,12 @@ impl Cluster {
         self.power_on();
         self.manage()?;
         self.agents()?;
+        self.volumes(time)?;
         self.health()?;
         self.lead()?;
-        invariants::check_moment(self).map_or(Ok(()), Err)
+        let problem = invariants::check_moment(self);
+        self.ledger.events.clear();
+        problem.map_or(Ok(()), Err)
     }
 }
 

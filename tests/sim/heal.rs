@@ -28,6 +28,7 @@ impl Cluster {
         let now = self.now;
         for host in self.hosts.values_mut() {
             (host.up, host.hears, host.heard) = (true, true, true);
+            host.is_isolated = false;
             host.paused_until = host.paused_until.map(|_| now);
         }
         for manager in &mut self.managers.all {
@@ -48,10 +49,13 @@ impl Cluster {
         }
         self.repair()?;
         let end = self.now + HEAL;
-        while self.now < end && self.wrong().is_some() {
-            self.advance(Duration::from_millis(200))?;
+        let since = self.managers.log_now(self.now);
+        let wrong = |cluster: &Self| cluster.restless_volume(since).or_else(|| cluster.wrong());
+        while self.now < end && wrong(self).is_some() {
+            self.rescue_volumes()?;
+            self.advance(Duration::from_secs(1))?;
         }
-        if let Some(what) = self.wrong() {
+        if let Some(what) = wrong(self) {
             let time = HEAL.as_secs();
             return Err(format!("converges (I48): {what} {time} s after the last fault"));
         }

@@ -9,8 +9,9 @@ use agent_core::health::Health;
 use agent_core::outbox::status_time;
 use agent_core::readiness::Readiness;
 use agent_core::step::{LocalTask, RETRY, Seen, Step, is_unready, next_step, state_of};
+use agent_core::volume_home::HomeStep;
 use model::assignment::AssignmentSet;
-use model::object::{SlotKey, Task, TaskStatus};
+use model::object::{SlotKey, Task, TaskStatus, VolumeClaim};
 use model::spec::OnDisconnect;
 use model::task_state::DesiredState;
 use model::{ServiceId, TaskId, Timestamp};
@@ -18,6 +19,8 @@ use model::{ServiceId, TaskId, Timestamp};
 use super::manager::set;
 use super::rng::Rng;
 use super::session::Session;
+use super::volumes::disk::VolumeDisk;
+use super::volumes::keeper::SimKeeper;
 
 /// Maximum number of steps of one task at the same moment. If an agent needs more, it repeats steps for ever.
 const STEPS_MAX: u32 = 20;
@@ -55,6 +58,12 @@ pub struct Host {
     pub known: Option<(u64, AssignmentSet)>,
     /// The tasks of the host, as the agent knows them.
     pub tasks: BTreeMap<TaskId, Local>,
+    /// Whether the host cannot reach the other hosts.
+    pub is_isolated: bool,
+    /// The volumes of the host.
+    pub disk: VolumeDisk,
+    /// What the agent has in memory about them.
+    pub keeper: SimKeeper,
 }
 
 /// A task on a simulated host.
@@ -72,6 +81,11 @@ pub struct Local {
     stopped: Option<Timestamp>,
     /// Whether the task has a readiness check.
     asked: bool,
+    /// The volumes whose home is this host.
+    pub claims: Vec<VolumeClaim>,
+    /// Whether the task writes to them.
+    pub writes: bool,
+    created_at: Timestamp,
 }
 
 impl Host {
@@ -111,6 +125,7 @@ impl Host {
     pub fn restart(&mut self, now: Timestamp) {
         self.session = None;
         self.known = None;
+        (self.keeper, self.disk.has_news) = (SimKeeper::default(), true);
         self.next_try = (now, Duration::ZERO);
         for local in self.tasks.values_mut() {
             // An interrupted step is found half done, and is done again.
@@ -195,6 +210,9 @@ impl Host {
                 since: now,
                 stopped: None,
                 asked: task.spec.container.readiness.is_some(),
+                claims: task.volumes.clone(),
+                writes: task.spec.container.mounts.iter().any(|mount| !mount.read_only),
+                created_at: task.meta.created_at,
             });
         }
         let mut forgotten = Vec::new();
@@ -214,7 +232,7 @@ impl Host {
             }
             let image = task.map_or("", |t| t.spec.container.image.as_str());
             misfortune(local, image, now, rng, faults);
-            if act(local, image, now, rng, faults)
+            if act(local, &mut self.disk, image, now, rng, faults)
                 .ok_or_else(|| format!("agent_settles: the agent repeats the steps of task {id} for ever"))?
             {
                 forgotten.push(*id);
@@ -343,7 +361,14 @@ fn misfortune(local: &mut Local, image: &str, now: Timestamp, rng: &mut Rng, fau
 
 /// Executes the steps of a task, until a step needs more time or nothing is left to do. Returns whether the agent can
 /// forget the task. `None` if the steps never end.
-fn act(local: &mut Local, image: &str, now: Timestamp, rng: &mut Rng, faults: bool) -> Option<bool> {
+fn act(
+    local: &mut Local,
+    disk: &mut VolumeDisk,
+    image: &str,
+    now: Timestamp,
+    rng: &mut Rng,
+    faults: bool,
+) -> Option<bool> {
     for _ in 0..STEPS_MAX {
         if let Some((step, until)) = local.busy.take() {
             if until > now {
@@ -356,7 +381,20 @@ fn act(local: &mut Local, image: &str, now: Timestamp, rng: &mut Rng, faults: bo
             if step == Step::Forget {
                 return Some(true);
             }
-            finish(local, &step, image, now, rng, faults);
+            match (step == Step::Start).then(|| disk.claim(&local.claims, local.created_at, now)) {
+                Some(HomeStep::Wait) => {}
+                Some(HomeStep::Refuse) => {
+                    let error = "the data is not on this node".into();
+                    (local.since, local.task.seen) = (
+                        now,
+                        Seen::Failed {
+                            error,
+                            rejected: true,
+                        },
+                    );
+                }
+                Some(_) | None => finish(local, &step, image, now, rng, faults),
+            }
         }
         let step = next_step(&local.task, now);
         if let Step::Wait(_) = step {

@@ -130,7 +130,13 @@ impl Cluster {
         }
         for _ in 0..PLANS_MAX {
             if self.dirty.is_empty() {
-                return self.settled();
+                if !self.plan_upkeep()? {
+                    return self.settled();
+                }
+                if self.managers.lead.is_none() {
+                    return Ok(());
+                }
+                continue;
             }
             let dirty = self.dirty.take();
             let now = self.managers.log_now(self.now);
@@ -140,6 +146,7 @@ impl Cluster {
                 self.give_back(&mut next.txn);
             }
             self.keep_counters(&next.txn);
+            self.drop_claims(&mut next.txn);
             for (id, at) in &next.wake {
                 self.wake
                     .entry(*id)
@@ -235,6 +242,7 @@ impl Cluster {
                 ));
             }
         }
+        self.upkeep_is_settled()?;
         crate::invariants::check_settled(&self.state).map_or(Ok(()), Err)
     }
 }

@@ -134,6 +134,7 @@ impl Cluster {
         self.dirty.add(&changes);
         self.tell_nodes(&changes);
         self.observe(source, &changes);
+        self.tell_duties(&changes);
         let seen = Seen {
             before: &before,
             after: &self.state,

@@ -14,6 +14,7 @@ use model::object::Object;
 
 use super::Plant;
 use super::cluster::Cluster;
+use super::volumes::leader::UpkeepLead;
 use crate::invariants;
 
 /// Shortest and longest time of an election, in ms. There is no leader in this time.
@@ -239,6 +240,7 @@ impl Cluster {
         self.drains.restart(&self.state);
         self.heard.clear();
         self.counters.clear();
+        self.upkeep = UpkeepLead::new(self.managers.log_now(now));
         self.note(
             "leader changes",
             format!("manager {winner} leads term {}", self.managers.term),

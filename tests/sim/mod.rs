@@ -13,6 +13,7 @@ pub mod session;
 pub mod single;
 pub mod tenants;
 pub mod traffic;
+pub mod volumes;
 pub mod workload;
 
 use std::collections::BTreeMap;

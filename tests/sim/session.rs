@@ -236,6 +236,7 @@ impl Cluster {
         self.streams.insert(node, stream);
         self.views.insert(node, (self.told, self.whole(node)));
         self.tell([node].into());
+        self.upkeep.register(&self.state, node);
         self.note(
             "sessions",
             format!("node {} registers with manager {manager}", node.0),

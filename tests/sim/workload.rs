@@ -589,7 +589,7 @@ impl Cluster {
     }
 
     /// Chooses random drain settings. Without settings, the replacements start before the tasks of the node stop.
-    fn how_to_drain(&mut self) -> (&'static str, Option<Drain>) {
+    pub(super) fn how_to_drain(&mut self) -> (&'static str, Option<Drain>) {
         let until = Drain {
             order: UpdateOrder::StartFirst,
             deadline: Some(Duration::from_secs(1 + self.rng.below(20))),

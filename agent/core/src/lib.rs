@@ -36,6 +36,9 @@ pub mod routes;
 pub mod silent_hosts;
 mod task_names;
 pub mod usage;
+
+// The volumes of the host: the folders that tasks use, and their copies.
 pub mod volume_home;
+pub mod volume_upkeep;
 
 pub use step::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};

@@ -1,5 +1,6 @@
 //! Decides what the home of a volume does with its folder before a task uses it.
 
+use model::Timestamp;
 use model::object::{VolumeClaim, VolumeRole};
 
 /// What a node has under the name of a volume.
@@ -9,6 +10,15 @@ pub enum Folder {
     Missing,
     /// A user has removed the folder of this epoch with `volume rm`.
     Removed(u64),
+    /// The folder of an epoch went away, because the volume has another home or other contents.
+    Gone {
+        /// The epoch.
+        epoch: u64,
+        /// When the folder went away, in the time of the cluster.
+        since: Timestamp,
+    },
+    /// The node has begun to make the folder from a copy or a restore.
+    Arriving,
     /// A folder that no task has claimed yet.
     Unclaimed,
     /// The folder of an epoch.
@@ -17,6 +27,10 @@ pub enum Folder {
         epoch: u64,
         /// Whether this epoch began with a reset.
         was_reset: bool,
+        /// Whether a handover has sealed the folder.
+        is_sealed: bool,
+        /// When the folder got this epoch, in the time of the cluster; zero: not recorded.
+        since: Timestamp,
     },
 }
 
@@ -35,20 +49,36 @@ pub enum HomeStep {
     Wait,
 }
 
-/// Chooses the step for a task with this claim.
-pub fn next(folder: Folder, claim: &VolumeClaim) -> HomeStep {
-    let is_reset = claim.role == VolumeRole::Reset;
+/// Chooses the step for a task with this claim, which the managers created at `created_at`.
+///
+/// A claim from before the epoch of the folder is stale. Epochs also begin again, for a new volume with an old name and after `swarm
+/// restore`; then the task is newer than the folder, and its role decides.
+pub fn next(folder: Folder, claim: &VolumeClaim, created_at: Timestamp) -> HomeStep {
+    use VolumeRole::{Adopt, Create, Home, Reset, Take};
+    let is_stale = |since| created_at < since || matches!(claim.role, Home | Take);
     match (folder, claim.role) {
-        (Folder::Claimed { epoch, was_reset }, _) if epoch == claim.epoch && (was_reset || !is_reset) => {
+        (Folder::Claimed { epoch, since, .. }, _) if epoch > claim.epoch && is_stale(since) => {
+            HomeStep::Refuse
+        }
+        (Folder::Gone { epoch, since }, _) if epoch >= claim.epoch && is_stale(since) => HomeStep::Refuse,
+        (
+            Folder::Claimed {
+                epoch,
+                is_sealed: true,
+                ..
+            },
+            _,
+        ) if epoch == claim.epoch => HomeStep::Wait,
+        (Folder::Claimed { epoch, was_reset, .. }, role)
+            if epoch == claim.epoch && (was_reset || role != Reset) =>
+        {
             HomeStep::Use
         }
         (Folder::Removed(epoch), _) if epoch == claim.epoch => HomeStep::Claim,
-        (_, VolumeRole::Take) => HomeStep::Wait,
-        (_, VolumeRole::Reset) => HomeStep::Empty,
-        (_, VolumeRole::Create) | (Folder::Unclaimed | Folder::Claimed { .. }, VolumeRole::Adopt) => {
-            HomeStep::Claim
-        }
-        (Folder::Missing | Folder::Removed(_), VolumeRole::Adopt) | (_, VolumeRole::Home) => HomeStep::Refuse,
+        (_, Take) | (Folder::Arriving, Create | Adopt | Home) => HomeStep::Wait,
+        (_, Reset) => HomeStep::Empty,
+        (_, Create) | (Folder::Unclaimed | Folder::Claimed { .. }, Adopt) => HomeStep::Claim,
+        (Folder::Missing | Folder::Removed(_) | Folder::Gone { .. }, Adopt) | (_, Home) => HomeStep::Refuse,
     }
 }
 
@@ -58,29 +88,49 @@ mod tests {
 
     #[test]
     fn only_a_first_task_or_an_operator_lets_a_volume_begin_empty() {
-        use HomeStep::{Claim, Empty, Refuse, Use};
-        let claimed = |epoch, was_reset| Folder::Claimed { epoch, was_reset };
-        let roles = [
-            VolumeRole::Create,
-            VolumeRole::Reset,
-            VolumeRole::Adopt,
-            VolumeRole::Home,
-        ];
+        use HomeStep::{Claim, Empty, Refuse, Use, Wait};
+        use VolumeRole::{Adopt, Create, Home, Reset, Take};
+        let [before, created_at, after] = [1, 2, 3].map(Timestamp);
+        let folder = |epoch, was_reset, is_sealed, since| Folder::Claimed {
+            epoch,
+            was_reset,
+            is_sealed,
+            since,
+        };
+        let claimed = |epoch, was_reset| folder(epoch, was_reset, false, after);
+        let gone = |epoch, since| Folder::Gone { epoch, since };
         for (folder, steps) in [
-            (Folder::Missing, [Claim, Empty, Refuse, Refuse]),
-            (Folder::Removed(2), [Claim, Claim, Claim, Claim]),
-            (Folder::Removed(1), [Claim, Empty, Refuse, Refuse]),
-            (Folder::Unclaimed, [Claim, Empty, Claim, Refuse]),
-            (claimed(1, true), [Claim, Empty, Claim, Refuse]),
-            (claimed(2, false), [Use, Empty, Use, Use]),
-            (claimed(2, true), [Use, Use, Use, Use]),
+            (Folder::Missing, [Claim, Empty, Refuse, Refuse, Wait]),
+            (Folder::Removed(2), [Claim; 5]),
+            (Folder::Removed(1), [Claim, Empty, Refuse, Refuse, Wait]),
+            (Folder::Unclaimed, [Claim, Empty, Claim, Refuse, Wait]),
+            (Folder::Arriving, [Wait, Empty, Wait, Wait, Wait]),
+            (claimed(1, true), [Claim, Empty, Claim, Refuse, Wait]),
+            (claimed(2, false), [Use, Empty, Use, Use, Use]),
+            (claimed(2, true), [Use; 5]),
+            (folder(2, true, true, before), [Wait; 5]),
+            (
+                folder(1, false, true, before),
+                [Claim, Empty, Claim, Refuse, Wait],
+            ),
+            (gone(1, after), [Claim, Empty, Refuse, Refuse, Wait]),
+            // The task is stale.
+            (claimed(3, false), [Refuse; 5]),
+            (gone(2, after), [Refuse; 5]),
+            (gone(3, after), [Refuse; 5]),
+            // The epochs have begun again.
+            (
+                folder(3, false, false, before),
+                [Claim, Empty, Claim, Refuse, Refuse],
+            ),
+            (gone(2, before), [Claim, Empty, Refuse, Refuse, Refuse]),
         ] {
-            for (role, step) in roles.into_iter().zip(steps) {
+            for (role, step) in [Create, Reset, Adopt, Home, Take].into_iter().zip(steps) {
                 let name = "data".into();
                 let claim = VolumeClaim { name, epoch: 2, role };
-                assert_eq!(next(folder, &claim), step, "{folder:?} {role:?}");
+                assert_eq!(next(folder, &claim, created_at), step, "{folder:?} {role:?}");
                 assert_eq!(
-                    next(claimed(2, role == VolumeRole::Reset), &claim),
+                    next(claimed(2, role == Reset), &claim, created_at),
                     Use,
                     "again: {role:?}"
                 );

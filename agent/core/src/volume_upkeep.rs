@@ -1,0 +1,183 @@
+//! Decides what a node does for the copies of a group of volumes: one step at a time, from its duties and its folders.
+//!
+//! The executor looks at the folders, asks [`next`], does the step, and records its end in the [`UpkeepMemory`]. Duties may be old. So no
+//! rule acts on a missing duty, on a lower epoch than that of the folders, or on the absence of work that is newer than the duty.
+
+mod choice;
+mod folders;
+mod group;
+mod home;
+mod local;
+mod memory;
+mod peers;
+mod receiver;
+mod step;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use model::object::WorkKind;
+use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport, WorkResult};
+use model::{Bytes, Timestamp};
+
+use choice::Choice;
+pub use group::{GroupMember, VolumeGroup};
+pub use local::{DataFolder, FolderSeal, HomeFolder, LocalCopy, LocalVolume};
+pub use memory::UpkeepMemory;
+pub use peers::ServeAnswer;
+pub use step::{PULL_WAIT, PullRequest, PullSource, RetiredPlace, StepFailure, StepSuccess, VolumeStep};
+
+/// Attempts of a rename or the like, after which the work that waits for it fails.
+const REPAIR_ATTEMPTS: u32 = 8;
+
+/// The next step for a group. `now` is the time of the cluster.
+pub fn next(group: &VolumeGroup, now: Timestamp) -> VolumeStep {
+    choose(group, now).0
+}
+
+/// The step, and the most urgent reason why something does not go on.
+fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
+    let mut choice = Choice::new(group, now);
+    match (urgent_step(&choice), waiting_work(group)) {
+        (Ok(Some(step)), Some(number)) => choice.attempt(step, number, REPAIR_ATTEMPTS),
+        (Ok(Some(step)), None) => choice.want(step),
+        (Ok(None), _) => {
+            home::seals(&mut choice);
+            home::orders(&mut choice);
+            receiver::target(&mut choice);
+            home::rounds(&mut choice);
+            folders::clean(group)
+                .into_iter()
+                .for_each(|step| choice.want(step));
+            receiver::standby(&mut choice);
+        }
+        (Err(why), work) => {
+            choice.complain(why.clone());
+            // A restore is the way out, and fills only a folder of its own.
+            let restores = group.restores_here();
+            let order = home::open_order(group).map(|(order, _)| order.number);
+            match if restores { order } else { work } {
+                Some(number) => choice.give_up(number, why),
+                None if restores => receiver::target(&mut choice),
+                None => {}
+            }
+        }
+    }
+    choice.end()
+}
+
+/// The step that must succeed before any other.
+///
+/// # Errors
+/// Why the node must leave its folders as they are.
+fn urgent_step(choice: &Choice) -> Result<Option<VolumeStep>, String> {
+    if let Some(why) = choice.group.members.iter().find_map(|member| member.obstacle()) {
+        return Err(why);
+    }
+    folders::repair(choice).map_or_else(|| folders::take(choice.group), |step| Ok(Some(step)))
+}
+
+/// The number of a work that cannot end while the folders of this node are out of order. A restore does not need the old home.
+fn waiting_work(group: &VolumeGroup) -> Option<u64> {
+    let handover = group.handover().filter(|(handover, members)| {
+        handover.target == group.me
+            || handover.kind != WorkKind::Restore && members.iter().any(|member| group.is_home(*member))
+    });
+    handover
+        .map(|(handover, _)| handover.number)
+        .or_else(|| Some(home::open_order(group)?.0.number))
+}
+
+/// Whether a running step goes on after the duties have changed. `group` has the new duties, with the folders and the memory from
+/// which [`next`] chose the step at `chosen_at`. Short steps always go on.
+pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timestamp) -> bool {
+    use VolumeStep::*;
+    match (step, next(group, chosen_at)) {
+        (Wait(_), _) => false,
+        (Round { volumes, .. }, Round { volumes: wanted, .. }) => *volumes == wanted,
+        (Round { .. } | Checksum(_) | Pull(_) | FetchImages { .. }, wanted) => *step == wanted,
+        (Restore { .. } | SaveSnapshot { .. } | BackUp { .. }, wanted) => *step == wanted,
+        (
+            Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_),
+            _,
+        ) => true,
+        (
+            DropRestoring(..) | Take { .. } | FinishTake(_) | Seal { .. } | Unseal(_) | RemoveSaved { .. },
+            _,
+        ) => true,
+    }
+}
+
+/// The reports for a group. The duties must be those that the running step was chosen or confirmed with. The caller fills in `used`,
+/// `free` and `progress`.
+pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
+    let problem = choose(group, now).1;
+    let is_in_order = group.restores_here() || urgent_step(&Choice::new(group, now)) == Ok(None);
+    let prepared_for = if is_in_order {
+        receiver::prepared_for(group, now)
+    } else {
+        0
+    };
+    // The managers add up the bytes of a work, so only its first volume has those of the whole group.
+    let mut counted = BTreeSet::new();
+    let report = |member: &GroupMember| {
+        let volume = member.volume();
+        let handover = member.handover().map(|handover| handover.number);
+        let results = volume.upkeep.orders.iter().filter_map(|order| {
+            let result = group.memory.result(order.number, &volume.name)?;
+            let has_bytes = order.kind == WorkKind::Backup || counted.insert(order.number);
+            Some(WorkResult {
+                bytes: if has_bytes { result.bytes } else { Bytes(0) },
+                ..result.clone()
+            })
+        });
+        let results = results
+            .chain(handover.and_then(|number| group.memory.result(number, "").cloned()))
+            .collect();
+        let received = handover
+            .filter(|number| counted.insert(*number))
+            .map(|number| group.memory.transfer(number).received);
+        let report = VolumeReport {
+            version: volume.meta.version,
+            prepared_for: if handover == Some(prepared_for) {
+                prepared_for
+            } else {
+                0
+            },
+            received: received.unwrap_or_default(),
+            pause: group.memory.pause(),
+            results,
+            problem: problem.clone(),
+            ..report_of_folders(member.local)
+        };
+        (member.name(), report)
+    };
+    group.members.iter().map(report).collect()
+}
+
+/// The report for a volume without a duty; `None` if the node has no folder with an epoch and no copy.
+pub fn report_without_duty(local: &LocalVolume) -> Option<VolumeReport> {
+    let report = report_of_folders(local);
+    let has_epoch = matches!(report.folder, FolderState::Claimed | FolderState::Unreadable);
+    (has_epoch || report.has_copy || report.diverged > 0).then_some(report)
+}
+
+fn report_of_folders(local: &LocalVolume) -> VolumeReport {
+    VolumeReport {
+        folder: match local.folder {
+            DataFolder::Missing | DataFolder::Arriving => FolderState::Missing,
+            DataFolder::Stray | DataFolder::Mounted => FolderState::Stray,
+            DataFolder::Claimed(_) => FolderState::Claimed,
+            DataFolder::Unreadable(_) => FolderState::Unreadable,
+        },
+        folder_epoch: local.home().map_or(0, |home| home.epoch),
+        sealed_for: local.seal().map_or(0, |seal| seal.number),
+        sealed: local.seal().map(|seal| seal.contents.clone()),
+        copy: local.copy.whole.clone(),
+        // The managers keep a node's duty as long as it has files that a step must deal with.
+        has_copy: local.copy.has_files || !local.restoring.is_empty() || local.folder == DataFolder::Arriving,
+        diverged: u32::try_from(local.diverged.len()).unwrap_or(u32::MAX),
+        ..VolumeReport::default()
+    }
+}

@@ -1,0 +1,255 @@
+//! The work of the home: seals, rounds, snapshots and backups. Removals are here too, although any node may get one.
+
+use model::object::{HandoverPhase, VolumeOrder, WorkKind};
+use model::volume_duty::WorkResult;
+
+use super::choice::Choice;
+use super::group::{GroupMember, VolumeGroup, common_time, names};
+use super::step::VolumeStep;
+
+/// Attempts to seal. They take three seconds, in which a `cp` or the end of a container may finish.
+pub(super) const SEAL_ATTEMPTS: u32 = 6;
+/// Attempts of a round for an order. A later one finds the files in the cache, and may need a shorter pause.
+pub(super) const ROUND_ATTEMPTS: u32 = 3;
+
+/// Why the home cannot give the contents of a group to anybody.
+pub(super) fn lack(mine: &[GroupMember]) -> Option<String> {
+    let name = mine.iter().find(|member| !member.has_folder())?.name();
+    Some(format!(
+        "the home of volume {name} does not have its folder: if no task has used the volume there yet, start one; otherwise see `rswarm volume ls --cluster`"
+    ))
+}
+
+/// Seals the folders for a handover, and unseals them when it has ended and this node is still the home.
+pub(super) fn seals(choice: &mut Choice) {
+    let group = choice.group;
+    let ended = group.those(|member| {
+        // A duty with a lower number is older than the handover, which may have succeeded.
+        let has_ended = |number| {
+            member.volume().upkeep.last_work >= number && member.handover().is_none_or(|h| h.number != number)
+        };
+        group.is_home(member)
+            && member.has_folder()
+            && member.local.seal().is_some_and(|seal| has_ended(seal.number))
+    });
+    if !ended.is_empty() {
+        return choice.want(VolumeStep::Unseal(names(&ended)));
+    }
+    let Some((handover, mut members)) = group.handover() else {
+        return;
+    };
+    let (number, is_restore) = (handover.number, handover.kind == WorkKind::Restore);
+    members.retain(|member| group.is_home(*member));
+    if let Some(why) = lack(&members).filter(|_| !is_restore) {
+        return choice.give_up(number, why);
+    }
+    if handover.phase != HandoverPhase::Finishing {
+        return;
+    }
+    members.retain(|member| member.has_folder());
+    let (sealed, open): (Vec<GroupMember>, _) =
+        members.iter().partition(|member| member.local.seal().is_some());
+    let mut seals = sealed
+        .iter()
+        .filter_map(|member| member.local.seal())
+        .filter(|seal| seal.number == number);
+    if !open.is_empty() {
+        let at = seals
+            .next()
+            .map_or_else(|| group.moment_time(choice.now), |seal| seal.contents.moment.at);
+        choice.attempt(
+            VolumeStep::Seal {
+                volumes: names(&open),
+                number,
+                at,
+            },
+            number,
+            SEAL_ATTEMPTS,
+        );
+    } else if !is_restore && seals.any(|seal| seal.contents.checksum.is_empty()) {
+        choice.attempt(VolumeStep::Checksum(names(&sealed)), number, 1);
+    }
+}
+
+/// The round, unless the mirrors must stay as they are. A moment after a seal would not be an ancestor of the next epoch.
+fn round(group: &VolumeGroup, mine: &[GroupMember]) -> Option<VolumeStep> {
+    let is_finishing = |member: &GroupMember| {
+        member
+            .handover()
+            .is_some_and(|h| h.phase == HandoverPhase::Finishing)
+    };
+    let is_held =
+        |member: &GroupMember| member.local.is_read || member.local.seal().is_some() || is_finishing(member);
+    let upkeeps = group.members.iter().map(|member| &member.volume().upkeep);
+    let max_pause = upkeeps
+        .clone()
+        .map(|upkeep| upkeep.protection.pause_limit())
+        .min()?;
+    let after_work = upkeeps.map(|upkeep| upkeep.last_work).max()?;
+    (!mine.iter().any(is_held)).then(|| VolumeStep::Round {
+        volumes: names(mine),
+        max_pause,
+        after_work,
+    })
+}
+
+/// Whether the mirrors have one moment, with all writes from before a work began.
+fn is_fresh(group: &VolumeGroup, mine: &[GroupMember], number: u64) -> bool {
+    common_time(mine, GroupMember::copy_time).is_some()
+        && group.memory.round.is_some_and(|round| round.after_work >= number)
+}
+
+/// Renews the mirrors for the standbys.
+pub(super) fn rounds(choice: &mut Choice) {
+    let group = choice.group;
+    let mine = group.those(|member| group.is_home(member));
+    if mine
+        .iter()
+        .all(|member| member.volume().upkeep.standbys.is_empty())
+    {
+        return;
+    }
+    if let Some(why) = lack(&mine) {
+        return choice.complain(why);
+    }
+    let Some(step) = round(group, &mine) else { return };
+    let is_awaited = group.handover().is_some_and(|(handover, _)| {
+        let is_to_standby = mine[0].volume().upkeep.standbys.contains(&handover.target);
+        is_to_standby && handover.kind != WorkKind::Restore && !is_fresh(group, &mine, handover.number)
+    });
+    let interval = group.interval();
+    let due = common_time(&mine, GroupMember::copy_time).map(|at| match group.memory.round {
+        // After a long round, the standbys need time to begin their pulls.
+        Some(last) => (at + interval).clamp(last.ended_at + interval / 2, last.ended_at + interval),
+        None => at + interval,
+    });
+    if is_awaited || due.is_none_or(|due| choice.is_due(due)) {
+        choice.want(step);
+    }
+}
+
+/// The oldest order for this node without a result, and the volumes for which it lacks one.
+pub(super) fn open_order<'a>(group: &VolumeGroup<'a>) -> Option<(&'a VolumeOrder, Vec<GroupMember<'a>>)> {
+    let open = |member: GroupMember<'a>| {
+        let volume = member.volume();
+        volume.upkeep.orders.iter().filter(move |order| {
+            let has_part = order.kind != WorkKind::Backup || volume.upkeep.protection.backup.is_some();
+            has_part
+                && order.node.or(volume.home) == Some(group.me)
+                && group.memory.result(order.number, &volume.name).is_none()
+        })
+    };
+    let order = group
+        .members
+        .iter()
+        .flat_map(|member| open(*member))
+        .min_by_key(|order| order.number)?;
+    Some((
+        order,
+        group.those(|member| open(member).any(|own| own.number == order.number)),
+    ))
+}
+
+/// Works on the oldest order.
+pub(super) fn orders(choice: &mut Choice) {
+    let group = choice.group;
+    let Some((order, members)) = open_order(group) else {
+        return;
+    };
+    let (number, id) = (order.number, order.id.clone());
+    if order.kind == WorkKind::Removal {
+        return remove(choice, order, &members);
+    }
+    let is_snapshot = order.kind == WorkKind::Snapshot;
+    let saved = |member: GroupMember| member.local.snapshots.get(&id).copied();
+    // A snapshot for this order has a time from its number on.
+    let is_used = |member: &&GroupMember| {
+        saved(**member).is_some_and(|moment| moment.at.0 < number) || member.local.diverged.contains(&id)
+    };
+    if let Some(member) = members.iter().find(is_used).filter(|_| is_snapshot) {
+        let name = member.name();
+        return choice.give_up(
+            number,
+            format!("volume {name} has a snapshot {id} already: choose another ID, or remove that one first"),
+        );
+    }
+    if is_snapshot && common_time(&members, |member| Some(saved(member)?.at)).is_some() {
+        let (moment, bytes, pause) = (saved(members[0]), group.memory.saved, group.memory.pause());
+        return choice.want(VolumeStep::Conclude(WorkResult {
+            number,
+            error: String::new(),
+            moment,
+            bytes,
+            pause,
+        }));
+    }
+    let mine = group.those(|member| group.is_home(member));
+    if let Some(why) = lack(&mine) {
+        return choice.give_up(number, why);
+    }
+    let moment = members[0]
+        .local
+        .copy_moment()
+        .filter(|_| is_fresh(group, &mine, number));
+    match moment {
+        Some(_) if is_snapshot => choice.attempt(
+            VolumeStep::SaveSnapshot {
+                volumes: names(&members),
+                number,
+                id,
+            },
+            number,
+            1,
+        ),
+        Some(moment) => choice.attempt(
+            VolumeStep::BackUp {
+                volume: members[0].name(),
+                number,
+                id,
+                moment,
+            },
+            number,
+            1,
+        ),
+        None => round(group, &mine)
+            .into_iter()
+            .for_each(|step| choice.attempt(step, number, ROUND_ATTEMPTS)),
+    }
+}
+
+fn remove(choice: &mut Choice, order: &VolumeOrder, members: &[GroupMember]) {
+    let (number, id) = (order.number, order.id.clone());
+    // A late duty must not remove a later snapshot with the same ID.
+    let has_it = |member: &&GroupMember| {
+        member.local.diverged.contains(&id)
+            || member
+                .local
+                .snapshots
+                .get(&id)
+                .is_some_and(|moment| moment.at.0 <= number)
+    };
+    let volumes: Vec<String> = members
+        .iter()
+        .filter(has_it)
+        .map(|member| member.name())
+        .collect();
+    if !volumes.is_empty() {
+        choice.attempt(VolumeStep::RemoveSaved { volumes, number, id }, number, 1);
+    } else if let Some(member) = members
+        .iter()
+        .find(|member| member.local.snapshots.contains_key(&id))
+    {
+        let name = member.name();
+        choice.give_up(
+            number,
+            format!(
+                "snapshot {id} of volume {name} is newer than the order to remove it: repeat the command"
+            ),
+        );
+    } else {
+        choice.want(VolumeStep::Conclude(WorkResult {
+            number,
+            ..WorkResult::default()
+        }));
+    }
+}

@@ -1,0 +1,93 @@
+//! What a node has of one volume on its disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::object::Moment;
+use model::volume_duty::Contents;
+
+/// The folders of one volume on this node. The default has none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LocalVolume {
+    /// The folder that tasks use.
+    pub folder: DataFolder,
+    /// The copy. On the home, it is the mirror.
+    pub copy: LocalCopy,
+    /// The folders of restores, by the number of the work, and whether each is whole and on disk.
+    pub restoring: BTreeMap<u64, bool>,
+    /// The whole snapshots, by ID.
+    pub snapshots: BTreeMap<String, Moment>,
+    /// The IDs of the diverged copies.
+    pub diverged: BTreeSet<String>,
+    /// Whether another node reads the mirror now.
+    pub is_read: bool,
+}
+
+/// What a node has at the place where tasks use a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum DataFolder {
+    /// No folder, or an empty one without an epoch.
+    #[default]
+    Missing,
+    /// Files without an epoch.
+    Stray,
+    /// A driver or options, which mount something else.
+    Mounted,
+    /// A take has renamed its source, but has not finished the record.
+    Arriving,
+    /// The folder of an epoch.
+    Claimed(HomeFolder),
+    /// The node cannot read this folder, or another part of the volume. The text says why.
+    Unreadable(String),
+}
+
+/// The record of a folder that is or was the home.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HomeFolder {
+    /// The epoch.
+    pub epoch: u64,
+    /// The last moment that a round or a seal has given out. It is on disk before anybody learns it.
+    pub last_moment: Option<Moment>,
+    /// While a folder has a seal, nothing writes to it.
+    pub seal: Option<FolderSeal>,
+}
+
+/// The seal of a folder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FolderSeal {
+    /// Number of the handover.
+    pub number: u64,
+    /// The contents. The checksum is empty until [`super::VolumeStep::Checksum`] has computed it.
+    pub contents: Contents,
+}
+
+/// The copy of a volume. The default is no copy.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LocalCopy {
+    /// Whether there are files or a journal, also of a copy that is not whole.
+    pub has_files: bool,
+    /// The contents, if the files are those of one moment. Absent during a round, after a live pass, and while a journal is half applied.
+    pub whole: Option<Contents>,
+    /// The moment of a journal that is complete and on disk, and not yet applied to its end.
+    pub staged: Option<Moment>,
+}
+
+impl LocalVolume {
+    /// The record of the folder, if it has an epoch.
+    pub fn home(&self) -> Option<&HomeFolder> {
+        if let DataFolder::Claimed(home) = &self.folder {
+            Some(home)
+        } else {
+            None
+        }
+    }
+
+    /// The seal of the folder.
+    pub fn seal(&self) -> Option<&FolderSeal> {
+        self.home()?.seal.as_ref()
+    }
+
+    /// The moment of the copy, if it is whole.
+    pub fn copy_moment(&self) -> Option<Moment> {
+        self.copy.whole.as_ref().map(|contents| contents.moment)
+    }
+}

@@ -1,0 +1,120 @@
+//! Which node may read the files of a volume, and which contents a receiver accepts.
+
+use model::NodeId;
+use model::object::{Moment, WorkKind};
+
+use super::group::{GroupMember, VolumeGroup, common_time};
+use super::home::lack;
+use super::step::{PullRequest, PullSource};
+
+/// The answer of a home to a pull.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServeAnswer {
+    /// Send the files.
+    Now,
+    /// The peer may read them, but they are not ready.
+    Later,
+    /// Send only this reason. The peer tries again, because either node may have an old duty.
+    Refuse(String),
+}
+
+impl<'a> VolumeGroup<'a> {
+    fn requested(&self, request: &PullRequest) -> Result<Vec<GroupMember<'a>>, String> {
+        let find = |(name, epoch): &(String, u64)| {
+            let member = self.members.iter().find(|member| member.volume().name == *name);
+            let member = member.filter(|member| member.volume().epoch == *epoch).copied();
+            member.ok_or_else(|| {
+                format!("the nodes do not agree yet on the group and the epoch of volume {name:.128}")
+            })
+        };
+        if request.volumes.is_empty() || request.volumes.len() > self.members.len() {
+            return Err("the nodes do not agree yet on the volumes of the group".into());
+        }
+        request.volumes.iter().map(find).collect()
+    }
+
+    /// Decides whether this node sends a peer what it asks for.
+    pub fn may_serve(&self, peer: NodeId, request: &PullRequest) -> ServeAnswer {
+        let members = match self.requested(request) {
+            Ok(members) => members,
+            Err(why) => return ServeAnswer::Refuse(why),
+        };
+        let may_read = |member: GroupMember| match request.source {
+            PullSource::Mirror(_) => member.volume().upkeep.standbys.contains(&peer),
+            PullSource::Live(number) | PullSource::Sealed(number) => (member.handover())
+                .is_some_and(|h| h.number == number && h.target == peer && h.kind != WorkKind::Restore),
+        };
+        if let Some(member) = members
+            .iter()
+            .find(|member| !self.is_home(**member) || !may_read(**member))
+        {
+            return ServeAnswer::Refuse(format!(
+                "the home of volume {} has no duty to send it to this node",
+                member.name()
+            ));
+        }
+        // A new home gets its folder in a moment.
+        let is_taking = members.iter().any(|member| member.origin(self.me).is_some());
+        if let Some(why) = lack(&members) {
+            return if is_taking && request.source == PullSource::Mirror(None) {
+                ServeAnswer::Later
+            } else {
+                ServeAnswer::Refuse(why)
+            };
+        }
+        let is_ready = match request.source {
+            PullSource::Mirror(after) => common_time(&members, GroupMember::copy_time) > after,
+            PullSource::Live(_) => true,
+            PullSource::Sealed(number) => common_time(&members, |member| {
+                Some(
+                    member
+                        .local
+                        .seal()
+                        .filter(|seal| seal.number == number)?
+                        .contents
+                        .moment
+                        .at,
+                )
+            })
+            .is_some(),
+        };
+        if is_ready {
+            ServeAnswer::Now
+        } else {
+            ServeAnswer::Later
+        }
+    }
+
+    /// Checks the moments that a home offers for a pull of mirrors or sealed folders, in the order of the request.
+    ///
+    /// # Errors
+    /// Why the copies must stay as they are.
+    pub fn check_offer(&self, request: &PullRequest, offered: &[Moment]) -> Result<(), String> {
+        let members = self.requested(request)?;
+        if offered.len() != members.len() || offered.iter().any(|moment| moment.at != offered[0].at) {
+            return Err(format!(
+                "the home offers no common moment for the group of volume {}",
+                members[0].name()
+            ));
+        }
+        for (member, moment) in members.into_iter().zip(offered) {
+            let (name, epoch) = (member.name(), member.volume().epoch);
+            if moment.epoch != epoch {
+                return Err(format!(
+                    "the home offers volume {name} from epoch {}, but its epoch is {epoch}",
+                    moment.epoch
+                ));
+            }
+            if let Some(own) = member
+                .local
+                .copy_moment()
+                .filter(|own| own > moment || !member.is_ancestor(*own))
+            {
+                return Err(format!(
+                    "the home offers volume {name} from {moment}, which lacks writes of the copy from {own}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,613 @@
+//! Rows for the decisions about volumes. The simulator in `tests/` runs them together with the managers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::{
+    Handover, HandoverPhase, Leftover, Meta, Moment, Origin, RestoreSource, Upkeep, Volume, VolumeOrder,
+    VolumeRole, WorkKind,
+};
+use model::spec::{Protection, VolumeScope};
+use model::volume_duty::{Contents, FolderState, VolumeDuty};
+use model::{Bytes, NodeId, Timestamp, VolumeId};
+
+use super::choice::TRANSIENT_ATTEMPTS_MAX;
+use super::memory::{PASSES_MAX, RESULTS_MAX};
+use super::*;
+use HandoverPhase::{Copying, Finishing, Stopping};
+
+const ME: NodeId = NodeId(1);
+const PEER: NodeId = NodeId(2);
+/// The number of the work in a row, which is also the time of the duty.
+const WORK: u64 = 90_000;
+const NOW: Timestamp = Timestamp(100_000);
+
+/// The volumes `a` and `b` in epoch 2 on one node. The time of a moment is given in seconds.
+#[derive(Clone)]
+struct Node {
+    duties: Vec<VolumeDuty>,
+    locals: Vec<LocalVolume>,
+    memory: UpkeepMemory,
+    now: Timestamp,
+}
+
+fn moment(epoch: u64, seconds: u64) -> Moment {
+    Moment {
+        epoch,
+        at: Timestamp(seconds * 1000),
+    }
+}
+
+fn contents(epoch: u64, seconds: u64) -> Contents {
+    Contents {
+        moment: moment(epoch, seconds),
+        checksum: String::new(),
+    }
+}
+
+fn node(home: NodeId) -> Node {
+    let duty = |name: &str| VolumeDuty {
+        volume: Arc::new(Volume {
+            id: VolumeId(1),
+            meta: Meta {
+                version: 7,
+                created_at: Timestamp(10_000),
+                updated_at: Timestamp(WORK),
+            },
+            name: name.into(),
+            scope: VolumeScope::Cluster,
+            home: Some(home),
+            epoch: 2,
+            role: VolumeRole::Home,
+            may_have_data: true,
+            size: Bytes(0),
+            upkeep: Upkeep {
+                group: "a".into(),
+                ancestry: vec![moment(1, 50)],
+                last_work: WORK,
+                ..Upkeep::default()
+            },
+        }),
+        home_address: "192.0.2.1:2377".into(),
+        secret: None,
+        images: Vec::new(),
+    };
+    Node {
+        duties: vec![duty("a"), duty("b")],
+        locals: vec![LocalVolume::default(); 2],
+        memory: UpkeepMemory::default(),
+        now: NOW,
+    }
+}
+
+fn home() -> Node {
+    node(ME).folder(2)
+}
+
+fn standby() -> Node {
+    node(PEER).standby(ME)
+}
+
+impl Node {
+    fn duty(mut self, change: impl Fn(&mut Volume)) -> Self {
+        self.duties
+            .iter_mut()
+            .for_each(|duty| change(Arc::make_mut(&mut duty.volume)));
+        self
+    }
+
+    fn disk(mut self, change: impl Fn(&mut LocalVolume)) -> Self {
+        self.locals.iter_mut().for_each(change);
+        self
+    }
+
+    /// Changes only the volume `b`.
+    fn second(mut self, change: impl Fn(Self) -> Self) -> Self {
+        self.locals[1] = change(self.clone()).locals.remove(1);
+        self
+    }
+
+    fn place(self, folder: DataFolder) -> Self {
+        self.disk(|local| local.folder = folder.clone())
+    }
+
+    fn folder(self, epoch: u64) -> Self {
+        self.place(DataFolder::Claimed(HomeFolder {
+            epoch,
+            ..HomeFolder::default()
+        }))
+    }
+
+    fn sealed(self, epoch: u64, seconds: u64) -> Self {
+        let seal = Some(FolderSeal {
+            number: WORK,
+            contents: contents(epoch, seconds),
+        });
+        self.place(DataFolder::Claimed(HomeFolder {
+            epoch,
+            last_moment: Some(moment(epoch, seconds)),
+            seal,
+        }))
+    }
+
+    fn copy(self, epoch: u64, seconds: u64) -> Self {
+        self.disk(|local| (local.copy.has_files, local.copy.whole) = (true, Some(contents(epoch, seconds))))
+    }
+
+    fn staged(self, seconds: u64) -> Self {
+        self.disk(|local| local.copy.staged = Some(moment(2, seconds)))
+    }
+
+    fn restored(self, number: u64, is_whole: bool) -> Self {
+        self.disk(|local| local.restoring = [(number, is_whole)].into())
+    }
+
+    fn snapshot(self, seconds: u64) -> Self {
+        self.disk(|local| local.snapshots = [("s".into(), moment(2, seconds))].into())
+    }
+
+    fn settings(self, settings: &[(&str, &str)]) -> Self {
+        self.duty(|v| v.upkeep.protection = Protection::from_settings(settings.iter().copied()).unwrap())
+    }
+
+    fn standby(self, node: NodeId) -> Self {
+        self.settings(&[("standby.interval", "20s")])
+            .duty(|v| v.upkeep.standbys = vec![node])
+    }
+
+    fn leftover(self, is_expired: bool) -> Self {
+        self.duty(|v| {
+            v.upkeep.leftovers = vec![Leftover {
+                node: ME,
+                until: NOW,
+                is_expired,
+            }]
+        })
+    }
+
+    fn take(self, origin: Origin) -> Self {
+        self.duty(|v| (v.home, v.role, v.upkeep.origin) = (Some(ME), VolumeRole::Take, Some(origin)))
+    }
+
+    fn handover(self, kind: WorkKind, target: NodeId, phase: HandoverPhase) -> Self {
+        let restore = (kind == WorkKind::Restore).then(RestoreSource::default);
+        let handover = Handover {
+            number: WORK,
+            kind,
+            target,
+            phase,
+            restore,
+            began_at: Timestamp(WORK),
+            stopped_at: None,
+        };
+        self.duty(|v| v.upkeep.handover = Some(handover.clone()))
+    }
+
+    fn moves(self, target: NodeId, phase: HandoverPhase) -> Self {
+        self.handover(WorkKind::Move, target, phase)
+    }
+
+    fn order(self, kind: WorkKind) -> Self {
+        let node = self.duty(|v| {
+            v.upkeep.orders = vec![VolumeOrder {
+                number: WORK,
+                kind,
+                id: "s".into(),
+                node: None,
+            }]
+        });
+        if kind == WorkKind::Backup {
+            node.settings(&[("backup.to", "/b"), ("backup.secret", "k")])
+        } else {
+            node
+        }
+    }
+
+    fn images(mut self) -> Self {
+        self.duties[0].images = vec!["db".into()];
+        self
+    }
+
+    fn later(mut self, seconds: u64) -> Self {
+        self.now = self.now + Duration::from_secs(seconds);
+        self
+    }
+
+    fn group(&self) -> VolumeGroup<'_> {
+        let members = self
+            .duties
+            .iter()
+            .zip(&self.locals)
+            .map(|(duty, local)| GroupMember { duty, local });
+        VolumeGroup {
+            me: ME,
+            members: members.collect(),
+            memory: &self.memory,
+        }
+    }
+
+    fn next(&self) -> VolumeStep {
+        next(&self.group(), self.now)
+    }
+
+    fn report(&self, name: &str) -> VolumeReport {
+        reports(&self.group(), self.now).remove(name).unwrap()
+    }
+
+    fn ends(mut self, result: Result<StepSuccess, StepFailure>) -> Self {
+        self.memory.record(&self.next(), result, self.now);
+        self
+    }
+
+    fn does(self, mebibytes: u64) -> Self {
+        self.ends(Ok(StepSuccess {
+            bytes: Bytes(mebibytes << 20),
+            pulled: Some(NOW),
+            ..StepSuccess::default()
+        }))
+    }
+
+    fn fails(self, is_transient: bool) -> Self {
+        self.ends(Err(StepFailure {
+            why: "broken".into(),
+            is_transient,
+        }))
+    }
+
+    /// Lets so many attempts fail, each after its delay.
+    fn fails_often(self, times: u32, is_transient: bool) -> Self {
+        (0..times).fold(self, |node, _| node.fails(is_transient).later(60))
+    }
+}
+
+/// Checks that the debug form of each step, without quotes, contains all parts of the pattern between `…`.
+fn check<const N: usize>(rows: [(&str, Node, &str); N]) {
+    for (name, node, pattern) in rows {
+        let step = format!("{:?}", node.next()).replace('"', "");
+        assert!(
+            pattern.split('…').all(|part| step.contains(part)),
+            "{name}: {step}"
+        );
+    }
+}
+
+const REST: &str = "Wait(None)";
+
+#[test]
+#[rustfmt::skip]
+fn no_folder_with_writes_of_its_own_is_patched_or_deleted() {
+    let old = || node(PEER).leftover(false);
+    check([
+        ("the sealed source of a move", old().sealed(1, 50), "Retire { volumes: [(a, Some(1)), (b, Some(1))], to: Copy"),
+        ("the home before a failover", old().folder(1), "Retire…Diverged(diverged-19700101-000140)"),
+        ("an ID is not used twice", old().folder(1).disk(|l| l.diverged = ["diverged-19700101-000140".into()].into()), "000140-2)"),
+        ("a seal after the promoted moment", old().sealed(1, 51), "Retire…Diverged"),
+        ("a mirror beside its folder", old().folder(1).copy(1, 51), "DropCopy(a)"),
+        ("a mirror without its folder", old().copy(1, 51), "SetAside { volumes: [a, b]"),
+        ("an ancestor stays", old().copy(1, 50), REST),
+        ("until it expires", old().copy(1, 50).leftover(true), "DropCopy(a)"),
+        ("writes do not expire", old().copy(1, 51).leftover(true), "SetAside"),
+        ("a standby does not expire", standby().copy(2, 95).leftover(true), "Pull"),
+        ("a copy of an earlier volume with this name", standby().copy(2, 5), "SetAside"),
+        ("an adopted folder waits for its task", node(ME).folder(1).duty(|v| v.role = VolumeRole::Adopt), REST),
+        ("a stray folder beside a copy", old().place(DataFolder::Stray), REST),
+        ("a mirror without a use", home().copy(2, 95), "DropCopy(a)"),
+        ("the mirror of a lost folder", node(ME).copy(2, 95), REST),
+        ("the folder of a restore that has ended", home().restored(WORK, true), "DropRestoring(a, 90000)"),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn an_old_duty_does_no_harm() {
+    let unreadable = || DataFolder::Unreadable("I/O error".into());
+    check([
+        ("a later folder", standby().folder(3), REST),
+        ("a later copy", node(PEER).leftover(true).copy(3, 95), REST),
+        ("a later copy in a restored cluster that has gone on", standby().copy(3, 80), "SetAside"),
+        ("a folder of the same epoch elsewhere", node(PEER).leftover(true).folder(2), REST),
+        ("a seal for later work", node(ME).sealed(2, 95).duty(|v| v.upkeep.last_work -= 1), REST),
+        ("a later restore", home().restored(WORK + 1, false), REST),
+        ("a later snapshot", home().order(WorkKind::Removal).snapshot(95), "Conclude…is newer than the order"),
+        ("a move to a later folder", node(PEER).folder(3).moves(ME, Copying), "Conclude…from epoch 3…volume adopt a"),
+        ("a restore beside a later folder", node(ME).folder(3).handover(WorkKind::Restore, ME, Copying), "Restore { volume: a"),
+        ("unreadable is not missing", standby().second(|n| n.place(unreadable())), REST),
+        ("nor a place for a restore", home().place(unreadable()).handover(WorkKind::Restore, ME, Copying), "Conclude…I/O error"),
+    ]);
+    assert_eq!(standby().place(unreadable()).report("a").folder, FolderState::Unreadable);
+    assert!(standby().folder(3).report("b").problem.contains("know only epoch 2"));
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_new_home_takes_only_the_contents_that_the_managers_chose() {
+    let copied = || node(ME).take(Origin::Copy(moment(1, 50)));
+    let restored = || node(ME).take(Origin::Restored(WORK));
+    check([
+        ("a copy", copied().copy(1, 50), "Take { volume: a, epoch: 2, origin: Copy"),
+        ("a copy that has advanced", copied().copy(1, 60), "Take"),
+        ("an earlier copy", copied().copy(1, 40), REST),
+        ("no copy", copied(), REST),
+        ("copies of two moments", copied().copy(1, 50).second(|n| n.copy(1, 60)), REST),
+        ("the second volume after a crash", copied().folder(2).second(|n| n.place(DataFolder::Missing).copy(1, 50)), "Take { volume: b"),
+        ("a crash after the rename", copied().place(DataFolder::Arriving), "FinishTake(a)"),
+        ("the same when the volume has gone on", standby().place(DataFolder::Arriving), "FinishTake(a)"),
+        ("stray files", copied().copy(1, 50).place(DataFolder::Stray), "Retire { volumes: [(a, None), (b, None)], to: Diverged"),
+        ("a mount", copied().copy(1, 50).place(DataFolder::Mounted), REST),
+        ("done", copied().folder(2), REST),
+        ("a restore keeps the old contents", restored().restored(WORK, true).sealed(1, 50), "Retire…Snapshot(before-restore-"),
+        ("also without a seal", restored().restored(WORK, true).folder(1), "Retire…Diverged"),
+        ("a restored folder", restored().restored(WORK, true), "Take…Restored(90000)"),
+        ("half of one", restored().restored(WORK, false), REST),
+        ("a restore is the way out", copied().handover(WorkKind::Restore, ME, Copying), "Restore"),
+    ]);
+    assert!(copied().report("a").problem.contains("lacks the contents"));
+}
+
+#[test]
+#[rustfmt::skip]
+fn the_copies_of_a_group_stay_at_one_moment() {
+    let whole = || standby().copy(2, 80);
+    check([
+        ("a first copy", standby(), "Pull…[(a, 2), (b, 2)], source: Mirror(None)"),
+        ("the next moment", whole(), "Mirror(Some(80000ms))"),
+        ("any moment of a new epoch", standby().copy(1, 50), "Mirror(None)"),
+        ("all are staged", whole().staged(95), "RollForward([a, b])"),
+        ("one is staged", whole().second(|n| n.staged(95)), "DiscardStaged([b])"),
+        ("one is applied", standby().copy(2, 95).second(|n| n.copy(2, 80).staged(95)), "RollForward([b])"),
+        ("one is half applied", whole().second(|n| n.staged(95).disk(|l| l.copy.whole = None)), "RollForward([b])"),
+        ("images after the first copy", whole().images(), "FetchImages { images: [db], number: 0"),
+        ("once", whole().images().does(0), "Pull"),
+        ("a missing image holds up nothing", whole().images().fails(false), "Pull"),
+        ("a delay after a failure", whole().fails(true), "Wait(Some(100100ms))"),
+        ("that has a limit", whole().fails_often(100, true), "Pull"),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_home_renews_its_mirrors_when_they_are_due_and_free() {
+    let kept = || home().standby(PEER);
+    check([
+        ("the first round", kept(), "Round { volumes: [a, b], max_pause: 2s"),
+        ("not due", kept().copy(2, 95), "Wait(Some(115000ms))"),
+        ("due", kept().copy(2, 80), "Round"),
+        ("a gap after a long round", kept().does(0).copy(2, 50), "Wait(Some(110000ms))"),
+        ("a moment from a clock that was ahead", kept().does(0).copy(2, 500), "Wait(Some(120000ms))"),
+        ("an interrupted round", kept().copy(2, 95).second(|n| n.copy(2, 85)), "Round"),
+        ("a reader", kept().second(|n| n.disk(|l| l.is_read = true)), REST),
+        ("a lost folder", kept().copy(2, 20).second(|n| n.place(DataFolder::Missing)), REST),
+        ("a pause that was too long", kept().fails(false).later(2).fails(false), "Wait(Some(106000ms))"),
+        ("a move to a standby", kept().copy(2, 95).moves(PEER, Copying), "Round"),
+        ("once", kept().copy(2, 95).moves(PEER, Copying).does(0), "Wait(Some("),
+    ]);
+    assert_eq!(kept().fails(false).report("b").problem, "broken");
+    for (node, now, at) in [(home(), 100_000, 100_000), (home(), 1, WORK), (node(ME).sealed(2, 200), 100_000, 200_001)] {
+        assert_eq!(node.group().moment_time(Timestamp(now)), Timestamp(at));
+    }
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_home_seals_for_a_handover_until_it_has_ended() {
+    let ending = || home().standby(PEER).moves(PEER, Finishing);
+    check([
+        ("while tasks stop", home().moves(PEER, Stopping), REST),
+        ("after them", ending(), "Seal { volumes: [a, b], number: 90000, at: 100000ms"),
+        ("a crash between two seals", ending().second(|n| n.sealed(2, 95)), "Seal { volumes: [a], number: 90000, at: 95000ms"),
+        ("the checksum", ending().sealed(2, 95), "Checksum([a, b])"),
+        ("that fails", ending().sealed(2, 95).fails(false), "Conclude…broken"),
+        ("no round follows", ending().sealed(2, 95).fails(false).does(0), REST),
+        ("a container has the folder", ending().fails_often(home::SEAL_ATTEMPTS - 1, false), "Seal"),
+        ("for too long", ending().fails_often(home::SEAL_ATTEMPTS, false), "Conclude…broken"),
+        ("the handover has failed", node(ME).sealed(2, 95), "Unseal([a, b])"),
+        ("a move of a lost folder", node(ME).moves(PEER, Copying), "Conclude…does not have its folder"),
+        ("a restore of one", node(ME).handover(WorkKind::Restore, PEER, Finishing), REST),
+        ("a restore needs no checksum", node(ME).sealed(2, 95).handover(WorkKind::Restore, PEER, Finishing), REST),
+    ]);
+}
+
+#[test]
+fn a_target_is_prepared_when_more_copying_gains_nothing() {
+    let target = || node(PEER).moves(ME, Copying);
+    let shrinking = |passes| (0..passes).fold(target(), |node, pass| node.does(1 << (20 - pass)));
+    let near = |seconds| standby().copy(2, seconds).moves(ME, Copying);
+    let restore = || {
+        node(PEER)
+            .place(DataFolder::Stray)
+            .handover(WorkKind::Restore, ME, Copying)
+    };
+    #[rustfmt::skip]
+    let rows = [
+        ("images first", target().images(), "FetchImages…number: 90000", false),
+        ("a missing image", target().images().fails_often(receiver::ATTEMPTS, false), "Conclude", false),
+        ("the first pass", target(), "Live(90000)", false),
+        ("a small one", target().does(4), REST, true),
+        ("one that does not shrink", target().does(100).does(80), REST, true),
+        ("passes that shrink", shrinking(PASSES_MAX - 1), "Live", false),
+        ("have a limit", shrinking(PASSES_MAX), REST, true),
+        ("a bad network", target().fails_often(TRANSIENT_ATTEMPTS_MAX - 1, true), "Live", false),
+        ("has one too", target().fails_often(TRANSIENT_ATTEMPTS_MAX, true), "Conclude", false),
+        ("a standby stays whole", near(80), "Mirror(Some(80000ms))", false),
+        ("and has a new moment", near(95), "Mirror", true),
+        ("or has waited long enough", near(80).later(20), "Mirror", true),
+        ("stray files", target().does(1).place(DataFolder::Stray), "Conclude…volume rm a", false),
+        ("the last pass", node(PEER).moves(ME, Finishing), "Sealed(90000)", false),
+        ("once", near(95).moves(ME, Finishing).does(1), REST, true),
+        ("a restore", restore().second(|n| n.restored(WORK, true)), "Restore { volume: a", false),
+        ("that is whole", restore().restored(WORK, true), REST, true),
+        ("or fails", restore().fails(false), "Conclude…broken", false),
+    ];
+    for (name, node, pattern, is_prepared) in rows {
+        assert_eq!(node.report("b").prepared_for == WORK, is_prepared, "{name}");
+        check([(name, node, pattern)]);
+    }
+    let node = target().does(100).does(80);
+    assert_eq!(
+        ["a", "b"].map(|name| node.report(name).received.0 >> 20),
+        [180, 0]
+    );
+    assert_eq!(
+        restore().fails(false).does(0).report("b").results[0].error,
+        "broken"
+    );
+}
+
+#[test]
+#[rustfmt::skip]
+fn an_order_is_done_once_from_a_mirror_that_is_newer_than_it() {
+    let snapshot = || home().order(WorkKind::Snapshot).copy(2, 95);
+    let backup = || home().order(WorkKind::Backup).copy(2, 95).does(0);
+    check([
+        ("a round first", snapshot(), "Round"),
+        ("that fails too often", snapshot().fails_often(home::ROUND_ATTEMPTS, false), "Conclude…broken"),
+        ("the snapshot", snapshot().does(0), "SaveSnapshot { volumes: [a, b], number: 90000, id: s"),
+        ("a crash between two volumes", snapshot().second(|n| n.snapshot(95)), "Round"),
+        ("a crash after both", snapshot().snapshot(95), "Conclude…error: , moment: Some"),
+        ("done", snapshot().snapshot(95).does(0), REST),
+        ("an ID that is taken", snapshot().second(|n| n.snapshot(80)), "Conclude…volume b has a snapshot s already"),
+        ("no folder", node(ME).order(WorkKind::Snapshot), "Conclude…does not have its folder"),
+        ("the order of another node", node(PEER).order(WorkKind::Snapshot), REST),
+        ("a backup", backup(), "BackUp { volume: a"),
+        ("each repository fails alone", backup().fails(false), "BackUp { volume: b"),
+        ("done", backup().does(1).does(2), REST),
+        ("a removal", home().order(WorkKind::Removal).second(|n| n.snapshot(80)), "RemoveSaved { volumes: [b]"),
+        ("done", home().order(WorkKind::Removal), "Conclude…error: ,"),
+    ]);
+    let node = backup().fails(false).does(2);
+    let results = ["a", "b"].map(|name| node.report(name).results.remove(0)).map(|r| (r.error, r.bytes.0 >> 20, r.moment));
+    assert_eq!(results, [("broken".into(), 0, None), (String::new(), 2, Some(moment(2, 95)))]);
+    assert_eq!(node.duty(|v| v.upkeep.orders.clear()).report("a").results, []);
+}
+
+#[test]
+fn the_memory_forgets_the_oldest_results() {
+    let mut memory = UpkeepMemory::default();
+    for number in 0..=RESULTS_MAX as u64 {
+        memory.record(
+            &VolumeStep::Conclude(memory::failed(number, "no".into())),
+            Ok(StepSuccess::default()),
+            NOW,
+        );
+    }
+    assert_eq!(
+        [0, 1].map(|number| memory.result(number, "a").is_some()),
+        [false, true]
+    );
+}
+
+#[test]
+fn only_named_peers_read_and_only_newer_contents_are_accepted() {
+    use PullSource::{Live, Mirror, Sealed};
+    let request = |epoch, source| PullRequest {
+        volumes: vec![("a".into(), epoch), ("b".into(), epoch)],
+        source,
+    };
+    let kept = || home().standby(PEER).copy(2, 95);
+    let moving = || home().moves(PEER, Finishing);
+    #[rustfmt::skip]
+    let rows = [
+        ("a standby", kept(), 2, Mirror(None), "Now"),
+        ("that has the moment", kept(), 2, Mirror(Some(Timestamp(95_000))), "Later"),
+        ("during a round", kept().second(|n| n.copy(2, 80)), 2, Mirror(None), "Later"),
+        ("a mirror of the epoch before", kept().copy(1, 50), 2, Mirror(None), "Later"),
+        ("another epoch", kept(), 1, Mirror(None), "Refuse"),
+        ("another node", kept().standby(NodeId(3)), 2, Mirror(None), "Refuse"),
+        ("a lost folder", kept().place(DataFolder::Missing), 2, Mirror(None), "Refuse"),
+        ("a former home", kept().duty(|v| v.home = Some(NodeId(3))), 2, Mirror(None), "Refuse"),
+        ("live files for a standby", kept(), 2, Live(WORK), "Refuse"),
+        ("for the target", moving(), 2, Live(WORK), "Now"),
+        ("of another move", moving(), 2, Live(WORK + 1), "Refuse"),
+        ("of a restore", home().handover(WorkKind::Restore, PEER, Copying), 2, Live(WORK), "Refuse"),
+        ("half of the seals", moving().second(|n| n.sealed(2, 95)), 2, Sealed(WORK), "Later"),
+        ("all of them", moving().sealed(2, 95), 2, Sealed(WORK), "Now"),
+    ];
+    for (name, node, epoch, source, answer) in rows {
+        let found = format!("{:?}", node.group().may_serve(PEER, &request(epoch, source)));
+        assert!(found.starts_with(answer), "{name}: {found}");
+    }
+    let nothing = PullRequest {
+        volumes: Vec::new(),
+        source: Mirror(None),
+    };
+    assert!(matches!(
+        kept().group().may_serve(PEER, &nothing),
+        ServeAnswer::Refuse(_)
+    ));
+    for (offer, is_accepted) in [
+        (vec![moment(2, 95); 2], true),
+        (vec![moment(2, 80); 2], true),
+        (vec![moment(2, 79); 2], false),
+        (vec![moment(1, 95); 2], false),
+        (vec![moment(3, 95); 2], false),
+        (vec![moment(2, 95), moment(2, 96)], false),
+        (vec![], false),
+    ] {
+        let answer = standby()
+            .copy(2, 80)
+            .group()
+            .check_offer(&request(2, Mirror(None)), &offer);
+        assert_eq!(answer.is_ok(), is_accepted, "{offer:?}");
+    }
+}
+
+#[test]
+fn new_duties_end_only_the_long_steps_that_they_do_not_want() {
+    type Change = fn(Node) -> Node;
+    let backup = || home().order(WorkKind::Backup).copy(2, 95).does(0);
+    let rows: [(&str, Node, Change, bool); 6] = [
+        (
+            "a pull from the same home",
+            standby(),
+            |n| n.duty(|v| v.meta.version += 1),
+            true,
+        ),
+        (
+            "a pull after a failover",
+            standby(),
+            |n| n.duty(|v| v.epoch += 1),
+            false,
+        ),
+        (
+            "a round and a new order",
+            home().standby(PEER),
+            |n| n.duty(|v| v.upkeep.last_work += 1).order(WorkKind::Snapshot),
+            true,
+        ),
+        (
+            "a backup while a move copies",
+            backup(),
+            |n| n.moves(PEER, Copying),
+            true,
+        ),
+        (
+            "a backup while the tasks are down",
+            backup(),
+            |n| n.moves(PEER, Finishing),
+            false,
+        ),
+        (
+            "a seal",
+            home().moves(PEER, Finishing),
+            |n| n.duty(|v| v.upkeep.handover = None),
+            true,
+        ),
+    ];
+    for (name, node, change, is_wanted) in rows {
+        assert_eq!(
+            is_still_wanted(&node.next(), &change(node).group(), NOW),
+            is_wanted,
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_node_without_a_duty_reports_only_folders_of_the_cluster() {
+    let report = |node: Node| {
+        report_without_duty(&node.locals[0]).map(|r| (r.version, r.folder_epoch, r.sealed_for, r.has_copy))
+    };
+    assert_eq!(report(node(ME).place(DataFolder::Stray)), None);
+    assert_eq!(report(node(ME).sealed(2, 95)), Some((0, 2, WORK, false)));
+    assert_eq!(report(node(ME).restored(WORK, false)), Some((0, 0, 0, true)));
+}
