@@ -225,22 +225,20 @@ pub fn restore_volume(
         }
     };
     let sources = BTreeMap::from_iter(sources.into_iter().map(|source| (receiver(&source), source)));
-    let home = group.home().filter(|_| group.loss_of_home().is_none());
+    // The home of the original suits its services, and has read the folder with its backups.
+    let beside = state.volume(name).and_then(|volume| volume.home);
+    let beside = beside.filter(|home| is_new && group.check_node(*home).is_ok());
     let (number, node) = group
-        .begin_restore(&sources, line.node.or(named))
+        .begin_restore(&sources, line.node.or(named).or(beside))
         .map_err(not_now)?;
 
-    let mut warnings = Vec::new();
-    let untouched = Vec::from_iter(
-        group
-            .names()
-            .into_iter()
-            .filter(|name| !sources.contains_key(name)),
-    );
-    warnings.extend(untouched.into_iter().map(|other| match group.home() == Some(node) {
-        true => format!("volume {other} keeps its contents, although a service uses it together with {target}"),
-        false => format!("volume {other} stays on its lost home, so the tasks wait: restore it too, or let it start empty with `rswarm volume reset {other}`"),
-    }));
+    let work = BegunWork {
+        number,
+        volumes: sources.into_keys().collect(),
+        id: line.id.clone(),
+        node: Some(node),
+    };
+    let mut warnings = side_effects(state, &group, target, &work);
     if request.id == LATEST
         && choice
             .lines(name)
@@ -251,18 +249,26 @@ pub fn restore_volume(
             line.id
         ));
     }
-    if let Some(home) = home.filter(|home| *home != node) {
-        let [home, node] = [home, node].map(|id| host_name(state, id));
-        warnings.push(format!(
-            "volume {target} moves to {node}: its present contents stay on {home} as a diverged copy"
-        ));
-    }
-    let work = BegunWork {
-        number,
-        volumes: sources.into_keys().collect(),
-        id: line.id.clone(),
-        node: Some(node),
-    };
     let (admitted, work) = begun(group, target, work);
     Ok((super::Admitted { warnings, ..admitted }, work))
+}
+
+/// The warnings about the volumes of a group that a restore leaves out, and about a home that it leaves.
+fn side_effects(state: &State, group: &Group<'_>, name: &str, work: &BegunWork) -> Vec<String> {
+    let untouched = group
+        .names()
+        .into_iter()
+        .filter(|own| !work.volumes.contains(own));
+    let mut warnings = Vec::from_iter(untouched.map(|other| match group.home() == work.node {
+        true => format!("volume {other} keeps its contents, although a service uses it together with {name}"),
+        false => format!("volume {other} stays on its lost home, so the tasks wait: restore it too, or let it start empty with `rswarm volume reset {other}`"),
+    }));
+    let home = group.home().filter(|_| group.loss_of_home().is_none());
+    if let Some((home, node)) = home.zip(work.node).filter(|(home, node)| home != node) {
+        let [home, node] = [home, node].map(|id| host_name(state, id));
+        warnings.push(format!(
+            "volume {name} moves to {node}: its present contents stay on {home} as a diverged copy"
+        ));
+    }
+    warnings
 }

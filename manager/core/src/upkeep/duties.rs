@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::object::{Key, Kind, Object, Secret, Volume, WorkKind};
+use model::object::{Key, Kind, NodeState, Object, Secret, Volume, WorkKind};
 use model::volume_duty::VolumeDuty;
 
 use crate::state::{State, has_upkeep};
@@ -25,13 +25,15 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
             .handover
             .as_ref()
             .is_some_and(|handover| handover.target == node);
-        let may_get_tasks = is_target || upkeep.standbys.contains(&node);
+        let home = volume.home.and_then(|home| state.node(home));
+        // A missing image ends a handover, so that the tasks run on. Without a home none runs, and the data must come back anyway.
+        let is_rescue = is_target && home.is_none_or(|home| home.status.state == NodeState::Down);
+        let may_get_tasks = !is_rescue && (is_target || upkeep.standbys.contains(&node));
         let users = may_get_tasks.then(|| users.of_volume(state, &volume.name));
         let images = users
             .iter()
             .flatten()
             .map(|user| &user.service.spec.task.container.image);
-        let home = volume.home.and_then(|home| state.node(home));
         VolumeDuty {
             volume: volume.clone(),
             home_address: home

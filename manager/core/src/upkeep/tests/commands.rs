@@ -190,6 +190,7 @@ fn a_restore_takes_one_moment_of_the_group() {
         ("restore data s node=n1 | data:s@1 wal:s@1 data:s@2 wal:s@2", "ok data+wal s on 1"),
         ("restore data s node=n3 | data:s@1 wal:s@1", "can be restored only there"),
         ("restore data s to=new | data:s@1", "ok new s on 1"),
+        ("restore data b1 to=new | data:b1", "ok new b1 on 1"),
         ("restore data s to=wal | data:s@1", "volume wal exists"),
         ("restore old latest from=/b secret=key node=n2 | old:b1", "ok old b1 on 2"),
         ("restore old latest | old:b1", "volume old has no home"),
@@ -311,7 +312,7 @@ fn a_restored_cluster_ends_the_old_work_and_gets_its_volumes_from_backups() {
     assert!(
         duties(&hosts.state, NodeId(9))
             .iter()
-            .all(|duty| duty.secret.is_some())
+            .all(|duty| duty.secret.is_some() && duty.images.is_empty())
     );
     hosts.steps(40);
     hosts.assert_at(9, 2);

@@ -174,14 +174,24 @@ pub(super) fn service_why(
     // The room for one more task is no answer while tasks are missing.
     let is_asked = waiting > 0 || lacking.is_empty();
     let said = said.into_iter().filter(|_| is_asked);
-    let lacking = lacking.into_iter().map(|(name, message)| wire::TaskWhy {
-        name,
-        message,
-        ..wire::TaskWhy::default()
-    });
     let volumes = &cluster.dispatcher.volumes;
     let reports = volumes.has_reports().then(|| volumes.reports());
     let of_volumes = |task: &Task| upkeep::why(state, reports.as_ref()?, task, cluster.log.now());
+    // A task that fails on a home without its folder knows nothing of standbys and backups.
+    let lacking = lacking.into_iter().flat_map(|(name, message)| {
+        let task = state
+            .tasks_of_service(service.id)
+            .find(|task| task.name() == name);
+        let messages = task
+            .and_then(|task| of_volumes(task))
+            .into_iter()
+            .chain([message]);
+        messages.map(move |message| wire::TaskWhy {
+            name: name.clone(),
+            message,
+            ..wire::TaskWhy::default()
+        })
+    });
     let tasks = said.map(|(task, nodes)| wire::TaskWhy {
         task: task.id.to_string(),
         name: task.name(),
