@@ -39,7 +39,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// A child that does nothing for so long hangs, for example on a lost file server. It is longer than all tries of a request to S3.
 const SILENCE_MAX: Duration = Duration::from_secs(20 * 60);
 /// Time in which a cancelled child may remove its lock.
-const GRACE: Duration = Duration::from_secs(2);
+const GRACE: Duration = Duration::from_secs(5);
 /// Number of CPUs that the child uses. rustic starts threads for each, and they hold some 10 MiB.
 const CPUS_MAX: usize = 4;
 /// The nice value of the child. The priority of its disk requests follows from it.
