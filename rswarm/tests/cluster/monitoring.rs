@@ -143,7 +143,7 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
     bed.ok(1, &format!("secret create restic {folder}/restic.env"))?;
     bed.ok(1, &format!(
         "service create -q --name db --update-monitor 0s \
-         --mount src=data,dst=/data,volume-standby.copies=1,volume-backup.to={folder},volume-backup.secret=restic web:v1"
+         --mount src=data,dst=/www,volume-standby.copies=1,volume-backup.to={folder},volume-backup.secret=restic web:v1"
     ))?;
     bed.ok(1, "volume backup data")?;
     bed.ok(
