@@ -143,7 +143,7 @@ fn a_task_waits_for_its_drained_lost_or_removed_home_and_says_so() {
     assert_eq!(listing::list(&sim.state)[0].state, "home down");
     let names = [format!("n{home}")];
     let refused = admit::remove_nodes(&sim.state, &names, false).unwrap_err();
-    assert!(refused.to_string().contains("only copy of these volumes: data"));
+    assert!(refused.to_string().contains("all writes of these volumes: data"));
     let removed = admit::remove_nodes(&sim.state, &names, true);
     sim.admit(removed);
     sim.run(10);

@@ -1,6 +1,6 @@
 //! Tests of moves, drains and restores.
 
-use model::object::{Drain, Origin, RestoreSource, UpdateState, VolumeContent, WorkKind};
+use model::object::{ANCESTRY_MAX, Drain, Origin, RestoreSource, UpdateState, VolumeContent, WorkKind};
 use model::spec::{FailureAction, RestartCondition, ServiceMode, UpdateOrder, VolumeScope};
 use model::task_state::TaskState;
 
@@ -487,4 +487,16 @@ fn tasks_wait_for_a_new_volume_and_never_start_empty_after_its_restore_has_faile
             (true, false) => assert_eq!(hosts.state.volume("new"), None),
         }
     }
+}
+
+#[test]
+fn the_ancestry_has_a_bound() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.remove_web();
+    for _ in 0..=ANCESTRY_MAX {
+        hosts.move_to(3 - hosts.home()).unwrap();
+        hosts.steps(5);
+    }
+    let ancestry = &hosts.upkeep().ancestry;
+    assert_eq!((ancestry.len(), ancestry[0].epoch), (ANCESTRY_MAX, 2));
 }

@@ -6,8 +6,8 @@ use model::spec::Protection;
 use super::*;
 use crate::events::events;
 use crate::txn::{Change, Changes};
-use crate::upkeep::nodes_with_new_duties;
 use crate::upkeep::orders::{RETRIES_MAX, RETRY_FIRST};
+use crate::upkeep::{CHANGES_MAX, nodes_with_new_duties, plan};
 use crate::volume_tests::volume;
 
 const HOURLY: &str = "backup.to=/b,backup.secret=key,backup.schedule=0 * * * *";
@@ -150,6 +150,32 @@ fn a_standby_is_late_after_max_loss_but_not_because_the_leader_is_new() {
 }
 
 #[test]
+fn a_new_session_does_not_make_a_standby_late() {
+    let mut hosts = Hosts::with(2, database("standby.interval=10s"));
+    hosts.skip(600);
+    hosts.silent.insert(2);
+    hosts.reports.forget(NodeId(2));
+    hosts.upkeep_at = Some(hosts.now);
+    hosts.steps(1);
+    assert!(!hosts.upkeep().is_late);
+}
+
+#[test]
+fn a_folder_is_never_created_again_although_its_first_task_was_not_seen_running() {
+    let mut hosts = Hosts::with(2, database("standby.interval=10s"));
+    hosts.scale(0);
+    hosts.steps(4);
+    let unseen = hosts.command(|group| {
+        group.edit(|v| v.role = VolumeRole::Create);
+        Ok(())
+    });
+    unseen.unwrap();
+    hosts.upkeep_at = Some(hosts.now);
+    hosts.steps(1);
+    assert_eq!(hosts.data().role, VolumeRole::Home);
+}
+
+#[test]
 fn a_standby_is_replaced_when_it_stays_down_or_is_drained_but_never_while_the_home_is_lost() {
     let mut hosts = Hosts::with(4, database("standby.copies=1"));
     hosts.lose(2, 280);
@@ -195,6 +221,7 @@ fn other_contents_descend_from_no_copy() {
     hosts.order(WorkKind::Snapshot).unwrap();
     hosts.rehome("data", None);
     assert_eq!((hosts.upkeep().ancestry.len(), hosts.standbys()), (0, vec![1]));
+    assert_eq!(hosts.leftovers(), [2], "the former home may have a seal");
     assert_has(&hosts.outcome().error, "other contents");
     hosts.update(|spec| spec.task.container.mounts = vec![volume("data", Some("node"))]);
     hosts.scale(1);
@@ -272,4 +299,29 @@ fn backups_fire_once_do_not_pile_up_and_are_tried_again_a_few_times() {
         (2 + RETRIES_MAX, "")
     );
     assert!(details.last_backup.is_some() && hosts.state.volume("wal").unwrap().upkeep.last_backup.is_none());
+}
+
+#[test]
+fn one_entry_changes_a_bounded_number_of_volumes_and_the_next_one_the_rest() {
+    let mut hosts = Hosts::with(2, database(""));
+    let put = |number: usize| {
+        let name = format!("more{number}");
+        let mut volume = Volume {
+            id: crate::state::volume_id(&name),
+            name,
+            ..hosts.data().clone()
+        };
+        volume.upkeep.standbys = vec![NodeId(2)];
+        Action::Put(Object::Volume(volume.into()))
+    };
+    let mut txn = Txn {
+        expect: Vec::new(),
+        actions: (0..CHANGES_MAX + 3).map(put).collect(),
+    };
+    for count in [CHANGES_MAX, 3, 0] {
+        hosts.commit(txn);
+        let sim = &mut hosts.sim;
+        txn = plan(&sim.state, &mut sim.reports, sim.now).txn;
+        assert_eq!(txn.actions.len(), count);
+    }
 }
