@@ -90,22 +90,21 @@ fn waiting_work(group: &VolumeGroup) -> Option<u64> {
 }
 
 /// Whether a running step goes on after the duties have changed. `group` has the new duties, with the folders and the memory from
-/// which [`next`] chose the step at `chosen_at`. Short steps always go on.
+/// which [`next`] chose the step at `chosen_at`. Short steps go on, except for a seal.
 pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timestamp) -> bool {
     use VolumeStep::*;
     match (step, next(group, chosen_at)) {
         (Wait(_), _) => false,
         (Round { volumes, .. }, Round { volumes: wanted, .. }) => *volumes == wanted,
+        // A report without a seal lets the managers end the duty, so no report may confirm the new duties before the seal has ended.
+        (Seal { number, .. }, wanted) => matches!(wanted, Seal { number: own, .. } if own == *number),
         (Round { .. } | Checksum(_) | Pull(_) | FetchImages { .. }, wanted) => *step == wanted,
         (Restore { .. } | SaveSnapshot { .. } | BackUp { .. }, wanted) => *step == wanted,
         (
             Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_),
             _,
         ) => true,
-        (
-            DropRestoring(..) | Take { .. } | FinishTake(_) | Seal { .. } | Unseal(_) | RemoveSaved { .. },
-            _,
-        ) => true,
+        (DropRestoring(..) | Take { .. } | FinishTake(_) | Unseal(_) | RemoveSaved { .. }, _) => true,
     }
 }
 

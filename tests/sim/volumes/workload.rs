@@ -17,6 +17,8 @@ use super::STOP_AFTER;
 use crate::sim::cluster::Cluster;
 use crate::sim::workload::base;
 
+/// The volumes that the database writes to together.
+const GROUP: [&str; 2] = ["rows", "wal"];
 const STANDBY: &str = "standby.interval=10s,standby.max_loss=20s";
 const BACKUP: &str = "backup.to=/backups,backup.secret=key";
 
@@ -66,7 +68,7 @@ impl Cluster {
             2 => format!("{STANDBY},standby.copies={copies},{BACKUP}"),
             _ => format!("{STANDBY},standby.copies={copies},standby.failover=auto,{BACKUP}"),
         };
-        let mut db = service("db", &["rows", "wal"], &settings, false);
+        let mut db = service("db", &GROUP, &settings, false);
         if !settings.contains("auto") && self.rng.percent(50) {
             db.task.on_disconnect = OnDisconnect::Keep;
         }
@@ -220,7 +222,8 @@ impl Cluster {
             .map(|volume| (volume.name.clone(), self.history(&volume.name)))
             .collect();
         let decision = admit::restore_volume(&self.state, &self.upkeep.reports, &request, &histories, now);
-        self.ledger.has_mixed_groups |= request.only && decision.is_ok();
+        let restored = decision.iter().flat_map(|(_, work)| &work.volumes);
+        self.ledger.has_mixed_groups |= restored.filter(|name| GROUP.contains(&name.as_str())).count() == 1;
         self.ask_work("restores asked", decision)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::object::{Moment, ORDERS_MAX};
+use model::object::ORDERS_MAX;
 use model::volume_duty::WorkResult;
 use model::{Bytes, Timestamp};
 

@@ -555,7 +555,7 @@ fn only_named_peers_read_and_only_newer_contents_are_accepted() {
 fn new_duties_end_only_the_long_steps_that_they_do_not_want() {
     type Change = fn(Node) -> Node;
     let backup = || home().order(WorkKind::Backup).copy(2, 95).does(0);
-    let rows: [(&str, Node, Change, bool); 6] = [
+    let rows: [(&str, Node, Change, bool); 7] = [
         (
             "a pull from the same home",
             standby(),
@@ -587,9 +587,15 @@ fn new_duties_end_only_the_long_steps_that_they_do_not_want() {
             false,
         ),
         (
-            "a seal",
+            "a seal for a handover that has ended",
             home().moves(PEER, Finishing),
             |n| n.duty(|v| v.upkeep.handover = None),
+            false,
+        ),
+        (
+            "an unseal",
+            node(ME).sealed(2, 95),
+            |n| n.duty(|v| v.epoch += 1),
             true,
         ),
     ];
