@@ -37,8 +37,8 @@ pub(crate) fn add_page_hints(
     request: &mut SegmentRequest,
 ) -> Result<()> {
     let is_listed = |blocks: &[u32], block| blocks.binary_search(&block).is_ok();
-    // If most blocks differ, the file was written anew.
-    let is_sparse_change = is_worth_refining(need) && differing.blocks.len() * 2 <= need.present.len();
+    // If nearly all blocks differ, the file was written anew.
+    let is_sparse_change = is_worth_refining(need) && differing.blocks.len() * 8 <= need.present.len() * 7;
     let file = is_sparse_change
         .then(|| open_own(tree, need))
         .transpose()?
