@@ -135,11 +135,17 @@ async fn names(client: &Client, named: Named) -> Result<BTreeSet<String>, Fail> 
             let request = ListVolumesRequest::default();
             let mut host = client.host();
             // Without managers, the volumes of this host must still come in time.
-            let of_cluster =
-                tokio::time::timeout(TIMEOUT / 2, crate::command::volume::cluster::list(client, &[]));
+            let (mut control, all) = (
+                client.control(),
+                proto::control::ListClusterVolumesRequest::default(),
+            );
+            let of_cluster = tokio::time::timeout(TIMEOUT / 2, control.list_cluster_volumes(all));
             let (own, of_cluster) = tokio::join!(host.list_volumes(request), of_cluster);
             let own = own.into_iter().flat_map(|reply| reply.into_inner().volumes);
-            let of_cluster = of_cluster.into_iter().flatten().flatten();
+            let of_cluster = of_cluster
+                .into_iter()
+                .flatten()
+                .flat_map(|reply| reply.into_inner().volumes);
             own.map(|volume| volume.name)
                 .chain(of_cluster.map(|volume| volume.name))
                 .collect()

@@ -306,7 +306,8 @@ pub(crate) struct CreateArgs {
     #[command(flatten)]
     access: AccessArgs,
     /// Attach a volume, a folder of the node or a memory file system to the containers (repeatable): type=volume|bind|tmpfs [default:
-    /// volume], source=NAME|PATH, target=PATH, readonly, and options such as volume-driver=NAME or tmpfs-size=BYTES
+    /// volume], source=NAME|PATH, target=PATH, readonly, and options such as volume-driver=NAME, volume-standby.copies=1 or
+    /// tmpfs-size=BYTES
     #[arg(long, value_name = "type=TYPE,source=SOURCE,target=PATH")]
     mount: Vec<String>,
     /// Attach the service to a network (repeatable); host: use the network of the node; none: only loopback. The long form is name=NETWORK with the

@@ -67,12 +67,17 @@ pub(super) fn fence(services: &[ComposeService], specs: &mut [ServiceSpec], stac
         group.extend(volume_names(&specs[number]));
     }
     for number in fenced {
+        let name = volume_names(&specs[number]).next().unwrap_or_default();
         let (service, rule) = (&services[number], &mut specs[number].task.on_disconnect);
         if let Some(at) = service.deploy.keeps_at {
-            let why = "a volume of this service has failover: auto, or moves with one that has, so the tasks must stop on a node that is cut off: remove this key, or use failover: manual";
-            stack
-                .report
-                .problem(at, &format!("services.{}.deploy.on_disconnect", service.key), why);
+            let why = format!(
+                "volume {name} has failover: auto, or moves with one that has, so the tasks must stop on a node that is cut off: remove this key, or use failover: manual"
+            );
+            stack.report.problem(
+                at,
+                &format!("services.{}.deploy.on_disconnect", service.key),
+                &why,
+            );
         } else if *rule == OnDisconnect::Keep {
             *rule = OnDisconnect::StopAfter(STOP_AFTER_MIN);
         }

@@ -1,6 +1,7 @@
 //! Writes the fields that differ between two specs, short enough to be read.
 
 use model::fields::short_images;
+use model::spec::PROTECTION_LABEL_PREFIX;
 
 use super::FieldChange;
 use crate::words::shorten;
@@ -35,7 +36,10 @@ fn line(change: &FieldChange) -> String {
     let path = &change.path;
     let (old, new) = (change.old.as_deref(), change.new.as_deref());
     let (old_text, new_text) = (old.unwrap_or_default(), new.unwrap_or_default());
+    // A file has these labels of a mount as keys of its volume.
+    let as_keys = |text: &str| text.replace(&format!("labels.{PROTECTION_LABEL_PREFIX}"), "");
     let [old_text, new_text] = match path.as_str() {
+        _ if path.starts_with("volumes.") => around_difference(&as_keys(old_text), &as_keys(new_text)),
         "image" => short_images(old_text, new_text),
         _ => around_difference(old_text, new_text),
     }
@@ -91,6 +95,12 @@ mod tests {
         let (x, e) = ("é".repeat(200), "é".repeat(CONTEXT_MAX));
         let rows = [
             ("user", None, Some("app".into()), "+ user: app".to_owned()),
+            (
+                "volumes./data",
+                Some("labels.rswarm.volume.standby.copies=1".into()),
+                Some("labels.rswarm.volume.standby.copies=2".into()),
+                "volumes./data: standby.copies=1 → standby.copies=2".into(),
+            ),
             (
                 "environment.A",
                 Some(String::new()),

@@ -513,6 +513,32 @@ fn the_loss_of_a_host_names_each_service_that_would_lack_tasks() {
 }
 
 #[test]
+fn only_a_standby_that_takes_over_by_itself_saves_a_service() {
+    for (failover, is_late, want) in [
+        ("auto", false, ""),
+        ("auto", true, "db Data 1 n1"),
+        ("manual", false, "db Data 1 n1"),
+    ] {
+        let mut sim = Sim::new(3);
+        deploy(
+            &mut sim,
+            &stack("shop", vec![with(service("db", 1, 0), |s| volume(s, "data"))]),
+            4,
+        );
+        let mut data = (**sim.state.volume("data").unwrap()).clone();
+        data.upkeep.protection =
+            model::spec::Protection::from_settings([("standby.failover", failover)]).unwrap();
+        (data.upkeep.standbys, data.upkeep.is_late) = (vec![NodeId(2)], is_late);
+        let actions = vec![Action::Put(Object::Volume(Arc::new(data)))];
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions,
+        });
+        assert_eq!(risks(&survival(&sim, "")), want, "{failover} {is_late}");
+    }
+}
+
+#[test]
 fn hosts_with_the_same_label_are_lost_together() {
     let mut sim = Sim::new(3);
     for (node, zone) in [(1, "a"), (2, "a"), (3, "b")] {

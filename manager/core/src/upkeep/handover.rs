@@ -219,7 +219,7 @@ impl Group<'_> {
         let name = self.name();
         let none = || {
             format!(
-                "volume {name} neither moves nor is being restored: `rswarm volume inspect {name}` shows how the last work ended"
+                "volume {name} neither moves nor is being restored: `rswarm volume inspect --cluster {name}` shows how the last work ended"
             )
         };
         let handover = self.handover().cloned().ok_or_else(none)?;
