@@ -3,7 +3,7 @@
 use model::object::{Moment, Origin, VolumeRole};
 
 use super::choice::Choice;
-use super::group::{GroupMember, VolumeGroup, common_time, names};
+use super::group::{GroupMember, VolumeGroup, common_time, names, unused_id};
 use super::local::DataFolder;
 use super::step::{RetiredPlace, VolumeStep};
 
@@ -62,15 +62,20 @@ fn clear_copies(choice: &Choice) -> Option<VolumeStep> {
     if let Some(mirrored) = foreign.iter().find(is_mirror) {
         return Some(VolumeStep::DropCopy(mirrored.name()));
     }
-    (!foreign.is_empty()).then(|| VolumeStep::SetAside {
+    let moment = foreign.first()?.local.copy_moment()?;
+    Some(VolumeStep::SetAside {
         volumes: names(&foreign),
-        id: group.new_id("diverged", choice.now),
+        id: unused_id(&foreign, "diverged", moment.at),
     })
 }
 
 /// Moves the folders of earlier epochs away, and stray files that are in the way of a take.
 fn retire(choice: &Choice) -> Option<VolumeStep> {
     let group = choice.group;
+    // The ID comes from the disk, so the volumes that follow after a crash get the same one.
+    let left = group.those(|member| member.local.folder != DataFolder::Missing);
+    let last = left.iter().find_map(|member| member.local.home()?.last_moment);
+    let id = |kind| unused_id(&left, kind, last.map_or(choice.now, |moment| moment.at));
     let place = |member: GroupMember| {
         let origin = member.origin(group.me);
         let is_old = member
@@ -84,8 +89,8 @@ fn retire(choice: &Choice) -> Option<VolumeStep> {
         let is_known =
             sealed.is_some_and(|moment| member.is_ancestor(moment) || is_taken(group, member, moment));
         (is_old && !waits_for_task || is_in_the_way).then(|| match origin {
-            _ if !is_known => RetiredPlace::Diverged(group.new_id("diverged", choice.now)),
-            Some(Origin::Restored(_)) => RetiredPlace::Snapshot(group.new_id("before-restore", choice.now)),
+            _ if !is_known => RetiredPlace::Diverged(id("diverged")),
+            Some(Origin::Restored(_)) => RetiredPlace::Snapshot(id("before-restore")),
             Some(Origin::Copy(_)) | None => RetiredPlace::Copy,
         })
     };
@@ -103,8 +108,12 @@ fn retire(choice: &Choice) -> Option<VolumeStep> {
 /// # Errors
 /// Why the node cannot become the home.
 pub(super) fn take(group: &VolumeGroup) -> Result<Option<VolumeStep>, String> {
-    let copied = group.those(|member| matches!(member.origin(group.me), Some(Origin::Copy(_))));
-    let is_one_moment = common_time(&copied, |member| Some(member.local.copy_moment()?.at)).is_some();
+    // Volumes that came apart, and have become a group since then, have different moments.
+    let is_one_moment = |at| {
+        let mates =
+            group.those(|member| matches!(member.origin(group.me), Some(Origin::Copy(own)) if own.at == at));
+        common_time(&mates, |member| Some(member.local.copy_moment()?.at)).is_some()
+    };
     let mut first = None;
     for member in &group.members {
         let Some(origin) = member.origin(group.me) else {
@@ -112,8 +121,8 @@ pub(super) fn take(group: &VolumeGroup) -> Result<Option<VolumeStep>, String> {
         };
         let volume = member.name();
         let has_source = match origin {
-            Origin::Copy(_) => {
-                is_one_moment
+            Origin::Copy(chosen) => {
+                is_one_moment(chosen.at)
                     && member
                         .local
                         .copy_moment()

@@ -179,15 +179,19 @@ impl<'a> VolumeGroup<'a> {
 
     /// An ID such as `diverged-20261226-154406` that no snapshot or diverged copy of the group has.
     pub fn new_id(&self, kind: &str, now: Timestamp) -> String {
-        let digits: String = now.rfc3339().chars().filter(char::is_ascii_digit).collect();
-        let first = format!("{kind}-{}-{}", &digits[..8], &digits[8..14]);
-        let is_used = |id: &String| {
-            let mut locals = self.members.iter().map(|member| member.local);
-            locals.any(|local| local.snapshots.contains_key(id) || local.diverged.contains(id))
-        };
-        let mut ids =
-            std::iter::once(first.clone()).chain((2..).map(|number: u64| format!("{first}-{number}")));
-        ids.find(|id| !is_used(id))
-            .expect("a node has fewer IDs than there are numbers")
+        unused_id(&self.members, kind, now)
     }
+}
+
+/// An ID of this kind and time that none of these volumes has.
+pub(super) fn unused_id(members: &[GroupMember], kind: &str, at: Timestamp) -> String {
+    let digits: String = at.rfc3339().chars().filter(char::is_ascii_digit).collect();
+    let first = format!("{kind}-{}-{}", &digits[..8], &digits[8..14]);
+    let is_used = |id: &String| {
+        let mut locals = members.iter().map(|member| member.local);
+        locals.any(|local| local.snapshots.contains_key(id) || local.diverged.contains(id))
+    };
+    let mut ids = std::iter::once(first.clone()).chain((2..).map(|number: u64| format!("{first}-{number}")));
+    ids.find(|id| !is_used(id))
+        .expect("a node has fewer IDs than there are numbers")
 }

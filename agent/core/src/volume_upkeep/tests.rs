@@ -281,6 +281,7 @@ fn no_folder_with_writes_of_its_own_is_patched_or_deleted() {
         ("the sealed source of a move", old().sealed(1, 50), "Retire { volumes: [(a, Some(1)), (b, Some(1))], to: Copy"),
         ("the home before a failover", old().folder(1), "Retire…Diverged(diverged-19700101-000140)"),
         ("an ID is not used twice", old().folder(1).disk(|l| l.diverged = ["diverged-19700101-000140".into()].into()), "000140-2)"),
+        ("a crash between two folders", old().disk(|l| l.diverged = ["diverged-19700101-000051".into()].into()).second(|n| n.sealed(1, 51).disk(|l| l.diverged.clear())), "Diverged(diverged-19700101-000051)"),
         ("a seal after the promoted moment", old().sealed(1, 51), "Retire…Diverged"),
         ("a mirror beside its folder", old().folder(1).copy(1, 51), "DropCopy(a)"),
         ("a mirror without its folder", old().copy(1, 51), "SetAside { volumes: [a, b]"),
@@ -342,6 +343,9 @@ fn a_new_home_takes_only_the_contents_that_the_managers_chose() {
         ("a restore is the way out", copied().handover(WorkKind::Restore, ME, Copying), "Restore"),
     ]);
     assert!(copied().report("a").problem.contains("lacks the contents"));
+    let mut joined = copied().copy(1, 50).second(|n| n.copy(1, 60));
+    Arc::make_mut(&mut joined.duties[1].volume).upkeep.origin = Some(Origin::Copy(moment(1, 60)));
+    check([("volumes that have moved apart", joined, "Take { volume: a")]);
 }
 
 #[test]
@@ -526,6 +530,10 @@ fn only_named_peers_read_and_only_newer_contents_are_accepted() {
         let found = format!("{:?}", node.group().may_serve(PEER, &request(epoch, source)));
         assert!(found.starts_with(answer), "{name}: {found}");
     }
+    let mut first = request(2, Mirror(None));
+    first.volumes.pop();
+    let in_round = kept().second(|n| n.disk(|local| local.copy.whole = None));
+    assert_eq!(in_round.group().may_serve(PEER, &first), ServeAnswer::Later);
     let nothing = PullRequest {
         volumes: Vec::new(),
         source: Mirror(None),
