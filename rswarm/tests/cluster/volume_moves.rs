@@ -65,7 +65,7 @@ fn bad_commands_are_refused(database: Database) -> Outcome {
     for (verb, rest, words) in [
         ("move", "h1", "constraint"),
         ("move", "h2", "already"),
-        ("move", "--cancel", "no move"),
+        ("move", "--cancel", "neither moves"),
         ("promote", "--accept-loss", "volume move"),
         ("rm --cluster", "", "in use"),
         ("backup", "", "backup.to"),
@@ -105,7 +105,11 @@ fn bad_settings_are_refused(database: Database) -> Outcome {
     for (settings, deploy, words) in [
         ("standby: {interval: 5s}", "", "10s"),
         ("standby: {interval: 1m, max_loss: 30s}", "", "max_loss"),
-        ("standby: {failover: auto}", "on_disconnect: keep", "stop_after"),
+        (
+            "standby: {failover: auto}",
+            "on_disconnect: keep",
+            "failover: manual",
+        ),
         ("standby: {}, scope: node", "", "scope"),
         (nfs, "", "standby"),
         ("backup: {to: /backups, secret: nothing}", "", "nothing"),

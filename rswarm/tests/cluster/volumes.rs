@@ -48,11 +48,7 @@ pub(crate) fn files_stay_with_their_service(bed: &Bed) -> Outcome {
     }
 
     bed.hosts.isolate(&[bed.host(2)])?;
-    says(
-        bed,
-        "service why db",
-        "waits for volume data on h2, which is down",
-    )?;
+    says(bed, "service why db", "volume data is on h2, which is down")?;
     says(bed, "volume ls --cluster", "home down")?;
     bed.hosts.heal()?;
     equal("host after its return", host_of_db(bed)?, 2)?;
