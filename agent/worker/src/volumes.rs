@@ -265,7 +265,7 @@ impl Volumes {
         records::write_json(&self.root.join(&record.name).join(RECORD), record)
     }
 
-    /// Removes a volume with its files, copies and snapshots. Files on a mounted file server or in a mounted folder remain there, unless a
+    /// Removes a volume with its files, copies and snapshots; a stray one loses only its own files. Files on a mounted file server or in a mounted folder remain there, unless a
     /// plugin provides the volume. With `force`, a failing plugin does not stop the removal. May block. Call this inside
     /// of [`Self::alone`], together with the check that no container uses the volume.
     pub(crate) fn remove(&self, name: &str, force: bool) -> io::Result<()> {
@@ -297,7 +297,8 @@ impl Volumes {
                     .ask(&driver, async |plugin| plugin.remove(name).await),
             )?;
         }
-        if self.needed.lock().contains_key(name) {
+        let is_needed = self.needed.lock().contains_key(name);
+        if is_needed || self.has_copies(name) && self.is_stray(name) {
             volume_copies::remove_folder(&path).map_err(io::Error::other)?;
             fs::remove_file(self.root.join(name).join(RECORD))?;
         } else {

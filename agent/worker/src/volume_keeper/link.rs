@@ -4,14 +4,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use agent_core::volume_upkeep::{PullRequest, PullSource};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use proto::channel::MESSAGE_MAX;
 use proto::copies as w;
 use proto::copies::copies_client::CopiesClient;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
 use volume_copies::SourceLink;
 
 /// Each end sends an empty message at this interval.
@@ -64,7 +66,7 @@ impl SourceLink for HomeLink {
 /// An open call of `Pull`.
 pub(super) struct HomeCall {
     requests: mpsc::Sender<w::PullRequest>,
-    replies: Streaming<w::PullReply>,
+    replies: BoxStream<'static, Result<w::PullReply, Status>>,
     heard: Instant,
     next_sign: Instant,
 }
@@ -96,13 +98,20 @@ impl HomeCall {
         let mut client = CopiesClient::new(channel).max_decoding_message_size(MESSAGE_MAX);
         let call = timeout(SILENCE_LIMIT, client.pull(ReceiverStream::new(stream)));
         let replies = call.await.map_err(silent)??.into_inner();
+        Ok(Self::new(requests, replies.boxed()))
+    }
+
+    pub(super) fn new(
+        requests: mpsc::Sender<w::PullRequest>,
+        replies: BoxStream<'static, Result<w::PullReply, Status>>,
+    ) -> Self {
         let heard = Instant::now();
-        Ok(Self {
+        Self {
             requests,
             replies,
             heard,
             next_sign: heard + ALIVE_EVERY,
-        })
+        }
     }
 
     /// The next reply that is not empty; `None`: the home has ended the call. Shows meanwhile that this node is alive.
@@ -115,7 +124,7 @@ impl HomeCall {
                     let _ = self.requests.try_send(w::PullRequest::default());
                 }
             }
-            match tokio::time::timeout_at(self.next_sign, self.replies.message()).await {
+            match tokio::time::timeout_at(self.next_sign, self.replies.try_next()).await {
                 Err(late) if self.heard.elapsed() >= SILENCE_LIMIT => return Err(silent(late)),
                 Err(_) => {}
                 Ok(reply) => {

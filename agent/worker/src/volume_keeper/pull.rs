@@ -17,7 +17,8 @@ use crate::volumes::{VolumeRecord, label_of};
 fn call_failure(status: Status) -> StepFailure {
     match status.code() {
         Code::DataLoss => lasting(format!("the home cannot read the files: {}", status.message())),
-        _ => passing(status.message()),
+        Code::FailedPrecondition => passing(status.message()),
+        _ => passing(format!("the call to the home failed: {}", status.message())),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use agent_core::volume_upkeep::{PULL_WAIT, PullRequest, PullSource, ServeAnswer};
 use causes::chain;
-use futures::StreamExt;
+use futures::{Stream, StreamExt, TryStreamExt};
 use model::object::HandoverPhase;
 use model::{NodeId, Timestamp};
 use proto::authz::Caller;
@@ -36,6 +36,10 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 const TAKE_LIMIT: Duration = Duration::from_secs(60);
 /// A reader that is alive, but asks nothing for this time, is cut off, because it holds up the rounds.
 const STALL_LIMIT: Duration = Duration::from_secs(600);
+
+/// The messages of a reader.
+trait Requests: Stream<Item = Result<w::PullRequest, Status>> + Unpin + Send + 'static {}
+impl<T: Stream<Item = Result<w::PullRequest, Status>> + Unpin + Send + 'static> Requests for T {}
 
 type Replies = mpsc::Sender<Result<w::PullReply, Status>>;
 
@@ -137,12 +141,12 @@ async fn show_life(replies: &Replies) {
     }
 }
 
-async fn next_request(requests: &mut Streaming<w::PullRequest>) -> Result<Option<w::PullRequest>, Status> {
-    let request = timeout(SILENCE_LIMIT, requests.message()).await;
+async fn next_request(requests: &mut impl Requests) -> Result<Option<w::PullRequest>, Status> {
+    let request = timeout(SILENCE_LIMIT, requests.try_next()).await;
     request.map_err(|_| Status::deadline_exceeded("the reader of the volume was silent for too long"))?
 }
 
-async fn next_question(requests: &mut Streaming<w::PullRequest>) -> Result<Option<w::PullRequest>, Status> {
+async fn next_question(requests: &mut impl Requests) -> Result<Option<w::PullRequest>, Status> {
     let began = Instant::now();
     while began.elapsed() < STALL_LIMIT {
         match next_request(requests).await? {
@@ -182,7 +186,7 @@ struct ServedPull {
 }
 
 impl ServedPull {
-    async fn run(&self, requests: Streaming<w::PullRequest>, replies: &Replies) -> Result<(), Status> {
+    async fn run(&self, requests: impl Requests, replies: &Replies) -> Result<(), Status> {
         let (group, scan) = (self.group().await?, CancelOnDrop::default());
         let Ok(admitted) = timeout(PULL_WAIT, self.admit(&group)).await else {
             return Ok(());
@@ -344,29 +348,32 @@ impl ServedPull {
     }
 }
 
-/// Answers the questions of a reader in their order, several at the same time.
-async fn answer(
-    requests: Streaming<w::PullRequest>,
-    sources: &[CopySource],
-    replies: &Replies,
-) -> Result<(), Status> {
-    let questions = futures::stream::try_unfold(requests, async |mut requests| {
-        Ok::<_, Status>(
-            next_question(&mut requests)
+/// The answers to the questions of a reader in their order. Several are made at the same time.
+fn answers(
+    requests: impl Requests,
+    sources: Vec<CopySource>,
+) -> futures::stream::BoxStream<'static, Result<Vec<u8>, Status>> {
+    let questions = futures::stream::try_unfold(requests, |mut requests| async move {
+        let question = next_question(&mut requests).await?;
+        Ok::<_, Status>(question.map(|request| (request, requests)))
+    });
+    let answers = questions.map(move |request| {
+        let asked = request.map(|request| (sources.get(request.volume as usize).cloned(), request.question));
+        async move {
+            let (source, question) = asked?;
+            let source = source
+                .ok_or_else(|| Status::invalid_argument("the question is about no volume of this call"))?;
+            blocking(move || source.answer(&question))
                 .await?
-                .map(|request| (request, requests)),
-        )
+                .map_err(unreadable)
+        }
     });
-    let answers = questions.map(|request| async move {
-        let request = request?;
-        let source = sources.get(request.volume as usize).cloned();
-        let source =
-            source.ok_or_else(|| Status::invalid_argument("the question is about no volume of this call"))?;
-        blocking(move || source.answer(&request.question))
-            .await?
-            .map_err(unreadable)
-    });
-    let mut answers = std::pin::pin!(answers.buffered(QUESTIONS_MAX));
+    answers.buffered(QUESTIONS_MAX).boxed()
+}
+
+/// Answers the questions of a reader.
+async fn answer(requests: impl Requests, sources: &[CopySource], replies: &Replies) -> Result<(), Status> {
+    let mut answers = answers(requests, sources.to_vec());
     while let Some(answer) = answers.next().await {
         send(
             replies,
@@ -379,4 +386,68 @@ async fn answer(
         crash::point("volume.after_answer");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use volume_copies::{FolderScanner, Replica};
+
+    use super::super::link::{HomeCall, HomeLink};
+    use super::*;
+
+    #[tokio::test]
+    async fn each_question_of_a_pull_gets_its_own_answer() {
+        let dir = tempfile::tempdir().unwrap();
+        let (live, progress) = (dir.path().join("live"), CopyProgress::default());
+        std::fs::create_dir(&live).unwrap();
+        let data: Vec<u8> = (0..1u32 << 20).flat_map(u32::to_le_bytes).collect();
+        std::fs::write(live.join("rows"), &data).unwrap();
+        let sources = [FolderScanner::new(&live, dir.path())
+            .scan_sealed(&progress)
+            .unwrap()];
+        for (volume, is_served) in [(0, true), (1, false)] {
+            let ((requests, asked), (replies, answered)) =
+                (mpsc::channel(2 * QUESTIONS_MAX), mpsc::channel(2));
+            let call = HomeCall::new(requests, ReceiverStream::new(answered).boxed());
+            let (link, questions) = HomeLink::new();
+            let mut copy = Replica::open(&dir.path().join(format!("copy{volume}"))).unwrap();
+            let files = copy.files();
+            let pull = blocking(move || copy.pull(&link.about(volume), None, &CopyProgress::default()));
+            let sources = &sources;
+            let serve = async move { answer(ReceiverStream::new(asked).map(Ok), sources, &replies).await };
+            let (pulled, carried, served) = tokio::join!(pull, call.carry(questions), serve);
+            assert_eq!(
+                [pulled.unwrap().is_ok(), carried.is_ok(), served.is_ok()],
+                [is_served; 3]
+            );
+            assert_eq!(
+                std::fs::read(files.join("rows")).is_ok_and(|read| read == data),
+                is_served
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readers_that_are_silent_stalled_or_deaf_are_cut_off_and_a_silent_home_too() {
+        let signs = tokio_stream::wrappers::IntervalStream::new(tokio::time::interval(ALIVE_EVERY));
+        let stalled = signs.map(|_| Ok(w::PullRequest::default())).boxed();
+        let (replies, _unread) = mpsc::channel(1);
+        for (requests, limit) in [
+            (stalled, STALL_LIMIT),
+            (futures::stream::pending().boxed(), SILENCE_LIMIT),
+        ] {
+            let began = Instant::now();
+            answer(requests, &[], &replies).await.unwrap_err();
+            assert_eq!(began.elapsed().as_secs(), limit.as_secs());
+        }
+        send(&replies, w::PullReply::default()).await.unwrap();
+        send(&replies, w::PullReply::default()).await.unwrap_err();
+
+        let (requests, signs) = mpsc::channel(2 * QUESTIONS_MAX);
+        HomeCall::new(requests, futures::stream::pending().boxed())
+            .reply()
+            .await
+            .unwrap_err();
+        assert!(signs.len() > 2);
+    }
 }

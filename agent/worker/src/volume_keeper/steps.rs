@@ -228,7 +228,9 @@ impl RunningStep {
     fn without_writers(&self, volumes: &[String]) -> StepResult<WriterGate> {
         let gate = self.keeper.tasks.hold_writers(volumes);
         match self.keeper.tasks.containers_with(volumes).first() {
-            Some(user) => Err(lasting(format!("{user} still uses it: stop that container"))),
+            Some(user) => Err(lasting(format!(
+                "it is still in use by {user}: stop that container"
+            ))),
             None => Ok(gate),
         }
     }

@@ -169,6 +169,9 @@ impl GroupWorker {
                 }
             }
         }
+        // The count is that of the whole group, and the managers add up those of its volumes.
+        let counted = reports.values_mut().filter(|report| report.received.0 > 0);
+        counted.skip(1).for_each(|report| report.received = Bytes(0));
         self.keeper.post_reports(reports);
     }
 

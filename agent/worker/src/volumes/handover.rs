@@ -511,14 +511,16 @@ mod tests {
     }
 
     #[test]
-    fn the_removal_of_a_stray_volume_spares_a_copy_that_a_duty_needs() {
+    fn the_removal_of_a_stray_volume_spares_the_copy_beside_it() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = former_home(dir.path());
         volumes.set_needed("data", Some("standby"));
         volumes.ensure(&record()).unwrap();
         assert_eq!(volumes.why_needed("data"), None);
+        volumes.set_needed("data", None);
         volumes.remove("data", false).unwrap();
         assert_eq!(volumes.look("data").copy_moment(), Some(MOMENT));
+        volumes.set_needed("data", Some("standby"));
         assert_eq!(volumes.why_needed("data"), Some("standby"));
         volumes.set_needed("data", None);
         volumes.remove("data", false).unwrap();

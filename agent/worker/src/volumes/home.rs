@@ -19,7 +19,7 @@ use crate::blocking::blocking;
 use crate::clock::now;
 use crate::{mount_table, records};
 
-/// Shortest time between two looks at the volumes of the node.
+/// Time between two looks at the volumes of the node, unless a folder arrives or leaves.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A look is followed by a pause of this many times its duration, so that many volumes cost at most 1 % of a core.
 const PAUSE: u32 = 100;
@@ -43,7 +43,7 @@ pub(crate) enum ClaimError {
 
 fn way_out(name: &str) -> String {
     format!(
-        "after `rswarm service scale SERVICE=0`, `rswarm volume adopt {name} NODE` takes the files that a node has, and `rswarm volume reset {name}` starts empty"
+        "after `rswarm service scale SERVICE=0`, `rswarm volume adopt {name} NODE` takes the files that a node has, and `rswarm volume reset {name}` starts empty. With a standby or a backup, use `rswarm volume promote {name}` or `rswarm volume restore {name} ID`"
     )
 }
 
@@ -284,13 +284,16 @@ impl Volumes {
     pub(crate) fn watch(self: Arc<Self>) -> watch::Receiver<Option<NodeVolumes>> {
         let (sender, receiver) = watch::channel(None);
         tokio::spawn(async move {
+            let mut changes = self.changes();
             while !sender.is_closed() {
                 let (volumes, began) = (self.clone(), tokio::time::Instant::now());
                 let found = blocking(move || volumes.contents()).await.ok();
                 if found.is_some() && *sender.borrow() != found {
                     sender.send_replace(found);
                 }
-                tokio::time::sleep(LOOK_EVERY.max(began.elapsed() * PAUSE)).await;
+                let pause = began.elapsed() * PAUSE;
+                tokio::time::sleep(pause).await;
+                let _ = tokio::time::timeout(LOOK_EVERY.saturating_sub(pause), changes.changed()).await;
             }
         });
         receiver
