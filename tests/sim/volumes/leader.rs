@@ -39,6 +39,7 @@ impl UpkeepLead {
     /// Begins a session of a node.
     pub fn register(&mut self, state: &State, node: NodeId) {
         self.reports.forget(node);
+        self.is_due = true;
         self.duties.insert(node, (upkeep::duties(state, node), true));
     }
 }

@@ -63,7 +63,10 @@ impl<'a> VolumeGroup<'a> {
             };
         }
         let is_ready = match request.source {
-            PullSource::Mirror(after) => common_time(&members, GroupMember::copy_time) > after,
+            // A round that has begun with another volume of the group will change these mirrors, too.
+            PullSource::Mirror(after) => {
+                common_time(&self.those(|member| self.is_home(member)), GroupMember::copy_time) > after
+            }
             PullSource::Live(_) => true,
             PullSource::Sealed(number) => common_time(&members, |member| {
                 Some(
