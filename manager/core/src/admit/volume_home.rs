@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Key, Meta, NodeState, Object, SlotKey, Task, Upkeep, Volume, VolumeRole, WorkOutcome};
+use model::object::{
+    Key, LEFTOVER_TIME, Leftover, Meta, NodeState, Object, SlotKey, Task, Upkeep, Volume, VolumeRole,
+    WorkOutcome,
+};
 use model::spec::{UpdateOrder, VolumeScope, check_name};
 use model::{Bytes, Level, NodeId};
 
 use super::{Admitted, Refusal, RefusalKind, level};
-use crate::state::{Kind, Scratch, State, volume_id};
+use crate::state::{Kind, Scratch, State, has_upkeep, volume_id};
 use crate::upkeep::{Group, VolumeReports};
 use crate::volumes::{self, host_name};
 
@@ -205,6 +208,18 @@ fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upke
         && old.home.is_some_and(|old| state.node(old).is_none())
     {
         upkeep.last_work = upkeep.next_work(state.time());
+    }
+    // The former home may have a seal or a mirror, and needs a duty to turn its folder into a diverged copy.
+    if let Some(node) = old
+        .home
+        .filter(|node| has_upkeep(old) && state.node(*node).is_some())
+    {
+        let until = state.time() + LEFTOVER_TIME;
+        upkeep.leftovers.push(Leftover {
+            node,
+            until,
+            is_expired: false,
+        });
     }
     upkeep.standbys.retain(|node| Some(*node) != home);
     upkeep.leftovers.retain(|left| Some(left.node) != home);

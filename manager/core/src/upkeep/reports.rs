@@ -15,6 +15,8 @@ pub struct VolumeReports {
     nodes: BTreeMap<NodeId, NodeReports>,
     /// The last contact with each node that is down, or was down when it was removed.
     contacts: BTreeMap<NodeId, Timestamp>,
+    /// The time of the last report of each node, also from an earlier session.
+    last_at: BTreeMap<NodeId, Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,12 +34,14 @@ impl VolumeReports {
             since: now,
             nodes: BTreeMap::new(),
             contacts: BTreeMap::new(),
+            last_at: BTreeMap::new(),
         }
     }
 
     /// Replaces the reports of a node. Returns whether [`super::plan`] must run, because more than the progress has changed.
     pub fn record(&mut self, node: NodeId, volumes: NodeVolumeReports, now: Timestamp) -> bool {
         let old = self.nodes.remove(&node);
+        self.last_at.insert(node, now);
         let before = |name: &String| old.as_ref().and_then(|old| Some((old.volumes.get(name)?, old)));
         let since = |name: &String, new: &VolumeReport| {
             let (was, old) = before(name)?;
@@ -91,6 +95,11 @@ impl VolumeReports {
         self.since
     }
 
+    /// Since when this leader has no news from a node. A new session alone does not make a standby late.
+    pub(super) fn unreported_since(&self, node: NodeId) -> Timestamp {
+        self.last_at.get(&node).copied().unwrap_or(self.since)
+    }
+
     /// When a node first reported in its session.
     pub(super) fn first_at(&self, node: NodeId) -> Option<Timestamp> {
         Some(self.nodes.get(&node)?.first_at)
@@ -117,6 +126,7 @@ impl VolumeReports {
     /// Learns which nodes are down, and forgets the nodes that no volume refers to any more.
     pub(super) fn observe(&mut self, state: &State) {
         self.nodes.retain(|node, _| state.node(*node).is_some());
+        self.last_at.retain(|node, _| state.node(*node).is_some());
         self.contacts.retain(|node, _| {
             let is_away = state
                 .node(*node)

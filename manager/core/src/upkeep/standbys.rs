@@ -152,7 +152,7 @@ impl Group<'_> {
             );
         }
         let changes = self.volumes.iter().map(|v| {
-            let unreported = v.meta.updated_at.max(self.reports.since());
+            let unreported = v.meta.updated_at.max(self.reports.unreported_since(node));
             self.reports.unchanged_since(node, &v.name).unwrap_or(unreported)
         });
         let since = changes.max().unwrap_or(self.now);
