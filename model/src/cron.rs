@@ -13,7 +13,6 @@ use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 
 use crate::Timestamp;
-use crate::spec::Schedule;
 
 /// Maximum length of a schedule's text, in characters. A list of all 60 minutes has 169.
 const CRON_MAX: usize = 512;
@@ -33,12 +32,12 @@ pub struct CronSchedule {
 }
 
 impl CronSchedule {
-    /// Parses the schedule of a job.
+    /// Parses a schedule. An empty time zone means UTC.
     ///
     /// # Errors
     /// An error text for the user.
-    pub fn new(schedule: &Schedule) -> Result<Self, String> {
-        let text = schedule.cron.trim();
+    pub fn new(text: &str, timezone: &str) -> Result<Self, String> {
+        let text = text.trim();
         let problem = |why: String| {
             format!(
                 "schedule \"{}\": {why}: write minute, hour, day of month, month and day of week, such as \"*/5 * * * *\", with seconds \
@@ -56,7 +55,7 @@ impl CronSchedule {
         let cron = parser
             .parse(text)
             .map_err(|e| problem(e.to_string().trim_end_matches('.').to_owned()))?;
-        let zone = match schedule.timezone.as_str() {
+        let zone = match timezone {
             "" => Tz::UTC,
             name => name.parse().map_err(|_| {
                 format!("there is no time zone \"{name}\": write a name from the IANA database, such as Europe/Berlin, or UTC")
@@ -92,14 +91,9 @@ impl CronSchedule {
 ///
 /// # Errors
 /// A text for the user that describes the problem with the schedule. A schedule that never starts a run is an error, too.
-pub fn next_run(schedule: &Schedule, after: Timestamp) -> Result<Timestamp, String> {
-    let never = || {
-        format!(
-            "schedule \"{}\" never starts a run: no date matches it",
-            schedule.cron
-        )
-    };
-    CronSchedule::new(schedule)?.next(after).ok_or_else(never)
+pub fn next_run(text: &str, timezone: &str, after: Timestamp) -> Result<Timestamp, String> {
+    let never = || format!("schedule \"{text}\" never starts a run: no date matches it");
+    CronSchedule::new(text, timezone)?.next(after).ok_or_else(never)
 }
 
 fn instant(at: &DateTime<Tz>) -> Option<Timestamp> {
@@ -112,11 +106,7 @@ mod tests {
     use super::*;
 
     fn clock(cron: &str, timezone: &str) -> Result<CronSchedule, String> {
-        CronSchedule::new(&Schedule {
-            cron: cron.into(),
-            timezone: timezone.into(),
-            ..Schedule::default()
-        })
+        CronSchedule::new(cron, timezone)
     }
 
     /// Parses a time in UTC.

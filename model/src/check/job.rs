@@ -50,6 +50,6 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     // A schedule has no years, so any time shows whether a date matches it.
     out.note(
         SpecPart::Schedule,
-        cron::next_run(schedule, Timestamp(0)).map(drop),
+        cron::next_run(&schedule.cron, &schedule.timezone, Timestamp(0)).map(drop),
     );
 }

@@ -1,7 +1,9 @@
 //! Checks the size, the scope and the protection that a mount gives to its volume.
 
 use crate::Bytes;
-use crate::spec::{DiskVolume, Mount, MountKind, Protection, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope};
+use crate::spec::{
+    DiskVolume, Mount, MountKind, Protection, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope,
+};
 
 /// Refuses a setting that is malformed, or that cannot apply to its volume.
 pub(super) fn settings(mount: &Mount) -> Result<(), String> {
@@ -20,7 +22,8 @@ pub(super) fn settings(mount: &Mount) -> Result<(), String> {
             ));
         }
     }
-    let can_have_home = |v: DiskVolume<'_>| v.scope != Some(VolumeScope::Node) && !v.is_named_by_node_or_task();
+    let can_have_home =
+        |v: DiskVolume<'_>| v.scope != Some(VolumeScope::Node) && !v.is_named_by_node_or_task();
     if Protection::from_labels(labels).map_err(|why| refuse(&why))? != Protection::default()
         && !mount.disk_volume().is_some_and(can_have_home)
     {

@@ -73,7 +73,8 @@ impl Upkeep {
     /// Adds an outcome, and forgets the oldest ones beyond [`OUTCOMES_MAX`].
     pub fn record(&mut self, outcome: WorkOutcome) {
         self.outcomes.push(outcome);
-        self.outcomes.drain(..self.outcomes.len().saturating_sub(OUTCOMES_MAX));
+        self.outcomes
+            .drain(..self.outcomes.len().saturating_sub(OUTCOMES_MAX));
     }
 
     /// The nodes besides the home that have a part in the upkeep. A node may come more than once.

@@ -34,7 +34,11 @@ pub struct Volume {
 impl Volume {
     /// The name by which the volumes of one group find each other.
     pub fn group(&self) -> &str {
-        if self.upkeep.group.is_empty() { &self.name } else { &self.upkeep.group }
+        if self.upkeep.group.is_empty() {
+            &self.name
+        } else {
+            &self.upkeep.group
+        }
     }
 
     /// Whether the contents on the home descend from a moment, so that a copy of this moment has no writes of its own.

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Labels, Mount, MountKind, Schedule, check_name};
-use crate::cron::CronSchedule;
 use crate::units::{format_duration, parse_duration};
+use crate::{Timestamp, cron};
 
 /// The label of a setting is this text, followed by its key.
 pub const PROTECTION_LABEL_PREFIX: &str = "rswarm.volume.";
@@ -145,7 +145,10 @@ impl BackupSpec {
         }
         check_name("secret", &self.secret).map_err(|e| format!("backup.secret: {e}"))?;
         match self.times() {
-            Some(times) => drop(CronSchedule::new(&times).map_err(|why| format!("backup.schedule: {why}"))?),
+            Some(times) => drop(
+                cron::next_run(&times.cron, &times.timezone, Timestamp(0))
+                    .map_err(|why| format!("backup.schedule: {why}"))?,
+            ),
             None if self.timezone.is_empty() => {}
             None => {
                 return Err(
@@ -385,7 +388,8 @@ impl Mount {
         let MountKind::Volume { labels, .. } = &self.kind else {
             return None;
         };
-        self.has_protection().then(|| Protection::from_labels(labels).ok())?
+        self.has_protection()
+            .then(|| Protection::from_labels(labels).ok())?
     }
 }
 
@@ -440,6 +444,10 @@ mod tests {
             (
                 "backup.to=s3://me:s3cret@host/b,backup.secret=k",
                 "contains a login",
+            ),
+            (
+                "backup.to=/b,backup.secret=k,backup.schedule=0 3 31 2 *",
+                "no date matches",
             ),
             (
                 "backup.to=/b,backup.secret=k,backup.schedule=often",

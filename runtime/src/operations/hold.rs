@@ -119,7 +119,7 @@ impl Runtime {
 
     fn start_helper(&self, release: &Release) -> io::Result<Child> {
         let line = serde_json::to_string(release)? + "\n";
-        let mut command = self.helper();
+        let mut command = self.helper().into_std();
         // In a group of its own, a signal to the group of the holder does not reach it.
         command.arg(ARGUMENT).process_group(0).stdin(Stdio::piped());
         let mut helper = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;

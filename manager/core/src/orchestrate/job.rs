@@ -49,7 +49,7 @@ pub(crate) fn next_of(spec: &ServiceSpec, now: Timestamp) -> Result<Option<Times
     let Some(schedule) = &spec.schedule else {
         return Ok(None);
     };
-    cron::next_run(schedule, now).map(Some)
+    cron::next_run(&schedule.cron, &schedule.timezone, now).map(Some)
 }
 
 /// The number of slots of a run that have completed.
@@ -139,7 +139,7 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
         return;
     }
     // Admission checked the schedule. If this build cannot parse it, it never fires again.
-    let clock = CronSchedule::new(schedule).ok();
+    let clock = CronSchedule::new(&schedule.cron, &schedule.timezone).ok();
     let due = clock.as_ref().map_or(first, |c| c.last(first, now));
     let next_at = clock.and_then(|c| c.next(now));
     let late = !schedule.starting_deadline.is_zero() && now.since(due) > schedule.starting_deadline;

@@ -205,7 +205,8 @@ impl Group<'_> {
         self.edit(|v| {
             if v.upkeep.next_backup.is_some_and(|at| at <= now) {
                 let times = v.upkeep.protection.backup.as_ref().and_then(BackupSpec::times);
-                v.upkeep.next_backup = times.and_then(|times| cron::next_run(&times, now).ok());
+                v.upkeep.next_backup =
+                    times.and_then(|times| cron::next_run(&times.cron, &times.timezone, now).ok());
             }
         });
     }

@@ -34,7 +34,8 @@ fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, now: Timestamp) {
     let new = volume.upkeep.protection.backup.as_ref();
     let times = new.and_then(BackupSpec::times);
     if times != old.as_ref().and_then(BackupSpec::times) {
-        volume.upkeep.next_backup = times.and_then(|times| cron::next_run(&times, now).ok());
+        volume.upkeep.next_backup =
+            times.and_then(|times| cron::next_run(&times.cron, &times.timezone, now).ok());
     }
     if new.map(|b| &b.to) != old.as_ref().map(|b| &b.to) {
         volume.upkeep.last_backup = None;
