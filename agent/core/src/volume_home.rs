@@ -74,8 +74,11 @@ pub fn next(folder: Folder, claim: &VolumeClaim, created_at: Timestamp) -> HomeS
         {
             HomeStep::Use
         }
-        (Folder::Removed(epoch), _) if epoch == claim.epoch => HomeStep::Claim,
+        // A removal may have been that of an earlier volume with this name, which has reached the same epoch.
         (_, Take) | (Folder::Arriving, Create | Adopt | Home) => HomeStep::Wait,
+        (Folder::Removed(epoch), _) if epoch == claim.epoch => HomeStep::Claim,
+        // The managers have made a new volume before the node has reported the removal.
+        (Folder::Removed(epoch), Adopt) if epoch > claim.epoch => HomeStep::Claim,
         (_, Reset) => HomeStep::Empty,
         (_, Create) | (Folder::Unclaimed | Folder::Claimed { .. }, Adopt) => HomeStep::Claim,
         (Folder::Missing | Folder::Removed(_) | Folder::Gone { .. }, Adopt) | (_, Home) => HomeStep::Refuse,
@@ -101,7 +104,8 @@ mod tests {
         let gone = |epoch, since| Folder::Gone { epoch, since };
         for (folder, steps) in [
             (Folder::Missing, [Claim, Empty, Refuse, Refuse, Wait]),
-            (Folder::Removed(2), [Claim; 5]),
+            (Folder::Removed(2), [Claim, Claim, Claim, Claim, Wait]),
+            (Folder::Removed(3), [Claim, Empty, Claim, Refuse, Wait]),
             (Folder::Removed(1), [Claim, Empty, Refuse, Refuse, Wait]),
             (Folder::Unclaimed, [Claim, Empty, Claim, Refuse, Wait]),
             (Folder::Arriving, [Wait, Empty, Wait, Wait, Wait]),

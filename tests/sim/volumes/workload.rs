@@ -178,7 +178,7 @@ impl Cluster {
             11 | 12 => ("backups asked", admit::back_up_volume(state, reports, name, now)),
             13 => (
                 "removals asked",
-                admit::remove_snapshot(state, reports, name, &id, &history, now),
+                admit::remove_snapshot(state, reports, name, (&id, ""), &history, now),
             ),
             14..=16 => {
                 return self.restore(RestoreRequest {

@@ -43,6 +43,9 @@ so it does not survive the loss of the node: use backups for that.")]
         /// Remove the snapshot or the diverged copy with this ID
         #[arg(long, requires = "id")]
         rm: bool,
+        /// Remove it from this node, if several nodes have the ID
+        #[arg(long, requires = "rm")]
+        node: Option<String>,
         /// Show only the ID
         #[arg(long, short)]
         quiet: bool,
@@ -235,6 +238,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
         }
         CopyCommand::Snapshot {
             rm: true,
+            node,
             quiet,
             wait,
             volume,
@@ -243,6 +247,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             let request = RemoveSnapshotRequest {
                 name: volume,
                 id: id.unwrap_or_default(),
+                node: node.unwrap_or_default(),
             };
             let work = calls.remove_snapshot(request).await?.into_inner();
             let result = |done: &Done| {
@@ -256,6 +261,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
         }
         CopyCommand::Snapshot {
             rm: false,
+            node: _,
             quiet,
             wait,
             volume,
@@ -423,7 +429,7 @@ fn reason_to_skip(volume: &ClusterVolume) -> Option<String> {
             .find(|copy| copy.is_standby && copy.lag_ms.is_some())
     }) {
         return Some(format!(
-            "volume {name} has a standby on {}: use `rswarm volume promote {name}`",
+            "volume {name} has a standby on {}: use `rswarm volume promote {name} --accept-loss`",
             copy.node
         ));
     }

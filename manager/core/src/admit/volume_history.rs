@@ -155,10 +155,7 @@ pub(super) fn named_node(state: &State, volume: &str, reference: &str) -> Result
     }
     let key = state.find(Kind::Node, reference).map_err(|error| {
         let refusal = Refusal::from(error);
-        Refusal::new(
-            refusal.kind(),
-            format!("volume {volume}: {refusal}: `rswarm node ls` shows the nodes"),
-        )
+        Refusal::new(refusal.kind(), format!("volume {volume}: {refusal}"))
     })?;
     Ok(if let Key::Node(id) = key { Some(id) } else { None })
 }

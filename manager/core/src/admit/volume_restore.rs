@@ -65,6 +65,11 @@ impl<'a> ContentsChoice<'a> {
     fn lacks(&self, name: &str, what: &str) -> Refusal {
         let asked = &self.request.name;
         let mut way_out = format!("choose an ID from `rswarm volume history {name}`");
+        if !self.request.backups.from.is_empty() {
+            way_out = format!(
+                "the repository must be the folder {name} below --from, so leave that name out there; or {way_out} --from …"
+            );
+        }
         if name != asked {
             way_out = format!("{way_out}, or restore {asked} alone with --only");
         }

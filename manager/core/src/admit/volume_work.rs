@@ -242,22 +242,31 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
     ))
 }
 
-/// Orders the removal of a snapshot or a diverged copy from all volumes of a group. If several nodes have the ID, the oldest contents
-/// go.
+/// Orders the removal of a snapshot or a diverged copy from all volumes of a group. `node` chooses among the nodes that have the ID; it
+/// may be empty if there is only one.
 ///
 /// # Errors
-/// [`Refusal`] if the history lacks the ID on all nodes, or if a restore reads it.
+/// [`Refusal`] if the history lacks the ID on these nodes, if several have it, or if a restore reads it.
 pub fn remove_snapshot(
     state: &State,
     reports: &VolumeReports,
     name: &str,
-    id: &str,
+    (id, node): (&str, &str),
     history: &VolumeHistory,
     now: Timestamp,
 ) -> WorkDecision {
     let mut group = group(state, reports, name, "the removal of a snapshot", now)?;
-    let on_nodes = history.find(id).into_iter().filter(|line| line.node.is_some());
-    let Some(line) = on_nodes.min_by_key(|line| line.at) else {
+    let node = named_node(state, name, node)?;
+    let mut lines = history.find(id);
+    lines.retain(|line| line.node.is_some() && node.is_none_or(|node| line.node == Some(node)));
+    if lines.iter().any(|line| line.node != lines[0].node) {
+        let hosts = Vec::from_iter(lines.iter().filter_map(|line| Some(host_name(state, line.node?))));
+        return Err(Refusal::invalid(format!(
+            "volume {name} has contents with the ID {id} on {}, which may differ: choose one with --node",
+            hosts.join(" and ")
+        )));
+    }
+    let Some(line) = lines.first() else {
         let way_out =
             format!("see the IDs in `rswarm volume history {name}`. Backups are removed by backup.keep");
         return Err(history.lacks(name, &format!("snapshot or diverged copy {id:.80}"), &way_out));

@@ -230,7 +230,13 @@ impl Group<'_> {
             .iter()
             .map(|h| h.target)
             .chain(volume.home)
-            .chain(upkeep.other_nodes());
+            .chain(upkeep.orders.iter().filter_map(|order| order.node))
+            // The transfer to a standby is not the progress of other work.
+            .chain(
+                upkeep
+                    .other_nodes()
+                    .filter(|_| upkeep.handover.is_none() && upkeep.orders.is_empty()),
+            );
         let mut workers = workers.filter(|node| !self.is_away(*node));
         let diverged = self
             .reports

@@ -147,7 +147,7 @@ impl Group<'_> {
         };
         self.volumes.iter().find(is_taken).map_or(Ok(()), |Volume { name, .. }| {
             Err(format!(
-                "the node has a stray folder of volume {name}: save what you need of it, and run `rswarm volume rm {name}` there"
+                "the node has a stray folder of volume {name}: save what you need of it, and run `rswarm volume rm {name}` there; the managers see that after a few seconds"
             ))
         })
     }

@@ -416,7 +416,8 @@ impl Volumes for VolumesRpc {
         &self,
         request: Request<wire::RemoveSnapshotRequest>,
     ) -> RpcResult<wire::VolumeWork> {
-        let (call, wire::RemoveSnapshotRequest { name, id }) = self.call(request, |r| vec![&r.name]).await?;
+        let (call, wire::RemoveSnapshotRequest { name, id, node }) =
+            self.call(request, |r| vec![&r.name]).await?;
         let history = match call
             .sources(Role::Deploy, (&name, ""), &BackupChoice::default())
             .map(without_backups)
@@ -434,7 +435,7 @@ impl Volumes for VolumesRpc {
                 state,
                 reports,
                 &name,
-                &id,
+                (&id, &node),
                 history.as_ref().map_err(Clone::clone)?,
                 now,
             )

@@ -59,7 +59,7 @@ fn decide(hosts: &Hosts, line: &str) -> WorkDecision {
         "promote" => admit::promote_volume(state, reports, name, word(2), flags.contains_key("accept"), now),
         "snapshot" => admit::snapshot_volume(state, reports, name, word(2), &own, now),
         "backup" => admit::back_up_volume(state, reports, name, now),
-        "rm" => admit::remove_snapshot(state, reports, name, word(2), &own, now),
+        "rm" => admit::remove_snapshot(state, reports, name, (word(2), &flag("node")), &own, now),
         "update" => {
             admit::update_volume(state, reports, name, &flags, now).map(|made| (made, BegunWork::default()))
         }
@@ -146,6 +146,8 @@ fn each_refusal_names_the_volume_and_the_way_out() {
         ("snapshot data new | data:?", "may be taken"),
         ("backup data", "volume data has no place for backups"),
         ("rm data old | data:old@2", "ok data+wal old on 2"),
+        ("rm data old | data:old@1 data:old@2", "choose one with --node"),
+        ("rm data old node=n2 | data:old@1 data:old@2", "ok data+wal old on 2"),
         ("rm data b1 | data:b1", "Backups are removed by backup.keep"),
         ("update data max_pause=1s", "service"),
         ("restore data latest", "volume data has no backup"),
