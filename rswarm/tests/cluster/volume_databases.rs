@@ -58,8 +58,12 @@ fn prepare(bed: &Bed) -> Outcome {
     let acks = bed.hosts.dir().join("acks");
     fs::create_dir(&acks)?;
     fs::set_permissions(&acks, Permissions::from_mode(0o777))?;
-    let line = format!("image build -q -t databases:1 {IMAGE}");
-    (bed.hosts.all().iter()).try_for_each(|host| bed.ok(host.number, &line).map(drop))
+    bed.ok(1, &format!("image build -q -t databases:1 {IMAGE}"))?;
+    // A build on each host would give other IDs, and the services are pinned to one.
+    let archive = bed.hosts.dir().join("databases.tar");
+    bed.ok(1, &format!("image save -o {} databases:1", archive.display()))?;
+    let line = format!("image load -i {}", archive.display());
+    (bed.hosts.all().iter().skip(1)).try_for_each(|host| bed.ok(host.number, &line).map(drop))
 }
 
 /// Starts the databases on h2, each with the settings of its volumes as the inside of a YAML map.

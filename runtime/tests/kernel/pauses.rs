@@ -121,7 +121,7 @@ fn holds(host: Host) -> Result<(), Failed> {
         let hold = runtime.hold(&ids, long)?;
         let before = used();
         let command = ExecConfig {
-            argv: vec!["true".into()],
+            argv: ["sh", "-c", ":"].map(str::to_owned).into(),
             ..ExecConfig::default()
         };
         let mut session = runtime.exec("busy", &command)?;
