@@ -380,14 +380,16 @@ fn large_transfers_arrive_unchanged() {
     }
     // Datagrams up to sizes that must be fragmented.
     let lengths = [1usize, 1300, 1342, 1343, 1362, 1363, 1472, 4000, 20_000];
-    for (ip, length) in FAMILIES.iter().flat_map(|(ip, _)| lengths.map(|l| (ip, l))) {
-        let got = inside(&b, || UdpSocket::bind((ip(3), PORT + 1)).unwrap()).unwrap();
+    let cases = FAMILIES.iter().flat_map(|(ip, _)| lengths.map(|l| (ip, l)));
+    // Each case has a port of its own, because a datagram of the last one may still be on its way.
+    for (port, (ip, length)) in (PORT + 1..).zip(cases) {
+        let got = inside(&b, || UdpSocket::bind((ip(3), port)).unwrap()).unwrap();
         got.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
         inside(&a, || {
             let socket = UdpSocket::bind((ip(2), 0)).unwrap();
             // The first datagram only finds out the MTU of the path.
             for _ in 0..3 {
-                let _ = socket.send_to(&pattern[..length], (ip(3), PORT + 1));
+                let _ = socket.send_to(&pattern[..length], (ip(3), port));
                 std::thread::sleep(Duration::from_millis(20));
             }
         })
