@@ -13,6 +13,7 @@ use crate::volume_files::{make_odd_files, odd_files};
 use crate::volume_standbys::standby_has_writes;
 
 /// The places of a move on its source, its target and the leader. A move takes one of each list. The first ones are for every run.
+/// A target that is no standby writes no journal.
 const MOVE: [&[&str]; 3] = [
     &[
         "volume.after_seal",
@@ -38,9 +39,6 @@ const MOVE: [&[&str]; 3] = [
         "volume.patch.before_sync",
         "volume.replica.before_state",
         "volume.replica.after_state",
-        "volume.stage.after_segment",
-        "volume.stage.before_mark",
-        "volume.stage.after_mark",
         "volume.after_stage",
         "volume.before_take",
         "volume.take.before_rename",
