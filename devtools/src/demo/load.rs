@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::Timestamp;
@@ -26,19 +26,23 @@ struct Target {
 }
 
 /// Numbers of requests.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Requests {
     /// All requests.
     pub sent: u64,
     /// Requests that failed while all hosts were connected.
     pub failed: u64,
-    /// Requests that failed while a host was disconnected: [`Load::set_host_lost`].
+    /// Requests that failed while a host was disconnected: [`Load::during_loss`].
     pub failed_during_loss: u64,
+    /// The time, the address and the error of the first request in `failed`.
+    pub first_failure: Option<String>,
 }
 
 struct Shared {
     stop: AtomicBool,
-    host_lost: AtomicBool,
+    /// How often a host was disconnected or counted as replaced. The number is odd during a loss.
+    loss_changes: AtomicU64,
+    first_failure: OnceLock<String>,
     sent: AtomicU64,
     failed: AtomicU64,
     failed_during_loss: AtomicU64,
@@ -61,7 +65,8 @@ impl Load {
         };
         let shared = Arc::new(Shared {
             stop: AtomicBool::new(false),
-            host_lost: AtomicBool::new(false),
+            loss_changes: AtomicU64::new(0),
+            first_failure: OnceLock::new(),
             sent: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             failed_during_loss: AtomicU64::new(0),
@@ -95,10 +100,13 @@ impl Load {
         }
     }
 
-    /// Records whether a host is disconnected. Failed requests are then counted separately, because the cluster may
-    /// still send them to tasks of that host.
-    pub(super) fn set_host_lost(&self, lost: bool) {
-        self.shared.host_lost.store(lost, Ordering::SeqCst);
+    /// Does work that disconnects a host, and waits until the cluster avoids it. Failed requests that overlap with the work are counted
+    /// separately, because the cluster may send them to tasks of that host.
+    pub(super) fn during_loss<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.shared.loss_changes.fetch_add(1, Ordering::SeqCst);
+        let result = work();
+        self.shared.loss_changes.fetch_add(1, Ordering::SeqCst);
+        result
     }
 
     /// Stops the clients and returns the numbers of requests.
@@ -109,6 +117,7 @@ impl Load {
             sent: count(&self.shared.sent),
             failed: count(&self.shared.failed),
             failed_during_loss: count(&self.shared.failed_during_loss),
+            first_failure: self.shared.first_failure.get().cloned(),
         }
     }
 
@@ -136,20 +145,22 @@ impl Shared {
             // so it cannot miss a request.
             target.open.fetch_add(1, Ordering::SeqCst);
             if target.enabled.load(Ordering::SeqCst) {
-                // A host may be disconnected before the request or during it; both can make the request fail.
-                let lost_before = self.host_lost.load(Ordering::SeqCst);
+                // A request to a lost host may begin before the loss, and reach its time limit after it.
+                let changes = self.loss_changes.load(Ordering::SeqCst);
                 let result = request(target.address);
                 self.sent.fetch_add(1, Ordering::SeqCst);
                 match result {
                     Ok(_) => {}
-                    Err(_) if lost_before || self.host_lost.load(Ordering::SeqCst) => {
+                    Err(_) if changes % 2 == 1 || changes != self.loss_changes.load(Ordering::SeqCst) => {
                         self.failed_during_loss.fetch_add(1, Ordering::SeqCst);
                     }
                     Err(e) => {
                         self.failed.fetch_add(1, Ordering::SeqCst);
                         // The logs of the daemons have the same times.
-                        let now = now().rfc3339();
-                        eprintln!("{now} a request to {} failed: {e}", target.address);
+                        let failure =
+                            format!("{} a request to {} failed: {e}", now().rfc3339(), target.address);
+                        eprintln!("{failure}");
+                        self.first_failure.get_or_init(|| failure);
                     }
                 }
             }
@@ -187,5 +198,27 @@ pub(super) fn exchange(address: SocketAddr, request: &str, timeout: Duration) ->
         Err(std::io::Error::other(format!(
             "the response is not 200 OK: {text:.80}"
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_request_that_outlasts_a_whole_loss_belongs_to_it() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let load = Load::start(&[server.local_addr().unwrap()], None);
+        let open = [(); CLIENTS].map(|()| server.accept().unwrap());
+        load.during_loss(|| ());
+        load.shared.stop.store(true, Ordering::SeqCst);
+        drop(open);
+        let requests = load.end();
+        assert_eq!(
+            (requests.failed, requests.failed_during_loss),
+            (0, CLIENTS as u64)
+        );
     }
 }

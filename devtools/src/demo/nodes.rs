@@ -53,8 +53,8 @@ struct Measurements {
     heal: f64,
     update: f64,
     replace: f64,
-    /// Number of containers that restarted because of the loss of the leader.
-    restarted: usize,
+    /// The containers that restarted because of the loss of the leader.
+    restarted: Vec<String>,
     requests: Requests,
     writes: writes::Counts,
     ledger: Ledger,
@@ -66,6 +66,7 @@ impl Measurements {
             sent,
             failed,
             failed_during_loss,
+            ..
         } = self.requests;
         json!({
             "requests": sent, "failed": failed, "deploy_s": self.deploy, "scale_s": self.scale,
@@ -73,18 +74,34 @@ impl Measurements {
             "leader_failover_s": self.failover, "node_loss_s": self.rescheduled, "node_loss_served_s": self.served,
             "node_loss_failed_requests": failed_during_loss, "heal_s": self.heal,
             "writes": self.writes.acknowledged, "failed_writes": self.writes.failed, "lost_writes": self.writes.lost,
-            "restarted_tasks": self.restarted, "failed_requests": failed,
+            "restarted_tasks": self.restarted.len(), "failed_requests": failed,
             "volume_move_s": self.ledger.moved, "volume_promote_s": self.ledger.promoted,
             "volume_writes": self.ledger.acknowledged.len(), "lost_volume_writes": self.ledger.lost.len(),
         })
     }
 
-    /// Whether no request failed without a lost host, no write was lost, and no container restarted needlessly.
-    fn passed(&self) -> bool {
-        self.requests.failed == 0
-            && self.writes.lost == 0
-            && self.ledger.lost.is_empty()
-            && self.restarted == 0
+    /// Why the demo has failed: a request failed without a lost host, a write was lost, or a container restarted needlessly.
+    fn faults(&self) -> Vec<String> {
+        let (requests, lost) = (&self.requests, &self.ledger.lost);
+        let first = requests.first_failure.as_deref().unwrap_or_default();
+        let all = [
+            (
+                requests.failed > 0,
+                format!("{} requests failed; the first: {first}", requests.failed),
+            ),
+            (
+                self.writes.lost > 0,
+                format!("{} writes to the managers were lost", self.writes.lost),
+            ),
+            (!lost.is_empty(), format!("the volume has lost {lost:?}")),
+            (
+                !self.restarted.is_empty(),
+                format!("the loss of the leader has restarted {:?}", self.restarted),
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(is_true, fault)| is_true.then_some(fault))
+            .collect()
     }
 }
 
@@ -125,7 +142,7 @@ fn run_on_hosts(args: &Args, stop: &AtomicBool) -> Result<u8, DemoError> {
     if outcome.is_ok() && !args.once {
         demo.wait_for_ctrl_c();
     }
-    if !outcome.as_ref().is_ok_and(Measurements::passed) {
+    if !outcome.as_ref().is_ok_and(|results| results.faults().is_empty()) {
         for host in hosts.all() {
             eprintln!("# last log lines of the daemon on {}:\n{}", host.name, host.log());
         }
@@ -141,7 +158,12 @@ fn run_on_hosts(args: &Args, stop: &AtomicBool) -> Result<u8, DemoError> {
         return Err(DemoError::new(format!("left behind: {left:?}")));
     }
     line("# the demo removed everything that it created");
-    Ok(u8::from(!results.passed()))
+    let faults = results.faults();
+    if faults.is_empty() {
+        Ok(0)
+    } else {
+        Err(DemoError::new(faults.join("; ")))
+    }
 }
 
 /// A running demo.
@@ -317,24 +339,23 @@ impl ClusterDemo<'_> {
             Ok((reachable, String::new()))
         })?;
         let after = self.containers()?;
-        let is_unchanged = |(name, pid): &(&String, &u64)| after.get(*name) == Some(*pid);
-        results.restarted = before.len() - before.iter().filter(is_unchanged).count();
+        let changed = before.iter().filter(|(name, pid)| after.get(*name) != Some(*pid));
+        results.restarted = changed.map(|(name, _)| name.clone()).collect();
         line(format!(
             "# {} of {} containers restarted because of the lost leader",
-            results.restarted,
+            results.restarted.len(),
             before.len()
         ));
         Ok(())
     }
 
-    fn lose_a_worker(&self, lost: &Host, load: &Load, results: &mut Measurements) -> Result<(), DemoError> {
+    /// Disconnects a worker, and waits until its tasks run elsewhere and no request goes to them.
+    fn disconnect(&self, lost: &Host, results: &mut Measurements) -> Result<(), DemoError> {
         let manager = self.host(1);
         line(format!(
             "\n# disconnecting the worker {} from the other hosts; clients can still reach it",
             lost.name
         ));
-        // Until the managers notice the loss, some requests are sent to tasks of the lost host and fail.
-        load.set_host_lost(true);
         self.hosts.isolate(&[lost])?;
         let began = Instant::now();
         self.wait_for("tasks of shop_web run on other hosts", SCALED_WEB_TASKS, |_| {
@@ -355,7 +376,11 @@ impl ClusterDemo<'_> {
             },
         )?;
         results.served = began.elapsed().as_secs_f64();
-        load.set_host_lost(false);
+        Ok(())
+    }
+
+    fn lose_a_worker(&self, lost: &Host, load: &Load, results: &mut Measurements) -> Result<(), DemoError> {
+        load.during_loss(|| self.disconnect(lost, results))?;
         self.run_shown(1, &["node", "ls"])?;
         self.run_shown(1, &["service", "ps", "shop_web"])?;
         self.promote_the_standby(&mut results.ledger)?;
@@ -474,7 +499,7 @@ fn print_summary(results: &Measurements) {
             "leader lost: time to the next write",
             format!("{:.2} s", results.failover),
         ),
-        ("  restarted containers", results.restarted.to_string()),
+        ("  restarted containers", results.restarted.len().to_string()),
         (
             "worker lost: tasks run on other hosts",
             format!("{:.2} s", results.rescheduled),
