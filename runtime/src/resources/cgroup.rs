@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::config::ContainerConfig;
 use crate::resources::devices;
@@ -15,9 +15,11 @@ use crate::sys;
 
 /// Folder at which the host mounts the cgroup file systems.
 pub(crate) const ROOT: &str = "/sys/fs/cgroup";
-/// Maximum number of attempts to remove a cgroup folder, and the time between two attempts. The kernel refuses the removal for a short time
-/// after the last process of the cgroup has ended.
-const REMOVE_TRIES: u32 = 50;
+/// Maximum number of attempts to kill the processes of a cgroup.
+const KILL_TRIES: u32 = 50;
+/// Longest wait for the kernel to release the folders of a container. On a busy host, killed processes need long to free their memory.
+const RELEASE_LIMIT: Duration = Duration::from_secs(3);
+/// Time between two attempts to kill or to remove.
 const REMOVE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Detects the cgroup features of the host. `None` if the host has no cgroup hierarchy.
@@ -379,7 +381,7 @@ pub(crate) fn kill_rest(plan: &CgroupPlan) {
     if plan.v2 && fs::write(folder.join("cgroup.kill"), "1").is_ok() {
         return;
     }
-    for _ in 0..REMOVE_TRIES {
+    for _ in 0..KILL_TRIES {
         let left = processes(folder);
         if left.is_empty() {
             return;
@@ -396,10 +398,11 @@ pub(crate) fn remove(plan: &CgroupPlan) {
     kill_rest(plan);
     // These folders may have been created after the start.
     let late = ["freezer", CPUSET].map(|controller| late_folder(plan, controller).filter(|_| !plan.v2));
+    let began = Instant::now();
     for folder in plan.folders.iter().chain(late.iter().flatten()) {
-        for _ in 0..REMOVE_TRIES {
+        loop {
             match fs::remove_dir(folder) {
-                Err(e) if e.raw_os_error() == Some(libc::EBUSY) => {
+                Err(e) if e.raw_os_error() == Some(libc::EBUSY) && began.elapsed() < RELEASE_LIMIT => {
                     // The container may have created folders below, if it was privileged.
                     subfolders(folder).iter().for_each(|below| remove_all(below));
                     // The kernel releases the cgroup of a dead process shortly after its parent was notified.
