@@ -30,6 +30,9 @@ const MUST_HAPPEN: &[&str] = &[
     "discard staged",
     "finish take",
     "drop copy",
+    "return mirror",
+    "drop lent mirror",
+    "rounds beside a backup",
     "drop restoring",
 ];
 

@@ -58,6 +58,22 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }
 
+/// Turns the error that a file is missing into `None`.
+///
+/// # Errors
+/// Each other error of `result`.
+pub fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// The bytes that copies of volumes leave free for running tasks, on a disk of `size` bytes: 5 %, and at most 2 GiB.
+pub fn disk_reserve(size: u64) -> u64 {
+    (size / 20).min(2 << 30)
+}
+
 /// A file that is written piece by piece. If it never gets its final name, it is removed, so that it takes no space on a full disk.
 #[derive(Debug)]
 pub struct TemporaryFile {

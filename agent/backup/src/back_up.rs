@@ -19,7 +19,7 @@ use crate::request::{NewBackup, StoredBackup};
 use crate::source::{SourceCounts, SourceFolder};
 use crate::tags;
 
-/// Longest wait for the exclusive lock of another program. The standbys of the volume get no newer copy meanwhile.
+/// Longest wait for the exclusive lock of another program.
 const LOCK_WAIT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 60 });
 /// Time between two looks at that lock.
 const LOCK_LOOK_EVERY: Duration = Duration::from_secs(2);

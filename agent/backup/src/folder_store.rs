@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use files::{PRIVATE, TemporaryFile, sync_parent};
+use files::{PRIVATE, TemporaryFile, sync_parent, unless_missing};
 use rustic_core::Id;
 
 use crate::store::{READ_MAX, Store};
@@ -19,13 +19,6 @@ const TEMPORARY: &str = "tmp";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 pub(crate) struct FolderStore(pub(crate) PathBuf);
-
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
-}
 
 fn collect(folder: &Path, levels: u8, found: &mut Vec<(String, u64)>) -> io::Result<()> {
     for entry in unless_missing(fs::read_dir(folder))?.into_iter().flatten() {

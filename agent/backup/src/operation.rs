@@ -8,6 +8,7 @@ use crate::{back_up, restore, retention, tags};
 
 /// Maximum number of backups in an answer, so that it fits into one message between nodes.
 const LISTED_MAX: usize = 10_000;
+const GONE: &str = "the repository with the earlier backups is not there: mount its share or bring it back; to begin again, run `restic init` for this place";
 
 pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Result<RepositoryAnswer, String> {
     let place = RepositoryPlace::new(&request.repository, &request.secret, activity)?;
@@ -17,7 +18,13 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
             .ok_or_else(|| "there is no repository: check the place and the name of the volume".to_owned())
     };
     let (mut backups, damaged) = match &request.operation {
-        RepositoryOperation::BackUp(new) => (vec![back_up::back_up(&place.open_or_create()?, new)?], 0),
+        RepositoryOperation::BackUp(new) => {
+            let repository = match new.has_repository {
+                true => place.open()?.ok_or(GONE)?,
+                false => place.open_or_create()?,
+            };
+            (vec![back_up::back_up(&repository, new)?], 0)
+        }
         RepositoryOperation::ThinOut(rules) => (retention::thin_out(&existing()?, rules)?, 0),
         RepositoryOperation::List => {
             let (all, damaged) = place

@@ -18,7 +18,7 @@ pub struct RepositoryRequest {
 /// The kinds of work on a repository.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum RepositoryOperation {
-    /// Stores a folder, and returns its backup. It creates the repository if there surely is none.
+    /// Stores a folder, and returns its backup. The first backup creates the repository if there surely is none.
     BackUp(NewBackup),
     /// Removes the backups that the rules do not keep, and returns them. It does nothing while another program has a lock.
     ThinOut(Retention),
@@ -46,6 +46,8 @@ pub struct NewBackup {
     pub folder: PathBuf,
     /// The time of its contents, in milliseconds since 1970.
     pub at_ms: u64,
+    /// Whether the volume has made a backup at this place. A missing repository is an error then: its share may not be mounted.
+    pub has_repository: bool,
     /// The number of entries below the folder, and the sum of the lengths of its regular files, each inode once. With other
     /// numbers, the backup fails.
     pub expected: Option<(u64, u64)>,

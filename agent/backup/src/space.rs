@@ -4,9 +4,6 @@ use std::path::Path;
 
 use units::Bytes;
 
-/// Bytes that stay free, or a twentieth of a smaller disk.
-const RESERVE: u64 = 256 << 20;
-
 /// Checks that the disk with `folder` has room for `needed` bytes, and a reserve.
 ///
 /// # Errors
@@ -16,7 +13,7 @@ pub fn check_space(folder: &Path, needed: u64) -> Result<(), String> {
     let disk =
         rustix::fs::statvfs(folder).map_err(|e| format!("cannot read the free space of {place}: {e}"))?;
     let [free, size] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-    let needed = needed.saturating_add(RESERVE.min(size / 20));
+    let needed = needed.saturating_add(files::disk_reserve(size));
     if free < needed {
         let (free, needed) = (Bytes(free), Bytes(needed));
         return Err(format!(

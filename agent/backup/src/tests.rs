@@ -142,6 +142,7 @@ impl Bench {
             lineage: 1,
             folder: self.path("data"),
             at_ms: days * DAY_MS,
+            has_repository: false,
             expected: None,
         }
     }
@@ -233,6 +234,15 @@ fn only_a_place_that_is_surely_empty_gets_a_repository() {
     fails(back_up(&bench), "create or mount it");
     fails(bench.ask(RepositoryOperation::List), "create or mount it");
     assert!(!bench.path("to").exists());
+
+    // A share that is not mounted is an empty folder.
+    fs::create_dir(bench.path("to")).unwrap();
+    let later = NewBackup {
+        has_repository: true,
+        ..bench.new_backup("two", 2)
+    };
+    fails(bench.ask(RepositoryOperation::BackUp(later)), "mount its share");
+    assert!(!bench.path("to/shop").exists());
 
     // A creation that was interrupted has left a key.
     fs::create_dir_all(bench.path("to/shop/keys")).unwrap();

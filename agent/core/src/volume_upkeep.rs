@@ -1,14 +1,16 @@
-//! Decides what a node does for the copies of a group of volumes: one step at a time, from its duties and its folders.
+//! Decides what a node does for the copies of a group of volumes: one step at a time and a backup beside it, from its duties and its folders.
 //!
 //! The executor looks at the folders, asks [`next`], does the step, and records its end in the [`UpkeepMemory`]. Duties may be old. So no
 //! rule acts on a missing duty, on a lower epoch than that of the folders, or on the absence of work that is newer than the duty.
 
+mod backup;
 mod choice;
 mod folders;
 mod group;
 mod home;
 mod local;
 mod memory;
+mod orders;
 mod peers;
 mod receiver;
 mod step;
@@ -21,9 +23,10 @@ use model::object::WorkKind;
 use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport, WorkResult};
 use model::{Bytes, Timestamp};
 
+pub use backup::next_backup;
 use choice::Choice;
 pub use group::{GroupMember, VolumeGroup};
-pub use local::{DataFolder, FolderSeal, HomeFolder, LocalCopy, LocalVolume};
+pub use local::{DataFolder, FolderSeal, HomeFolder, LentMirror, LocalCopy, LocalVolume};
 pub use memory::UpkeepMemory;
 pub use peers::ServeAnswer;
 pub use step::{PULL_WAIT, PullRequest, PullSource, RetiredPlace, StepFailure, StepSuccess, VolumeStep};
@@ -46,6 +49,7 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
             home::seals(&mut choice);
             home::orders(&mut choice);
             receiver::target(&mut choice);
+            (backup::give_back(group, |_| true).into_iter()).for_each(|step| choice.want(step));
             home::rounds(&mut choice);
             folders::clean(group)
                 .into_iter()
@@ -56,7 +60,7 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
             choice.complain(why.clone());
             // A restore is the way out, and fills only a folder of its own.
             let restores = group.restores_here();
-            let order = home::open_order(group).map(|(order, _)| order.number);
+            let order = orders::next_order(group).map(|(order, _)| order.number);
             match if restores { order } else { work } {
                 Some(number) => choice.give_up(number, why),
                 None if restores => receiver::target(&mut choice),
@@ -86,7 +90,7 @@ fn waiting_work(group: &VolumeGroup) -> Option<u64> {
     });
     handover
         .map(|(handover, _)| handover.number)
-        .or_else(|| Some(home::open_order(group)?.0.number))
+        .or_else(|| Some(orders::next_order(group)?.0.number))
 }
 
 /// Whether a running step goes on after the duties have changed. `group` has the new duties, with the folders and the memory from
@@ -99,7 +103,9 @@ pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timest
         // A report without a seal lets the managers end the duty, so no report may confirm the new duties before the seal has ended.
         (Seal { number, .. }, wanted) => matches!(wanted, Seal { number: own, .. } if own == *number),
         (Round { .. } | Checksum(_) | Pull(_) | FetchImages { .. }, wanted) => *step == wanted,
-        (Restore { .. } | SaveSnapshot { .. } | BackUp { .. }, wanted) => *step == wanted,
+        (Restore { .. } | SaveSnapshot { .. }, wanted) => *step == wanted,
+        (BackUp { .. }, _) => next_backup(group).as_ref() == Some(step),
+        (LendMirrors { .. } | ReturnMirror(..) | DropLentMirror(..), _) => true,
         (
             Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_),
             _,
@@ -147,7 +153,12 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
             received: received.unwrap_or_default(),
             pause: group.memory.pause(),
             results,
-            problem: problem.clone(),
+            problem: match group.memory.warnings.get(&volume.name) {
+                Some(warning) if problem.is_empty() && volume.upkeep.protection.backup.is_some() => {
+                    warning.clone()
+                }
+                Some(_) | None => problem.clone(),
+            },
             ..report_of_folders(member.local)
         };
         (member.name(), report)
@@ -175,7 +186,10 @@ fn report_of_folders(local: &LocalVolume) -> VolumeReport {
         sealed: local.seal().map(|seal| seal.contents.clone()),
         copy: local.copy.whole.clone(),
         // The managers keep a node's duty as long as it has files that a step must deal with.
-        has_copy: local.copy.has_files || !local.restoring.is_empty() || local.folder == DataFolder::Arriving,
+        has_copy: local.copy.has_files
+            || local.lent.is_some()
+            || !local.restoring.is_empty()
+            || local.folder == DataFolder::Arriving,
         diverged: u32::try_from(local.diverged.len()).unwrap_or(u32::MAX),
         ..VolumeReport::default()
     }

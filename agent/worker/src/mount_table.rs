@@ -1,9 +1,11 @@
 //! Finds the file system and the folder behind a path. By this, the agent recognizes a volume in a container, where it
 //! is mounted at another path than on the host.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use runtime::{ContainerInfo, ContainerState};
+use rustix::io::Errno;
 
 /// A folder or file on a file system, independent of the path at which it is mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,36 +42,55 @@ fn plain(text: &str) -> String {
 }
 
 /// The mounts of a process whose lines in `mountinfo` are wanted. Empty if the process has ended.
-fn mounts_where(process: &str, is_wanted: fn(&&str) -> bool) -> Vec<(MountLocation, PathBuf)> {
-    let bytes = std::fs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
+fn mounts_where(process: &str, is_wanted: fn(&&str) -> bool) -> io::Result<Vec<(MountLocation, PathBuf)>> {
+    let bytes = match std::fs::read(format!("/proc/{process}/mountinfo")) {
+        // The kernel answers with EINVAL for a process that has left its namespaces.
+        Err(e)
+            if matches!(
+                Errno::from_io_error(&e),
+                Some(Errno::NOENT | Errno::SRCH | Errno::INVAL)
+            ) =>
+        {
+            Vec::new()
+        }
+        read => read?,
+    };
     let text = String::from_utf8_lossy(&bytes);
-    text.lines().filter(is_wanted).filter_map(read_line).collect()
+    Ok(text.lines().filter(is_wanted).filter_map(read_line).collect())
 }
 
 fn all(process: &str) -> Vec<(MountLocation, PathBuf)> {
-    mounts_where(process, |_| true)
+    mounts_where(process, |_| true).unwrap_or_default()
 }
 
-fn locations_where(container: &ContainerInfo, is_wanted: fn(&&str) -> bool) -> Vec<MountLocation> {
-    let mounts = match container.state {
-        ContainerState::Running { pid } => mounts_where(&pid.to_string(), is_wanted),
-        ContainerState::Created | ContainerState::Exited(_) => Vec::new(),
-    };
-    mounts.into_iter().map(|(place, _)| place).collect()
+/// Which mounts of a container count.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum MountKinds {
+    All,
+    Writable,
 }
 
 /// The locations that are mounted in a container. Empty if the container is not running.
-pub(crate) fn mounts_of(container: &ContainerInfo) -> Vec<MountLocation> {
-    locations_where(container, |_| true)
+///
+/// # Errors
+/// The kernel does not show them, for example because this process has too many open files.
+pub(crate) fn read_mounts(container: &ContainerInfo, kinds: MountKinds) -> io::Result<Vec<MountLocation>> {
+    let is_wanted: fn(&&str) -> bool = match kinds {
+        MountKinds::All => |_| true,
+        MountKinds::Writable => {
+            |line| (line.split(' ').nth(5)).is_none_or(|options| !options.starts_with("ro"))
+        }
+    };
+    let mounts = match container.state {
+        ContainerState::Running { pid } => mounts_where(&pid.to_string(), is_wanted)?,
+        ContainerState::Created | ContainerState::Exited(_) => Vec::new(),
+    };
+    Ok(mounts.into_iter().map(|(place, _)| place).collect())
 }
 
-/// As [`mounts_of`], without the read-only mounts.
-pub(crate) fn writable_mounts_of(container: &ContainerInfo) -> Vec<MountLocation> {
-    locations_where(container, |line| {
-        line.split(' ')
-            .nth(5)
-            .is_none_or(|options| !options.starts_with("ro"))
-    })
+/// All mounts by [`read_mounts`], and none after an error.
+pub(crate) fn mounts_of(container: &ContainerInfo) -> Vec<MountLocation> {
+    read_mounts(container, MountKinds::All).unwrap_or_default()
 }
 
 /// Whether a volume, or a folder in the volume, is among the mounts.

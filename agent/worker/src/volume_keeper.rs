@@ -2,6 +2,7 @@
 //!
 //! Each group of volumes has one worker. It looks at the folders, does the step that `agent_core::volume_upkeep` chooses, and looks again.
 
+mod backup;
 mod group;
 mod link;
 mod pull;

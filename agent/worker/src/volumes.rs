@@ -6,6 +6,7 @@ mod error;
 mod handover;
 mod home;
 mod home_record;
+mod lent;
 mod mount;
 mod owner;
 mod plugin;

@@ -66,8 +66,8 @@ pub use volume_home::{missing as missing_volume, rehome_volume, remove_volumes};
 pub use volume_restore::{RestoreRequest, VolumeHistories, restore_volume};
 pub use volume_settings::check_sizes;
 pub use volume_work::{
-    BegunWork, WorkDecision, back_up_volume, cancel_handover, move_volume, promote_volume, remove_snapshot,
-    snapshot_volume, update_volume,
+    BegunWork, WorkDecision, back_up_volume, cancel_backups, cancel_handover, move_volume, promote_volume,
+    remove_snapshot, snapshot_volume, update_volume,
 };
 
 pub use crate::txn::{StackChange, StackVerdict};

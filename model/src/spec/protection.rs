@@ -116,6 +116,12 @@ impl BackupSpec {
         self.to.starts_with('/')
     }
 
+    /// The host and the optional port of the server, if the backups go to S3 with TLS.
+    pub fn tls_server(&self) -> Option<&str> {
+        let address = s3_address(&self.to).filter(|_| !self.to.starts_with("s3:http://"))?;
+        address.split('/').next()
+    }
+
     /// The repository of a volume, as `restic -r` takes it.
     pub fn repository(&self, volume: &str) -> String {
         let place = self.to.trim_end_matches('/');
@@ -160,6 +166,13 @@ impl BackupSpec {
     }
 }
 
+/// The part `HOST/BUCKET[/PATH]` of a place in S3.
+fn s3_address(to: &str) -> Option<&str> {
+    let rest = to.strip_prefix("s3:")?;
+    let mut starts = ["//", "https://", "http://"].into_iter();
+    Some(starts.find_map(|start| rest.strip_prefix(start)).unwrap_or(rest))
+}
+
 fn check_place(to: &str) -> Result<(), String> {
     const FORMS: &str =
         "write s3://HOST/BUCKET[/PATH], s3:http://HOST:PORT/BUCKET[/PATH] or the absolute path of a folder";
@@ -176,11 +189,9 @@ fn check_place(to: &str) -> Result<(), String> {
     if to.starts_with('/') {
         return Ok(());
     }
-    let Some(rest) = to.strip_prefix("s3:") else {
+    let Some(rest) = s3_address(to) else {
         return refuse("is neither S3 nor an absolute path");
     };
-    let mut starts = ["//", "https://", "http://"].into_iter();
-    let rest = starts.find_map(|start| rest.strip_prefix(start)).unwrap_or(rest);
     let mut parts = rest.split('/');
     let (host, bucket) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if rest.contains('@') {

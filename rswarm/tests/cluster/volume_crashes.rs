@@ -1,6 +1,9 @@
-//! Daemons die at each step of moves, rounds, snapshots and restores. No write is lost, and no copy is unsound.
+//! Daemons die at each step of moves, rounds, snapshots, backups and restores. No write is lost, and no copy is unsound.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use libtest_mimic::Failed;
@@ -9,7 +12,7 @@ use serde_json::Value;
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until, within};
 use crate::crashes::{alive_since, arm, revive};
 use crate::volume_databases::{Database, POSTGRES, SQLITE, folder, has_all, start};
-use crate::volume_files::{make_odd_files, odd_files};
+use crate::volume_files::{make_odd_files, odd_files, run};
 use crate::volume_standbys::standby_has_writes;
 
 /// The places of a move on its source, its target and the leader. A move takes one of each list. The first ones are for every run.
@@ -90,6 +93,8 @@ const STANDBY: &[&str] = &[
     "volume.replica.after_state",
     "volume.after_apply",
 ];
+/// The places of a backup on the home.
+const BACKUP: &[&str] = &["volume.after_backup", "volume.after_lend", "volume.before_return"];
 /// The places of a restore on the home.
 const RESTORE: &[&str] = &[
     "volume.after_retire",
@@ -114,7 +119,78 @@ pub(crate) fn daemons_die_at_some_places(bed: &Bed) -> Outcome {
     postgres.ok("update", STANDBY_SETTINGS)?;
     snapshot(postgres, "kept", &[(2, SNAPSHOT[0])])?;
     round(postgres, STANDBY[0])?;
-    restore(postgres, RESTORE[0])
+    restore(postgres, RESTORE[0])?;
+    a_backup_that_hangs_holds_up_nothing(postgres)
+}
+
+/// Lets the first volume have backups in a folder, and answers its repository.
+fn add_backups(database: Database) -> Result<PathBuf, Failed> {
+    let [place, secret] = ["backups", "postgres.secret"].map(|name| database.bed.hosts.dir().join(name));
+    fs::create_dir(&place)?;
+    database
+        .bed
+        .ok(1, &format!("secret create key {}", secret.display()))?;
+    database.ok(
+        "update",
+        &format!("backup.to={} backup.secret=key", place.display()),
+    )?;
+    Ok(place.join(database.volume()))
+}
+
+/// The repository does not answer, because a FIFO stands in for its first file.
+fn a_backup_that_hangs_holds_up_nothing(database: Database) -> Outcome {
+    let (bed, config) = (database.bed, add_backups(database)?.join("config"));
+    database.ok("backup", "")?;
+    let (kept, volume) = (config.with_extension("kept"), folder(bed, 2, &database.volume()));
+    fs::rename(&config, &kept)?;
+    rustix::fs::mkfifoat(rustix::fs::CWD, &config, rustix::fs::Mode::RWXU)?;
+    let lent = |count: usize| {
+        let mut found = Vec::new();
+        until("the number of lent mirrors", PATIENCE, || {
+            let names = fs::read_dir(&volume)?.flatten().map(|entry| entry.file_name());
+            found = Vec::from_iter(names.filter(|name| name.to_string_lossy().starts_with("backing-up-")));
+            Ok(is(found.len(), count))
+        })?;
+        Ok::<_, Failed>(found)
+    };
+    lent(0)?;
+    database.ok("backup -d", "")?;
+    lent(1)?;
+    contains(&database.ok("backup --cancel", "")?, "Cancelled backup")?;
+    lent(0)?;
+
+    database.ok("backup -d", "")?;
+    let rows = volume.join(lent(1)?.remove(0)).join("files");
+    let (in_backup, began) = (files_of(&rows)?, SystemTime::now());
+    database.writes_on(2)?;
+    database.ok("snapshot", "beside")?;
+    standby_has_writes(database, 3, began)?;
+    equal(
+        "the second mirror has other files",
+        files_of(&volume.join("copy/files"))? == in_backup,
+        false,
+    )?;
+
+    bed.host(2).kill();
+    fs::rename(&kept, &config)?;
+    bed.host(2).start()?;
+    lent(0)?;
+    database.until("/Work", "")?;
+    database.ok("restore", "latest --to twin")?;
+    equal(
+        "the backup has its own moment",
+        files_of(&folder(bed, 2, "twin").join("_data"))? == in_backup,
+        true,
+    )
+}
+
+/// The names and checksums of the regular files in a folder.
+fn files_of(folder: &Path) -> Result<BTreeSet<String>, Failed> {
+    let mut find = Command::new("find");
+    let sums = run(find
+        .current_dir(folder)
+        .args([".", "-type", "f", "-size", "-100M", "-exec", "cksum", "{}", "+"]))?;
+    Ok(sums.lines().map(String::from).collect())
 }
 
 /// The daemons die at all places of moves, rounds, restores and backups.
@@ -125,22 +201,16 @@ pub(crate) fn daemons_die_at_all_places(bed: &Bed) -> Outcome {
     snapshot(postgres, "kept", &[])?;
     STANDBY.iter().try_for_each(|place| round(postgres, place))?;
 
-    let (place, secret) = (
-        bed.hosts.dir().join("backups"),
-        bed.hosts.dir().join("postgres.secret"),
-    );
-    fs::create_dir(&place)?;
-    bed.ok(1, &format!("secret create key {}", secret.display()))?;
-    postgres.ok(
-        "update",
-        &format!("backup.to={} backup.secret=key", place.display()),
-    )?;
-    let id = survives(postgres, &[(2, "volume.after_backup")], "backup", "")?;
-    equal(
-        "backups after a repeated order",
-        postgres.history("backup")?,
-        vec![id],
-    )?;
+    add_backups(postgres)?;
+    let mut ids = Vec::new();
+    for place in BACKUP {
+        ids.push(survives(postgres, &[(2, place)], "backup", "")?);
+        equal(
+            "backups after a repeated order",
+            &postgres.history("backup")?,
+            &ids,
+        )?;
+    }
     RESTORE.iter().try_for_each(|place| restore(postgres, place))
 }
 

@@ -17,6 +17,8 @@ pub enum VolumePlace {
     Data,
     /// The copy or the mirror.
     Copy,
+    /// The mirror that a backup has.
+    Lent,
     /// The journal of the copy.
     Staged,
     /// The folder of the restore with this number.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use agent_core::volume_upkeep::{
-    GroupMember, LocalVolume, UpkeepMemory, VolumeGroup, VolumeStep, is_still_wanted, next,
+    GroupMember, LocalVolume, UpkeepMemory, VolumeGroup, VolumeStep, is_still_wanted, next, next_backup,
     report_without_duty, reports,
 };
 use model::volume_duty::{NodeVolumeReports, VolumeDuty};
@@ -40,9 +40,17 @@ pub struct SimKeeper {
 #[derive(Debug, Clone, Default)]
 pub(super) struct GroupWork {
     pub(super) memory: UpkeepMemory,
-    running: Option<RunningStep>,
+    /// By [`Lane`].
+    running: [Option<RunningStep>; 2],
     /// In the time of the cluster.
     wake: Option<Timestamp>,
+}
+
+/// A group runs one step of each kind at the same time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Steps,
+    Backup,
 }
 
 /// A step in progress. A crash may come between any two of its parts.
@@ -102,31 +110,46 @@ impl SimKeeper {
         self.earlier
             .drain(..self.earlier.len().saturating_sub(EARLIER_MAX));
         disk.has_news = true;
-        let is_unwanted = |(name, work): &(&String, &GroupWork)| {
-            work.running.as_ref().is_some_and(|running| {
-                let group = self.group(me, name, |volume| running.chosen.1.get(volume));
+        let mut cancelled = 0;
+        for name in Vec::from_iter(self.groups.keys().cloned()) {
+            let is_unwanted = |running: &RunningStep| {
+                let group = self.group(me, &name, |volume| running.chosen.1.get(volume));
                 group.is_none_or(|group| !is_still_wanted(&running.step, &group, running.chosen.0))
-            })
-        };
-        let unwanted: Vec<String> = self
-            .groups
-            .iter()
-            .filter(is_unwanted)
-            .map(|(name, _)| name.clone())
-            .collect();
-        self.groups
-            .iter_mut()
-            .filter(|(name, _)| unwanted.contains(name))
-            .for_each(|(_, work)| work.running = None);
+            };
+            let unwanted =
+                (self.groups[&name].running.each_ref()).map(|lane| lane.as_ref().is_some_and(is_unwanted));
+            for (lane, is_unwanted) in self
+                .groups
+                .entry(name)
+                .or_default()
+                .running
+                .iter_mut()
+                .zip(unwanted)
+            {
+                cancelled += usize::from(lane.take_if(|_| is_unwanted).is_some());
+            }
+        }
         self.groups
             .retain(|name, _| self.duties.iter().any(|duty| duty.volume.group() == name));
-        unwanted.len()
+        cancelled
     }
 
     /// The next step of a group, unless it waits.
-    fn begin(&mut self, me: NodeId, name: &str, disk: &VolumeDisk, now: Timestamp) -> Option<RunningStep> {
+    fn begin(
+        &mut self,
+        me: NodeId,
+        (name, lane): (&str, Lane),
+        disk: &VolumeDisk,
+        now: Timestamp,
+    ) -> Option<RunningStep> {
+        let backup = next_backup(&self.on_disk(me, name, disk)?);
+        self.groups.get_mut(name)?.running[Lane::Backup as usize]
+            .take_if(|running| Some(&running.step) != backup.as_ref());
         let group = self.on_disk(me, name, disk)?;
-        let step = next(&group, disk.clock(now));
+        let step = match lane {
+            Lane::Steps => next(&group, disk.clock(now)),
+            Lane::Backup => backup?,
+        };
         if let VolumeStep::Wait(until) = step {
             self.groups.get_mut(name)?.wake = until;
             return None;
@@ -185,8 +208,9 @@ impl Cluster {
             host.disk.has_news |= std::mem::replace(&mut stored.local.is_read, is_read) != is_read;
         }
         let (has_news, clock) = (std::mem::take(&mut host.disk.has_news), host.disk.clock(now));
-        let is_due =
-            |work: &GroupWork| has_news || work.running.is_some() || work.wake.is_some_and(|at| at <= clock);
+        let is_due = |work: &GroupWork| {
+            has_news || work.running.iter().any(Option::is_some) || work.wake.is_some_and(|at| at <= clock)
+        };
         let due: Vec<String> = host
             .keeper
             .groups
@@ -195,7 +219,10 @@ impl Cluster {
             .map(|(name, _)| name.clone())
             .collect();
         for name in &due {
-            self.keep_group(node, name)?;
+            // The end of a backup gives the other lane a step, which may lend the mirrors to the next backup.
+            for lane in [Lane::Backup, Lane::Steps, Lane::Backup] {
+                self.keep_group(node, name, lane)?;
+            }
         }
         if let Some(host) = self.hosts.get_mut(&node).filter(|_| has_news || !due.is_empty()) {
             host.keeper.renew_reports(node, &host.disk, now);
@@ -203,24 +230,24 @@ impl Cluster {
         Ok(())
     }
 
-    fn keep_group(&mut self, node: NodeId, name: &str) -> Result<(), String> {
+    fn keep_group(&mut self, node: NodeId, name: &str, lane: Lane) -> Result<(), String> {
         let now = self.now;
         let mut running = self
             .host_mut(node)
             .keeper
             .groups
             .get_mut(name)
-            .and_then(|work| work.running.take());
+            .and_then(|work| work.running[lane as usize].take());
         for _ in 0..PARTS_MAX {
             let host = self.host_mut(node);
             let Some(mut step) = running
                 .take()
-                .or_else(|| host.keeper.begin(node, name, &host.disk, now))
+                .or_else(|| host.keeper.begin(node, (name, lane), &host.disk, now))
             else {
                 return Ok(());
             };
             if step.due > now {
-                host.keeper.groups.entry(name.to_owned()).or_default().running = Some(step);
+                host.keeper.groups.entry(name.to_owned()).or_default().running[lane as usize] = Some(step);
                 return Ok(());
             }
             match self.do_part(node, &mut step) {
@@ -250,14 +277,20 @@ impl Cluster {
                     let how = result
                         .as_ref()
                         .map_or_else(|failure| failure.why.as_str(), |_| "done");
-                    let kind = if result.is_ok() {
-                        step.step.name()
-                    } else {
-                        "steps that failed"
+                    let work = self.hosts[&node].keeper.groups.get(name);
+                    let kind = match step.step {
+                        _ if result.is_err() => "steps that failed",
+                        VolumeStep::Round { .. }
+                            if work.is_some_and(|work| work.running[Lane::Backup as usize].is_some()) =>
+                        {
+                            "rounds beside a backup"
+                        }
+                        _ => step.step.name(),
                     };
                     self.note(kind, format!("node {}: {:?}: {how}", node.0, step.step));
                     let host = self.host_mut(node);
                     let clock = host.disk.clock(now);
+                    host.disk.has_news |= lane == Lane::Backup;
                     host.keeper
                         .groups
                         .entry(name.to_owned())

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use agent_core::volume_home::Folder;
 use agent_core::volume_upkeep::{
-    DataFolder, FolderSeal, LocalCopy, PULL_WAIT, PullRequest, PullSource, RetiredPlace, ServeAnswer,
-    StepFailure, StepSuccess, VolumeStep,
+    DataFolder, FolderSeal, LentMirror, LocalCopy, PULL_WAIT, PullRequest, PullSource, RetiredPlace,
+    ServeAnswer, StepFailure, StepSuccess, VolumeStep,
 };
 use model::object::{Moment, Origin, RestoreSource};
 use model::volume_duty::Contents;
@@ -32,6 +32,7 @@ const DONE: StepProgress = StepProgress::Ends(Ok(StepSuccess {
     bytes: Bytes(0),
     pause: Duration::ZERO,
     pulled: None,
+    warning: None,
 }));
 
 fn fails(why: &str, is_transient: bool) -> StepProgress {
@@ -138,16 +139,51 @@ impl Cluster {
                 hands.put(name, VolumePlace::Saved(id.clone()), writes);
             }),
             BackUp { volume, .. } if !hands.has_secret(volume) => fails("the duty has no secret", false),
+            // Some backups outlast several rounds.
+            BackUp { .. } if part == 0 => {
+                running.due = running.due + Duration::from_secs(hands.cluster.rng.below(2) * 25);
+                StepProgress::GoesOn
+            }
             BackUp {
                 volume, id, moment, ..
-            } => hands.each(std::slice::from_ref(volume), part, |hands, name| {
-                let writes = hands.read(name, &VolumePlace::Copy);
-                hands
-                    .cluster
-                    .ledger
+            } => hands.each(std::slice::from_ref(volume), part - 1, |hands, name| {
+                let (writes, ledger) = (hands.read(name, &VolumePlace::Lent), &mut hands.cluster.ledger);
+                ledger
                     .backups
-                    .insert((name.into(), id.clone()), (moment.at, writes));
+                    .insert((name.into(), id.clone()), (moment.at, writes.clone()));
+                ledger.events.push(VolumeEvent::Copied {
+                    name: name.into(),
+                    node,
+                    moment: *moment,
+                    writes,
+                });
             }),
+            LendMirrors { volumes, number } => hands.each(volumes, part, |hands, name| {
+                let moment = hands.stored(name).local.copy_moment();
+                hands.stored(name).local.lent = Some(LentMirror {
+                    number: *number,
+                    moment,
+                });
+                let writes = hands.take_copy(name).unwrap_or_default();
+                hands.put(name, VolumePlace::Lent, writes);
+            }),
+            ReturnMirror(name, _) if part == 0 => {
+                let writes = hands.take_copy(name);
+                hands.destroy(name, writes);
+                StepProgress::GoesOn
+            }
+            ReturnMirror(name, _) | DropLentMirror(name, _) => {
+                let stored = hands.stored(name);
+                let (lent, writes) = (stored.local.lent.take(), stored.files.remove(&VolumePlace::Lent));
+                match lent
+                    .and_then(|lent| lent.moment)
+                    .filter(|_| matches!(step, ReturnMirror(..)))
+                {
+                    Some(moment) => hands.put_whole(name, moment, writes.unwrap_or_default()),
+                    None => hands.destroy(name, writes),
+                }
+                DONE
+            }
             RemoveSaved { volumes, id, .. } => hands.each(volumes, part, |hands, name| {
                 let stored = hands.stored(name);
                 stored.local.snapshots.remove(id);

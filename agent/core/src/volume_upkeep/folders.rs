@@ -2,6 +2,7 @@
 
 use model::object::{Moment, Origin, VolumeRole};
 
+use super::backup::give_back;
 use super::choice::Choice;
 use super::group::{GroupMember, VolumeGroup, common_time, names, unused_id};
 use super::local::DataFolder;
@@ -16,6 +17,7 @@ pub(super) fn repair(choice: &Choice) -> Option<VolumeStep> {
         .find(|member| member.local.folder == DataFolder::Arriving);
     (arriving.map(|member| VolumeStep::FinishTake(member.name())))
         .or_else(|| settle_journals(group))
+        .or_else(|| give_back(group, |member| !group.is_home(member) || !member.has_folder()))
         .or_else(|| clear_copies(choice))
         .or_else(|| retire(choice))
 }

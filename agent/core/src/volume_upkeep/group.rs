@@ -60,6 +60,14 @@ impl<'a> GroupMember<'a> {
         )
     }
 
+    /// The time of the last round: that of the mirror, also if a backup has it.
+    pub(super) fn round_time(self) -> Option<Timestamp> {
+        let lent = self.local.lent.and_then(|lent| lent.moment);
+        (self.copy_time()).or(lent
+            .filter(|moment| moment.epoch == self.volume().epoch)
+            .map(|moment| moment.at))
+    }
+
     /// Whether the home has all writes of a moment. A moment from before the creation is of an earlier volume with this name.
     pub(super) fn is_ancestor(self, moment: Moment) -> bool {
         self.volume().descends_from(moment) && moment.at >= self.volume().meta.created_at

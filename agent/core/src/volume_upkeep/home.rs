@@ -3,8 +3,10 @@
 use model::object::{HandoverPhase, VolumeOrder, WorkKind};
 use model::volume_duty::WorkResult;
 
+use super::backup;
 use super::choice::Choice;
 use super::group::{GroupMember, VolumeGroup, common_time, names};
+use super::orders::next_order;
 use super::step::VolumeStep;
 
 /// Attempts to seal. They take three seconds, in which a `cp` or the end of a container may finish.
@@ -118,7 +120,7 @@ pub(super) fn rounds(choice: &mut Choice) {
         is_to_standby && handover.kind != WorkKind::Restore && !is_fresh(group, &mine, handover.number)
     });
     let interval = group.interval();
-    let due = common_time(&mine, GroupMember::copy_time).map(|at| match group.memory.round {
+    let due = common_time(&mine, GroupMember::round_time).map(|at| match group.memory.round {
         // After a long round, the standbys need time to begin their pulls.
         Some(last) => (at + interval).clamp(last.ended_at + interval / 2, last.ended_at + interval),
         None => at + interval,
@@ -128,32 +130,10 @@ pub(super) fn rounds(choice: &mut Choice) {
     }
 }
 
-/// The oldest order for this node without a result, and the volumes for which it lacks one.
-pub(super) fn open_order<'a>(group: &VolumeGroup<'a>) -> Option<(&'a VolumeOrder, Vec<GroupMember<'a>>)> {
-    let open = |member: GroupMember<'a>| {
-        let volume = member.volume();
-        volume.upkeep.orders.iter().filter(move |order| {
-            let has_part = order.kind != WorkKind::Backup || volume.upkeep.protection.backup.is_some();
-            has_part
-                && order.node.or(volume.home) == Some(group.me)
-                && group.memory.result(order.number, &volume.name).is_none()
-        })
-    };
-    let order = group
-        .members
-        .iter()
-        .flat_map(|member| open(*member))
-        .min_by_key(|order| order.number)?;
-    Some((
-        order,
-        group.those(|member| open(member).any(|own| own.number == order.number)),
-    ))
-}
-
 /// Works on the oldest order.
 pub(super) fn orders(choice: &mut Choice) {
     let group = choice.group;
-    let Some((order, members)) = open_order(group) else {
+    let Some((order, members)) = next_order(group) else {
         return;
     };
     let (number, id) = (order.number, order.id.clone());
@@ -187,33 +167,17 @@ pub(super) fn orders(choice: &mut Choice) {
     if let Some(why) = lack(&mine) {
         return choice.give_up(number, why);
     }
-    let moment = members[0]
-        .local
-        .copy_moment()
-        .filter(|_| is_fresh(group, &mine, number));
-    match moment {
-        Some(_) if is_snapshot => choice.attempt(
-            VolumeStep::SaveSnapshot {
-                volumes: names(&members),
-                number,
-                id,
-            },
-            number,
-            1,
-        ),
-        Some(moment) => choice.attempt(
-            VolumeStep::BackUp {
-                volume: members[0].name(),
-                number,
-                id,
-                moment,
-            },
-            number,
-            1,
-        ),
-        None => round(group, &mine)
-            .into_iter()
-            .for_each(|step| choice.attempt(step, number, ROUND_ATTEMPTS)),
+    if !is_fresh(group, &mine, number) {
+        match backup::give_back(group, |_| true) {
+            Some(step) => choice.want(step),
+            None => (round(group, &mine).into_iter())
+                .for_each(|step| choice.attempt(step, number, ROUND_ATTEMPTS)),
+        }
+    } else if is_snapshot {
+        let volumes = names(&members);
+        choice.attempt(VolumeStep::SaveSnapshot { volumes, number, id }, number, 1);
+    } else {
+        backup::lend(choice, &members, number);
     }
 }
 

@@ -12,6 +12,8 @@ pub struct LocalVolume {
     pub folder: DataFolder,
     /// The copy. On the home, it is the mirror.
     pub copy: LocalCopy,
+    /// The mirror that a backup has.
+    pub lent: Option<LentMirror>,
     /// The folders of restores, by the number of the work, and whether each is whole and on disk.
     pub restoring: BTreeMap<u64, bool>,
     /// The whole snapshots, by ID.
@@ -69,6 +71,15 @@ pub struct LocalCopy {
     pub whole: Option<Contents>,
     /// The moment of a journal that is complete and on disk, and not yet applied to its end.
     pub staged: Option<Moment>,
+}
+
+/// A mirror under the name of a backup. Nothing changes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LentMirror {
+    /// Number of the order.
+    pub number: u64,
+    /// The moment of its files; absent: they are damaged.
+    pub moment: Option<Moment>,
 }
 
 impl LocalVolume {

@@ -29,6 +29,8 @@ pub struct UpkeepMemory {
     pub(super) fetched: Option<VolumeStep>,
     /// The size of the last snapshot.
     pub(super) saved: Bytes,
+    /// By the name of the volume: the warning of its last backup.
+    pub(super) warnings: BTreeMap<String, String>,
 }
 
 /// Failures in a row of one kind of step.
@@ -71,6 +73,7 @@ fn subject(step: &VolumeStep) -> u64 {
         | FetchImages { number, .. }
         | Restore { number, .. }
         | SaveSnapshot { number, .. }
+        | LendMirrors { number, .. }
         | BackUp { number, .. }
         | RemoveSaved { number, .. }
         | Take { epoch: number, .. } => *number,
@@ -81,6 +84,7 @@ fn subject(step: &VolumeStep) -> u64 {
         },
         Wait(_) | Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } => 0,
         DropCopy(_) | DropRestoring(..) | FinishTake(_) | Checksum(_) | Unseal(_) => 0,
+        ReturnMirror(..) | DropLentMirror(..) => 0,
     }
 }
 
@@ -93,9 +97,7 @@ impl UpkeepMemory {
                 self.succeeded(step, success, now);
             }
             Err(failure) => {
-                if let VolumeStep::BackUp { volume, number, .. } = step
-                    && !failure.is_transient
-                {
+                if let VolumeStep::BackUp { volume, number, .. } = step {
                     // The other volumes of the group have repositories of their own.
                     return self.conclude(volume, failed(*number, failure.why));
                 }
@@ -116,7 +118,12 @@ impl UpkeepMemory {
 
     fn succeeded(&mut self, step: &VolumeStep, success: StepSuccess, now: Timestamp) {
         use VolumeStep::*;
-        let StepSuccess { bytes, pause, pulled } = success;
+        let StepSuccess {
+            bytes,
+            pause,
+            pulled,
+            warning,
+        } = success;
         match step {
             Conclude(result) => self.conclude("", result.clone()),
             Round { after_work, .. } => {
@@ -147,6 +154,8 @@ impl UpkeepMemory {
                 moment,
                 ..
             } => {
+                self.warnings.remove(volume);
+                self.warnings.extend(warning.map(|why| (volume.clone(), why)));
                 let (number, moment, pause) = (*number, Some(*moment), self.pause());
                 self.conclude(
                     volume,
@@ -161,7 +170,9 @@ impl UpkeepMemory {
             }
             Wait(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_) => {}
             DropRestoring(..) | Take { .. } | FinishTake(_) | Checksum(_) | Unseal(_) => {}
-            RemoveSaved { .. } => {}
+            // The returned mirror may be older than the last round.
+            ReturnMirror(..) => self.round.iter_mut().for_each(|round| round.after_work = 0),
+            RemoveSaved { .. } | LendMirrors { .. } | DropLentMirror(..) => {}
         }
     }
 

@@ -98,7 +98,18 @@ pub enum VolumeStep {
         /// The ID of the snapshots.
         id: String,
     },
-    /// Back the mirror up, with the settings and the secret in the duty.
+    /// Make the mirrors [`super::LentMirror`]s, by renaming them.
+    LendMirrors {
+        /// The volumes.
+        volumes: Vec<String>,
+        /// Number of the order.
+        number: u64,
+    },
+    /// Delete the copy, and put the mirror that is lent to the order with this number in its place.
+    ReturnMirror(String, u64),
+    /// Delete the mirror that is lent to the order with this number.
+    DropLentMirror(String, u64),
+    /// Back the lent mirror up, with the settings and the secret in the duty. Only [`super::next_backup`] gives this step.
     BackUp {
         /// The volume.
         volume: String,
@@ -155,7 +166,7 @@ pub enum PullSource {
 }
 
 /// What a step has achieved. Most steps have the default.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StepSuccess {
     /// Bytes that were received or stored.
     pub bytes: Bytes,
@@ -163,6 +174,8 @@ pub struct StepSuccess {
     pub pause: Duration,
     /// The time of the moments that a pull has brought.
     pub pulled: Option<Timestamp>,
+    /// Why a backup has left the old ones in place, for people.
+    pub warning: Option<String>,
 }
 
 /// Why a step failed.
@@ -196,6 +209,9 @@ impl VolumeStep {
             Self::FetchImages { .. } => "fetch images",
             Self::Restore { .. } => "restore",
             Self::SaveSnapshot { .. } => "save snapshot",
+            Self::LendMirrors { .. } => "lend mirrors",
+            Self::ReturnMirror(..) => "return mirror",
+            Self::DropLentMirror(..) => "drop lent mirror",
             Self::BackUp { .. } => "back up",
             Self::RemoveSaved { .. } => "remove saved",
         }

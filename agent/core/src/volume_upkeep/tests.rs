@@ -203,6 +203,21 @@ impl Node {
         }
     }
 
+    /// Gives the mirrors to the backup.
+    fn lent(self, seconds: u64) -> Self {
+        let lent = LentMirror {
+            number: WORK,
+            moment: Some(moment(2, seconds)),
+        };
+        self.disk(|local| (local.copy, local.lent) = (LocalCopy::default(), Some(lent)))
+    }
+
+    fn backs_up(mut self, result: Result<StepSuccess, StepFailure>) -> Self {
+        self.memory
+            .record(&next_backup(&self.group()).unwrap(), result, self.now);
+        self
+    }
+
     fn images(mut self) -> Self {
         self.duties[0].images = vec!["db".into()];
         self
@@ -472,16 +487,51 @@ fn an_order_is_done_once_from_a_mirror_that_is_newer_than_it() {
         ("an ID that is taken", snapshot().second(|n| n.snapshot(80)), "Conclude…volume b has a snapshot s already"),
         ("no folder", node(ME).order(WorkKind::Snapshot), "Conclude…does not have its folder"),
         ("the order of another node", node(PEER).order(WorkKind::Snapshot), REST),
-        ("a backup", backup(), "BackUp { volume: a"),
-        ("each repository fails alone", backup().fails(false), "BackUp { volume: b"),
-        ("done", backup().does(1).does(2), REST),
+        ("a backup", backup(), "LendMirrors { volumes: [a, b], number: 90000"),
+        ("after the standbys have begun to read", backup().duty(|v| v.upkeep.standbys = vec![PEER]), "Wait(Some(100500ms))"),
+        ("and have ended", backup().disk(|l| l.is_read = true), REST),
         ("a removal", home().order(WorkKind::Removal).second(|n| n.snapshot(80)), "RemoveSaved { volumes: [b]"),
         ("done", home().order(WorkKind::Removal), "Conclude…error: ,"),
     ]);
-    let node = backup().fails(false).does(2);
-    let results = ["a", "b"].map(|name| node.report(name).results.remove(0)).map(|r| (r.error, r.bytes.0 >> 20, r.moment));
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_backup_holds_up_no_other_work_and_gives_its_mirrors_back() {
+    let running = || home().order(WorkKind::Backup).copy(2, 95).does(0).lent(95);
+    let kept = || running().duty(|v| v.upkeep.standbys = vec![PEER]);
+    let ended = |node: Node| node.duty(|v| v.upkeep.orders.clear());
+    let and = |kind| running().duty(|v| v.upkeep.orders.push(VolumeOrder { number: WORK + 1, kind, id: "t".into(), node: None }));
+    let rows = [
+        ("a short backup", kept(), "Wait(Some(155000ms))", true),
+        ("a long one", kept().later(60), "Round", true),
+        ("a snapshot", and(WorkKind::Snapshot), "Round", true),
+        ("another backup waits", and(WorkKind::Backup), REST, true),
+        ("a move", running().moves(PEER, Finishing), "Seal", true),
+        ("a restore", running().handover(WorkKind::Restore, ME, Copying), "Restore", true),
+        ("goes on after the backup", ended(running()).handover(WorkKind::Restore, ME, Copying), "Restore", false),
+        ("which outlasts it", running().duty(|v| v.epoch = 3).folder(3), REST, true),
+        ("and then has no use", ended(running()).duty(|v| v.epoch = 3).folder(3), "DropLentMirror(a", false),
+        ("the end", ended(kept()).later(60), "ReturnMirror(a, 90000)", false),
+        ("a reader of the second mirror", ended(kept()).copy(2, 99).disk(|l| l.is_read = true), "Wait", false),
+        ("a crash between two volumes", running().second(|n| n.copy(2, 95).disk(|l| l.lent = None)), "ReturnMirror(a", false),
+        ("a damaged mirror", running().disk(|l| l.lent.as_mut().unwrap().moment = None), "DropLentMirror(a", false),
+        ("a new home", running().duty(|v| (v.home, v.epoch) = (Some(PEER), 3)), "DropLentMirror(a", false),
+        ("the last copy", ended(running()).place(DataFolder::Missing), "ReturnMirror(a", false),
+    ];
+    for (name, node, pattern, is_running) in rows {
+        assert_eq!(next_backup(&node.group()).is_some(), is_running, "{name}");
+        check([(name, node, pattern)]);
+    }
+    let returned = ended(running()).does(0).disk(|l| l.lent = None).copy(2, 95);
+    check([("a returned mirror is not new", returned.order(WorkKind::Snapshot), "Round")]);
+
+    let stored = StepSuccess { bytes: Bytes(2), warning: Some("locked".into()), ..StepSuccess::default() };
+    let node = running().backs_up(Err(StepFailure { why: "broken".into(), is_transient: false })).backs_up(Ok(stored));
+    let results = ["a", "b"].map(|name| node.report(name).results.remove(0)).map(|r| (r.error, r.bytes.0, r.moment));
     assert_eq!(results, [("broken".into(), 0, None), (String::new(), 2, Some(moment(2, 95)))]);
-    assert_eq!(node.duty(|v| v.upkeep.orders.clear()).report("a").results, []);
+    assert_eq!(["a", "b"].map(|name| node.report(name).problem), ["", "locked"]);
+    assert_eq!(ended(node).report("a").results, []);
 }
 
 #[test]
@@ -562,7 +612,7 @@ fn only_named_peers_read_and_only_newer_contents_are_accepted() {
 #[test]
 fn new_duties_end_only_the_long_steps_that_they_do_not_want() {
     type Change = fn(Node) -> Node;
-    let backup = || home().order(WorkKind::Backup).copy(2, 95).does(0);
+    let snapshot = || home().order(WorkKind::Snapshot).copy(2, 95).does(0);
     let rows: [(&str, Node, Change, bool); 7] = [
         (
             "a pull from the same home",
@@ -583,14 +633,14 @@ fn new_duties_end_only_the_long_steps_that_they_do_not_want() {
             true,
         ),
         (
-            "a backup while a move copies",
-            backup(),
+            "a snapshot while a move copies",
+            snapshot(),
             |n| n.moves(PEER, Copying),
             true,
         ),
         (
-            "a backup while the tasks are down",
-            backup(),
+            "a snapshot while the tasks are down",
+            snapshot(),
             |n| n.moves(PEER, Finishing),
             false,
         ),

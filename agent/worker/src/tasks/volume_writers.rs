@@ -10,7 +10,7 @@ use runtime::{ContainerInfo, Hold};
 use super::context::TaskContext;
 use crate::clock::boottime;
 use crate::container_labels::NAME_LABEL;
-use crate::mount_table::{MountLocation, contains, mounts_of, writable_mounts_of};
+use crate::mount_table::{MountKinds, contains, read_mounts};
 use crate::volume_gates::{VolumeWriters, WriterGate};
 
 /// How long a snapshot or a seal waits for starts and copies that have begun.
@@ -69,37 +69,51 @@ impl TaskContext {
         self.writers.close(volumes, ARRIVAL_WAIT)
     }
 
+    /// The running containers that have one of these volumes. An error says which part could not be read.
     fn containers_that_mount(
         &self,
         volumes: &[String],
-        mounts: fn(&ContainerInfo) -> Vec<MountLocation>,
-    ) -> Vec<ContainerInfo> {
-        let locations: Vec<MountLocation> = volumes
-            .iter()
-            .filter_map(|name| self.volumes.location(name))
-            .collect();
-        let mut all = self.runtime.list();
-        all.retain(|container| {
-            let mounts = mounts(container);
-            locations.iter().any(|volume| contains(&mounts, Some(volume)))
-        });
-        all
+        kinds: MountKinds,
+    ) -> Result<Vec<ContainerInfo>, String> {
+        let locate = |name: &String| {
+            let location = self.volumes.location(name);
+            location.ok_or_else(|| {
+                format!(
+                    "cannot tell which containers use {}: check this folder",
+                    self.volumes.path(name).display()
+                )
+            })
+        };
+        let locations = volumes.iter().map(locate).collect::<Result<Vec<_>, _>>()?;
+        let mut users = Vec::new();
+        for container in self.runtime.list() {
+            let mounts = read_mounts(&container, kinds)
+                .map_err(|error| format!("cannot read the mounts of container {}: {error}", container.id))?;
+            users.extend(
+                locations
+                    .iter()
+                    .any(|volume| contains(&mounts, Some(volume)))
+                    .then_some(container),
+            );
+        }
+        Ok(users)
     }
 
     /// The names of the containers that run with one of these volumes, and words for a start or copy in progress. May block.
-    pub(crate) fn containers_with(&self, volumes: &[String]) -> Vec<String> {
+    ///
+    /// # Errors
+    /// One sentence, if the folder of a volume or the mounts of a container cannot be read.
+    pub(crate) fn containers_with(&self, volumes: &[String]) -> Result<Vec<String>, String> {
         let arriving = self.writers.has_arrivals(volumes).then(|| ARRIVING.to_owned());
-        let running = self.containers_that_mount(volumes, mounts_of).into_iter();
-        running
-            .map(|mut c| c.labels.remove(NAME_LABEL).unwrap_or(c.id))
-            .chain(arriving)
-            .collect()
+        let running = self.containers_that_mount(volumes, MountKinds::All)?.into_iter();
+        let names = running.map(|mut c| c.labels.remove(NAME_LABEL).unwrap_or(c.id));
+        Ok(names.chain(arriving).collect())
     }
 
     /// Pauses all containers that can write to these volumes, for at most `limit`. May block.
     ///
     /// # Errors
-    /// One sentence about a writer that cannot be paused. All continue then.
+    /// One sentence about a writer that cannot be found or paused. All continue then.
     pub(crate) fn pause_writers(&self, volumes: &[String], limit: Duration) -> Result<PausedWriters, String> {
         let gate = self.hold_writers(volumes);
         if self.writers.has_arrivals(volumes) {
@@ -107,7 +121,7 @@ impl TaskContext {
                 "{ARRIVING} writes to the volume, and cannot be paused: try again when it has ended"
             ));
         }
-        let writers = self.containers_that_mount(volumes, writable_mounts_of);
+        let writers = self.containers_that_mount(volumes, MountKinds::Writable)?;
         let containers: Vec<String> = writers.into_iter().map(|container| container.id).collect();
         self.writers.note_pause(&containers, boottime() + limit);
         let mut paused = PausedWriters {

@@ -4,10 +4,6 @@ use std::path::Path;
 
 use model::Bytes;
 
-/// Copies leave this share of the disk free, in percent.
-const RESERVE_PERCENT: u64 = 5;
-/// The reserve of a large disk. A step writes less between two looks at the free space.
-const RESERVE_MAX: u64 = 2 << 30;
 /// On a disk that is within its reserve, a step may use this much. So it can still renew a copy in place.
 const SLACK: u64 = 4 << 20;
 
@@ -29,10 +25,9 @@ impl DiskRoom {
     }
 
     fn new(free: u64, size: u64) -> Self {
-        let reserve = RESERVE_MAX.min(size / 100 * RESERVE_PERCENT);
         Self {
             free: Bytes(free),
-            reserve,
+            reserve: files::disk_reserve(size),
         }
     }
 

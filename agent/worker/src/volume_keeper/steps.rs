@@ -1,7 +1,7 @@
 //! Does the steps of the upkeep of volumes. The choice of a step, and what follows from its failure, are not made here.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use causes::chain;
 use model::object::{Moment, RestoreSource};
 use model::volume_duty::Contents;
 use model::{Bytes, Timestamp};
-use volume_copies::{CopyLabel, Freezer, Replica};
+use volume_copies::{CopyError, CopyLabel, FolderTotals, Freezer, Replica};
 
 use super::running::{RunningStep, StepResult, copy_failure, lasting, passing};
 use crate::blocking::blocking;
@@ -50,6 +50,8 @@ pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
         ),
         Restore { volume, .. } => (one(volume), "restore"),
         SaveSnapshot { volumes, .. } => (volumes.clone(), "store the snapshot of"),
+        LendMirrors { volumes, .. } => (volumes.clone(), "back up"),
+        ReturnMirror(volume, _) | DropLentMirror(volume, _) => (one(volume), "clean up after the backup of"),
         BackUp { volume, .. } => (one(volume), "back up"),
         RemoveSaved { volumes, .. } => (volumes.clone(), "remove a snapshot of"),
     }
@@ -110,8 +112,8 @@ impl RunningStep {
             } => self.restore(volume, *number, source, &blame),
             SaveSnapshot { volumes, id, .. } => self.save_snapshots(volumes, id, &blame),
             BackUp {
-                volume, id, moment, ..
-            } => self.back_up(volume, id, *moment, &blame),
+                volume, number, id, ..
+            } => self.back_up(volume, *number, id, &blame),
             DropRestoring(name, number) => each(&[name], |name| {
                 store.give_up_source(name, || store.saved(name).discard_restore(*number))
             }),
@@ -146,6 +148,15 @@ impl RunningStep {
                 store.set_copy_aside(name, id, at)?;
                 self.note_divergence(name, id);
                 Ok(())
+            }),
+            LendMirrors { volumes, number } => each(volumes, |name| {
+                store.lend_mirror(name, *number)?;
+                crash::point("volume.after_lend");
+                Ok(())
+            }),
+            ReturnMirror(name, number) => each(&[name], |name| store.return_mirror(name, *number)),
+            DropLentMirror(name, number) => each(&[name], |name| {
+                volume_copies::remove_folder(&store.lent_folder(name, *number)).map_err(chain)
             }),
             DropCopy(name) => each(&[name], |name| store.drop_copy(name)),
             Take {
@@ -212,7 +223,7 @@ impl RunningStep {
     fn with_copy<T>(
         &self,
         name: &str,
-        work: impl FnOnce(&mut Replica) -> Result<T, volume_copies::CopyError>,
+        work: impl FnOnce(&mut Replica) -> Result<T, CopyError>,
     ) -> Result<T, String> {
         self.group.volume(name)?.with_copy(work).map_err(chain)
     }
@@ -227,7 +238,13 @@ impl RunningStep {
     /// Keeps containers and `cp` away from volumes that none of them uses.
     fn without_writers(&self, volumes: &[String]) -> StepResult<WriterGate> {
         let gate = self.keeper.tasks.hold_writers(volumes);
-        match self.keeper.tasks.containers_with(volumes).first() {
+        match self
+            .keeper
+            .tasks
+            .containers_with(volumes)
+            .map_err(lasting)?
+            .first()
+        {
             Some(user) => Err(lasting(format!(
                 "it is still in use by {user}: stop that container"
             ))),
@@ -364,23 +381,20 @@ impl RunningStep {
         Ok(StepSuccess {
             bytes: Bytes(report.changed),
             pause: report.pause,
-            pulled: None,
+            ..StepSuccess::default()
         })
     }
 
     /// Checks that a mirror has the files of its manifest, and returns its folder, its time, and the totals of the manifest.
-    fn mirror(
-        &self,
-        name: &str,
-    ) -> Result<(std::path::PathBuf, Timestamp, volume_copies::FolderTotals), String> {
-        self.with_copy(name, |mirror| {
-            let at = Timestamp(mirror.check(&self.progress)?.label.at_ms);
-            Ok((mirror.files(), at, mirror.status().totals))
-        })
+    fn checked(&self, mirror: &mut Replica) -> Result<(PathBuf, Timestamp, FolderTotals), CopyError> {
+        let at = Timestamp(mirror.check(&self.progress)?.label.at_ms);
+        Ok((mirror.files(), at, mirror.status().totals))
     }
 
     fn save_snapshots(&self, volumes: &[String], id: &str, blame: Blame) -> StepResult {
-        let mirrors = volumes.iter().map(|name| self.mirror(name));
+        let mirrors = volumes
+            .iter()
+            .map(|name| self.with_copy(name, |mirror| self.checked(mirror)));
         let mirrors = mirrors
             .collect::<Result<Vec<_>, _>>()
             .map_err(lasting)
@@ -418,7 +432,7 @@ impl RunningStep {
             .map(|secret| secret.spec.data.as_slice()))
     }
 
-    fn back_up(&self, name: &str, id: &str, moment: Moment, blame: Blame) -> StepResult {
+    fn back_up(&self, name: &str, number: u64, id: &str, blame: Blame) -> StepResult {
         self.begin("backing up");
         let (volume, saved) = (
             &self.view.member(name).map_err(lasting)?.0.volume,
@@ -430,18 +444,26 @@ impl RunningStep {
             ))
         };
         let secret = self.secret(name).map_err(lasting)?.ok_or_else(missing)?;
-        let (files, _, totals) = self.mirror(name).map_err(lasting).map_err(blame)?;
+        let mirror = Replica::open(&self.store().lent_folder(name, number));
+        let (files, at, totals) = (mirror.and_then(|mut mirror| self.checked(&mut mirror)))
+            .map_err(copy_failure)
+            .map_err(blame)?;
         let watcher = |done, total| self.count(done, total);
         let backed_up = saved
-            .back_up(volume, secret, id, (&files, totals), moment.at, &watcher)
+            .back_up(volume, secret, id, (&files, totals), at, &watcher)
             .map_err(lasting)?;
         crash::point("volume.after_backup");
         self.note(name, "backup", "stored a backup", ("id", id.into()));
         self.begin("removing old backups");
-        if let Err(why) = saved.thin_out(volume, secret, id, &watcher) {
-            tracing::warn!(volume = name, "old backups stay until the next backup: {why}");
-        }
-        Ok(stored(backed_up))
+        let warning = saved.thin_out(volume, secret, id, &watcher).err();
+        let warning = warning.map(|why| format!("old backups stay until the next backup: {why}"));
+        warning
+            .iter()
+            .for_each(|why| tracing::warn!(volume = name, "{why}"));
+        Ok(StepSuccess {
+            warning,
+            ..stored(backed_up)
+        })
     }
 
     fn restore(&self, name: &str, number: u64, source: &RestoreSource, blame: Blame) -> StepResult {

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::VolumeKeeper;
+use super::backup::RunningBackup;
 use super::group::{GroupView, KeptGroup};
 use super::running::{RunningStep, StepResult, lasting};
 use super::steps::{blame, subject};
@@ -26,6 +27,7 @@ struct GroupWorker {
     keeper: Arc<VolumeKeeper>,
     group: Arc<KeptGroup>,
     duties: watch::Receiver<Arc<[VolumeDuty]>>,
+    backup: RunningBackup,
     /// The last failure in the log. A step that keeps failing is logged once.
     logged: String,
 }
@@ -38,6 +40,7 @@ pub(super) async fn run(keeper: Arc<VolumeKeeper>, group: Arc<KeptGroup>) {
         keeper,
         group,
         duties,
+        backup: RunningBackup::default(),
         logged: String::new(),
     };
     let (store, names) = (worker.keeper.store().clone(), worker.group.names());
@@ -50,25 +53,34 @@ pub(super) async fn run(keeper: Arc<VolumeKeeper>, group: Arc<KeptGroup>) {
         released.mark_unchanged();
         let (store, names) = (worker.keeper.store().clone(), worker.group.names());
         let Ok(locals) = blocking(move || names.iter().map(|name| store.look(name)).collect()).await else {
-            return;
+            break;
         };
         let now = worker.now();
         let Some((step, view)) = worker.choose(locals, now) else {
-            return;
+            break;
         };
+        if worker.backup.step() != upkeep::next_backup(&view.group()).as_ref() && worker.backup.cancel().await
+        {
+            continue;
+        }
+        worker.begin_backup(&view);
         worker.publish(&view, now, None);
         if let VolumeStep::Wait(until) = step {
-            let rest = until.map_or(LOOK_EVERY, |until| until.since(now).min(LOOK_EVERY));
+            let longest = worker.backup.step().map_or(LOOK_EVERY, |_| PROGRESS_EVERY);
+            let rest = until.map_or(longest, |until| until.since(now).min(longest));
             tokio::select! {
                 _ = worker.duties.changed() => {}
                 _ = changes.changed() => {}
                 _ = released.changed() => {}
+                (backup, result) = worker.backup.ended() => worker.record(&backup, result),
                 () = tokio::time::sleep(rest) => {}
             }
         } else if let Some(result) = worker.supervise(&step, view, now).await {
+            tracing::debug!(step = step.name(), took = ?worker.now().since(now), "a step for volumes has ended");
             worker.record(&step, result);
         }
     }
+    worker.backup.cancel().await;
 }
 
 impl Drop for GroupWorker {
@@ -118,7 +130,7 @@ fn spares_mirrors(step: &VolumeStep) -> bool {
             | FetchImages { .. }
             | Restore { .. }
             | SaveSnapshot { .. }
-            | BackUp { .. }
+            | DropLentMirror(..)
             | RemoveSaved { .. }
     )
 }
@@ -146,6 +158,14 @@ impl GroupWorker {
         Some((step, state.view.clone()))
     }
 
+    /// Begins the backup that should run, unless one is running.
+    fn begin_backup(&mut self, view: &GroupView) {
+        if let Some(step) = upkeep::next_backup(&view.group()).filter(|_| self.backup.step().is_none()) {
+            let running = RunningStep::new(self.keeper.clone(), self.group.clone(), view.clone());
+            self.backup.begin(step, running);
+        }
+    }
+
     /// Shows the duties and folders to the calls of other nodes, to `volume rm` and to the managers.
     fn publish(&self, view: &GroupView, chosen_at: Timestamp, running: Option<(&VolumeStep, &RunningStep)>) {
         for duty in view.duties.iter() {
@@ -168,6 +188,9 @@ impl GroupWorker {
                         .take_if(|_| matches!(request.source, PullSource::Live(_)));
                 }
             }
+        }
+        for report in reports.values_mut().filter(|report| report.progress.is_none()) {
+            report.progress = self.backup.progress();
         }
         // The count is that of the whole group, and the managers add up those of its volumes.
         let counted = reports.values_mut().filter(|report| report.received.0 > 0);
@@ -192,15 +215,20 @@ impl GroupWorker {
                 result = &mut work => break (Some(result), running.lack_of_room()),
                 _ = self.duties.changed() => {
                     view.duties = self.duties.borrow_and_update().clone();
-                    if view.duties.is_empty() || !upkeep::is_still_wanted(step, &view.group(), chosen_at) {
-                        break (None, None);
-                    }
-                    self.group.state.lock().view.duties = view.duties.clone();
+                }
+                (backup, result) = self.backup.ended() => {
+                    self.record(&backup, result);
+                    view.memory = self.group.state.lock().view.memory.clone();
+                    self.begin_backup(&view);
                 }
                 _ = ticks.tick() => if let Some(why) = running.lack_of_room() {
                     break (None, Some(why));
                 },
             }
+            if view.duties.is_empty() || !upkeep::is_still_wanted(step, &view.group(), chosen_at) {
+                break (None, None);
+            }
+            self.group.state.lock().view.duties = view.duties.clone();
             self.publish(&view, chosen_at, Some((step, &running)));
         };
         running.cancel();

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use agent_core::volume_upkeep::{DataFolder, FolderSeal, HomeFolder, LocalCopy, LocalVolume};
 use causes::chain;
+use files::unless_missing;
 use model::Timestamp;
 use model::object::{Moment, Origin};
 use model::volume_duty::Contents;
@@ -29,7 +30,7 @@ pub(crate) fn label_of(moment: Moment) -> CopyLabel {
     CopyLabel { epoch, at_ms }
 }
 
-fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents {
+pub(super) fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents {
     let (epoch, at) = (label.epoch, Timestamp(label.at_ms));
     let moment = Moment { epoch, at };
     Contents { moment, checksum }
@@ -37,11 +38,6 @@ fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents {
 
 fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("cannot {action} {}: {error}", path.display())
-}
-
-/// Passes a result on, except for the error that the file is missing.
-fn unless_missing(done: io::Result<()>) -> io::Result<()> {
-    done.or_else(|e| (e.kind() == io::ErrorKind::NotFound).then_some(()).ok_or(e))
 }
 
 impl HomeRecord {
@@ -89,7 +85,9 @@ impl Volumes {
     /// Whether the node has a copy, a snapshot or a diverged copy of a volume.
     pub(crate) fn has_copies(&self, name: &str) -> bool {
         model::spec::check_name("volume", name).is_ok()
-            && (self.copy_folder(name).exists() || self.saved(name).has_any())
+            && (self.copy_folder(name).exists()
+                || self.lent_mirror(name) != Ok(None)
+                || self.saved(name).has_any())
     }
 
     /// The space that the copy of a volume takes, by its record.
@@ -111,6 +109,7 @@ impl Volumes {
             Ok(LocalVolume {
                 folder,
                 copy: self.local_copy(name)?,
+                lent: self.lent_mirror(name)?,
                 restoring: saved.restores()?,
                 snapshots: snapshots.map(|(id, at)| (id, Moment { epoch, at })).collect(),
                 diverged: saved.shelf(Shelf::Diverged)?.into_keys().collect(),
@@ -361,7 +360,8 @@ impl Volumes {
             volume_copies::remove_folder(&self.copy_folder(name)).map_err(chain)
         })?;
         let description = self.folder_of(name).join(DESCRIPTION);
-        unless_missing(fs::remove_file(&description)).map_err(failed("remove", &description))
+        unless_missing(fs::remove_file(&description)).map_err(failed("remove", &description))?;
+        Ok(())
     }
 
     /// Makes the copy, whose contents have the time `at`, a diverged copy.

@@ -77,7 +77,7 @@ fn exists(path: &Path) -> Result<bool, String> {
 }
 
 /// The names in a folder; none if it is missing.
-fn names_in(folder: &Path) -> Result<Vec<String>, String> {
+pub(super) fn names_in(folder: &Path) -> Result<Vec<String>, String> {
     let names = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.and_then(|all| {
@@ -95,7 +95,7 @@ fn create_private(folder: &Path) -> Result<(), String> {
         .map_err(failed("create", folder))
 }
 
-fn rename(from: &Path, to: &Path) -> Result<(), String> {
+pub(super) fn rename(from: &Path, to: &Path) -> Result<(), String> {
     let renamed = fs::rename(from, to).and_then(|()| [to, from].into_iter().try_for_each(files::sync_parent));
     renamed.map_err(failed("rename", from))
 }
@@ -408,6 +408,7 @@ impl SavedFolders {
                 lineage: volume.meta.created_at.0,
                 folder: mirror.into(),
                 at_ms: at.0,
+                has_repository: volume.upkeep.last_backup.is_some(),
                 expected: Some((totals.entries, totals.bytes)),
             };
             VolumeRepository::new(spec, &self.volume, secret)?.back_up(new, watcher)

@@ -58,6 +58,9 @@ so it does not survive the loss of the node: use backups for that.")]
     },
     /// Make a backup of a volume now, in the restic repository of its settings
     Backup {
+        /// End the backups of the volume that are in progress
+        #[arg(long, conflicts_with = "quiet")]
+        cancel: bool,
         /// Show only the ID
         #[arg(long, short)]
         quiet: bool,
@@ -283,11 +286,21 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             };
             follow(client, &work, wait, |done| id_or(quiet, done, sentence(done))).await
         }
-        CopyCommand::Backup { quiet, wait, volume } => {
-            let work = calls
-                .back_up_volume(BackUpVolumeRequest { name: volume })
-                .await?
-                .into_inner();
+        CopyCommand::Backup {
+            cancel,
+            quiet,
+            wait,
+            volume,
+        } => {
+            let request = BackUpVolumeRequest {
+                name: volume.clone(),
+                cancel,
+            };
+            let work = calls.back_up_volume(request).await?.into_inner();
+            if cancel {
+                render::line(format!("Cancelled backup {} of {volume}.", work.id));
+                return Ok(0);
+            }
             let sentence = |done: &Done| {
                 format!(
                     "Made backup {} of {}: {} stored.{}",

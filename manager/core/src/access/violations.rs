@@ -216,23 +216,10 @@ impl<'a> Inspection<'a> {
             S::Secret,
             secret,
         );
-        let server = to.strip_prefix("s3:").filter(|rest| !rest.starts_with("http://"));
-        let server = server.map(|rest| {
-            ["//", "https://"]
-                .iter()
-                .find_map(|start| rest.strip_prefix(start))
-                .unwrap_or(rest)
-        });
-        let is_plain = |server: &str| {
-            server
-                .split('/')
-                .next()
-                .unwrap_or_default()
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-.:[]".contains(c))
-        };
+        let is_plain =
+            |server: &str| (server.chars()).all(|c| c.is_ascii_alphanumeric() || "-.:[]".contains(c));
         self.need_if(
-            server.is_none_or(|server| is_of_host(server) || !is_plain(server)),
+            (backup.tls_server()).is_none_or(|server| is_of_host(server) || !is_plain(server)),
             S::BackupTarget,
             to,
         );

@@ -242,6 +242,16 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
     ))
 }
 
+/// Ends the backups of a group that are in progress or wait. The work is the oldest of them.
+///
+/// # Errors
+/// [`Refusal`] if there is none.
+pub fn cancel_backups(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
+    let mut group = group(state, reports, name, "a backup", now)?;
+    let (home, order) = (group.home(), group.cancel_backups().map_err(not_now)?);
+    Ok(begun(group, name, work(order.number, order.id, home)))
+}
+
 /// Orders the removal of a snapshot or a diverged copy from all volumes of a group. `node` chooses among the nodes that have the ID; it
 /// may be empty if there is only one.
 ///

@@ -161,6 +161,9 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
         ("MoveVolume", [Some(Object::Volume(old)), _]) => {
             old.upkeep.handover.as_ref().map(|_| "volume move --cancel")
         }
+        ("BackUpVolume", [Some(Object::Volume(old)), Some(Object::Volume(new))]) => {
+            (new.upkeep.orders.len() < old.upkeep.orders.len()).then_some("volume backup --cancel")
+        }
         ("SteerRollout", [Some(Object::Service(old)), Some(Object::Service(new))]) => {
             let (was, is) = (old.update.as_ref()?, new.update.as_ref()?);
             Some(if old.spec_version != new.spec_version {

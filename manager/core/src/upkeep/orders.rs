@@ -144,6 +144,25 @@ impl Group<'_> {
         self.edit(|v| close(v, order, &outcome, outcome.at));
     }
 
+    /// Ends all backups, and returns the oldest. The next one comes at its time in the schedule.
+    ///
+    /// # Errors
+    /// One sentence if there is none.
+    pub(crate) fn cancel_backups(&mut self) -> Result<VolumeOrder, String> {
+        let mut backups = self.orders();
+        backups.retain(|order| order.kind == WorkKind::Backup);
+        let name = self.name();
+        let oldest = backups.first().cloned().ok_or_else(|| {
+            format!("volume {name} has no backup in progress: `rswarm volume history {name}` lists the finished ones")
+        })?;
+        let due = BTreeMap::from_iter(self.volumes.iter().map(|v| (v.id, v.upkeep.next_backup)));
+        for order in &backups {
+            self.fail_order(order, "an operator has cancelled it");
+        }
+        self.edit(|v| v.upkeep.next_backup = due[&v.id]);
+        Ok(oldest)
+    }
+
     /// Ends the orders that the home has not finished.
     pub(super) fn fail_orders_of_home(&mut self, error: &str) {
         for order in self.orders().iter().filter(|order| order.node.is_none()) {

@@ -334,10 +334,12 @@ impl Volumes for VolumesRpc {
         &self,
         request: Request<wire::BackUpVolumeRequest>,
     ) -> RpcResult<wire::VolumeWork> {
-        let (call, wire::BackUpVolumeRequest { name }) = self.call(request, |r| vec![&r.name]).await?;
+        let (call, wire::BackUpVolumeRequest { name, cancel }) =
+            self.call(request, |r| vec![&r.name]).await?;
         let needs = (Role::Operate, name.clone());
-        let decide = move |state: &State, reports: &VolumeReports, now| {
-            admit::back_up_volume(state, reports, &name, now)
+        let decide = move |state: &State, reports: &VolumeReports, now| match cancel {
+            true => admit::cancel_backups(state, reports, &name, now),
+            false => admit::back_up_volume(state, reports, &name, now),
         };
         self.begin(call, needs, &[WorkKind::Backup], decide).await
     }

@@ -59,6 +59,7 @@ fn decide(hosts: &Hosts, line: &str) -> WorkDecision {
         "promote" => admit::promote_volume(state, reports, name, word(2), flags.contains_key("accept"), now),
         "snapshot" => admit::snapshot_volume(state, reports, name, word(2), &own, now),
         "backup" => admit::back_up_volume(state, reports, name, now),
+        "stop" => admit::cancel_backups(state, reports, name, now),
         "rm" => admit::remove_snapshot(state, reports, name, (word(2), &flag("node")), &own, now),
         "update" => {
             admit::update_volume(state, reports, name, &flags, now).map(|made| (made, BegunWork::default()))
@@ -203,6 +204,21 @@ fn a_restore_takes_one_moment_of_the_group() {
     check(&hosts, &[("restore data latest | data:b1", "ok data b1 on 1. volume wal keeps"), ("backup data", "ok data "), ("backup wal", "no place")]);
     hosts.lose(1, 20);
     check(&hosts, &[("restore data latest node=n2 | data:b1", "ok data b1 on 2. volume wal stays on its lost home")]);
+}
+
+#[test]
+fn a_cancelled_backup_is_not_tried_again_before_its_time() {
+    let mut hosts = with_backups();
+    carry_out(&mut hosts, "update data backup.schedule=@daily");
+    let due = hosts.upkeep().next_backup;
+    check(&hosts, &[("stop data", "volume data has no backup in progress")]);
+    let [first, _] = ["backup data", "backup wal"].map(|line| carry_out(&mut hosts, line).1);
+    assert_eq!(carry_out(&mut hosts, "stop wal").1.id, first.id);
+    assert_eq!(
+        (hosts.upkeep().orders.len(), hosts.upkeep().next_backup),
+        (0, due)
+    );
+    assert_eq!(hosts.described().1.backup_error, "an operator has cancelled it");
 }
 
 #[test]
