@@ -6,6 +6,8 @@ use tests::sim::volumes::{VolumeFlaw, run};
 
 /// Number of seeds. Each planted bug must be found within them.
 const SEEDS: u64 = 60;
+/// A later seed that runs too: the home goes down while the target of a restore has its duty.
+const RARE_SEED: u64 = 205;
 
 /// Kinds of events that must occur. Otherwise the simulation tests too little.
 const MUST_HAPPEN: &[&str] = &[
@@ -44,7 +46,8 @@ fn number(name: &str) -> Option<u64> {
 fn no_fault_costs_a_volume_more_writes_than_its_settings_allow() {
     let only = number("SEED");
     let (mut counts, mut failed) = (BTreeMap::<&str, u64>::new(), Vec::new());
-    for seed in only.map_or(0..number("VOLUME_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1) {
+    let seeds = only.map_or(0..number("VOLUME_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    for seed in seeds.chain(only.is_none().then_some(RARE_SEED)) {
         let report = run(seed, None);
         report
             .counts

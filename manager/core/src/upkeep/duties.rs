@@ -72,8 +72,11 @@ fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a
 /// The nodes whose duties a log entry may have changed. `state` contains the entry.
 pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeId> {
     let nodes_of = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
-    let address = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => Some(node.description.address.clone()),
+    let reach = |object: &Option<Object>| match object {
+        Some(Object::Node(node)) => Some((
+            node.description.address.clone(),
+            node.status.state == NodeState::Down,
+        )),
         _ => None,
     };
     let image = |object: &Option<Object>| match object {
@@ -94,7 +97,7 @@ pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeI
         }
         concerns_all |= state.has_upkeep()
             && (matches!(change.key, Key::Secret(_))
-                || address(&change.before) != address(&change.after)
+                || reach(&change.before) != reach(&change.after)
                 || image(&change.before) != image(&change.after));
     }
     if concerns_all {
