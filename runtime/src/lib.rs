@@ -63,6 +63,37 @@ pub fn tune_memory() {
     sys::tune_allocator();
 }
 
+/// Lifts the limit of [`tune_memory`] as long as such a value exists.
+///
+/// A transfer needs several buffers of 1 MiB for each message. New pages for each of them would take a third of its time.
+#[derive(Debug)]
+pub struct BufferReuse(());
+
+/// Number of the values of [`BufferReuse`].
+static BUFFER_USERS: std::sync::Mutex<usize> = std::sync::Mutex::new(0);
+
+impl BufferReuse {
+    /// Lets the process keep its freed buffers.
+    pub fn begin() -> Self {
+        Self::count(1);
+        Self(())
+    }
+
+    fn count(change: isize) {
+        let mut users = BUFFER_USERS
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        *users = users.saturating_add_signed(change);
+        sys::keep_large_buffers(*users > 0);
+    }
+}
+
+impl Drop for BufferReuse {
+    fn drop(&mut self) {
+        Self::count(-1);
+    }
+}
+
 /// Returns free memory of this process to the operating system. This takes some milliseconds, so call it when the
 /// process has little work.
 pub fn trim_memory() {

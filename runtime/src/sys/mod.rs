@@ -470,12 +470,25 @@ pub(crate) fn hide() {
 /// Configures the allocator of glibc (mallopt(3)): it uses fewer separate memory areas (arenas), and returns free
 /// memory at their end to the system earlier.
 pub(crate) fn tune_allocator() {
-    // SAFETY: three integers each; an option that is not known is ignored. Called while there is one thread.
+    // SAFETY: two integers; an option that is not known is ignored. Called while there is one thread.
     #[cfg(target_env = "gnu")]
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 2);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 256 << 10);
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 256 << 10);
+    }
+    keep_large_buffers(false);
+}
+
+/// Sets whether the allocator keeps freed buffers of some MiB for the next use, or returns each to the system at once.
+#[cfg_attr(
+    not(target_env = "gnu"),
+    allow(unused_variables, reason = "only glibc has these options")
+)]
+pub(crate) fn keep_large_buffers(keeps: bool) {
+    // SAFETY: two integers each. Other threads may see the old or the new limit, as when glibc adjusts them by itself.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_TRIM_THRESHOLD, if keeps { 32 << 20 } else { 256 << 10 });
+        libc::mallopt(libc::M_MMAP_THRESHOLD, if keeps { 8 << 20 } else { 256 << 10 });
     }
 }
 

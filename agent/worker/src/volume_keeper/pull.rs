@@ -92,6 +92,7 @@ impl RunningStep {
             PullSource::Sealed(_) => "copying the last changes",
         };
         self.begin_to_fill(activity, more)?;
+        let _buffers = runtime::BufferReuse::begin();
         let mut copies = Vec::new();
         for (index, (name, offer)) in (0..).zip(names.into_iter().zip(offered)) {
             let w::OfferedContents {

@@ -212,6 +212,7 @@ impl ServedPull {
             )
             .await?;
             crash::point("volume.after_offer");
+            let _buffers = runtime::BufferReuse::begin();
             answer(requests, &sources, replies).await
         };
         tokio::select! {
