@@ -24,15 +24,12 @@ use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport, WorkResul
 use model::{Bytes, Timestamp};
 
 pub use backup::next_backup;
-use choice::Choice;
+use choice::{Choice, REPAIR_ATTEMPTS};
 pub use group::{GroupMember, VolumeGroup};
 pub use local::{DataFolder, FolderSeal, HomeFolder, LentMirror, LocalCopy, LocalVolume};
 pub use memory::UpkeepMemory;
 pub use peers::ServeAnswer;
 pub use step::{PULL_WAIT, PullRequest, PullSource, RetiredPlace, StepFailure, StepSuccess, VolumeStep};
-
-/// Attempts of a rename or the like, after which the work that waits for it fails.
-const REPAIR_ATTEMPTS: u32 = 8;
 
 /// The next step for a group. `now` is the time of the cluster.
 pub fn next(group: &VolumeGroup, now: Timestamp) -> VolumeStep {
@@ -49,7 +46,7 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
             home::seals(&mut choice);
             home::orders(&mut choice);
             receiver::target(&mut choice);
-            (backup::give_back(group, |_| true).into_iter()).for_each(|step| choice.want(step));
+            backup::end_loans(&mut choice);
             home::rounds(&mut choice);
             folders::clean(group)
                 .into_iter()

@@ -23,8 +23,6 @@ use crate::tree::{self, FileTree, Inode, open_below, unless_gone};
 const UNSYNCED_MAX: usize = 512;
 /// Syncs that wait together share a commit of the file system's journal.
 const SYNC_THREADS: usize = 8;
-/// The caller ends a copy that enters the reserve of the disk. If it is too late, writes fail at this fraction of the reserve: 1/2.
-const LAST_RESERVE: u64 = 2;
 /// The free space is checked after each so many bytes.
 const RESERVE_STEP: u64 = 16 << 20;
 
@@ -66,7 +64,7 @@ impl Unsynced {
     }
 }
 
-/// Stops a copy before it fills the disk.
+/// Stops a copy when half of the reserve of the disk is used up. The caller should have ended it earlier.
 #[derive(Default)]
 pub(crate) struct SpaceGuard {
     /// Bytes that were written, also over old ones.
@@ -81,9 +79,7 @@ impl SpaceGuard {
         let before = self.allocated.fetch_add(bytes, Ordering::Relaxed);
         if before == 0 || before / RESERVE_STEP != (before + bytes) / RESERVE_STEP {
             let disk = sys::fstatvfs(file)?;
-            if disk.f_bavail * disk.f_frsize
-                < files::disk_reserve(disk.f_blocks * disk.f_frsize) / LAST_RESERVE
-            {
+            if disk.f_bavail * disk.f_frsize < files::disk_reserve(disk.f_blocks * disk.f_frsize) / 2 {
                 return Err(Errno::NOSPC.into());
             }
         }

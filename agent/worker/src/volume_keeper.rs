@@ -29,8 +29,10 @@ use crate::volumes::Volumes;
 const ROUNDS_MAX: usize = 2;
 /// Maximum number of groups that receive files at the same time, besides those whose tasks are stopped for it.
 const RECEIVES_MAX: usize = 4;
-/// Maximum number of snapshots, backups and restores at the same time.
+/// Maximum number of snapshots and restores at the same time.
 const SAVES_MAX: usize = 4;
+/// Maximum number of backups at the same time. Each needs a process of about 130 MiB.
+const BACKUPS_MAX: usize = 4;
 
 /// The keeper of the copies of volumes on this node.
 pub(crate) struct VolumeKeeper {
@@ -44,6 +46,7 @@ pub(crate) struct VolumeKeeper {
     rounds: Semaphore,
     receives: Semaphore,
     saves: Semaphore,
+    backups: Semaphore,
 }
 
 /// Ends all groups when it is dropped.
@@ -68,6 +71,7 @@ impl VolumeKeeper {
             rounds: Semaphore::new(ROUNDS_MAX),
             receives: Semaphore::new(RECEIVES_MAX),
             saves: Semaphore::new(SAVES_MAX),
+            backups: Semaphore::new(BACKUPS_MAX),
         })
     }
 

@@ -305,6 +305,10 @@ impl Volumes {
         } else {
             // A copy must not count as whole while its files go.
             volume_copies::remove_folder(&self.copy_folder(name)).map_err(io::Error::other)?;
+            if let Some(lent) = self.lent_mirror(name).ok().flatten() {
+                volume_copies::remove_folder(&self.lent_folder(name, lent.number))
+                    .map_err(io::Error::other)?;
+            }
             fs::remove_dir_all(self.root.join(name))?;
         }
         self.changes.send_replace(());

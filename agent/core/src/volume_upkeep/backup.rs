@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::object::WorkKind;
 
-use super::choice::Choice;
+use super::choice::{Choice, REPAIR_ATTEMPTS};
 use super::group::{GroupMember, VolumeGroup, common_time, names};
 use super::orders::open_order;
 use super::step::VolumeStep;
@@ -46,6 +46,18 @@ pub(super) fn lend(choice: &mut Choice, members: &[GroupMember], number: u64) {
     }
 }
 
+/// Ends the loans that no backup needs, and returns whether there is one. The next backup waits for that, and fails with it.
+pub(super) fn end_loans(choice: &mut Choice) -> bool {
+    let Some(step) = give_back(choice.group, |_| true) else {
+        return false;
+    };
+    match open_order(choice.group, |order| order.kind == WorkKind::Backup) {
+        Some((order, _)) => choice.attempt(step, order.number, REPAIR_ATTEMPTS),
+        None => choice.want(step),
+    }
+    true
+}
+
 /// The step for a lent mirror that no backup reads, among the volumes that pass `is_meant`.
 pub(super) fn give_back(group: &VolumeGroup, is_meant: impl Fn(GroupMember) -> bool) -> Option<VolumeStep> {
     let is_running =
@@ -55,10 +67,12 @@ pub(super) fn give_back(group: &VolumeGroup, is_meant: impl Fn(GroupMember) -> b
         let lent = local
             .lent
             .filter(|lent| is_meant(*member) && !is_running(lent.number))?;
+        let is_alone = local.copy.whole.is_none() && local.copy.staged.is_none();
         let is_of_use = lent.moment.is_some_and(|moment| match local.home() {
-            Some(home) => group.is_home(*member) && member.has_folder() && home.epoch == moment.epoch,
-            // The folder is lost, so this may be the last copy.
-            None => local.copy.whole.is_none() && local.copy.staged.is_none(),
+            Some(home) if home.epoch == moment.epoch => group.is_home(*member) && member.has_folder(),
+            // Its own folder is gone, so this may be the last copy.
+            Some(_) => is_alone && !member.is_ancestor(moment),
+            None => is_alone,
         });
         match is_of_use {
             true => (!local.is_read).then_some(VolumeStep::ReturnMirror(volume, lent.number)),

@@ -8,6 +8,8 @@ use super::group::VolumeGroup;
 use super::memory::failed;
 use super::step::VolumeStep;
 
+/// Attempts of a rename or the like, after which the work that waits for it fails.
+pub(super) const REPAIR_ATTEMPTS: u32 = 8;
 /// Attempts after which a work fails although the cause may pass. They take about four minutes.
 pub(super) const TRANSIENT_ATTEMPTS_MAX: u32 = 30;
 /// The first delay after a failure. It is short, because the tasks may be down.

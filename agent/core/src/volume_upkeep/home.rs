@@ -168,10 +168,8 @@ pub(super) fn orders(choice: &mut Choice) {
         return choice.give_up(number, why);
     }
     if !is_fresh(group, &mine, number) {
-        match backup::give_back(group, |_| true) {
-            Some(step) => choice.want(step),
-            None => (round(group, &mine).into_iter())
-                .for_each(|step| choice.attempt(step, number, ROUND_ATTEMPTS)),
+        if !backup::end_loans(choice) {
+            (round(group, &mine).into_iter()).for_each(|step| choice.attempt(step, number, ROUND_ATTEMPTS));
         }
     } else if is_snapshot {
         let volumes = names(&members);

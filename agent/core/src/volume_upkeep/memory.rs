@@ -7,7 +7,7 @@ use model::object::ORDERS_MAX;
 use model::volume_duty::WorkResult;
 use model::{Bytes, Timestamp};
 
-use super::step::{PullSource, StepFailure, StepSuccess, VolumeStep};
+use super::step::{PullSource, ROUND, StepFailure, StepSuccess, VolumeStep};
 
 /// A pass of at most this size leaves so little for the stop that another pass gains nothing.
 const SMALL_PASS: Bytes = Bytes(4 << 20);
@@ -91,6 +91,11 @@ fn subject(step: &VolumeStep) -> u64 {
 impl UpkeepMemory {
     /// Notes how a step has ended. A step that was cancelled is not recorded.
     pub fn record(&mut self, step: &VolumeStep, result: Result<StepSuccess, StepFailure>, now: Timestamp) {
+        if matches!(step, VolumeStep::ReturnMirror(..)) {
+            // The mirror may be older than the last round, and the next round needs no space for a second one.
+            self.round.iter_mut().for_each(|round| round.after_work = 0);
+            self.setbacks.remove(ROUND);
+        }
         match result {
             Ok(success) => {
                 self.setbacks.remove(step.name());
@@ -170,9 +175,7 @@ impl UpkeepMemory {
             }
             Wait(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_) => {}
             DropRestoring(..) | Take { .. } | FinishTake(_) | Checksum(_) | Unseal(_) => {}
-            // The returned mirror may be older than the last round.
-            ReturnMirror(..) => self.round.iter_mut().for_each(|round| round.after_work = 0),
-            RemoveSaved { .. } | LendMirrors { .. } | DropLentMirror(..) => {}
+            RemoveSaved { .. } | ReturnMirror(..) | LendMirrors { .. } | DropLentMirror(..) => {}
         }
     }
 

@@ -131,6 +131,9 @@ pub enum VolumeStep {
     },
 }
 
+/// The name of [`VolumeStep::Round`].
+pub(super) const ROUND: &str = "round";
+
 /// Longest time for which a home holds a pull while it has nothing to send.
 pub const PULL_WAIT: Duration = Duration::from_secs(20);
 
@@ -204,7 +207,7 @@ impl VolumeStep {
             Self::Seal { .. } => "seal",
             Self::Checksum(_) => "checksum",
             Self::Unseal(_) => "unseal",
-            Self::Round { .. } => "round",
+            Self::Round { .. } => ROUND,
             Self::Pull(_) => "pull",
             Self::FetchImages { .. } => "fetch images",
             Self::Restore { .. } => "restore",

@@ -502,6 +502,7 @@ fn a_backup_holds_up_no_other_work_and_gives_its_mirrors_back() {
     let kept = || running().duty(|v| v.upkeep.standbys = vec![PEER]);
     let ended = |node: Node| node.duty(|v| v.upkeep.orders.clear());
     let and = |kind| running().duty(|v| v.upkeep.orders.push(VolumeOrder { number: WORK + 1, kind, id: "t".into(), node: None }));
+    let next_one = || and(WorkKind::Backup).duty(|v| v.upkeep.orders.retain(|order| order.number > WORK));
     let rows = [
         ("a short backup", kept(), "Wait(Some(155000ms))", true),
         ("a long one", kept().later(60), "Round", true),
@@ -511,7 +512,9 @@ fn a_backup_holds_up_no_other_work_and_gives_its_mirrors_back() {
         ("a restore", running().handover(WorkKind::Restore, ME, Copying), "Restore", true),
         ("goes on after the backup", ended(running()).handover(WorkKind::Restore, ME, Copying), "Restore", false),
         ("which outlasts it", running().duty(|v| v.epoch = 3).folder(3), REST, true),
-        ("and then has no use", ended(running()).duty(|v| v.epoch = 3).folder(3), "DropLentMirror(a", false),
+        ("and then has no use", ended(running()).duty(|v| (v.epoch, v.upkeep.ancestry) = (3, vec![moment(2, 99)])).folder(3), "DropLentMirror(a", false),
+        ("unless the volume was reset", ended(running()).duty(|v| v.epoch = 3).folder(3), "ReturnMirror(a", false),
+        ("a loan that cannot end", next_one().fails_often(REPAIR_ATTEMPTS, false), "Conclude…90001…broken", false),
         ("the end", ended(kept()).later(60), "ReturnMirror(a, 90000)", false),
         ("a reader of the second mirror", ended(kept()).copy(2, 99).disk(|l| l.is_read = true), "Wait", false),
         ("a crash between two volumes", running().second(|n| n.copy(2, 95).disk(|l| l.lent = None)), "ReturnMirror(a", false),
@@ -525,6 +528,9 @@ fn a_backup_holds_up_no_other_work_and_gives_its_mirrors_back() {
     }
     let returned = ended(running()).does(0).disk(|l| l.lent = None).copy(2, 95);
     check([("a returned mirror is not new", returned.order(WorkKind::Snapshot), "Round")]);
+    let full = kept().later(60).fails_often(home::ROUND_ATTEMPTS, false);
+    let returned = ended(full).does(0).disk(|l| l.lent = None).copy(2, 95);
+    check([("rounds that lacked space do not fail the next backup", returned.order(WorkKind::Backup), "Round")]);
 
     let stored = StepSuccess { bytes: Bytes(2), warning: Some("locked".into()), ..StepSuccess::default() };
     let node = running().backs_up(Err(StepFailure { why: "broken".into(), is_transient: false })).backs_up(Ok(stored));

@@ -36,14 +36,12 @@ impl RunningBackup {
         (step, result)
     }
 
-    /// Ends the backup, and waits until nothing reads its mirror. Returns whether there was one.
-    pub(super) async fn cancel(&mut self) -> bool {
-        let Some((_, running, _)) = &self.0 else {
-            return false;
-        };
-        running.cancel();
-        drop(self.ended().await);
-        true
+    /// Ends the backup, and waits until nothing reads its mirror.
+    pub(super) async fn cancel(&mut self) {
+        if let Some((_, running, _)) = &self.0 {
+            running.cancel();
+            drop(self.ended().await);
+        }
     }
 }
 

@@ -92,7 +92,8 @@ impl RunningStep {
                 return self.unless_cancelled(self.fetch(images, *number == 0)).await?;
             }
             Round { .. } => Some(self.unless_cancelled(keeper.rounds.acquire()).await?),
-            Restore { .. } | SaveSnapshot { .. } | BackUp { .. } => {
+            BackUp { .. } => Some(self.unless_cancelled(keeper.backups.acquire()).await?),
+            Restore { .. } | SaveSnapshot { .. } => {
                 Some(self.unless_cancelled(keeper.saves.acquire()).await?)
             }
             _ => None,

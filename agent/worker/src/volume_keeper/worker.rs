@@ -1,4 +1,4 @@
-//! The worker of one group of volumes: looks, does one step, and looks again.
+//! The worker of one group of volumes: looks, does one step, and looks again. A backup runs beside the steps.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -59,8 +59,7 @@ pub(super) async fn run(keeper: Arc<VolumeKeeper>, group: Arc<KeptGroup>) {
         let Some((step, view)) = worker.choose(locals, now) else {
             break;
         };
-        if worker.backup.step() != upkeep::next_backup(&view.group()).as_ref() && worker.backup.cancel().await
-        {
+        if worker.end_unwanted_backup(&view, now).await {
             continue;
         }
         worker.begin_backup(&view);
@@ -158,6 +157,16 @@ impl GroupWorker {
         Some((step, state.view.clone()))
     }
 
+    /// Cancels a backup that the duties do not want any more, and returns whether there was one.
+    async fn end_unwanted_backup(&mut self, view: &GroupView, now: Timestamp) -> bool {
+        let is_wanted = |step| upkeep::is_still_wanted(step, &view.group(), now);
+        let is_unwanted = self.backup.step().is_some_and(|step| !is_wanted(step));
+        if is_unwanted {
+            self.backup.cancel().await;
+        }
+        is_unwanted
+    }
+
     /// Begins the backup that should run, unless one is running.
     fn begin_backup(&mut self, view: &GroupView) {
         if let Some(step) = upkeep::next_backup(&view.group()).filter(|_| self.backup.step().is_none()) {
@@ -229,6 +238,7 @@ impl GroupWorker {
                 break (None, None);
             }
             self.group.state.lock().view.duties = view.duties.clone();
+            self.end_unwanted_backup(&view, chosen_at).await;
             self.publish(&view, chosen_at, Some((step, &running)));
         };
         running.cancel();

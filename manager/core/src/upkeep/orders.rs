@@ -149,18 +149,21 @@ impl Group<'_> {
     /// # Errors
     /// One sentence if there is none.
     pub(crate) fn cancel_backups(&mut self) -> Result<VolumeOrder, String> {
-        let mut backups = self.orders();
-        backups.retain(|order| order.kind == WorkKind::Backup);
-        let name = self.name();
-        let oldest = backups.first().cloned().ok_or_else(|| {
+        let due = BTreeMap::from_iter(self.volumes.iter().map(|v| (v.id, v.upkeep.next_backup)));
+        let name = self.name().to_owned();
+        let oldest = self.fail_backups("an operator has cancelled it").ok_or_else(|| {
             format!("volume {name} has no backup in progress: `rswarm volume history {name}` lists the finished ones")
         })?;
-        let due = BTreeMap::from_iter(self.volumes.iter().map(|v| (v.id, v.upkeep.next_backup)));
-        for order in &backups {
-            self.fail_order(order, "an operator has cancelled it");
-        }
         self.edit(|v| v.upkeep.next_backup = due[&v.id]);
         Ok(oldest)
+    }
+
+    /// Ends all backups with an error, and returns the oldest.
+    pub(super) fn fail_backups(&mut self, error: &str) -> Option<VolumeOrder> {
+        let mut backups = self.orders();
+        backups.retain(|order| order.kind == WorkKind::Backup);
+        backups.iter().for_each(|order| self.fail_order(order, error));
+        backups.into_iter().next()
     }
 
     /// Ends the orders that the home has not finished.

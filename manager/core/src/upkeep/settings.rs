@@ -64,8 +64,15 @@ impl Group<'_> {
                 .iter()
                 .any(|v| v.upkeep.protection != Protection::default())
         };
-        let had_any = has_any(self);
+        let places = |group: &Self| {
+            let place = |v: &Volume| Some(v.upkeep.protection.backup.as_ref()?.to.clone());
+            Vec::from_iter(group.volumes.iter().map(place))
+        };
+        let (had_any, old_places) = (has_any(self), places(self));
         self.edit(change);
+        if places(self) != old_places {
+            self.fail_backups("the place for backups was changed or removed meanwhile");
+        }
         if had_any && !has_any(self) {
             self.take_number();
         }

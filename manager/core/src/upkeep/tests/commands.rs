@@ -222,6 +222,18 @@ fn a_cancelled_backup_is_not_tried_again_before_its_time() {
 }
 
 #[test]
+fn a_backup_in_progress_does_not_count_for_a_new_place() {
+    let mut hosts = with_backups();
+    carry_out(&mut hosts, "backup data");
+    carry_out(&mut hosts, "update data backup.keep.last=2");
+    assert_eq!(hosts.upkeep().orders.len(), 1);
+    carry_out(&mut hosts, "update data backup.to=/other");
+    hosts.steps(2);
+    assert_eq!(hosts.upkeep().last_backup, None);
+    assert!(hosts.described().1.backup_error.contains("was changed"));
+}
+
+#[test]
 fn an_update_changes_only_the_settings_that_it_names() {
     let mut hosts = with_backups();
     for (change, wanted) in [
