@@ -174,7 +174,12 @@ impl Bed {
                 .values()
                 .filter(|n| n.manager.is_empty() && n.status == "Ready")
                 .count();
-            Ok(is((voters.as_slice(), rest), (managers, workers)).map_err(|e| format!("{e}: {nodes:?}")))
+            // A demoted leader is listed as a worker before it has handed over.
+            let has_leader = nodes.values().any(|n| n.manager == "Leader");
+            Ok(
+                is((voters.as_slice(), rest, has_leader), (managers, workers, true))
+                    .map_err(|e| format!("{e}: {nodes:?}")),
+            )
         })?;
         Ok(())
     }
