@@ -2,8 +2,8 @@
 //!
 //! Each call blocks, is on the disk when it returns, and may be repeated after a crash. Errors are sentences without the name of the volume.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use agent_core::volume_upkeep::{DataFolder, FolderSeal, HomeFolder, LocalCopy, LocalVolume};
 use causes::chain;
@@ -14,7 +14,7 @@ use model::volume_duty::Contents;
 use volume_copies::{CopyLabel, CopyProgress, Replica, WholeCopy};
 
 use super::home_record::{DataPresence, FolderStage, HomeRecord, SealRecord};
-use super::saved::Shelf;
+use super::saved::{Shelf, failed};
 use super::{RECORD, VolumeRecord, Volumes};
 use crate::clock::now;
 use crate::{mount_table, records};
@@ -34,10 +34,6 @@ pub(super) fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents 
     let (epoch, at) = (label.epoch, Timestamp(label.at_ms));
     let moment = Moment { epoch, at };
     Contents { moment, checksum }
-}
-
-fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
-    move |error| format!("cannot {action} {}: {error}", path.display())
 }
 
 impl HomeRecord {

@@ -68,7 +68,8 @@ pub(crate) struct SavedFolders {
     volume: String,
 }
 
-fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+/// Makes the sentence for an error of the operating system.
+pub(super) fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("cannot {action} {}: {error}", path.display())
 }
 
