@@ -91,8 +91,13 @@ impl Level {
     /// Lowest level at which volumes move, and have snapshots, backups and standbys. An older agent would start a task on a sealed
     /// folder.
     pub const COPIES: Self = Self(5);
+    /// Lowest level at which a node with a silent daemon keeps its tasks. An older manager could not read the state of such a
+    /// node.
+    pub const SILENT_DAEMONS: Self = Self(6);
+    /// Lowest level at which a stored task names its spec instead of containing it. An older manager would find no spec.
+    pub const SHARED_SPECS: Self = Self(6);
     /// The highest level that this build knows.
-    pub const OURS: Self = Self(5);
+    pub const OURS: Self = Self(6);
 
     /// Creates a level from its number. The number 0 means that a message contained no level, and gives the lowest
     /// level.
