@@ -10,8 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
-use hyper::client::conn::TrySendError;
 use ingress_core::headers::has_grpc_error;
 use ingress_core::{AttemptFailure, MachineState};
 use tokio::net::TcpStream;
@@ -20,10 +18,11 @@ use crate::backend::{BackendLease, SURELY_OPEN};
 use crate::clock::{self, Alarm};
 use crate::link::{BackendLink, RequestBody, UploadProgress};
 use crate::pool::LivePool;
+use crate::received::{BodyError, ReceivedBody};
 use crate::worker::ProxyWorker;
 
-pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
-type Sent = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
+/// The head of an answer. The error has the request if none of it was sent.
+type Sent = Result<Response<ReceivedBody>, Option<Box<Request<RequestBody>>>>;
 
 /// What all attempts of one request have in common.
 pub(crate) struct AttemptTerms {
@@ -75,24 +74,33 @@ impl BackendAttempt {
         request: &mut Option<Request<RequestBody>>,
         terms: &AttemptTerms,
         started: Duration,
-    ) -> Result<Response<Incoming>, AttemptFailure> {
+    ) -> Result<Response<ReceivedBody>, AttemptFailure> {
         let (was_idle, sent) = match (&mut self.link, request.take()) {
             (Some(BackendLink::Http1(link)), Some(request)) => {
                 let was_idle = link
                     .idle_since
                     .is_some_and(|since| since + SURELY_OPEN <= started);
-                let answer = pin!(link.sender.try_send_request(request));
+                let answer = link.sender.try_send_request(request);
+                let answer = pin!(async {
+                    match answer.await {
+                        Ok(answer) => Ok(answer.map(ReceivedBody::Http1)),
+                        Err(mut error) => Err(error.take_message().map(Box::new)),
+                    }
+                });
                 (was_idle, poll_fn(self.head_poller(answer, terms, started)).await)
             }
             (Some(BackendLink::Http2(link)), Some(request)) => {
-                let answer = pin!(link.sender.borrow_mut().try_send_request(request));
+                let link = link.clone();
+                // The box keeps this large state out of the requests to other backends.
+                let mut answer = Box::pin(link.client.send(request));
+                let answer = answer.as_mut();
                 (false, poll_fn(self.head_poller(answer, terms, started)).await)
             }
             _ => return Err(AttemptFailure::NoAnswer),
         };
         let result = sent.and_then(|sent| {
-            sent.map_err(|mut error| {
-                *request = error.take_message();
+            sent.map_err(|unsent| {
+                *request = unsent.map(|unsent| *unsent);
                 match request {
                     Some(_) => AttemptFailure::Unsent,
                     None if terms.is_upload_broken() => AttemptFailure::ClientBody,
@@ -134,7 +142,7 @@ impl BackendAttempt {
 
     fn count_head(
         &mut self,
-        result: &Result<Response<Incoming>, AttemptFailure>,
+        result: &Result<Response<ReceivedBody>, AttemptFailure>,
         terms: &AttemptTerms,
         started: Duration,
     ) {
@@ -200,7 +208,7 @@ impl BackendAttempt {
 
 /// The body of a backend's answer.
 pub(crate) struct AnswerBody {
-    body: Incoming,
+    body: ReceivedBody,
     pub(crate) attempt: BackendAttempt,
     terms: AttemptTerms,
     silent_since: Option<Duration>,
@@ -209,7 +217,7 @@ pub(crate) struct AnswerBody {
 }
 
 impl AnswerBody {
-    pub(crate) fn new(body: Incoming, attempt: BackendAttempt, terms: AttemptTerms) -> Self {
+    pub(crate) fn new(body: ReceivedBody, attempt: BackendAttempt, terms: AttemptTerms) -> Self {
         Self {
             body,
             attempt,
@@ -255,7 +263,7 @@ impl Body for AnswerBody {
                 let is_error = frame.trailers_ref().is_some_and(has_grpc_error);
                 (Some(Ok(frame)), is_error)
             }
-            Poll::Ready(Some(Err(error))) => (Some(Err(error.into())), !this.terms.is_upload_broken()),
+            Poll::Ready(Some(Err(error))) => (Some(Err(error)), !this.terms.is_upload_broken()),
             Poll::Pending => {
                 let since = *this.silent_since.get_or_insert_with(clock::roughly_now);
                 let failure = std::task::ready!(this.poll_end(cx, since));

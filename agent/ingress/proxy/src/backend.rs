@@ -80,10 +80,10 @@ impl LiveBackend {
     ) -> Option<BackendLink> {
         if is_http2 {
             let mut shared = self.shared.borrow_mut();
-            shared.retain(|link| !link.sender.borrow().is_closed());
+            shared.retain(|link| !link.client.is_closed());
             let link = shared
                 .iter()
-                .find(|link| Rc::strong_count(link) <= link.max_streams.get())?;
+                .find(|link| Rc::strong_count(link) <= link.client.max_streams())?;
             link.latest_use.set(now);
             return Some(BackendLink::Http2(link.clone()));
         }

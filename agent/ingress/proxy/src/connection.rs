@@ -10,17 +10,18 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::attempt::AnswerBody;
 use crate::client::{ClientSocket, ClientState};
-use crate::link::SameThread;
+use crate::http2::Http2Server;
+use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, RequestRecord};
 use crate::request::{self, SwitchedRequest};
-use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
+use crate::settings::{MAX_BUFFER, MAX_HEAD};
 use crate::{clock, tls};
 
 /// The first bytes of HTTP/2. No request of HTTP/1.1 begins with them.
@@ -42,6 +43,7 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
             RequestRecord::begin(self.client.clone(), &request),
             self.switched.clone(),
         );
+        let request = request.map(ReceivedBody::Http1);
         Box::pin(async { Ok(request::answer(request, record, switched).await) })
     }
 }
@@ -129,19 +131,18 @@ async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientSt
 }
 
 async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientState) {
-    let mut builder = http2::Builder::new(SameThread);
-    builder
-        .max_concurrent_streams(MAX_STREAMS)
-        .max_header_list_size(MAX_HEAD)
-        .max_send_buf_size(MAX_BUFFER);
-    builder
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(2 * STREAM_WINDOW);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), requests));
+    let handshake = until(Http2Server::handshake(socket), |cx| client.is_overdue(cx));
+    let Some(Ok(mut server)) = Box::pin(handshake).await else {
+        return;
+    };
+    let answer = |request: Request<ReceivedBody>| {
+        let record = RequestRecord::begin(requests.client.clone(), &request);
+        Box::pin(request::answer(request, record, requests.switched.clone()))
+    };
     let (mut has_said_goodbye, mut last_chance) = (false, None);
     poll_fn(|cx| {
         loop {
-            if client.is_flooding() || connection.as_mut().poll(cx).is_ready() {
+            if client.is_flooding() || server.poll_serve(cx, answer).is_ready() {
                 return Poll::Ready(());
             }
             if client.has_requests() {
@@ -157,7 +158,7 @@ async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientSt
             } else if has_said_goodbye || client.worker.retired_at.get().is_none() {
                 return Poll::Pending;
             }
-            connection.as_mut().graceful_shutdown();
+            server.say_goodbye();
             has_said_goodbye = true;
         }
     })

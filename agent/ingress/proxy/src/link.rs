@@ -1,6 +1,6 @@
 //! One connection to a backend, and the body that a request sends through it.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -10,24 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use crate::backend_socket::BackendSocket;
 use crate::clock;
-use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
-
-/// Runs the tasks of HTTP/2 on the thread of their connection.
-#[derive(Clone, Copy)]
-pub(crate) struct SameThread;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for SameThread {
-    fn execute(&self, future: F) {
-        tokio::task::spawn_local(future);
-    }
-}
+use crate::http2::Http2Client;
+use crate::received::{BodyError, ReceivedBody};
+use crate::settings::MAX_BUFFER;
 
 /// How far the body of a request has come.
 #[derive(Default)]
@@ -40,10 +31,10 @@ pub(crate) struct UploadProgress {
 
 /// The body of a request on its way to a backend.
 #[derive(Default)]
-pub(crate) struct RequestBody(Option<(Incoming, Rc<UploadProgress>)>);
+pub(crate) struct RequestBody(Option<(ReceivedBody, Rc<UploadProgress>)>);
 
 impl RequestBody {
-    pub(crate) fn new(body: Incoming) -> Self {
+    pub(crate) fn new(body: ReceivedBody) -> Self {
         Self((!body.is_end_stream()).then(|| (body, Rc::default())))
     }
 
@@ -55,12 +46,12 @@ impl RequestBody {
 
 impl Body for RequestBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some((body, progress)) = &mut self.0 else {
             return Poll::Ready(None);
         };
@@ -119,10 +110,8 @@ impl Http1Link {
 
 /// A connection with HTTP/2. Each request on it holds a reference.
 pub(crate) struct Http2Link {
-    pub(crate) sender: RefCell<http2::SendRequest<RequestBody>>,
+    pub(crate) client: Http2Client,
     pub(crate) latest_use: Cell<Duration>,
-    /// The most requests at a time, as the backend has announced it.
-    pub(crate) max_streams: Rc<Cell<usize>>,
 }
 
 pub(crate) enum BackendLink {
@@ -146,28 +135,9 @@ impl BackendLink {
             };
             return Ok(Self::Http1(Box::new(link)));
         }
-        let mut builder = http2::Builder::new(SameThread);
-        // Different clients share the connection. With room for all streams, a slow client holds up no other.
-        builder
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(STREAM_WINDOW * MAX_STREAMS);
-        builder
-            .max_header_list_size(MAX_HEAD)
-            .max_send_buf_size(MAX_BUFFER);
-        let (sender, mut connection) = builder
-            .handshake(TokioIo::new(socket))
-            .await
-            .map_err(io::Error::other)?;
-        let max_streams = Rc::new(Cell::new(MAX_STREAMS as usize));
-        let announced = max_streams.clone();
-        tokio::task::spawn_local(std::future::poll_fn(move |cx| {
-            announced.set(connection.current_max_send_streams().min(MAX_STREAMS as usize));
-            Pin::new(&mut connection).poll(cx)
-        }));
         Ok(Self::Http2(Rc::new(Http2Link {
-            sender: RefCell::new(sender),
+            client: Http2Client::handshake(socket).await?,
             latest_use: Cell::new(clock::now()),
-            max_streams,
         })))
     }
 

@@ -14,10 +14,11 @@ use http_body::{Body, Frame, SizeHint};
 use ingress_core::micros;
 
 use crate::access_log::set_text;
-use crate::attempt::{AnswerBody, BodyError};
+use crate::attempt::AnswerBody;
 use crate::client::ClientState;
 use crate::clock;
 use crate::forward::Delivery;
+use crate::received::BodyError;
 use crate::worker::LiveRoute;
 
 /// The status of a request whose client left before the answer, as nginx logs it.

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::header::{CONNECTION, LOCATION, SET_COOKIE, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
-use hyper::body::Incoming;
 use ingress_core::headers::{self, X_FORWARDED_PREFIX};
 use ingress_core::sticky::StickyCookie;
 use ingress_core::{
@@ -19,6 +18,7 @@ use crate::clock;
 use crate::forward::{Delivery, Destination};
 use crate::link::RequestBody;
 use crate::login::{self, LoginResult};
+use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, ReplyContent, RequestRecord, plain_text, status_page};
 use crate::worker::ProxyWorker;
 
@@ -29,7 +29,7 @@ pub(crate) type SwitchedRequest = Rc<Cell<Option<Box<(AnswerBody, Box<RequestRec
 
 /// Answers one request.
 pub(crate) async fn answer(
-    request: Request<Incoming>,
+    request: Request<ReceivedBody>,
     mut record: Box<RequestRecord>,
     switched: SwitchedRequest,
 ) -> Response<ReplyBody> {

@@ -9,4 +9,5 @@ mod protocols;
 mod retries;
 mod routes;
 mod setup;
+mod streams;
 mod tls;

@@ -1,0 +1,234 @@
+//! HTTP/2 towards clients and backends, directly on h2. `received.rs` says why hyper is not used for it.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use h2::server::SendResponse;
+use h2::{Reason, SendStream};
+use http::header::{CONTENT_LENGTH, DATE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
+use http_body::Body;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::{JoinHandle, spawn_local};
+
+use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns};
+use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
+
+/// h2's own limit for unread small frames is off. [`Arrivals`] bounds their memory.
+const FRAME_BUDGET: usize = usize::MAX;
+
+/// The connection of a client.
+pub(crate) struct Http2Server<S> {
+    connection: h2::server::Connection<SocketInTurns<S>, Bytes>,
+    arrivals: Rc<Arrivals>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
+    pub(crate) async fn handshake(socket: S) -> Result<Self, h2::Error> {
+        let arrivals = Rc::new(Arrivals::default());
+        let handshake = h2::server::Builder::new()
+            .max_concurrent_streams(MAX_STREAMS)
+            .max_header_list_size(MAX_HEAD)
+            .max_send_buffer_size(MAX_BUFFER)
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(2 * STREAM_WINDOW)
+            .data_frame_budget(FRAME_BUDGET)
+            .handshake(SocketInTurns(socket, arrivals.clone()));
+        let connection = handshake.await?;
+        Ok(Self { connection, arrivals })
+    }
+
+    /// Reads and writes, and answers each new request in a task of its own. Returns when the connection has ended.
+    pub(crate) fn poll_serve<F, B>(
+        &mut self,
+        cx: &mut Context<'_>,
+        answer: impl Fn(Request<ReceivedBody>) -> F,
+    ) -> Poll<()>
+    where
+        F: Future<Output = Response<B>> + Unpin + 'static,
+        B: Body<Data = Bytes, Error = BodyError> + Unpin + 'static,
+    {
+        self.arrivals.next_turn();
+        while let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) {
+            let wants_body = request.method() != Method::HEAD;
+            let response = answer(request.map(|stream| self.arrivals.body(stream)));
+            spawn_local(send_answer(response, respond, wants_body));
+        }
+        Poll::Ready(())
+    }
+
+    /// Sends a GOAWAY. The connection ends after the requests that the client has begun.
+    pub(crate) fn say_goodbye(&mut self) {
+        self.connection.graceful_shutdown();
+    }
+}
+
+/// Waits for an answer and sends it. Gives up, with `None`, as soon as the client does.
+async fn send_answer<B>(
+    mut response: impl Future<Output = Response<B>> + Unpin,
+    mut respond: SendResponse<Bytes>,
+    wants_body: bool,
+) -> Option<()>
+where
+    B: Body<Data = Bytes, Error = BodyError> + Unpin,
+{
+    let (mut head, body) = poll_fn(|cx| match Pin::new(&mut response).poll(cx) {
+        Poll::Ready(response) => Poll::Ready(Some(response.into_parts())),
+        Poll::Pending => respond.poll_reset(cx).map(|_| None),
+    })
+    .await?;
+    drop(response);
+    head.headers.entry(DATE).or_insert_with(|| {
+        HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())).expect("a date is visible text")
+    });
+    if !body.is_end_stream() {
+        add_length(&mut head.headers, &body);
+    }
+    let is_whole = body.is_end_stream() || !wants_body;
+    match respond.send_response(Response::from_parts(head, ()), is_whole) {
+        Ok(_) if is_whole => Some(()),
+        Ok(stream) => send_body(body, stream).await,
+        Err(_) => {
+            respond.send_reset(Reason::INTERNAL_ERROR);
+            None
+        }
+    }
+}
+
+fn add_length(headers: &mut HeaderMap, body: &impl Body) {
+    if let Some(length) = body.size_hint().exact() {
+        headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+    }
+}
+
+/// Sends a body as fast as the peer takes it. Returns `None` if either end breaks off.
+async fn send_body<B>(mut body: B, mut stream: SendStream<Bytes>) -> Option<()>
+where
+    B: Body<Data = Bytes, Error = BodyError> + Unpin,
+{
+    loop {
+        let next = poll_fn(|cx| match stream.poll_reset(cx) {
+            Poll::Ready(_) => Poll::Ready(None),
+            Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Some),
+        });
+        let data = match next.await?.map(|frame| frame.map(|frame| frame.into_data())) {
+            None => return stream.send_data(Bytes::new(), true).ok(),
+            Some(Ok(Ok(data))) => data,
+            Some(Ok(Err(trailers))) => return stream.send_trailers(trailers.into_trailers().ok()?).ok(),
+            Some(Err(error)) => {
+                let reason = error.downcast_ref().and_then(h2::Error::reason);
+                stream.send_reset(reason.unwrap_or(Reason::INTERNAL_ERROR));
+                return None;
+            }
+        };
+        if !data.is_empty() {
+            // Room that a stream reserves is lost to the others, so it asks for the least, and only with data in hand.
+            stream.reserve_capacity(1);
+            while stream.capacity() == 0 {
+                poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
+            }
+        }
+        if body.is_end_stream() {
+            return stream.send_data(data, true).ok();
+        }
+        stream.send_data(data, false).ok()?;
+    }
+}
+
+/// A connection to a backend. It closes after this value and its last request are gone.
+pub(crate) struct Http2Client {
+    sender: RefCell<h2::client::SendRequest<Bytes>>,
+    arrivals: Rc<Arrivals>,
+}
+
+impl Http2Client {
+    pub(crate) async fn handshake(socket: TcpStream) -> io::Result<Self> {
+        let arrivals = Rc::new(Arrivals::default());
+        let handshake = h2::client::Builder::new()
+            .enable_push(false)
+            .initial_max_send_streams(MAX_STREAMS as usize)
+            .max_header_list_size(MAX_HEAD)
+            .max_send_buffer_size(MAX_BUFFER)
+            .initial_window_size(STREAM_WINDOW)
+            // Different clients share the connection. With room for all streams, a slow client holds up no other.
+            .initial_connection_window_size(STREAM_WINDOW * MAX_STREAMS)
+            .data_frame_budget(FRAME_BUDGET)
+            .handshake(SocketInTurns(socket, arrivals.clone()));
+        let (sender, mut connection) = handshake.await.map_err(io::Error::other)?;
+        let turns = arrivals.clone();
+        spawn_local(poll_fn(move |cx| {
+            turns.next_turn();
+            // Errors reach the answers and their bodies.
+            Pin::new(&mut connection).poll(cx).map(drop)
+        }));
+        Ok(Self {
+            sender: RefCell::new(sender),
+            arrivals,
+        })
+    }
+
+    /// Whether the connection takes no more requests.
+    pub(crate) fn is_closed(&self) -> bool {
+        let mut sender = self.sender.borrow_mut();
+        let polled = sender.poll_ready(&mut Context::from_waker(Waker::noop()));
+        matches!(polled, Poll::Ready(Err(_)))
+    }
+
+    /// Returns the most requests at a time: the number that the backend has announced, within the proxy's own bound.
+    pub(crate) fn max_streams(&self) -> usize {
+        let announced = self.sender.borrow().current_max_send_streams();
+        announced.min(MAX_STREAMS as usize)
+    }
+
+    /// Sends a request and waits for the head of the answer. The error has the request if none of it was sent.
+    pub(crate) async fn send<B>(
+        &self,
+        request: Request<B>,
+    ) -> Result<Response<ReceivedBody>, Option<Box<Request<B>>>>
+    where
+        B: Body<Data = Bytes, Error = BodyError> + Unpin + 'static,
+    {
+        if self.is_closed() {
+            return Err(Some(Box::new(request)));
+        }
+        let (mut head, body) = request.into_parts();
+        let is_whole = body.is_end_stream();
+        if !is_whole || !(head.method.is_safe() || head.method == Method::DELETE) {
+            add_length(&mut head.headers, &body);
+        }
+        // A sender refuses further requests while its last one waits for a place. So each request has a sender of its own.
+        let mut sender = self.sender.borrow().clone();
+        let sent = sender.send_request(Request::from_parts(head, ()), is_whole);
+        let (answer, stream) = sent.map_err(|_| None)?;
+        let mut upload = UploadTask(None);
+        if !is_whole {
+            // A body that has arrived leaves in one write with its head, and needs no task.
+            let mut rest = Box::pin(send_body(body, stream));
+            if (rest.as_mut().poll(&mut Context::from_waker(Waker::noop()))).is_pending() {
+                upload.0 = Some(spawn_local(rest));
+            }
+        }
+        let answer = answer.await.map_err(|_| None)?;
+        // The upload goes on beside the answer.
+        upload.0.take();
+        Ok(answer.map(|stream| self.arrivals.body(stream)))
+    }
+}
+
+/// The task that sends the body of a request. It ends with this value, so that the backend learns that nobody waits any more.
+struct UploadTask(Option<JoinHandle<Option<()>>>);
+
+impl Drop for UploadTask {
+    fn drop(&mut self) {
+        if let Some(task) = &self.0 {
+            task.abort();
+        }
+    }
+}

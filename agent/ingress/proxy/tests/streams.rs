@@ -1,0 +1,179 @@
+//! HTTP/2 streams whose reader stalls, and the ends of streams and connections.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Channel};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::setup::*;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+fn frame(kind: u8, flags: u8, stream: u32, data: &[u8]) -> Vec<u8> {
+    let head = [0, 0, u8::try_from(data.len()).unwrap(), kind, flags];
+    [&head[..], &stream.to_be_bytes(), data].concat()
+}
+
+/// Returns the own settings, and the acknowledgement of the proxy's.
+fn settings() -> Vec<u8> {
+    [frame(SETTINGS, 0, 0, &[]), frame(SETTINGS, 1, 0, &[])].concat()
+}
+
+/// Returns a body, and the same as frames of one byte.
+fn small_frames(stream: u32, count: usize) -> (Vec<u8>, Vec<u8>) {
+    let body: Vec<u8> = (0..=250).cycle().take(count).collect();
+    let frames = body.iter().flat_map(|byte| frame(DATA, 0, stream, &[*byte]));
+    let frames = frames.chain(frame(DATA, END_STREAM, stream, &[])).collect();
+    (body, frames)
+}
+
+async fn read_all(mut stream: h2::RecvStream) -> Vec<u8> {
+    let mut all = Vec::new();
+    while let Some(data) = soon(stream.data()).await {
+        let data = data.unwrap();
+        stream.flow_control().release_capacity(data.len()).unwrap();
+        all.extend(data);
+    }
+    all
+}
+
+async fn proxy_before(listener: &TcpListener) -> TestProxy {
+    let backend = backend_at("a", listener.local_addr().unwrap());
+    let mut proxy = TestProxy::with(1, Default::default(), &[backend]).await;
+    proxy.edit_pool(|pool| pool.http2 = true).await;
+    proxy
+}
+
+/// Reads frames until a request begins, and returns its stream.
+async fn next_request(socket: &mut TcpStream) -> u32 {
+    loop {
+        let mut head = [0; 9];
+        soon(socket.read_exact(&mut head)).await.unwrap();
+        let mut data = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        socket.read_exact(&mut data).await.unwrap();
+        if head[3] == HEADERS {
+            return u32::from_be_bytes(*head.last_chunk().unwrap());
+        }
+    }
+}
+
+#[tokio::test]
+async fn small_messages_wait_for_a_busy_backend_and_the_other_calls_of_the_client_go_on() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = proxy_before(&listener).await;
+    let mut client = proxy.connect().await.0;
+    let post = frame(HEADERS, END_HEADERS, 1, b"\x83\x86\x84\x01\x06a.test");
+    client
+        .write_all(&[PREFACE, &settings(), &post].concat())
+        .await
+        .unwrap();
+    let handshake = h2::server::Builder::new()
+        .initial_window_size(1000)
+        .data_frame_budget(usize::MAX)
+        .handshake::<_, Bytes>(soon(listener.accept()).await.unwrap().0);
+    let mut backend = handshake.await.unwrap();
+    let (upload, _respond) = soon(backend.accept()).await.unwrap().unwrap();
+    let (body, frames) = small_frames(1, 50_000);
+    let get = frame(
+        HEADERS,
+        END_HEADERS | END_STREAM,
+        3,
+        b"\x82\x86\x84\x01\x06a.test",
+    );
+    soon(client.write_all(&[frames, get].concat())).await.unwrap();
+    // The second request is behind all frames of the first.
+    let (other, _respond) = soon(backend.accept()).await.unwrap().unwrap();
+    assert_eq!(other.method(), "GET");
+    tokio::spawn(async move { backend.accept().await.is_some() });
+    assert!(read_all(upload.into_body()).await == body);
+}
+
+#[tokio::test]
+async fn small_messages_wait_for_a_slow_client_and_other_clients_of_the_backend_go_on() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = proxy_before(&listener).await;
+    let handshake = h2::client::Builder::new()
+        .initial_window_size(1000)
+        .data_frame_budget(usize::MAX)
+        .handshake::<_, Bytes>(proxy.connect().await.0);
+    let (mut slow, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    let watch = Request::get("http://a.test/").body(()).unwrap();
+    let (answer, _) = slow.send_request(watch, true).unwrap();
+    let mut backend = soon(listener.accept()).await.unwrap().0;
+    backend.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+    let first = next_request(&mut backend).await;
+    let mut other = proxy.begin("GET /", "").await;
+    let second = next_request(&mut backend).await;
+    let (body, frames) = small_frames(first, 120_000);
+    let ok = |stream, flags| frame(HEADERS, END_HEADERS | flags, stream, b"\x88");
+    let all = [settings(), ok(first, 0), frames, ok(second, END_STREAM)].concat();
+    soon(backend.write_all(&all)).await.unwrap();
+    assert_eq!(other.answer().await.status, 200);
+    assert!(read_all(soon(answer).await.unwrap().into_body()).await == body);
+}
+
+#[tokio::test]
+async fn a_cancelled_call_is_cancelled_at_the_other_end_with_its_reason() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = proxy_before(&listener).await;
+    let (mut client, connection) = h2::client::handshake(proxy.connect().await.0).await.unwrap();
+    tokio::spawn(connection);
+    let (accepted, mut calls) = tokio::sync::mpsc::channel(1);
+    tokio::spawn(async move {
+        let mut backend = h2::server::handshake(listener.accept().await.unwrap().0)
+            .await
+            .unwrap();
+        while let Some(Ok(call)) = backend.accept().await {
+            accepted.send(call).await.unwrap();
+        }
+    });
+    let post = || Request::post("http://a.test/").body(()).unwrap();
+    for is_whole in [false, true] {
+        let (_answer, mut upload) = client.send_request(post(), is_whole).unwrap();
+        let (_request, mut respond) = soon(calls.recv()).await.unwrap();
+        upload.send_reset(h2::Reason::CANCEL);
+        let reason = soon(std::future::poll_fn(|cx| respond.poll_reset(cx))).await;
+        assert_eq!(reason.unwrap(), h2::Reason::CANCEL);
+    }
+    let (answer, _upload) = client.send_request(post(), true).unwrap();
+    let (request, mut respond) = soon(calls.recv()).await.unwrap();
+    assert_eq!(request.headers()["content-length"], "0");
+    let mut stream = respond.send_response(Response::new(()), false).unwrap();
+    let answer = soon(answer).await.unwrap();
+    assert!(answer.headers().contains_key("date"));
+    stream.send_reset(h2::Reason::ENHANCE_YOUR_CALM);
+    let error = soon(answer.into_body().data()).await.unwrap().unwrap_err();
+    assert_eq!(error.reason(), Some(h2::Reason::ENHANCE_YOUR_CALM));
+}
+
+#[tokio::test]
+async fn the_connection_to_a_removed_backend_closes_after_its_last_stream() {
+    let backend = TestBackend::on("127.0.0.1:0", "a", true).await;
+    let mut proxy = TestProxy::with(1, Default::default(), &backend.specs()).await;
+    proxy.edit_pool(|pool| pool.http2 = true).await;
+    let mut client = proxy.http2().await;
+    let (mut upload, body) = Channel::<Bytes, hyper::Error>::new(1);
+    let mirror = Request::post("http://a.test/mirror").body(body.boxed()).unwrap();
+    let answer = soon(client.send_request(mirror)).await.unwrap();
+    proxy.edit_pool(|pool| pool.backends.clear()).await;
+    upload.send_data("late".into()).await.unwrap();
+    drop(upload);
+    assert_eq!(text(answer).await, "late");
+    eventually("the connection has closed", async || {
+        backend.open.load(SeqCst) == 0
+    })
+    .await;
+    let head = Request::head("http://a.test/").body(full("")).unwrap();
+    let page = soon(client.send_request(head)).await.unwrap();
+    assert!(page.status() == 503 && page.headers().contains_key("content-length"));
+    assert_eq!(text(page).await, "");
+}
