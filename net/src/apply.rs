@@ -24,7 +24,7 @@ use crate::host::{forwarding, ipv6};
 use crate::kernel_state::{self, KernelState};
 use crate::mtu;
 use crate::namespace;
-use crate::overlay::devices::{self, StepTaker};
+use crate::overlay::devices::{StepTaker, Underlay};
 use crate::overlay::plan::{self as overlay_plan, OverlayState, OverlayStep};
 use crate::overlay::probes::PeerProber;
 use crate::overlay_path::OverlayPath;
@@ -131,9 +131,6 @@ pub(crate) struct DataplaneWorker {
     is_removed: Arc<AtomicBool>,
     /// The MTU of new links.
     mtu: Arc<AtomicU32>,
-    /// The address at which other hosts reach this host, if no interface of this host has the address. Otherwise
-    /// `None`.
-    missing_address: Option<Ipv4Addr>,
 }
 
 impl DataplaneWorker {
@@ -231,7 +228,6 @@ impl DataplaneWorker {
             blocking_firewalls,
             is_removed,
             mtu,
-            missing_address: None,
         };
         Ok((worker, settings))
     }
@@ -344,12 +340,10 @@ impl DataplaneWorker {
     /// The links of existing containers keep their MTU. If such a container sends a packet that is too large, the
     /// kernel reports the allowed size to the container by ICMP.
     fn update_mtu(&mut self, own: Option<Ipv4Addr>) -> Result<u32, NetError> {
-        let interface = match own {
-            Some(own) => devices::underlay_mtu(&mut self.host_links, own)?,
-            None => None,
+        let underlay = match own {
+            Some(own) => Underlay::find(&mut self.host_links, own)?.mtu,
+            None => mtu::ETHERNET,
         };
-        self.missing_address = own.filter(|_| interface.is_none());
-        let underlay = mtu::of_underlay(interface);
         let mtu = mtu::of_links(underlay);
         self.mtu.store(mtu, Ordering::Relaxed);
         uplink::set_mtu((&mut self.host_links, &mut self.links), &self.uplink, mtu)?;
@@ -380,7 +374,11 @@ impl DataplaneWorker {
         self.is_complete = false;
         self.set_up()?;
         let resized = self.update_mtu(wanted.overlay.own);
-        let resized = resized.and_then(|underlay| self.step_taker().set_mtu(underlay));
+        let resized = resized.and_then(|underlay| {
+            let mut taker = self.step_taker();
+            taker.check_source(wanted.overlay.own)?;
+            taker.set_mtu(underlay)
+        });
         // `forward_ipv6` reads the host's sets again if it has to make a table that another program removed. The differences
         // are counted against what was there before.
         let host_elements = self.host_elements.clone();
@@ -436,13 +434,6 @@ impl DataplaneWorker {
             // The next repair tries a failed step again.
             let updated = self.update_mtu(wanted.overlay.own);
             done.note_unreachable(updated.map(drop));
-        }
-        if let Some(own) = self.missing_address.filter(|_| wanted.overlay.hosts.len() > 1) {
-            let step = format!(
-                "reach other hosts: they use the address {own} for this host, but no interface of this host has this address. Add the \
-                 address to an interface again, or let the host leave the cluster and join again"
-            );
-            done.note_unreachable(Err(failed_to(step)(io::ErrorKind::AddrNotAvailable.into())));
         }
         // Until everything is done, the kernel may have a mixture of the old and the new state.
         let old = old.filter(|_| std::mem::take(&mut self.is_complete));

@@ -55,6 +55,12 @@ pub(crate) fn mac_of(host: Ipv4Addr) -> [u8; 6] {
     [0x02, 0x52, a, b, c, d]
 }
 
+/// Returns the host to which a MAC address of [`mac_of`] belongs.
+pub(crate) fn host_of_mac(mac: [u8; 6]) -> Option<Ipv4Addr> {
+    let [_, _, host @ ..] = mac;
+    Some(Ipv4Addr::from(host)).filter(|host| mac_of(*host) == mac)
+}
+
 /// Link-local addresses (RFC 4291) whose last four bytes are an IPv4 address.
 const LINK_LOCAL: u128 = 0xfe80 << 112;
 

@@ -11,6 +11,7 @@ pub(crate) mod loss_rules;
 mod name_server_rules;
 pub(crate) mod plan;
 mod policy_rules;
+pub(crate) mod router_rules;
 pub(crate) mod sets;
 mod slots;
 

@@ -20,9 +20,11 @@ use crate::sys;
 use crate::sys::netlink::Socket;
 use crate::sys::nft::Batch;
 use crate::sys::{link, route};
+use crate::sysctl;
 use crate::tables::loss_rules::{
     LOSS_TABLE, LOST_HOSTS, LOST_NUMBERS, LOST_UDP_PORTS, NOISY_HOSTS, loss_rules,
 };
+use crate::tables::router_rules::router_rules;
 use crate::tables::sets::port_word;
 
 const BRIDGE: &str = "bridge";
@@ -234,6 +236,41 @@ impl TestLan {
         };
         self.hosts.insert(host, added);
         Ok(())
+    }
+
+    /// Moves a host behind another one, which becomes its router. The others then reach it at the address of the router, and its own
+    /// interface has a private address and the MTU `mtu`. Both hosts are given by the files of their namespaces.
+    ///
+    /// # Errors
+    /// [`NetError`] with the step that failed.
+    pub fn put_behind_router(host: &Path, router: &Path, mtu: u32) -> Result<(), NetError> {
+        let (gateway, private) = (Ipv4Addr::new(10, 98, 0, 1), Ipv4Addr::new(10, 98, 0, 2));
+        let open = || Socket::route().map_err(failed_to("open a netlink socket"));
+        let (mut links, mut router_links) = (inside(host, open)??, inside(router, open)??);
+        let file = File::open(router).map_err(failed_to("open the namespace of the router"))?;
+        let macs = ([2, 0x52, 0, 0, 3, 1], [2, 0x52, 0, 0, 3, 2]);
+        link::delete(&mut links, "eth0")
+            .and_then(|()| link::create_veth(&mut links, "eth0", ("lan", &file), macs, mtu))
+            .map_err(failed_to("link the host to its router"))?;
+        let set_up = |links: &mut Socket, name: &str, address: Ipv4Addr| {
+            let index = index_of(links, name)?;
+            link::set_up(links, index)
+                .and_then(|()| route::add_address(links, index, address, 24))
+                .map_err(failed_to(format!("give the link {name} its address")))?;
+            Ok::<_, NetError>(index)
+        };
+        let lan = set_up(&mut router_links, "lan", gateway)?;
+        let index = set_up(&mut links, "eth0", private)?;
+        route::add_route(&mut links, (Ipv4Addr::UNSPECIFIED, 0), index, Some(gateway))
+            .map_err(failed_to("add the host's default route"))?;
+        wait_for_carrier(&mut links, index, "eth0")?;
+        wait_for_carrier(&mut router_links, lan, "lan")?;
+        inside(router, || {
+            sysctl::set(Family::V4, "ip_forward", "1")?;
+            let mut tables = Socket::netfilter().map_err(failed_to("open a netlink socket"))?;
+            (router_rules("eth0", private).commit(&mut tables))
+                .map_err(failed_to("make the table of the router"))
+        })?
     }
 
     /// Starts or stops to drop all packets from one host to another. The hosts get no error message.

@@ -9,7 +9,7 @@ use super::plan::{DeviceState, OverlayState, OverlayStep};
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
 use crate::mtu;
-use crate::overlay_path::{OverlayPath, VXLAN_PORT, gateway_of, host_of, mac_of};
+use crate::overlay_path::{OverlayPath, VXLAN_PORT, gateway_of, host_of, host_of_mac, mac_of};
 use crate::sys::link::{self, Vxlan};
 use crate::sys::netlink::Socket;
 use crate::sys::route;
@@ -49,9 +49,33 @@ fn families_of(
     })
 }
 
-/// The MTU of the interface with the host's address. The result is `None` if no interface has the address.
-pub(crate) fn underlay_mtu(host_links: &mut Socket, own: Ipv4Addr) -> Result<Option<u32>, NetError> {
-    route::mtu_of_address(host_links, own).map_err(failed_to("list the host's addresses"))
+/// How the outer packets leave this host.
+pub(crate) struct Underlay {
+    /// Their source address. If it is unspecified, the kernel takes that of the route.
+    source: Ipv4Addr,
+    /// The MTU between hosts.
+    pub(crate) mtu: u32,
+}
+
+impl Underlay {
+    /// Finds the way for a host that the others reach at `own`. If no interface has this address, a router translates it, as in
+    /// most clouds.
+    pub(crate) fn find(host_links: &mut Socket, own: Ipv4Addr) -> Result<Self, NetError> {
+        let local = route::mtu_of_address(host_links, own).map_err(failed_to("list the host's addresses"))?;
+        if local.is_some() {
+            return Ok(Self {
+                source: own,
+                mtu: mtu::of_underlay(local),
+            });
+        }
+        let outgoing =
+            route::mtu_of_default_route(host_links).map_err(failed_to("list the host's routes"))?;
+        Ok(Self {
+            source: Ipv4Addr::UNSPECIFIED,
+            // Jumbo frames end at the router.
+            mtu: mtu::of_underlay(outgoing).min(mtu::ETHERNET),
+        })
+    }
 }
 
 /// Reads the state of the two devices from the kernel: for plain networks, and for encrypted networks.
@@ -99,7 +123,8 @@ fn read_device(
         None => {
             let local =
                 link::vxlan_local(links, index).map_err(failed_to(format!("read the link {device}")))?;
-            state.own = local.map(|local| *local.ip());
+            let mac = link::mac(links, index).map_err(failed_to(format!("read the link {device}")))?;
+            state.own = mac.and_then(host_of_mac);
             state.port = local.map(|local| local.port()).filter(|port| *port != VXLAN_PORT);
             state.hosts = hosts.map(|host| (host, None)).collect();
         }
@@ -225,6 +250,20 @@ impl StepTaker<'_> {
         Ok(Device { index, families })
     }
 
+    /// Removes the plain device if the address `own` has come to an interface or left it since the device was made. The next steps
+    /// make a new one.
+    pub(crate) fn check_source(&mut self, own: Option<Ipv4Addr>) -> Result<(), NetError> {
+        let path = OverlayPath::Plain;
+        let found = link::vxlan_local(self.links, path.index())
+            .map_err(failed_to(format!("read the link {}", path.device())))?;
+        match (found, own) {
+            (Some(found), Some(own)) if *found.ip() != Underlay::find(self.host_links, own)?.source => {
+                self.remove_device(path)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Adjusts the MTU of existing devices to that of the host's interface.
     pub(crate) fn set_mtu(&mut self, underlay: u32) -> Result<(), NetError> {
         for path in OverlayPath::ALL {
@@ -265,7 +304,10 @@ impl StepTaker<'_> {
     fn add_device(&mut self, path: OverlayPath, own: Ipv4Addr, port: Option<u16>) -> Result<(), NetError> {
         // An earlier attempt may have left an incomplete device.
         self.remove_device(path)?;
-        let underlay = mtu::of_underlay(underlay_mtu(self.host_links, own)?);
+        let Underlay {
+            source,
+            mtu: underlay,
+        } = Underlay::find(self.host_links, own)?;
         let mtu = mtu::of_device(path, underlay);
         let device = path.device();
         match path {
@@ -277,7 +319,7 @@ impl StepTaker<'_> {
                     mac: mac_of(own),
                     mtu,
                     vni: path.vni(),
-                    local: own,
+                    local: source,
                     port: port.unwrap_or(VXLAN_PORT),
                 };
                 link::create_vxlan(self.host_links, &vxlan).map_err(failed_to(format!(

@@ -84,7 +84,7 @@ pub(crate) struct Vxlan<'a> {
     pub(crate) mac: [u8; 6],
     pub(crate) mtu: u32,
     pub(crate) vni: u32,
-    /// The source address of the outer packets.
+    /// The source address of the outer packets. If it is unspecified, the kernel takes that of the route.
     pub(crate) local: Ipv4Addr,
     pub(crate) port: u16,
 }
@@ -146,10 +146,17 @@ pub(crate) fn vxlan_local(socket: &mut Socket, index: u32) -> io::Result<Option<
     let all = attributes_of(socket, index)?;
     let data = find(&all, libc::IFLA_LINKINFO).and_then(|info| find(&info, libc::IFLA_INFO_DATA));
     Ok(data.and_then(|data| {
-        let address = <[u8; 4]>::try_from(find(&data, IFLA_VXLAN_LOCAL)?).ok()?;
+        // The kernel leaves out an unspecified address.
+        let local = find(&data, IFLA_VXLAN_LOCAL);
+        let address = local.map_or(Some([0; 4]), |local| <[u8; 4]>::try_from(local).ok())?;
         let port = u16::from_be_bytes(find(&data, IFLA_VXLAN_PORT)?.try_into().ok()?);
         Some(SocketAddrV4::new(address.into(), port))
     }))
+}
+
+/// The MAC address of an interface, if the interface exists and has one.
+pub(crate) fn mac(socket: &mut Socket, index: u32) -> io::Result<Option<[u8; 6]>> {
+    Ok(find(&attributes_of(socket, index)?, libc::IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()))
 }
 
 /// The attributes of an interface; empty if the interface does not exist.

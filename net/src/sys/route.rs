@@ -87,6 +87,19 @@ pub(crate) fn mtu_of_address(socket: &mut Socket, address: Ipv4Addr) -> io::Resu
     link::mtu(socket, index)
 }
 
+/// The MTU of the interface of the first IPv4 default route in the main table, if there is one.
+pub(crate) fn mtu_of_default_route(socket: &mut Socket) -> io::Result<Option<u32>> {
+    let interface = |body: &Vec<u8>| {
+        let is_default = *body.get(1)? == 0 && *body.get(4)? == libc::RT_TABLE_MAIN;
+        number_in(body.get(ROUTE_HEADER..)?, libc::RTA_OIF).filter(|_| is_default)
+    };
+    let routes = list(socket, libc::RTM_GETROUTE, Family::V4, ROUTE_HEADER)?;
+    match routes.iter().find_map(interface) {
+        Some(index) => link::mtu(socket, index),
+        None => Ok(None),
+    }
+}
+
 /// A message that adds a route to the main table or replaces it.
 fn new_route(family: Family, prefix: u8, scope: u8, flags: u32) -> Message {
     // struct rtmsg: family, dst_len, src_len, tos, table, protocol, scope, type, flags.
