@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use model::object::NodeState;
 use serde::Serialize;
 
 /// The oldest kernel on which containers start.
@@ -13,6 +14,8 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 const DISK_MIN: u64 = 10;
 /// Smallest MTU that IPv6 allows, in bytes.
 const MTU_MIN: u32 = 1280;
+/// Maximum number of nodes that one finding names.
+const NAMED_MAX: usize = 10;
 
 /// Facts about a host.
 #[derive(Debug, Clone, Default)]
@@ -26,13 +29,15 @@ pub(super) struct Facts {
     pub(super) cgroups: Option<(bool, Vec<String>, bool)>,
     /// Free and total bytes of the disk with the data folder. None if they cannot be read.
     pub(super) disk: Option<(u64, u64)>,
+    /// Why no file can be created on that disk, whatever its free space is.
+    pub(super) disk_problem: Option<&'static str>,
     /// Whether the data folder is on overlayfs.
     pub(super) is_on_overlay: bool,
     /// Whether the clock of the host is synchronized. None if the kernel does not report that.
     pub(super) clock: Option<bool>,
-    /// Whether an rswarm daemon answers on this host.
-    pub(super) daemon: bool,
-    /// Ports of rswarm that another program uses.
+    /// The daemon of this host.
+    pub(super) daemon: DaemonFacts,
+    /// Ports of rswarm that a program uses.
     pub(super) taken: Vec<&'static str>,
     /// Network interface of the default route, and its MTU in bytes. None if the host has no default route.
     pub(super) link: Option<(String, u32)>,
@@ -43,10 +48,52 @@ pub(super) struct Facts {
     /// Firewall chains of the host that drop packets of containers, or the reason why no test network could be created.
     /// None if this was not tested.
     pub(super) network: Option<Result<Vec<String>, String>>,
-    /// Other nodes of the cluster, and whether each node accepts a connection.
-    pub(super) nodes: Vec<(String, bool)>,
+}
+
+/// What the socket of the daemon says.
+#[derive(Debug, Clone, Default)]
+pub(super) enum DaemonFacts {
+    /// No daemon runs.
+    #[default]
+    Absent,
+    /// This user may not use the socket.
+    Forbidden,
+    /// The socket accepts connections, but the daemon does not answer, for this reason.
+    Mute(String),
+    /// The daemon waits for its unlock key.
+    Locked,
+    /// The daemon is in no cluster.
+    Alone,
+    /// The daemon is in a cluster.
+    Member(MemberFacts),
+}
+
+/// Facts about a daemon in a cluster.
+#[derive(Debug, Clone)]
+pub(super) struct MemberFacts {
+    /// Why the node takes no part in the cluster; empty if it does.
+    pub(super) error: String,
+    /// The warnings of `rswarm info`.
+    pub(super) warnings: Vec<String>,
+    /// On a manager all nodes, or why it cannot list them. On a worker the managers.
+    pub(super) nodes: Result<Vec<NodeFacts>, String>,
     /// Why the ingress proxy does not serve at all of its ports. None if the node has no routes.
     pub(super) proxy_problems: Option<Vec<String>>,
+}
+
+/// Facts about a node of the cluster.
+#[derive(Debug, Clone, Default)]
+pub(super) struct NodeFacts {
+    /// Host name and address.
+    pub(super) name: String,
+    /// The state of the node. None on a worker, which does not know it.
+    pub(super) state: Option<NodeState>,
+    /// Whether the port of the node accepts no connection from this host.
+    pub(super) is_closed: bool,
+    /// Whether containers of the node and of some other nodes do not reach each other.
+    pub(super) is_degraded: bool,
+    /// Whether the node is a manager that the quorum cannot count on.
+    pub(super) lacks_vote: bool,
 }
 
 /// Result of a check.
@@ -113,12 +160,46 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
             "run `sudo rswarm doctor`",
         ));
     }
-    findings.extend([ports(facts), mtu(facts), clock(facts), disk(facts)]);
-    findings.extend(facts.proxy_problems.as_deref().map(routes));
-    if !facts.nodes.is_empty() {
-        findings.push(nodes(&facts.nodes));
+    findings.extend(ports(facts));
+    findings.extend([mtu(facts), clock(facts), disk(facts)]);
+    findings.extend(daemon(&facts.daemon));
+    if let DaemonFacts::Member(member) = &facts.daemon {
+        findings.extend(member.proxy_problems.as_deref().map(routes));
+        findings.push(nodes(&member.nodes));
     }
     findings
+}
+
+fn daemon(facts: &DaemonFacts) -> Option<Finding> {
+    let warning = |detail: &str, advice: &str| bad("daemon", Verdict::Warning, detail, advice);
+    Some(match facts {
+        DaemonFacts::Absent => return None,
+        DaemonFacts::Forbidden => warning(
+            "not checked, because this user may not use its socket",
+            "run `sudo rswarm doctor`",
+        ),
+        DaemonFacts::Mute(why) => {
+            let advice = "if it has just started, try again; otherwise read its log, and restart it";
+            bad(
+                "daemon",
+                Verdict::Failed,
+                format!("it does not answer: {why}"),
+                advice,
+            )
+        }
+        DaemonFacts::Locked => warning("it waits for its unlock key", "run `rswarm swarm unlock`"),
+        DaemonFacts::Alone => ok("daemon", "it answers, and is in no cluster"),
+        DaemonFacts::Member(member) if !member.error.is_empty() => bad(
+            "daemon",
+            Verdict::Failed,
+            "it takes no part in its cluster",
+            &member.error,
+        ),
+        DaemonFacts::Member(member) if !member.warnings.is_empty() => {
+            warning("it answers, with warnings", &member.warnings.join("; "))
+        }
+        DaemonFacts::Member(_) => ok("daemon", "it answers, and is in a cluster"),
+    })
 }
 
 fn apparmor(profile: &Result<&str, String>) -> Finding {
@@ -216,16 +297,22 @@ fn network(facts: &Facts) -> Finding {
     }
 }
 
-fn ports(facts: &Facts) -> Finding {
-    if facts.daemon {
-        return ok("ports", "the daemon runs and uses its ports");
-    }
+/// None if a daemon may use the ports itself. The finding about the nodes then shows whether packets arrive.
+fn ports(facts: &Facts) -> Option<Finding> {
+    let verdict = match facts.daemon {
+        DaemonFacts::Absent => Verdict::Failed,
+        // Such a daemon runs containers, and may get other ports for its cluster.
+        DaemonFacts::Alone => Verdict::Warning,
+        DaemonFacts::Forbidden | DaemonFacts::Mute(_) | DaemonFacts::Locked | DaemonFacts::Member(_) => {
+            return None;
+        }
+    };
     if facts.taken.is_empty() {
-        return ok("ports", "2377/tcp, 4789/udp and 4790/udp are free");
+        return Some(ok("ports", "2377/tcp, 4789/udp and 4790/udp are free"));
     }
     let detail = format!("another program uses {}", facts.taken.join(", "));
     let advice = "`ss -lntup` names the program: stop it. Docker's Swarm uses the same ports";
-    bad("ports", Verdict::Failed, detail, advice)
+    Some(bad("ports", verdict, detail, advice))
 }
 
 fn routes(problems: &[String]) -> Finding {
@@ -282,6 +369,10 @@ fn disk(facts: &Facts) -> Finding {
             overlayfs::NESTED_ADVICE,
         );
     }
+    if let Some(problem) = facts.disk_problem {
+        let advice = "`df -i` and `findmnt` show the state of the disk with the data folder";
+        return bad("disk", Verdict::Failed, problem, advice);
+    }
     let Some((free, total)) = facts.disk else {
         return bad(
             "disk",
@@ -303,22 +394,54 @@ fn disk(facts: &Facts) -> Finding {
     bad("disk", Verdict::Warning, detail, advice)
 }
 
-fn nodes(all: &[(String, bool)]) -> Finding {
-    let silent: Vec<&str> = all
-        .iter()
-        .filter(|(_, answers)| !answers)
-        .map(|(name, _)| name.as_str())
-        .collect();
-    if silent.is_empty() {
-        return ok("nodes", format!("all {} other nodes answer", all.len()));
+/// The first problem of a node, and what to do about it.
+fn node_problem(node: &NodeFacts) -> Option<(String, &'static str)> {
+    let name = &node.name;
+    if let Some(state) = node.state.filter(|state| *state != NodeState::Ready) {
+        let advice = "check the power and the network of the host, and run `rswarm doctor` there";
+        Some((format!("{name} is {}", state.as_str()), advice))
+    } else if node.is_closed {
+        let advice = "check whether the host and its daemon run, and whether a firewall blocks its port (2377/tcp by default)";
+        Some((format!("{name} accepts no connection from this host"), advice))
+    } else if node.lacks_vote {
+        let advice = "`rswarm node ls` shows whether the manager is unreachable or still catches up";
+        Some((format!("{name} does not count for the quorum"), advice))
+    } else if node.is_degraded {
+        let advice = "open 4789/udp (or the port of --data-path-port) and 4790/udp between the hosts";
+        Some((format!("{name} loses the packets of containers"), advice))
+    } else {
+        None
     }
-    let detail = format!("no answer from {}", silent.join(", "));
-    bad(
-        "nodes",
-        Verdict::Warning,
-        detail,
-        "check whether these hosts run, and whether a firewall between them and this host blocks 2377/tcp",
-    )
+}
+
+fn nodes(listed: &Result<Vec<NodeFacts>, String>) -> Finding {
+    let all = match listed {
+        Ok(all) => all,
+        Err(why) => {
+            return bad(
+                "nodes",
+                Verdict::Warning,
+                "this manager cannot list the nodes",
+                why,
+            );
+        }
+    };
+    let problems: Vec<_> = all.iter().filter_map(node_problem).collect();
+    let Some((_, advice)) = problems.first() else {
+        let detail = match all.iter().all(|node| node.state.is_some()) {
+            true => format!("{0} of {0} are ready and accept connections", all.len()),
+            false => "the managers accept connections; only a manager knows the states of the nodes".into(),
+        };
+        return ok("nodes", detail);
+    };
+    let mut named: Vec<String> = problems.iter().take(NAMED_MAX).map(|p| p.0.clone()).collect();
+    if problems.len() > NAMED_MAX {
+        named.push(format!(
+            "{} more nodes have a problem",
+            problems.len() - NAMED_MAX
+        ));
+    }
+    bad("nodes", Verdict::Warning, named.join("; "), *advice)
 }
 
 #[cfg(test)]
@@ -339,10 +462,29 @@ mod tests {
             link: Some(("eth0".into(), 1500)),
             container: Some(Ok(Duration::from_millis(20))),
             network: Some(Ok(Vec::new())),
-            nodes: vec![("h2 (192.0.2.2:2377)".into(), true)],
-            proxy_problems: Some(Vec::new()),
+            daemon: DaemonFacts::Member(MemberFacts {
+                error: String::new(),
+                warnings: Vec::new(),
+                nodes: Ok(vec![NodeFacts {
+                    name: "h2 (192.0.2.2:2377)".into(),
+                    state: Some(NodeState::Ready),
+                    ..NodeFacts::default()
+                }]),
+                proxy_problems: Some(Vec::new()),
+            }),
             ..Facts::default()
         }
+    }
+
+    fn member(facts: &mut Facts) -> &mut MemberFacts {
+        match &mut facts.daemon {
+            DaemonFacts::Member(member) => member,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn node(facts: &mut Facts) -> &mut NodeFacts {
+        &mut member(facts).nodes.as_mut().unwrap()[0]
     }
 
     #[test]
@@ -382,16 +524,42 @@ mod tests {
             ("AppArmor", Verdict::Warning, |f| {
                 f.apparmor = Some(Err("no parser".into()))
             }),
-            ("ports", Verdict::Failed, |f| f.taken = vec!["2377/tcp"]),
+            ("ports", Verdict::Failed, |f| {
+                (f.daemon, f.taken) = (DaemonFacts::Absent, vec!["2377/tcp"])
+            }),
+            ("ports", Verdict::Warning, |f| {
+                (f.daemon, f.taken) = (DaemonFacts::Alone, vec!["2377/tcp"])
+            }),
+            ("daemon", Verdict::Failed, |f| {
+                f.daemon = DaemonFacts::Mute("no answer".into())
+            }),
+            ("daemon", Verdict::Warning, |f| f.daemon = DaemonFacts::Forbidden),
+            ("daemon", Verdict::Warning, |f| f.daemon = DaemonFacts::Locked),
+            ("daemon", Verdict::Failed, |f| member(f).error = "a copy".into()),
+            ("daemon", Verdict::Warning, |f| {
+                member(f).warnings = vec!["a wrong clock".into()]
+            }),
             ("routes", Verdict::Warning, |f| {
-                f.proxy_problems = Some(vec!["port 80 is taken".into()])
+                member(f).proxy_problems = Some(vec!["port 80 is taken".into()])
             }),
             ("MTU", Verdict::Warning, |f| f.link = None),
             ("MTU", Verdict::Warning, |f| f.link = Some(("ppp0".into(), 1000))),
             ("clock", Verdict::Warning, |f| f.clock = Some(false)),
             ("disk", Verdict::Warning, |f| f.disk = Some((1 << 30, 100 << 30))),
             ("disk", Verdict::Failed, |f| f.is_on_overlay = true),
-            ("nodes", Verdict::Warning, |f| f.nodes[0].1 = false),
+            ("disk", Verdict::Failed, |f| f.disk_problem = Some("read-only")),
+            ("nodes", Verdict::Warning, |f| node(f).is_closed = true),
+            ("nodes", Verdict::Warning, |f| {
+                node(f).state = Some(NodeState::Down)
+            }),
+            ("nodes", Verdict::Warning, |f| {
+                node(f).state = Some(NodeState::Unknown)
+            }),
+            ("nodes", Verdict::Warning, |f| node(f).is_degraded = true),
+            ("nodes", Verdict::Warning, |f| node(f).lacks_vote = true),
+            ("nodes", Verdict::Warning, |f| {
+                member(f).nodes = Err("no quorum".into())
+            }),
         ];
         for (check, status, spoil) in rows {
             let mut facts = good();

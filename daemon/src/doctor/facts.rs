@@ -9,41 +9,41 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use agent_worker::chain;
-use model::object::Object;
 use net::{
     BlockingFirewall, Dataplane, DataplaneConfig, Encryption, EndpointAddress, EndpointConfig, Steering,
     Wanted,
 };
-use proto::control::control_client::ControlClient;
-use proto::control::{GetInfoRequest, InspectProxyRequest, ListRequest};
-use proto::host::host_client::HostClient;
-use proto::types::Kind;
 use runtime::{ContainerConfig, Runtime, RuntimeConfig};
-use tokio::net::UnixStream;
 
-use super::checks::Facts;
+use super::checks::{DaemonFacts, Facts};
+use super::daemon_facts;
 
 /// Name of the test container, its cgroup and its dataplane.
 const NAME: &str = "doctor";
-/// Time limit for another node to accept a connection.
-const NODE_LIMIT: Duration = Duration::from_secs(2);
+/// Data folder of a daemon that was given no other.
+const DATA_DIR: &str = "/var/lib/rswarm";
+/// Time limit for the program of the test container, which only prints its version.
+const PROGRAM_LIMIT: Duration = Duration::from_secs(30);
 
-/// Reads all facts about this host. The data folder need not exist.
-pub(super) async fn gather(socket: &Path, data_dir: &Path) -> Facts {
+/// Reads all facts about this host. The data folder need not exist; without `data_dir` it is that of the daemon.
+pub(super) async fn gather(socket: &Path, data_dir: Option<&Path>) -> Facts {
     let is_root = rustix::process::geteuid().is_root();
-    let daemon = UnixStream::connect(socket).await.is_ok();
+    let (daemon, of_daemon) = daemon_facts::gather(socket).await;
+    let data_dir = data_dir.or(of_daemon.as_deref()).unwrap_or(Path::new(DATA_DIR));
+    let has_no_ports = matches!(daemon, DaemonFacts::Absent | DaemonFacts::Alone);
     let mut facts = Facts {
         is_root,
         kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
         cgroups: cgroups(),
         disk: disk(data_dir),
+        disk_problem: disk_problem(data_dir),
         is_on_overlay: data_dir
             .ancestors()
             .find(|p| p.exists())
             .is_some_and(overlayfs::is_overlay),
         clock: runtime::is_clock_synchronized(),
         daemon,
-        taken: if daemon { Vec::new() } else { taken() },
+        taken: if has_no_ports { taken() } else { Vec::new() },
         link: default_link(),
         ..Facts::default()
     };
@@ -51,10 +51,6 @@ pub(super) async fn gather(socket: &Path, data_dir: &Path) -> Facts {
         facts.apparmor = runtime::prepare_apparmor();
         facts.container = Some(container().await);
         facts.network = Some(network().await);
-    }
-    if daemon {
-        facts.nodes = nodes(socket).await.unwrap_or_default();
-        facts.proxy_problems = proxy_problems(socket).await;
     }
     facts
 }
@@ -85,6 +81,16 @@ fn disk(data_dir: &Path) -> Option<(u64, u64)> {
     let path = data_dir.ancestors().find(|p| p.exists())?;
     let stat = rustix::fs::statvfs(path).ok()?;
     Some((stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize))
+}
+
+/// Returns why no file can be created on the disk of the data folder, whatever its free space is.
+fn disk_problem(data_dir: &Path) -> Option<&'static str> {
+    let stat = rustix::fs::statvfs(data_dir.ancestors().find(|p| p.exists())?).ok()?;
+    if stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
+        return Some("the disk is mounted read-only");
+    }
+    // A file system without a fixed number of inodes reports none.
+    (stat.f_files > 0 && stat.f_ffree == 0).then_some("the disk has no free inodes")
 }
 
 /// Returns the ports of rswarm that another program uses.
@@ -142,12 +148,18 @@ async fn container() -> Result<Duration, String> {
     let started = async {
         runtime.create(config).map_err(|e| chain(&e))?;
         runtime.start(NAME).await.map_err(|e| chain(&e))?;
-        Ok(began.elapsed())
+        let took = began.elapsed();
+        let ended = tokio::time::timeout(PROGRAM_LIMIT, runtime.wait(NAME)).await;
+        let ended = ended.map_err(|_| "the program of the test container does not end".to_owned())?;
+        match ended.map_err(|e| chain(&e))?.code {
+            Some(0) => Ok(took),
+            Some(code) => Err(format!(
+                "the program of the test container ended with the code {code}"
+            )),
+            None => Err("the exit code of the test container was lost".to_owned()),
+        }
     };
     let started = started.await;
-    if started.is_ok() {
-        let _ = runtime.wait(NAME).await;
-    }
     let _ = runtime.remove(NAME).await;
     runtime.close();
     started
@@ -182,7 +194,9 @@ async fn network() -> Result<Vec<String>, String> {
         plane.attach(endpoint).await?;
         let applied = plane.apply(Wanted::default()).await?;
         plane.detach(NAME).await?;
-        Ok::<_, net::NetError>(applied.blocking_firewalls)
+        applied
+            .unreachable
+            .map_or(Ok(applied.blocking_firewalls), Err::<_, net::NetError>)
     };
     let tried = tried.await;
     let destroyed = plane.destroy().await;
@@ -193,37 +207,4 @@ async fn network() -> Result<Vec<String>, String> {
         BlockingFirewall::Chain(name) => name,
     };
     Ok(closed.into_iter().map(name).collect())
-}
-
-/// Returns the problems of the ingress proxy. None if the node has no routes, or if its daemon does not say.
-async fn proxy_problems(socket: &Path) -> Option<Vec<String>> {
-    let mut host = HostClient::new(proto::channel::connect(socket).await.ok()?);
-    let asked = host.inspect_proxy(InspectProxyRequest::default()).await;
-    let status = asked.ok()?.into_inner();
-    (status.is_serving || !status.problems.is_empty()).then_some(status.problems)
-}
-
-/// Returns the other nodes of the cluster, and whether each node accepts a connection. Fails if this node is not a
-/// manager.
-async fn nodes(socket: &Path) -> Result<Vec<(String, bool)>, Box<dyn std::error::Error>> {
-    let mut control = ControlClient::new(proto::channel::connect(socket).await?);
-    let own = control.get_info(GetInfoRequest {}).await?.into_inner().node_id;
-    let request = ListRequest {
-        kind: Kind::Node.into(),
-        ..ListRequest::default()
-    };
-    let mut found = Vec::new();
-    for object in control.list(request).await?.into_inner().objects {
-        let Ok(Object::Node(node)) = object.try_into() else {
-            continue;
-        };
-        let address = &node.description.address;
-        if node.id.to_string() == own || address.is_empty() {
-            continue;
-        }
-        let connected = tokio::time::timeout(NODE_LIMIT, resolver::connect(address)).await;
-        let name = format!("{} ({address})", node.description.hostname);
-        found.push((name, matches!(connected, Ok(Ok(_)))));
-    }
-    Ok(found)
 }
