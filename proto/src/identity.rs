@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -386,11 +386,16 @@ struct KeychainInner {
     files: Mutex<()>,
     changed: watch::Sender<u64>,
     clock: Arc<ClusterClock>,
+    run: u64,
+    duplicate: watch::Sender<Option<String>>,
 }
 
 impl Keychain {
     /// Creates a keychain with its files in `dir`, without an identity yet.
     pub fn new(dir: &Path) -> Self {
+        let mut run = [0; 8];
+        // Without random numbers no TLS connection works either, so nobody sees the number.
+        let _ = provider().secure_random.fill(&mut run);
         Self {
             inner: Arc::new(KeychainInner {
                 dir: dir.to_owned(),
@@ -400,7 +405,43 @@ impl Keychain {
                 files: Mutex::default(),
                 changed: watch::Sender::new(0),
                 clock: Arc::default(),
+                run: u64::from_le_bytes(run).max(1),
+                duplicate: watch::Sender::new(None),
             }),
+        }
+    }
+
+    /// A random number for this start of the daemon, never 0. It tells two hosts with the same identity apart.
+    pub fn run(&self) -> u64 {
+        self.inner.run
+    }
+
+    /// Records that another host runs with this identity, and that this host is its copy. `refusal` says so to the operator. The
+    /// mark lasts until the daemon ends or the host leaves its cluster.
+    pub fn mark_duplicate(&self, refusal: String) {
+        self.inner.duplicate.send_replace(Some(refusal));
+    }
+
+    /// Returns a watch channel with the text of [`Self::mark_duplicate`]; `None` while this host is not known to be a copy.
+    pub fn duplicate(&self) -> watch::Receiver<Option<String>> {
+        self.inner.duplicate.subscribe()
+    }
+
+    /// The address at which this host reaches its own port. That is the advertised address, unless no interface has it: a router
+    /// that translates a public address may not send packets back to their sender.
+    pub fn local_address(&self) -> String {
+        let NodeAddresses { listen, address, .. } = self.addresses();
+        match listen.parse::<SocketAddr>() {
+            Ok(mut listen) if !own_address::is_own_address(&address) => {
+                if listen.ip().is_unspecified() {
+                    listen.set_ip(match listen {
+                        SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+                        SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+                    });
+                }
+                listen.to_string()
+            }
+            Ok(_) | Err(_) => address,
         }
     }
 
@@ -662,6 +703,7 @@ impl Keychain {
     pub fn forget(&self) -> Result<(), IdentityError> {
         let _files = self.inner.files.lock();
         self.inner.current.store(None);
+        self.inner.duplicate.send_replace(None);
         *self.inner.addresses.lock() = NodeAddresses::default();
         let dir = &self.inner.dir;
         let gone = |result: io::Result<()>| match result {

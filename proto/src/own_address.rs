@@ -82,6 +82,13 @@ pub fn is_own(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
 
+/// Whether `address`, which has the form `IP:PORT`, belongs to this host.
+pub fn is_own_address(address: &str) -> bool {
+    address
+        .parse()
+        .is_ok_and(|address: SocketAddr| is_own(address.ip()))
+}
+
 /// Returns the source address of packets from this host to `other`. This function sends no packet.
 pub fn towards(other: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match other {

@@ -36,6 +36,8 @@ mod guestbook;
 mod health;
 #[path = "cluster/hooks.rs"]
 mod hooks;
+#[path = "cluster/identities.rs"]
+mod identities;
 #[path = "cluster/jobs.rs"]
 mod jobs;
 #[path = "cluster/joining.rs"]
@@ -627,6 +629,16 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a backup is the cluster again",
         Start::Cluster(1, 1),
         recovery::backup_and_restore,
+    ),
+    (
+        "copies of hosts are refused",
+        Start::Hosts(4),
+        identities::copies_of_hosts_are_refused,
+    ),
+    (
+        "a public address is on no interface",
+        Start::Hosts(2),
+        identities::a_public_address_is_on_no_interface,
     ),
     (
         "one manager of three goes on alone when told to",

@@ -228,6 +228,7 @@ impl Agent {
         };
         let tasks = Arc::new(tasks);
         let session = SessionContext {
+            announced: AnnouncedLeader::new(keychain.clone()),
             keychain,
             raft_id: config.raft_id,
             settings: NodeDescription {
@@ -249,7 +250,6 @@ impl Agent {
             volume_store: volumes.clone(),
             keeper: VolumeKeeper::new(tasks.clone(), config.peers),
             role: watch::Sender::new(None),
-            announced: AnnouncedLeader::default(),
         };
         let containers = HostContainers::open(
             tasks.clone(),

@@ -138,6 +138,14 @@ pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut s
     let mut lost = None;
     let mut announced = context.announced.subscribe();
     loop {
+        let duplicate = context.keychain.duplicate().borrow().clone();
+        if let Some(refusal) = duplicate {
+            tracing::error!("{refusal}");
+            // The tasks in the files of this host belong to its original.
+            tasks.assign(&AssignmentSet::default()).await;
+            let _ = stop.wait_for(|s| *s).await;
+            return;
+        }
         renew_address(&context.keychain).await;
         let manager = next
             .take()
@@ -298,7 +306,7 @@ async fn serve(
 ) -> SessionEnd {
     let (keychain, network) = (&context.keychain, &context.network);
     // The other managers may not know the new address of a manager on this host yet.
-    let here = (Some(manager.0) == keychain.node()).then(|| (manager.0, keychain.addresses().address));
+    let here = (Some(manager.0) == keychain.node()).then(|| (manager.0, keychain.local_address()));
     let manager = here.as_ref().unwrap_or(manager);
     if let Err(status) = certificate::replace_expired(keychain, &manager.1).await {
         return status.into();
@@ -325,9 +333,11 @@ async fn serve(
     network.host_ports.look().await;
     let ports_in_use = network.host_ports.subscribe();
     let client = DispatcherClient::new(channel.clone()).max_decoding_message_size(FRAME_MAX);
+    let description = context.description();
     let request = w::SessionRequest {
-        description: Some((&context.description()).into()),
+        description: Some((&description).into()),
         raft_id: *raft_id.borrow_and_update(),
+        run: keychain.run(),
     };
     let sent = boottime();
     let registering = async {
@@ -339,7 +349,13 @@ async fn serve(
     let (mut messages, mut first) = match tokio::time::timeout(REGISTER_LIMIT, registering).await {
         Ok(Ok((messages, Some(first)))) => (messages, first),
         Ok(Ok((_, None))) => return "the manager closed the session".into(),
-        Ok(Err(status)) => return status.into(),
+        Ok(Err(status)) => {
+            // If the address has changed meanwhile, the leader has taken this daemon for two.
+            if status.code() == Code::AlreadyExists && description.address == keychain.addresses().address {
+                keychain.mark_duplicate(status.message().into());
+            }
+            return status.into();
+        }
         Err(_) => return "the manager did not answer the registration of this node in time".into(),
     };
     let known = keychain.addresses().epoch;

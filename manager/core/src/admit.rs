@@ -4,6 +4,7 @@
 mod attachment;
 mod cluster;
 mod dependencies;
+pub mod duplicate;
 mod health;
 mod job;
 mod join;

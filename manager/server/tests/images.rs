@@ -44,7 +44,7 @@ impl Cluster {
                 level: model::Level::OURS.number(),
                 ..types::NodeDescription::default()
             }),
-            raft_id: 0,
+            ..Default::default()
         };
         let mut open = dispatcher.session(request).await.unwrap().into_inner();
         let session = open.message().await.unwrap().unwrap().session;

@@ -87,7 +87,7 @@ impl Agent {
         };
         let request = dispatch::SessionRequest {
             description: Some(description),
-            raft_id: 0,
+            ..Default::default()
         };
         let mut session = client.session(request).await.unwrap().into_inner();
         let id = session.message().await.unwrap().unwrap().session;

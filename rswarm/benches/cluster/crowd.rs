@@ -101,6 +101,13 @@ impl Announcements for AnnouncedLeader {
         }
         Ok(Response::new(dispatch::NewLeaderReply {}))
     }
+
+    async fn identify(
+        &self,
+        _: Request<dispatch::IdentifyRequest>,
+    ) -> Result<Response<dispatch::IdentifyReply>, Status> {
+        Err(Status::unimplemented("no host of the bench has a copy"))
+    }
 }
 
 /// Answers the calls of new leaders at the port of a host.
@@ -216,7 +223,7 @@ async fn serve(
     };
     let request = dispatch::SessionRequest {
         description: Some(description),
-        raft_id: 0,
+        ..Default::default()
     };
     let mut messages = client.session(request).await?.into_inner();
     let first = messages

@@ -1,24 +1,33 @@
-//! The service by which a new leader makes itself known to this node.
+//! The service by which a new leader makes itself known to this node, and asks which daemon runs here.
 
 use model::NodeId;
 use proto::authz::Caller;
 use proto::dispatch::announcements_server::{Announcements, AnnouncementsServer};
-use proto::dispatch::{NewLeaderReply, NewLeaderRequest};
+use proto::dispatch::{IdentifyReply, IdentifyRequest, NewLeaderReply, NewLeaderRequest};
+use proto::identity::Keychain;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 /// The manager that last announced itself as the leader. All clones share it.
-#[derive(Clone, Default)]
-pub(crate) struct AnnouncedLeader(watch::Sender<Option<NodeId>>);
+#[derive(Clone)]
+pub(crate) struct AnnouncedLeader {
+    leader: watch::Sender<Option<NodeId>>,
+    keychain: Keychain,
+}
 
 impl AnnouncedLeader {
+    pub(crate) fn new(keychain: Keychain) -> Self {
+        let leader = watch::Sender::default();
+        Self { leader, keychain }
+    }
+
     pub(crate) fn service(&self) -> AnnouncementsServer<Self> {
         AnnouncementsServer::new(self.clone())
     }
 
     /// Returns a channel that changes with each later announcement.
     pub(super) fn subscribe(&self) -> watch::Receiver<Option<NodeId>> {
-        self.0.subscribe()
+        self.leader.subscribe()
     }
 }
 
@@ -32,7 +41,14 @@ impl Announcements for AnnouncedLeader {
                 "this call needs the certificate of a node",
             ));
         };
-        self.0.send_replace(Some(*leader));
+        self.leader.send_replace(Some(*leader));
         Ok(Response::new(NewLeaderReply {}))
+    }
+
+    async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyReply>, Status> {
+        Ok(Response::new(IdentifyReply {
+            run: self.keychain.run(),
+            address: self.keychain.addresses().address,
+        }))
     }
 }

@@ -39,7 +39,7 @@ pub(super) async fn run(sessions: Arc<Sessions>) {
 
 async fn announce(sessions: &Sessions, term: u64) {
     let log = &sessions.log;
-    // A restarted manager believes that it still leads, and must not call nodes away from the real leader.
+    // A manager that has been replaced already must not call nodes away from the real leader.
     while log.confirm().await.is_err() {
         tokio::time::sleep(RETRY).await;
     }

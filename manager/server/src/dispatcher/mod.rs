@@ -7,6 +7,7 @@ mod assignments;
 mod cluster_info;
 mod data_plane;
 mod descriptions;
+mod duplicates;
 mod frames;
 mod health;
 mod images;
@@ -33,6 +34,7 @@ use crate::raft::Log;
 
 use data_plane::DataPlaneReports;
 use descriptions::DescriptionReports;
+use duplicates::Duplicates;
 use images::ClusterImages;
 use node_use::NodeUseReports;
 use task_reports::TaskReports;
@@ -60,6 +62,7 @@ pub(crate) struct Dispatcher {
     pub(crate) usage: Arc<UsageHistory>,
     pub(crate) data_plane: Arc<DataPlaneReports>,
     pub(crate) descriptions: Arc<DescriptionReports>,
+    pub(crate) duplicates: Duplicates,
     pub(crate) images: Arc<ClusterImages>,
     pub(crate) volumes: Arc<ClusterVolumes>,
 }
@@ -87,6 +90,7 @@ impl Dispatcher {
             usage: Arc::new(UsageHistory::new(log.clone())),
             data_plane: Arc::new(DataPlaneReports::new(log.clone(), sessions.clone())),
             descriptions: Arc::new(DescriptionReports::new(log.clone())),
+            duplicates: Duplicates::default(),
             images: Arc::new(ClusterImages::new(log.clone(), sessions.clone())),
             volumes: Arc::new(ClusterVolumes::new(sessions.clone())),
             sessions,

@@ -1,5 +1,6 @@
 //! Registration of a node with the leader.
 
+use manager_core::admit::duplicate::DaemonRun;
 use manager_core::{Action, admit};
 use model::object::{NodeDescription, NodeStatus};
 use model::spec::GenericResources;
@@ -16,23 +17,31 @@ const REGISTER_TRIES: usize = 8;
 
 impl Dispatcher {
     /// Starts a new session of a node, and writes the description of the node to the cluster state if it has changed.
+    /// `run` stands for this start of the node's daemon.
     pub(crate) async fn register(
         &self,
         node: NodeId,
         mut description: NodeDescription,
         raft_id: u64,
+        run: u64,
     ) -> Result<ResponseStream<wire::SessionMessage>, Status> {
         self.sessions.wait_for_leadership().await?;
+        let known = self.log.read().node(node).cloned().ok_or_else(|| removed(node))?;
+        if description.address.is_empty() {
+            // The node gave its address when it joined.
+            description.address.clone_from(&known.description.address);
+        }
+        let address = description.address.clone();
+        let (newcomer, hostname) = (DaemonRun { run, address }, &description.hostname);
+        (self.duplicates.check(&self.sessions, &known, &newcomer, hostname)).await?;
+        // The check may have taken seconds.
+        self.sessions.require_leadership()?;
         let state = self.log.read();
         let heartbeat = self.sessions.heartbeat_period()?;
         let known = state.node(node).ok_or_else(|| removed(node))?;
         let written = state.level();
         let knows = admit::level::knows(written, &known.description.hostname, description.level);
         knows.map_err(|e| Status::failed_precondition(e.to_string()))?;
-        if description.address.is_empty() {
-            // The node gave its address when it joined.
-            description.address.clone_from(&known.description.address);
-        }
         if !description.generic.is_sound() {
             tracing::warn!(%node, "ignoring the generic resources of the node, because their description is not valid");
             description.generic = GenericResources::default();
@@ -62,7 +71,7 @@ impl Dispatcher {
         };
         let messages = self
             .sessions
-            .open(&state, node, heartbeat, tunnel_key, withheld_until);
+            .open(&state, node, run, heartbeat, tunnel_key, withheld_until);
         self.descriptions.forget(node);
         self.volumes.reports().forget(node);
         if let Some(ports) = ports {

@@ -60,6 +60,10 @@ pub(super) struct Nodes {
 /// The session of one registered node.
 pub(super) struct NodeSession {
     id: String,
+    /// Stands for the start of the daemon that has registered.
+    run: u64,
+    /// Number of heartbeats in this session.
+    heartbeats: u64,
     /// Notified when the assignments of the node may have changed, and when the session ends.
     pub(super) wake: Arc<Notify>,
     /// Sends session messages to the agent, and keeps the stream open.
@@ -254,6 +258,7 @@ impl Sessions {
         &self,
         state: &State,
         node: NodeId,
+        run: u64,
         heartbeat: Duration,
         tunnel_key: Option<TunnelKey>,
         withheld_until: Option<model::Level>,
@@ -275,6 +280,8 @@ impl Sessions {
         nodes.watch.register(node, id.clone(), heartbeat, self.uptime());
         let session = NodeSession {
             id,
+            run,
+            heartbeats: 0,
             wake: Arc::new(Notify::new()),
             messages,
             sent: info,
@@ -317,8 +324,19 @@ impl Sessions {
         self.require_leadership()?;
         let period = self.heartbeat_period()?;
         let (state, now) = (self.log.read(), self.uptime());
-        let is_current = self.nodes().watch.beat(&state, node, session, period, now);
+        let mut nodes = self.nodes();
+        let is_current = nodes.watch.beat(&state, node, session, period, now);
+        if let Some(current) = nodes.sessions.get_mut(&node).filter(|_| is_current) {
+            current.heartbeats += 1;
+        }
         is_current.then_some(period).ok_or_else(session_ended)
+    }
+
+    /// Returns the run of the daemon and the number of heartbeats in the session of a node, while its agent is connected.
+    pub(super) fn connected(&self, node: NodeId) -> Option<(u64, u64)> {
+        let nodes = self.nodes();
+        let session = nodes.sessions.get(&node).filter(|s| !s.messages.is_closed())?;
+        Some((session.run, session.heartbeats))
     }
 
     /// Returns an error if `session` is not the current session of the node.

@@ -49,8 +49,9 @@ impl Manager {
         }
         if self.dir().exists() {
             log_folder::remove(&self.dir())?;
-        } else {
-            // This node is a worker. A manager has signed off above, or there is no other manager left.
+        } else if !self.is_duplicate() {
+            // This node is a worker. A manager has signed off above, or there is no other manager left. A copy of a host would sign
+            // off its original.
             warning = sign_off(self).await.err();
         }
         self.keychain().forget()?;

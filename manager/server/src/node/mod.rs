@@ -471,7 +471,7 @@ impl Manager {
     pub async fn follow(&self, role: NodeRole) -> Result<(), ClusterError> {
         let _change = self.shared.change.lock().await;
         match (role, self.cluster()) {
-            (NodeRole::Manager, None) if self.keychain().identity().is_some() => {
+            (NodeRole::Manager, None) if self.keychain().identity().is_some() && !self.is_duplicate() => {
                 let dir = self.dir();
                 log_folder::remove(&dir)?;
                 let ring = KeyRing::create(&dir, None)?;
@@ -534,6 +534,7 @@ impl Manager {
         let progress = move || (audited.read().index(), audited.now());
         tasks.spawn(log.audit().clone().run(progress));
         tasks.spawn(lock::follow_unlock_key(self.clone(), log.clone()));
+        tasks.spawn(self.clone().stop_if_duplicate());
         let stopped = self.shared.stopped.clone();
         let mut role = log.role();
         tasks.spawn(async move {
@@ -561,12 +562,30 @@ impl Manager {
         cluster.stop().await;
     }
 
-    /// Returns the managers from which the leader received an answer recently. Empty if no manager runs on this node.
-    pub(crate) async fn reached_managers(&self) -> BTreeSet<NodeId> {
-        match self.cluster() {
-            Some(cluster) => cluster.log.reached().await,
-            None => BTreeSet::new(),
+    /// Stops the manager on this node when the node turns out to be a copy of another host. Its files stay.
+    async fn stop_if_duplicate(self) {
+        if self
+            .keychain()
+            .duplicate()
+            .wait_for(Option::is_some)
+            .await
+            .is_err()
+        {
+            return;
         }
+        // Stopping the manager ends its tasks, and this is one of them.
+        tokio::spawn(async move {
+            let _change = self.shared.change.lock().await;
+            if let Some(cluster) = self.cluster().filter(|_| self.is_duplicate()) {
+                self.stop_managing(&cluster).await;
+                self.shared.membership.send_replace(Membership::Worker);
+            }
+        });
+    }
+
+    /// Whether this host is a copy of another host, which is the node.
+    fn is_duplicate(&self) -> bool {
+        self.keychain().duplicate().borrow().is_some()
     }
 }
 

@@ -23,6 +23,9 @@ use super::types::TypeConfig;
 const REACHED: Duration = Duration::from_secs(2);
 /// Maximum number of log entries that a new member may still lack when it becomes a voter.
 const LAG_MAX: u64 = 10;
+/// Number of log entries that a voter must lack to be listed as behind. A busy follower lacks far fewer.
+const BEHIND_FROM: u64 = 1000;
+
 impl Log {
     pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {
         self.raft.metrics().borrow_watched().clone()
@@ -171,24 +174,46 @@ impl Log {
             } else {
                 Vec::new()
             },
+            behind: self.behind(),
+            run: self.connections.keychain().run(),
         })
+    }
+
+    /// Returns the members that lack a large part of the log, or whose log this leader has not matched with its own yet. Empty on a
+    /// follower.
+    fn behind(&self) -> Vec<u64> {
+        let metrics = self.metrics();
+        let last = metrics.last_log_index.unwrap_or(0);
+        (metrics.replication.iter().flatten())
+            .filter(|(id, matched)| {
+                **id != self.id && matched.is_none_or(|at| at.index + BEHIND_FROM <= last)
+            })
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Returns the managers from which the leader received an answer recently.
     pub(crate) async fn reached(&self) -> BTreeSet<NodeId> {
-        let numbers: BTreeSet<u64> = if self.role().borrow().leader {
-            self.observed_members().reached
-        } else {
-            let Some((node, address)) = self.leader() else {
-                return BTreeSet::new();
-            };
+        self.reached_and_behind().await.0
+    }
+
+    /// Returns the result of [`Self::reached`], and the managers that must catch up before they count for the quorum.
+    pub(crate) async fn reached_and_behind(&self) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+        let leads = self.role().borrow().leader;
+        let (reached, behind) = if leads {
+            (Vec::from_iter(self.observed_members().reached), self.behind())
+        } else if let Some((node, address)) = self.leader() {
             let reply = self.connections.status(node, &address, false).await;
-            reply.map(|r| r.reached.into_iter().collect()).unwrap_or_default()
+            reply.map(|r| (r.reached, r.behind)).unwrap_or_default()
+        } else {
+            Default::default()
         };
-        (self.members().into_iter())
-            .filter(|(id, ..)| numbers.contains(id))
-            .map(|(_, node, ..)| node)
-            .collect()
+        let members = self.members();
+        let nodes = |numbers: Vec<u64>| -> BTreeSet<NodeId> {
+            let named = members.iter().filter(|(id, ..)| numbers.contains(id));
+            named.map(|(_, node, ..)| *node).collect()
+        };
+        (nodes(reached), nodes(behind))
     }
 
     /// Creates the file for a snapshot that another manager sends.

@@ -9,6 +9,7 @@ mod leader_watch;
 mod leadership_check;
 mod members;
 mod quorum;
+mod start_check;
 
 // Other ways to use the log: following its changes, backups, and the service for other managers.
 mod restore;
@@ -25,6 +26,7 @@ mod storage;
 mod crypto;
 
 mod types;
+mod vote_guard;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -36,12 +38,13 @@ use model::object::Cluster;
 use model::{NodeId, Timestamp};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{Config, Raft, ServerState, SnapshotPolicy};
+use openraft::{Config, Raft, ServerState, SnapshotPolicy, StorageHelper};
 use tokio::sync::watch;
 
 use leader_watch::LeaderWatch;
 use leadership_check::LeadershipCheck;
 use quorum::QuorumCount;
+use start_check::StartCheck;
 #[cfg(test)]
 pub(crate) use storage::codec::{decode_txn, encode_txn};
 use storage::log_store::{LogStore, exit_on_fatal};
@@ -51,6 +54,7 @@ use storage::{codec, identity, level, segment};
 use transport::RaftPeers;
 use transport::connections::member;
 use types::{EntryOutcome, LogId, Proposal, TypeConfig};
+use vote_guard::VoteGuard;
 
 use crate::audit::AuditLog;
 use crate::timings::{Timer, WRITES};
@@ -131,7 +135,8 @@ pub enum ProposeError {
     /// Too few managers answer to decide anything. Running tasks continue.
     #[error(
         "E_NO_QUORUM: {answered} of {voters} managers answer, which is no quorum: nothing can be changed or read \
-         reliably until more managers answer; running tasks continue. Not answering: {silent}. If they are lost for good: \
+         reliably here until more managers answer; running tasks continue. Not answering: {silent}. Try the command on those \
+         managers, because they may have a quorum without this one. Only if their hosts are lost for good: \
          rswarm swarm init --force-new-cluster"
     )]
     NoQuorum {
@@ -195,6 +200,7 @@ pub(crate) struct Log {
     count: tokio::sync::Mutex<QuorumCount>,
     leadership_check: LeadershipCheck,
     leader_watch: Arc<LeaderWatch>,
+    guard: Arc<VoteGuard>,
 }
 
 impl Log {
@@ -313,13 +319,20 @@ impl Log {
         {
             tracing::warn!(%error, "cannot prepare the folder of the audit log");
         }
-        let (machine, published) = StateMachine::open(dir, &keys)?;
+        let (mut machine, published) = StateMachine::open(dir, &keys)?;
         machine.check_reaches(store.purged())?;
         connections.use_addresses_of(published.clone());
+        let guard = Arc::new(VoteGuard::default());
         let peers = RaftPeers {
             connections: connections.clone(),
+            guard: guard.clone(),
         };
-        let raft = Raft::new(id, Arc::new(config()?), peers, store.clone(), machine)
+        let members = StorageHelper::new(&mut store.clone(), &mut machine)
+            .get_membership()
+            .await
+            .map_err(raft_error)?;
+        let is_alone = members.effective().membership().voter_ids().eq([id]);
+        let raft = Raft::new(id, Arc::new(config(is_alone)?), peers, store.clone(), machine)
             .await
             .map_err(raft_error)?;
         let role = watch_role(&raft);
@@ -334,7 +347,15 @@ impl Log {
             count: tokio::sync::Mutex::default(),
             leadership_check: LeadershipCheck::default(),
             leader_watch: Arc::new(LeaderWatch::new()),
+            guard,
         };
+        let check = StartCheck {
+            raft: log.raft.clone(),
+            id,
+            connections: log.connections.clone(),
+            guard: log.guard.clone(),
+        };
+        tokio::spawn(check.run());
         tokio::spawn(leader_transfer::transfer_when_full(log.raft.clone(), log.disk()));
         let sync = log.store.sync();
         tokio::spawn(leader_transfer::transfer_when_slow(
@@ -500,7 +521,8 @@ fn raft_error(e: impl std::fmt::Display) -> LogOpenError {
     LogOpenError::Raft { why: e.to_string() }
 }
 
-fn config() -> Result<Config, LogOpenError> {
+/// The settings of openraft. `is_alone` tells whether this manager is the only voter.
+fn config(is_alone: bool) -> Result<Config, LogOpenError> {
     Config {
         cluster_name: "rswarm".into(),
         heartbeat_interval: u64::try_from(manager_core::failover::HEARTBEAT.as_millis())
@@ -515,6 +537,11 @@ fn config() -> Result<Config, LogOpenError> {
         max_in_snapshot_log_to_keep: Cluster::KEPT_ENTRIES,
         replication_lag_threshold: 2 * Cluster::SNAPSHOT_EVERY,
         enable_pre_vote: Some(true),
+        // A follower that was put back to a copy of its disk gets the lost entries again. `vote_guard` covers the time until then.
+        allow_log_reversion: Some(true),
+        // A leader from such a copy would go on in its term, and write other entries under numbers that it has used already. The only
+        // voter goes on, because it must start on a full disk too.
+        enable_leader_restore: Some(is_alone),
         ..Config::default()
     }
     .validate()

@@ -35,6 +35,8 @@ const QUORUM_CHECK_AFTER: Duration = Duration::from_millis(1000);
 const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
 /// Time for which the last count of the answering managers is used again.
 const COUNT_VALID: Duration = Duration::from_millis(500);
+/// Time after a count with a quorum in which only two counts in a row show that the quorum is lost.
+const QUORUM_REMEMBERED: Duration = Duration::from_secs(3);
 /// Time limit for a count that follows one without a quorum. Managers that are back answer well within it.
 const SECOND_COUNT_LIMIT: Duration = Duration::from_millis(300);
 
@@ -181,7 +183,12 @@ impl Log {
         {
             return known.clone();
         }
-        let result = self.count_voters().await;
+        let had_quorum = matches!(&*count, Some((at, None)) if at.elapsed() < QUORUM_REMEMBERED);
+        let mut result = self.count_voters().await;
+        if result.is_some() && had_quorum {
+            // A manager that is cut off from the leader counts again and again, and one late answer is no loss of the quorum.
+            result = self.count_voters().await;
+        }
         *count = Some((Instant::now(), result.clone()));
         result
     }

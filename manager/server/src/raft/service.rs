@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use openraft::Raft;
+use openraft::raft::VoteRequest;
 use proto::raft as w;
 use proto::raft::raft_server::Raft as RaftService;
 use tokio::sync::mpsc;
@@ -35,8 +36,9 @@ impl RaftRpc {
         (self.log)().ok_or_else(|| Status::unavailable("this node is not a manager and has no Raft log"))
     }
 
-    /// Returns openraft if the message is meant for this manager and this cluster.
-    fn raft(&self, target: u64, cluster: &str) -> Result<Raft<TypeConfig, StateMachine>, Status> {
+    /// Returns openraft if the message is meant for this manager and this cluster. A manager that has just started first waits for
+    /// the term of the others.
+    async fn raft(&self, target: u64, cluster: &str) -> Result<Raft<TypeConfig, StateMachine>, Status> {
         let log = self.log()?;
         if target != log.raft_id() || log.cluster_id().is_some_and(|own| own != cluster) {
             return Err(Status::failed_precondition(format!(
@@ -45,7 +47,22 @@ impl RaftRpc {
                 log.cluster_id().unwrap_or_default()
             )));
         }
+        log.guard.opened().await;
         Ok(log.raft.clone())
+    }
+
+    /// Returns openraft and the request of a candidate that may become the leader.
+    async fn ballot(
+        &self,
+        message: w::VoteRequest,
+    ) -> Result<(Raft<TypeConfig, StateMachine>, VoteRequest<TypeConfig>), Status> {
+        let raft = self.raft(message.target, &message.cluster_id).await?;
+        let log = self.log()?;
+        let term = log.role().borrow().term;
+        let ballot = wire::ballot_in(message, term)?;
+        let checked = log.guard.check(ballot.last_log_id).await;
+        checked.map_err(Status::failed_precondition)?;
+        Ok((raft, ballot))
     }
 }
 
@@ -63,7 +80,7 @@ impl RaftService for RaftRpc {
         let mut messages = request.into_inner();
         let first = messages.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("the stream contains no message"))?;
-        let raft = self.raft(first.target, &first.cluster_id)?;
+        let raft = self.raft(first.target, &first.cluster_id).await?;
         let first = wire::append_in(first)?;
         let (watch, term) = (self.log()?.leader_watch.clone(), first.vote.leader_id.term);
         watch.heard(term);
@@ -98,7 +115,7 @@ impl RaftService for RaftRpc {
         request: Request<w::AppendRequest>,
     ) -> Result<Response<w::AppendReply>, Status> {
         let message = request.into_inner();
-        let raft = self.raft(message.target, &message.cluster_id)?;
+        let raft = self.raft(message.target, &message.cluster_id).await?;
         let message = wire::append_in(message)?;
         self.log()?.leader_watch.heard(message.vote.leader_id.term);
         let reply = raft.append_entries(message).await.map_err(fatal)?;
@@ -106,21 +123,14 @@ impl RaftService for RaftRpc {
     }
 
     async fn vote(&self, request: Request<w::VoteRequest>) -> Result<Response<w::VoteReply>, Status> {
-        let message = request.into_inner();
-        let raft = self.raft(message.target, &message.cluster_id)?;
-        let term = self.log()?.role().borrow().term;
-        let reply = raft.vote(wire::ballot_in(message, term)?).await.map_err(fatal)?;
+        let (raft, ballot) = self.ballot(request.into_inner()).await?;
+        let reply = raft.vote(ballot).await.map_err(fatal)?;
         Ok(Response::new(wire::ballot_reply_out(&reply)))
     }
 
     async fn pre_vote(&self, request: Request<w::VoteRequest>) -> Result<Response<w::VoteReply>, Status> {
-        let message = request.into_inner();
-        let raft = self.raft(message.target, &message.cluster_id)?;
-        let term = self.log()?.role().borrow().term;
-        let reply = raft
-            .pre_vote(wire::ballot_in(message, term)?)
-            .await
-            .map_err(fatal)?;
+        let (raft, ballot) = self.ballot(request.into_inner()).await?;
+        let reply = raft.pre_vote(ballot).await.map_err(fatal)?;
         Ok(Response::new(wire::ballot_reply_out(&reply)))
     }
 
@@ -133,7 +143,7 @@ impl RaftService for RaftRpc {
         let head = first
             .head
             .ok_or_else(|| Status::invalid_argument("E_SNAPSHOT: the header is missing"))?;
-        let raft = self.raft(head.target, &head.cluster_id)?;
+        let raft = self.raft(head.target, &head.cluster_id).await?;
         let (vote, meta) = wire::head_in(head)?;
         let mut writer = self.log()?.receive_snapshot()?;
         let mut data = first.data;
@@ -173,7 +183,7 @@ impl RaftService for RaftRpc {
         request: Request<w::TransferRequest>,
     ) -> Result<Response<w::TransferReply>, Status> {
         let message = request.into_inner();
-        let raft = self.raft(message.target, &message.cluster_id)?;
+        let raft = self.raft(message.target, &message.cluster_id).await?;
         let reply = raft
             .handle_transfer_leader(wire::transfer_in(message)?)
             .await

@@ -46,7 +46,9 @@ impl Dispatcher for DispatcherRpc {
         let request = request.into_inner();
         let description = request.description.unwrap_or_default().into();
         let cluster = self.manager.require_cluster()?;
-        let registered = cluster.dispatcher.register(node, description, request.raft_id);
+        let registered = cluster
+            .dispatcher
+            .register(node, description, request.raft_id, request.run);
         Ok(Response::new(registered.await?))
     }
 
@@ -163,6 +165,12 @@ impl Dispatcher for DispatcherRpc {
                 "this manager does not lead the cluster",
                 cluster.log.leader(),
             ));
+        }
+        if cluster.dispatcher.duplicates.is_active(node) {
+            return Err(Status::already_exists(format!(
+                "the cluster keeps node {node}, because two hosts have its identity: if no host should be this node any more, \
+                 remove it with `rswarm node rm` on a manager"
+            )));
         }
         let decide = move |state: &State, _, _: &mut RandomIds| admit::leave(state, node);
         cluster.writer.write(decide).await?;

@@ -91,6 +91,7 @@ impl Manager {
     }
 
     fn refusal(&self) -> Status {
-        Status::failed_precondition(self.membership().borrow().refusal())
+        let duplicate = self.keychain().duplicate().borrow().clone();
+        Status::failed_precondition(duplicate.unwrap_or_else(|| self.membership().borrow().refusal().into()))
     }
 }

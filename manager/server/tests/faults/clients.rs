@@ -122,7 +122,7 @@ async fn control(socket: &Path) -> Result<ControlClient<Channel>, String> {
 }
 
 /// The names of all configs, and the index of the state that contains them.
-async fn list(socket: &Path) -> Result<(u64, BTreeSet<String>), String> {
+pub(crate) async fn list(socket: &Path) -> Result<(u64, BTreeSet<String>), String> {
     let request = ListRequest {
         kind: Kind::Config.into(),
         ..ListRequest::default()

@@ -24,6 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 #[derive(Default)]
 struct Line {
     cut: AtomicBool,
+    /// Whether new connections end at once. Those that the other side opens work in both directions.
+    refuses: AtomicBool,
     delay_ms: AtomicU64,
     /// Percentage of pieces that are lost and sent again.
     lost_percent: AtomicUsize,
@@ -137,6 +139,13 @@ impl Grid {
         }
     }
 
+    /// Ends each new connection of a manager, or lets them pass again. The manager still answers the others.
+    pub(crate) fn refuse_calls_of(&self, site: usize, refuses: bool) {
+        for line in &self.lines[site] {
+            line.refuses.store(refuses, Ordering::SeqCst);
+        }
+    }
+
     /// Delays all pieces.
     pub(crate) fn slow(&self, by: Duration) {
         let ms = u64::try_from(by.as_millis()).unwrap();
@@ -184,6 +193,9 @@ async fn pass(
     (from, to): (usize, usize),
 ) {
     while let Ok((near, _)) = listener.accept().await {
+        if lines[from][to].refuses.load(Ordering::SeqCst) {
+            continue;
+        }
         let (lines, target) = (lines.clone(), target.clone());
         tokio::spawn(async move {
             // The packets that open a connection also need the line.

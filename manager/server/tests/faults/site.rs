@@ -249,6 +249,7 @@ async fn begin(manager: &Manager, channel: Channel) -> Result<Session, String> {
             ..NodeDescription::default()
         }),
         raft_id: *manager.raft_id().borrow(),
+        run: manager.keychain().run(),
     };
     let mut client = DispatcherClient::new(channel);
     let said = |e: tonic::Status| e.message().to_owned();

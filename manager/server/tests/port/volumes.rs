@@ -52,7 +52,7 @@ impl Worker {
         };
         let request = dispatch::SessionRequest {
             description: Some(description),
-            raft_id: 0,
+            ..Default::default()
         };
         let mut messages = client.session(request).await.unwrap().into_inner();
         let first = messages.message().await.unwrap().unwrap();

@@ -25,6 +25,7 @@ use super::connections::{NodeConnections, parse_member};
 use super::wire::{self, MessageTarget, StreamReply};
 use crate::raft::storage::snapshot::{Snapshot, SnapshotFile};
 use crate::raft::types::{TypeConfig, Vote};
+use crate::raft::vote_guard::VoteGuard;
 
 /// Time limit for another manager to acknowledge a log entry; its disk may be slow. The time to transfer the entry is
 /// added, see [`SLOWEST_LINE`].
@@ -41,11 +42,13 @@ const PIECES_QUEUED: usize = 4;
 /// Creates a [`RaftPeer`] for each other manager.
 pub(crate) struct RaftPeers {
     pub(crate) connections: NodeConnections,
+    pub(crate) guard: Arc<VoteGuard>,
 }
 
 /// Another manager, to which openraft sends messages.
 pub(crate) struct RaftPeer {
     connections: NodeConnections,
+    guard: Arc<VoteGuard>,
     target: MessageTarget,
     node: Option<(NodeId, String)>,
 }
@@ -60,6 +63,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftPeers {
             .unwrap_or_default();
         RaftPeer {
             connections: self.connections.clone(),
+            guard: self.guard.clone(),
             target: MessageTarget {
                 raft_id: target,
                 cluster,
@@ -82,6 +86,13 @@ impl RaftPeer {
     fn client(&self) -> Result<RaftClient<Channel>, RPCError<TypeConfig>> {
         let (node, address) = self.node_and_address().map_err(RPCError::Unreachable)?;
         Ok(self.connections.client(node, &address))
+    }
+
+    /// Returns the request for a vote, if this manager may become the leader.
+    async fn ballot(&self, rpc: &VoteRequest<TypeConfig>) -> Result<w::VoteRequest, RPCError<TypeConfig>> {
+        let checked = self.guard.check(rpc.last_log_id).await;
+        checked.map_err(|why| RPCError::Unreachable(Unreachable::from_string(why)))?;
+        Ok(wire::ballot_out(&self.target, rpc))
     }
 
     fn heartbeat_client(&self) -> Result<RaftClient<Channel>, RPCError<TypeConfig>> {
@@ -185,7 +196,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = wire::ballot_out(&self.target, &rpc);
+        let message = self.ballot(&rpc).await?;
         let reply = within(option.soft_ttl(), "a vote request", self.client()?.vote(message)).await?;
         wire::ballot_reply_in(reply).map_err(|e| failed(&e))
     }
@@ -196,7 +207,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = wire::ballot_out(&self.target, &rpc);
+        let message = self.ballot(&rpc).await?;
         let reply = within(
             option.soft_ttl(),
             "a vote request",

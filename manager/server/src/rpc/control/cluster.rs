@@ -118,6 +118,10 @@ impl ControlRpc {
                 ..types::Peer::default()
             })
             .collect();
+        if let Some(refusal) = keychain.duplicate().borrow().clone() {
+            info.warnings.push(refusal.clone());
+            info.error = refusal;
+        }
         if keychain.clock().now().1 {
             info.warnings.push(
                 "E_CLOCK_SKEW: the clock of this host differs by more than a day from the clock of the cluster, so \
@@ -145,6 +149,7 @@ impl ControlRpc {
         info.warnings.extend(admit::level::advice(&state));
         info.warnings.extend(admit::network_advice(&state));
         info.warnings.extend(self.manager.user_port_warnings(&state));
+        info.warnings.extend(cluster.dispatcher.duplicates.warnings());
         info
     }
 
@@ -419,10 +424,10 @@ impl ControlRpc {
             Some((node, _)) => Some(node),
             None => log.role().borrow().leader.then(|| self.manager.node_id()),
         };
-        let (leader, reached) = if has_quorum {
-            (leader, self.manager.reached_managers().await)
+        let (leader, (reached, behind)) = if has_quorum {
+            (leader, log.reached_and_behind().await)
         } else {
-            (None, [self.manager.node_id()].into())
+            (None, ([self.manager.node_id()].into(), [].into()))
         };
         for object in objects {
             let Some(types::object::Object::Node(node)) = &mut object.object else {
@@ -435,7 +440,8 @@ impl ControlRpc {
                 node.manager = Some(types::ManagerStatus {
                     leader: leader == Some(id),
                     reachable: reached.contains(&id),
-                    voter: *votes,
+                    // A manager that is behind acknowledges no new entry, so the quorum cannot count on it.
+                    voter: *votes && !(reached.contains(&id) && behind.contains(&id)),
                     address: address.clone(),
                 });
             }

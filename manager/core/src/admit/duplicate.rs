@@ -1,0 +1,167 @@
+//! Decides whether a daemon that registers is its node, or a copy of a host that still runs.
+//!
+//! A copy has the key and the certificate of its original, so only the life of the original tells it from a host that has
+//! restarted or moved. The host at the recorded address of the node counts as the original.
+
+use model::NodeId;
+use model::object::{Node, NodeState};
+
+/// Number of heartbeats in the present session that prove its daemon alive. A single one may have been under way when the
+/// daemon ended.
+pub const PROOF_HEARTBEATS: u64 = 2;
+
+/// One start of a daemon on one host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DaemonRun {
+    /// A random number for each start; 0: an earlier release, whose starts look alike.
+    pub run: u64,
+    /// The advertised address. It differs also for a copy that was made with the memory of its host.
+    pub address: String,
+}
+
+/// What the leader finds at the recorded address of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AddressAnswer {
+    /// The address is unreachable, or the host there lacks the key of the node.
+    Nobody,
+    /// A host accepts connections, but its daemon does not say who it is: it may hang, or be of an earlier release.
+    Mute,
+    /// This daemon has the key of the node.
+    Daemon(DaemonRun),
+}
+
+/// The decision about a daemon that registers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// The daemon is the node.
+    Granted,
+    /// Another host may still be the node. The daemon must try again.
+    Doubtful,
+    /// Another host is the node.
+    Refused,
+}
+
+/// Whether the leader must look for another host before it registers `newcomer`. `open_run` is the run of the daemon whose session
+/// is still connected.
+pub fn is_suspect(node: &Node, newcomer: &DaemonRun, open_run: Option<u64>) -> bool {
+    newcomer.address != node.description.address || open_run.is_some_and(|run| run != newcomer.run)
+}
+
+/// Whether the heartbeats of the connected session can decide what `answer` has left open.
+pub fn needs_heartbeats(newcomer: &DaemonRun, open_run: Option<u64>, answer: &AddressAnswer) -> bool {
+    !matches!(answer, AddressAnswer::Daemon(_)) && open_run.is_some_and(|run| run == 0 || run != newcomer.run)
+}
+
+/// Decides about a suspect `newcomer`. `heartbeats` have arrived in the connected session since the leader began to wait for them.
+pub fn judge(node: &Node, newcomer: &DaemonRun, answer: &AddressAnswer, heartbeats: u64) -> Claim {
+    // A daemon of an earlier release is mute itself, and may still listen at its former address.
+    let may_be_another = newcomer.run != 0 && newcomer.address != node.description.address;
+    match answer {
+        AddressAnswer::Daemon(found) if found == newcomer => Claim::Granted,
+        AddressAnswer::Daemon(_) => Claim::Refused,
+        AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats >= PROOF_HEARTBEATS => Claim::Refused,
+        AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats > 0 => Claim::Doubtful,
+        AddressAnswer::Mute if may_be_another && node.status.state != NodeState::Down => Claim::Doubtful,
+        AddressAnswer::Nobody | AddressAnswer::Mute => Claim::Granted,
+    }
+}
+
+/// The text for the operator about a refused copy. `original` is the address of the node, and `copy` names the other host.
+pub fn refusal(node: NodeId, original: &str, copy: &str) -> String {
+    format!(
+        "E_NODE_DUPLICATE: {copy} is refused, because it is a copy of node {node}, which runs at {original}. To make the copy a new \
+         node, run `rswarm swarm leave --force` on it, and join again. To replace the node with the copy, shut the node down and \
+         restart the daemon of the copy"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::AddressAnswer::{Daemon, Mute, Nobody};
+    use super::Claim::{Doubtful, Granted, Refused};
+    use super::*;
+
+    fn at(address: &str, run: u64) -> DaemonRun {
+        let address = address.into();
+        DaemonRun { run, address }
+    }
+
+    fn node(state: NodeState) -> Node {
+        let mut node = crate::orchestrate_tests::node(1, "n1");
+        (node.description.address, node.status.state) = ("a".into(), state);
+        node
+    }
+
+    #[test]
+    fn an_ordinary_registration_waits_for_no_check() {
+        for (name, newcomer, open_run, wanted) in [
+            ("a restart, or a new leader", at("a", 2), None, false),
+            ("a broken connection", at("a", 1), Some(1), false),
+            ("an earlier release", at("a", 0), Some(0), false),
+            ("another daemon is connected", at("a", 2), Some(1), true),
+            ("another address", at("b", 1), None, true),
+        ] {
+            let found = is_suspect(&node(NodeState::Ready), &newcomer, open_run);
+            assert_eq!(found, wanted, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_a_living_original_keeps_a_daemon_out() {
+        let (ready, down) = (NodeState::Ready, NodeState::Down);
+        for (name, state, newcomer, answer, heartbeats, wanted) in [
+            ("a copy", ready, at("b", 2), Daemon(at("a", 1)), 0, Refused),
+            (
+                "with the memory",
+                ready,
+                at("b", 1),
+                Daemon(at("a", 1)),
+                0,
+                Refused,
+            ),
+            (
+                "with the address",
+                ready,
+                at("a", 2),
+                Daemon(at("a", 1)),
+                0,
+                Refused,
+            ),
+            (
+                "of a node that is down",
+                down,
+                at("b", 2),
+                Daemon(at("a", 1)),
+                0,
+                Refused,
+            ),
+            ("behind a firewall", ready, at("b", 2), Nobody, 2, Refused),
+            ("of an earlier release", ready, at("b", 0), Mute, 2, Refused),
+            ("of a daemon that hangs", ready, at("b", 2), Mute, 0, Doubtful),
+            ("which is given up", down, at("b", 2), Mute, 0, Granted),
+            ("a late heartbeat", ready, at("a", 2), Nobody, 1, Doubtful),
+            ("a fast reboot", ready, at("a", 2), Daemon(at("a", 2)), 0, Granted),
+            ("a new address", ready, at("b", 2), Nobody, 0, Granted),
+            (
+                "a second address",
+                ready,
+                at("b", 1),
+                Daemon(at("b", 1)),
+                0,
+                Granted,
+            ),
+            ("that of an earlier release", ready, at("b", 0), Mute, 0, Granted),
+        ] {
+            let found = judge(&node(state), &newcomer, &answer, heartbeats);
+            assert_eq!(found, wanted, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_daemon_does_not_wait_for_its_own_heartbeats() {
+        assert!(!needs_heartbeats(&at("b", 1), Some(1), &Nobody));
+        assert!(!needs_heartbeats(&at("b", 2), None, &Nobody));
+        assert!(needs_heartbeats(&at("b", 2), Some(1), &Nobody));
+        assert!(needs_heartbeats(&at("b", 0), Some(0), &Mute));
+    }
+}

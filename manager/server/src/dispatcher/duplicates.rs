@@ -1,0 +1,140 @@
+//! Looks for the original of a host before a possible copy of it registers, and remembers the refused copies.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use manager_core::admit::duplicate::{self, AddressAnswer, Claim, DaemonRun, PROOF_HEARTBEATS};
+use model::NodeId;
+use model::object::Node;
+use parking_lot::Mutex;
+use proto::channel::{self, Expect};
+use proto::dispatch::IdentifyRequest;
+use proto::dispatch::announcements_client::AnnouncementsClient;
+use tonic::Status;
+
+use super::sessions::Sessions;
+
+/// Time limit for the kernel at the recorded address to accept a connection. A host with a new address waits this long.
+const ACCEPT_LIMIT: Duration = Duration::from_millis(500);
+/// Time limit for the daemon there to say who it is.
+const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// Time limit for the next heartbeat of the connected session. All limits together stay below the 10 s that an agent waits.
+const HEARTBEAT_LIMIT: Duration = Duration::from_secs(2);
+/// Interval between two looks at the heartbeats.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Time for which `rswarm info` names a refused copy.
+const NAMED_FOR: Duration = Duration::from_secs(3600);
+/// Maximum number of refused copies that `rswarm info` names.
+const NAMED_MAX: usize = 8;
+/// Time after a refusal in which the copy may still call. A copy of an earlier release registers more often than this.
+const ACTIVE_FOR: Duration = Duration::from_secs(60);
+
+/// The last refused copy of each node, with the time and the text of the refusal.
+#[derive(Default)]
+pub(crate) struct Duplicates(Mutex<BTreeMap<NodeId, (Instant, String)>>);
+
+impl Duplicates {
+    /// Checks that no other host runs as `node`. `hostname` is the name of the host that registers.
+    ///
+    /// # Errors
+    /// ALREADY_EXISTS if another host does, and UNAVAILABLE if that is not known yet.
+    pub(super) async fn check(
+        &self,
+        sessions: &Sessions,
+        node: &Node,
+        newcomer: &DaemonRun,
+        hostname: &str,
+    ) -> Result<(), Status> {
+        let open_run = || sessions.connected(node.id).map(|(run, _)| run);
+        if !duplicate::is_suspect(node, newcomer, open_run()) {
+            return Ok(());
+        }
+        let answer = ask(sessions, node).await;
+        let heartbeats = match duplicate::needs_heartbeats(newcomer, open_run(), &answer) {
+            true => count_heartbeats(sessions, node.id).await,
+            false => 0,
+        };
+        let original = &node.description.address;
+        match duplicate::judge(node, newcomer, &answer, heartbeats) {
+            Claim::Granted => Ok(()),
+            Claim::Doubtful => Err(Status::unavailable(format!(
+                "another host at {original} may still run as node {}: this host registers when that host is gone or counts as down",
+                node.id
+            ))),
+            Claim::Refused => {
+                let copy = format!("the host {hostname:.80} at {:.80}", newcomer.address);
+                let refusal = duplicate::refusal(node.id, original, &copy);
+                if !self.is_active(node.id) {
+                    tracing::warn!("{refusal}");
+                }
+                let mut refused = self.0.lock();
+                refused.retain(|_, (at, _)| at.elapsed() < NAMED_FOR);
+                refused.insert(node.id, (Instant::now(), refusal.clone()));
+                Err(Status::already_exists(refusal))
+            }
+        }
+    }
+
+    /// Whether a copy of `node` was refused a moment ago, so that a call in the name of the node may come from the copy.
+    pub(crate) fn is_active(&self, node: NodeId) -> bool {
+        let refused = self.0.lock();
+        refused
+            .get(&node)
+            .is_some_and(|(at, _)| at.elapsed() < ACTIVE_FOR)
+    }
+
+    /// Warnings about the copies that this manager has refused lately.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let refused = self.0.lock();
+        let recent = refused.values().filter(|(at, _)| at.elapsed() < NAMED_FOR);
+        let warning =
+            |(at, refusal): &(Instant, String)| format!("{} min ago: {refusal}", at.elapsed().as_secs() / 60);
+        recent.take(NAMED_MAX).map(warning).collect()
+    }
+}
+
+/// Asks which daemon runs at the recorded address of `node`.
+async fn ask(sessions: &Sessions, node: &Node) -> AddressAnswer {
+    let (connections, address) = (sessions.log.connections(), &node.description.address);
+    let accepted = tokio::time::timeout(ACCEPT_LIMIT, connections.probe(address)).await;
+    if !matches!(accepted, Ok(Ok(()))) {
+        return AddressAnswer::Nobody;
+    }
+    let asked = async {
+        let connected = channel::connect_node(connections.keychain(), address, Expect::Node(node.id)).await;
+        let Ok(channel) = connected else {
+            return AddressAnswer::Nobody;
+        };
+        let reply = AnnouncementsClient::new(channel)
+            .identify(IdentifyRequest {})
+            .await;
+        reply.map_or(AddressAnswer::Mute, |reply| {
+            let reply = reply.into_inner();
+            AddressAnswer::Daemon(DaemonRun {
+                run: reply.run,
+                address: reply.address,
+            })
+        })
+    };
+    let answer = tokio::time::timeout(ANSWER_LIMIT, asked).await;
+    answer.unwrap_or(AddressAnswer::Mute)
+}
+
+/// Counts the next heartbeats in the connected session of `node`, until they are a proof or one is late. Returns 0 if the session
+/// ends meanwhile.
+async fn count_heartbeats(sessions: &Sessions, node: NodeId) -> u64 {
+    let Some((run, before)) = sessions.connected(node) else {
+        return 0;
+    };
+    let (mut count, mut last) = (0, Instant::now());
+    while count < PROOF_HEARTBEATS && last.elapsed() < HEARTBEAT_LIMIT {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Some((_, now)) = sessions.connected(node).filter(|(same, _)| *same == run) else {
+            return 0;
+        };
+        if now > before + count {
+            (count, last) = (now - before, Instant::now());
+        }
+    }
+    count
+}
