@@ -629,3 +629,23 @@ fn the_reservation_of_a_rejected_task_does_not_keep_its_successor_out() {
     sim.run(30);
     assert_eq!(sim.host_of("web"), 1);
 }
+
+#[test]
+fn a_host_that_was_installed_again_is_told_from_its_earlier_node() {
+    let mut sim = Sim::new(1);
+    sim.write_at(Level::OURS);
+    sim.create(service("web", 1, &["data"]));
+    sim.node_seen(1, NodeState::Down);
+    let new = crate::orchestrate_tests::node(2, "n1");
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(model::object::Object::Node(new.into()))],
+    });
+    sim.run(30);
+    let (old, new, why) = (NodeId(1).short(), NodeId(2).short(), sim.waits("web"));
+    assert!(
+        why.contains(&format!("n1 (the earlier node {old}), which is down")),
+        "{why}"
+    );
+    assert!(why.contains(&format!("rswarm volume adopt data {new}")), "{why}");
+}

@@ -9,7 +9,7 @@ pub(crate) mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Key, Object, Service, SlotKey, Task, Volume, VolumeClaim, VolumeRole};
+use model::object::{Key, Node, NodeState, Object, Service, SlotKey, Task, Volume, VolumeClaim, VolumeRole};
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
 use model::{Level, NodeId, ServiceId, template};
@@ -105,8 +105,23 @@ pub(crate) fn tasks_with<'a>(state: &'a State, name: &'a str) -> impl Iterator<I
 pub fn host_name(state: &State, node: NodeId) -> String {
     state.node(node).map_or_else(
         || format!("the removed node {}", node.short()),
-        |n| n.description.hostname.clone(),
+        |n| match successor(state, n) {
+            Some(_) => format!("{} (the earlier node {})", n.description.hostname, node.short()),
+            None => n.description.hostname.clone(),
+        },
     )
+}
+
+/// The ready node with the host name of a node that is down. A host that was installed again has joined as such a node.
+pub(crate) fn successor(state: &State, node: &Node) -> Option<NodeId> {
+    if node.status.state != NodeState::Down {
+        return None;
+    }
+    let mut ready = state
+        .nodes()
+        .filter(|other| other.status.state == NodeState::Ready);
+    let found = ready.find(|other| other.description.hostname == node.description.hostname);
+    found.map(|other| other.id)
 }
 
 /// Whether a volume must stay on its home: the home may have data, or a task there is about to write some.

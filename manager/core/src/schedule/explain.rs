@@ -9,7 +9,7 @@ use model::{Bytes, NanoCpus, ServiceId, TaskId};
 use super::filter::{self, ExclusionReason};
 use super::homes::{HomeRule, VolumeNeeds, waits_for_handover, way_out};
 use crate::state::{State, says_stranded};
-use crate::volumes::host_name;
+use crate::volumes::{host_name, successor};
 use crate::{allocate, host_ports};
 
 /// Whether one node is suitable for a task, with the reason if it is not.
@@ -73,6 +73,12 @@ pub(super) fn waits_for_volume(
         ));
     }
     let host = &node.description.hostname;
+    if let Some(new) = successor(state, node) {
+        return Some(format!(
+            "{waits}, which is down: the ready host {host} has joined as the new node {0}. If it has the files, run `rswarm volume adopt {name} {0}`; {reset}",
+            new.short()
+        ));
+    }
     Some(match (refusal(node), node.status.state) {
         (Some(ExclusionReason::NotReady), NodeState::Down) => {
             format!("{waits}, which is down: the task starts when {host} is back; {reset}")
