@@ -1,7 +1,11 @@
 //! The runs of a job, as the cluster stores them.
 
 use crate::Timestamp;
+use crate::cron::CronSchedule;
 use crate::spec::{Concurrency, HISTORY_DEFAULT, HISTORY_MAX, RUNS_ACTIVE_MAX, ServiceSpec};
+
+/// Maximum number of spans in [`JobStatus::fired`]. Beyond it the oldest two become one.
+const SPANS_MAX: usize = 8;
 
 /// The status of a job: its recent runs, and the time of its next scheduled run.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,6 +19,18 @@ pub struct JobStatus {
     pub next_at: Option<Timestamp>,
     /// Number of scheduled runs that were skipped, because another run was active or the starting deadline had passed.
     pub missed: u64,
+    /// The times of the schedule that have fired, oldest first. Between two spans the calendar has leapt, or no manager has led. A
+    /// calendar that is set back may fire the times between the spans, and no others.
+    pub fired: Vec<FiredSpan>,
+}
+
+/// Consecutive times of a schedule, each of which has started a run or was skipped on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct FiredSpan {
+    /// The first of the times.
+    pub first: Timestamp,
+    /// The last of the times.
+    pub last: Timestamp,
 }
 
 /// One run of a job.
@@ -113,6 +129,55 @@ impl JobStatus {
             drop -= usize::from(goes);
             !goes
         });
+    }
+
+    /// The spans of [`Self::fired`]. If the job has had scheduled runs without recording them, all times before the next one.
+    fn spans(&self) -> Vec<FiredSpan> {
+        let is_new = self.missed == 0
+            && self.runs.len() as u64 == self.iteration
+            && self.runs.iter().all(|run| run.due_at.is_none());
+        match self.next_at {
+            Some(next) if self.fired.is_empty() && !is_new => vec![FiredSpan {
+                first: Timestamp(0),
+                last: Timestamp(next.0.saturating_sub(1)),
+            }],
+            Some(_) | None => self.fired.clone(),
+        }
+    }
+
+    /// The first time of `schedule` after `after` that has not fired; `None` if there is none.
+    pub fn next_unfired(&self, schedule: &CronSchedule, after: Timestamp) -> Option<Timestamp> {
+        let skip = |at: Timestamp, span: FiredSpan| match (span.first..=span.last).contains(&at) {
+            true => schedule.next(span.last),
+            false => Some(at),
+        };
+        self.spans().into_iter().try_fold(schedule.next(after)?, skip)
+    }
+
+    /// Records that the time `due` of `schedule` fires. Returns false, and changes nothing, if it has fired before. Call this before
+    /// the run begins and before [`Self::next_at`] moves on.
+    pub fn fire(&mut self, schedule: &CronSchedule, due: Timestamp) -> bool {
+        let mut spans = self.spans();
+        if spans.iter().any(|span| (span.first..=span.last).contains(&due)) {
+            return false;
+        }
+        let before = spans.iter().rposition(|span| span.last < due);
+        match before.filter(|at| schedule.next(spans[*at].last) == Some(due)) {
+            Some(at) => spans[at].last = due,
+            None => spans.insert(
+                before.map_or(0, |at| at + 1),
+                FiredSpan {
+                    first: due,
+                    last: due,
+                },
+            ),
+        }
+        if spans.len() > SPANS_MAX {
+            let oldest = spans.remove(0);
+            spans[0].first = oldest.first;
+        }
+        self.fired = spans;
+        true
     }
 
     /// The active runs of the job.

@@ -96,6 +96,8 @@ impl Level {
     pub const SILENT_DAEMONS: Self = Self(6);
     /// Lowest level at which a stored task names its spec instead of containing it. An older manager would find no spec.
     pub const SHARED_SPECS: Self = Self(6);
+    /// Lowest level at which a job records the times of its schedule that have fired. An older manager would lose the record.
+    pub const FIRED_TIMES: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

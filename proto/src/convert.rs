@@ -222,6 +222,10 @@ mod tests {
             runs: (1..).zip(states).map(run).collect(),
             next_at: Some(model::Timestamp(9)),
             missed: 2,
+            fired: vec![model::job::FiredSpan {
+                first: model::Timestamp(3),
+                last: model::Timestamp(7),
+            }],
         };
         assert_eq!(JobStatus::from(crate::types::JobStatus::from(&status)), status);
         let old = crate::types::RestartPolicy {

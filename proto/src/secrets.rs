@@ -207,7 +207,8 @@ classify! {
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }
     types::Made { at_ms, by, cause }
-    types::JobStatus { iteration, runs, next_at_ms, missed }
+    types::JobStatus { iteration, runs, next_at_ms, missed, fired }
+    types::FiredSpan { first_ms, last_ms }
     types::JobRun { iteration, due_at_ms, started_at_ms, ended_at_ms, state, completed, failed }
     types::JobTally { completed, total }
     types::ServiceStatus { running, desired }

@@ -71,13 +71,16 @@ pub mod state;
 
 pub mod txn;
 
-// The clock of the log.
+// The clock of the log, and the clock of schedules.
+pub mod calendar;
 pub mod log_time;
 
 #[cfg(test)]
 mod address_tests;
 #[cfg(test)]
 mod admit_tests;
+#[cfg(test)]
+mod calendar_tests;
 #[cfg(test)]
 mod orchestrate_tests;
 #[cfg(test)]

@@ -28,6 +28,7 @@ use model::{
 };
 use sha2::{Digest, Sha256};
 
+use crate::calendar::CalendarOffset;
 use crate::txn::Answer;
 
 pub use access::{API_ID, policy_id, provider_id, spent_id};
@@ -45,6 +46,8 @@ pub(crate) use volumes::{has_work, is_closed, is_stranded, says_stranded};
 pub struct State {
     index: u64,
     time: Timestamp,
+    /// Not replicated: only the copy for one decision has it.
+    calendar_offset: CalendarOffset,
     nodes_changed: u64,
     certificates_changed: u64,
     cluster: Option<Arc<Cluster>>,
@@ -150,6 +153,19 @@ impl State {
             state.put(object);
         }
         state
+    }
+
+    /// A copy of the state for a decision of a manager whose calendar differs from the time of the log.
+    pub fn with_calendar(&self, calendar_offset: CalendarOffset) -> Self {
+        Self {
+            calendar_offset,
+            ..self.clone()
+        }
+    }
+
+    /// How far the calendar, which schedules follow, is from the time of the log.
+    pub(crate) fn calendar_offset(&self) -> CalendarOffset {
+        self.calendar_offset
     }
 
     /// Adds the stored answers to recent requests, which come from a snapshot.

@@ -7,7 +7,8 @@ use crate::types as w;
 
 messages! {
     s: m::Schedule, w::Schedule { cron, timezone, concurrency, history; starting_deadline: starting_deadline_ns };
-    s: j::JobStatus, w::JobStatus { iteration, runs, missed; next_at: next_at_ms };
+    s: j::JobStatus, w::JobStatus { iteration, runs, missed, fired; next_at: next_at_ms };
+    s: j::FiredSpan, w::FiredSpan { ; first: first_ms, last: last_ms };
     r: j::JobRun, w::JobRun {
         iteration, state, completed, failed;
         due_at: due_at_ms, started_at: started_at_ms, ended_at: ended_at_ms

@@ -16,8 +16,12 @@ fn at(spec: &ServiceSpec, problem: &str) -> Refusal {
 }
 
 /// Creates the run status of a new service; `None` if the service is not a job.
-pub(super) fn begins(spec: &ServiceSpec, now: Timestamp) -> Result<Option<JobStatus>, Refusal> {
-    job::begins(spec, now).map_err(|e| at(spec, &e))
+pub(super) fn begins(
+    state: &State,
+    spec: &ServiceSpec,
+    now: Timestamp,
+) -> Result<Option<JobStatus>, Refusal> {
+    job::begins(state, spec, now).map_err(|e| at(spec, &e))
 }
 
 /// Replaces the spec of a job.
@@ -34,7 +38,8 @@ pub(super) fn change(
     let other = !spec.task.runs_like(&service.spec.task) || !endpoint.has_host_ports_of(&service.endpoint);
     let mut status = service.job.clone().unwrap_or_default();
     if spec.schedule != service.spec.schedule {
-        status.next_at = job::next_of(&spec, now).map_err(|e| at(&spec, &e))?;
+        status.next_at = job::next_of(scratch, &spec, now).map_err(|e| at(&spec, &e))?;
+        status.fired.clear();
     }
     // If the schedule is removed before it ever fired, the job starts like a new one without a schedule.
     let never = status.runs.is_empty();

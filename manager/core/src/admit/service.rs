@@ -89,7 +89,7 @@ pub(super) fn insert(
     let id = ServiceId::new(ids);
     allocate::check_unused(scratch, &spec, &Endpoint::default())?;
     let endpoint = allocate::endpoint(scratch, &spec, id, &Endpoint::default())?;
-    let job = job::begins(&spec, now)?;
+    let job = job::begins(scratch, &spec, now)?;
     warn(scratch, &spec, warnings);
     let meta = Meta {
         version: 0,

@@ -13,7 +13,7 @@ use model::job::{JobStatus, RunState};
 use model::object::{Service, SlotKey, Task};
 use model::spec::{Concurrency, ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
-use model::{ServiceId, Timestamp};
+use model::{Level, ServiceId, Timestamp};
 
 use super::{
     Restart, SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, node, restart_after,
@@ -26,12 +26,12 @@ use crate::state::{Scratch, State};
 ///
 /// # Errors
 /// A text for the user that describes the problem with the schedule.
-pub(crate) fn begins(spec: &ServiceSpec, now: Timestamp) -> Result<Option<JobStatus>, String> {
+pub(crate) fn begins(state: &State, spec: &ServiceSpec, now: Timestamp) -> Result<Option<JobStatus>, String> {
     if !spec.mode.is_job() {
         return Ok(None);
     }
     let mut job = JobStatus {
-        next_at: next_of(spec, now)?,
+        next_at: next_of(state, spec, now)?,
         ..JobStatus::default()
     };
     if spec.schedule.is_none() {
@@ -45,11 +45,16 @@ pub(crate) fn begins(spec: &ServiceSpec, now: Timestamp) -> Result<Option<JobSta
 /// # Errors
 /// A text for the user that describes the problem with the schedule. A schedule that never starts a run is an error,
 /// too.
-pub(crate) fn next_of(spec: &ServiceSpec, now: Timestamp) -> Result<Option<Timestamp>, String> {
+pub(crate) fn next_of(
+    state: &State,
+    spec: &ServiceSpec,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, String> {
     let Some(schedule) = &spec.schedule else {
         return Ok(None);
     };
-    cron::next_run(&schedule.cron, &schedule.timezone, now).map(Some)
+    let calendar = state.calendar_offset().calendar(now);
+    cron::next_run(&schedule.cron, &schedule.timezone, calendar).map(Some)
 }
 
 /// The number of slots of a run that have completed.
@@ -125,7 +130,8 @@ pub(super) fn drive(
 }
 
 /// Starts the run that is due by the schedule. The same log entry stores the time of the next run, so that no run
-/// starts twice. If several runs were missed, only the last one starts.
+/// starts twice. If several runs were missed, only the last one starts. After the calendar was set back, the next run is the
+/// first one that has not fired.
 fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
     let Some(service) = scratch.service(id).cloned() else {
         return;
@@ -134,23 +140,36 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
     let (Some(first), Some(schedule)) = (next, &service.spec.schedule) else {
         return;
     };
-    if first > now {
-        wake.at(first);
-        return;
-    }
-    // Admission checked the schedule. If this build cannot parse it, it never fires again.
-    let clock = CronSchedule::new(&schedule.cron, &schedule.timezone).ok();
-    let due = clock.as_ref().map_or(first, |c| c.last(first, now));
-    let next_at = clock.and_then(|c| c.next(now));
-    let late = !schedule.starting_deadline.is_zero() && now.since(due) > schedule.starting_deadline;
+    let offset = scratch.calendar_offset();
+    let calendar = offset.calendar(now);
     let mut job = service.job.clone().unwrap_or_default();
-    if late || !begin(scratch, &service, &mut job, Some(due), now) {
-        job.missed += 1;
+    match CronSchedule::new(&schedule.cron, &schedule.timezone) {
+        // Admission checked the schedule. If this build cannot parse it, it never fires again.
+        Err(_) => job.next_at = job.next_at.filter(|at| *at > calendar),
+        Ok(times) if first > calendar => {
+            job.next_at = Some(
+                job.next_unfired(&times, calendar)
+                    .map_or(first, |at| at.min(first)),
+            );
+        }
+        Ok(times) => {
+            let due = times.last(first, calendar);
+            let deadline = schedule.starting_deadline;
+            let late = !deadline.is_zero() && calendar.since(due) > deadline;
+            if job.fire(&times, due) && (late || !begin(scratch, &service, &mut job, Some(due), now)) {
+                job.missed += 1;
+            }
+            job.next_at = job.next_unfired(&times, calendar);
+            if scratch.level() < Level::FIRED_TIMES {
+                job.fired.clear();
+            }
+        }
     }
-    job.next_at = next_at;
-    scratch.edit_service(id, |s| s.job = Some(job));
-    if let Some(at) = next_at {
-        wake.at(at);
+    if let Some(at) = job.next_at {
+        wake.at(offset.wake(now, at));
+    }
+    if service.job.as_ref() != Some(&job) {
+        scratch.edit_service(id, |s| s.job = Some(job));
     }
 }
 

@@ -10,19 +10,40 @@ use model::volume_duty::WorkResult;
 use model::{Bytes, NodeId, Timestamp};
 
 use super::group::Group;
+use crate::calendar::CalendarOffset;
 
 /// Time between a failed backup and the next attempt, if the volume has a schedule. It doubles with each failure in a row.
 pub(super) const RETRY_FIRST: Duration = Duration::from_secs(120);
 /// Number of further attempts after a failed backup. After them, only the schedule starts backups.
 pub(super) const RETRIES_MAX: usize = 4;
+/// Time by which the calendar must go back before a schedule follows it. The clocks of two leaders differ by less, so a change of the
+/// leader repeats no backup.
+const SET_BACK_MIN: Duration = Duration::from_secs(300);
 
 fn is_part_of(order: &VolumeOrder, volume: &Volume) -> bool {
     volume.upkeep.orders.contains(order)
         && (order.kind != WorkKind::Backup || volume.upkeep.protection.backup.is_some())
 }
 
+/// The first time after `after` at which the schedule of a volume starts a backup.
+fn next_backup(volume: &Volume, after: Timestamp) -> Option<Timestamp> {
+    let times = volume
+        .upkeep
+        .protection
+        .backup
+        .as_ref()
+        .and_then(BackupSpec::times)?;
+    cron::next_run(&times.cron, &times.timezone, after).ok()
+}
+
 /// Records the outcome of an order in a volume that has it. `saved` is the time of the contents.
-fn close(volume: &mut Volume, order: &VolumeOrder, outcome: &WorkOutcome, saved: Timestamp) {
+fn close(
+    volume: &mut Volume,
+    order: &VolumeOrder,
+    outcome: &WorkOutcome,
+    saved: Timestamp,
+    offset: CalendarOffset,
+) {
     let is_backup = order.kind == WorkKind::Backup && is_part_of(order, volume);
     let upkeep = &mut volume.upkeep;
     let Some(place) = upkeep.orders.iter().position(|own| own == order) else {
@@ -40,7 +61,7 @@ fn close(volume: &mut Volume, order: &VolumeOrder, outcome: &WorkOutcome, saved:
     } else if is_backup && failures < RETRIES_MAX {
         upkeep.next_backup = upkeep
             .next_backup
-            .map(|at| at.min(outcome.at + RETRY_FIRST * (1 << failures)));
+            .map(|at| at.min(offset.calendar(outcome.at) + RETRY_FIRST * (1 << failures)));
     }
     upkeep.record(outcome.clone());
 }
@@ -141,7 +162,8 @@ impl Group<'_> {
             error: format!("{error:.1000}"),
             ..self.outcome(order.number, order.kind, order.node.or(self.home()))
         };
-        self.edit(|v| close(v, order, &outcome, outcome.at));
+        let offset = self.state.calendar_offset();
+        self.edit(|v| close(v, order, &outcome, outcome.at, offset));
     }
 
     /// Ends all backups, and returns the oldest. The next one comes at its time in the schedule.
@@ -203,7 +225,8 @@ impl Group<'_> {
                     .filter_map(|result| Some(result.moment?.at))
                     .min()
                     .unwrap_or(self.now);
-                self.edit(|v| close(v, &order, &outcome, saved));
+                let offset = self.state.calendar_offset();
+                self.edit(|v| close(v, &order, &outcome, saved, offset));
             } else if let Some(why) = self.obstacle(order.kind, order.node) {
                 self.fail_order(&order, &why);
             } else if parts.is_empty() {
@@ -215,20 +238,31 @@ impl Group<'_> {
     /// Orders the backup that is due, and sets the next time in the same entry. Missed times give one backup, as soon as the home can
     /// make it. A time at which a backup is still in progress gives none.
     pub(super) fn order_due_backup(&mut self) {
+        let (now, offset) = (self.now, self.state.calendar_offset());
+        let calendar = offset.calendar(now);
+        let is_held_back = |v: &Volume| {
+            let passed_over =
+                |at: Timestamp| next_backup(v, calendar + SET_BACK_MIN).is_some_and(|first| first < at);
+            v.upkeep.next_backup.is_some_and(passed_over)
+        };
+        if self.volumes.iter().any(is_held_back) {
+            return self.edit(|v| {
+                if is_held_back(v) {
+                    v.upkeep.next_backup = next_backup(v, calendar);
+                }
+            });
+        }
         let due = self.volumes.iter().filter_map(|v| v.upkeep.next_backup).min();
-        if !due.is_some_and(|at| self.has_come(at)) || !self.is_home_sound() {
+        if !due.is_some_and(|at| self.has_come(offset.wake(now, at))) || !self.is_home_sound() {
             return;
         }
         let is_busy = self.orders().iter().any(|order| order.kind == WorkKind::Backup);
         if !is_busy && self.add_order(WorkKind::Backup, "", None).is_err() {
             return;
         }
-        let now = self.now;
         self.edit(|v| {
-            if v.upkeep.next_backup.is_some_and(|at| at <= now) {
-                let times = v.upkeep.protection.backup.as_ref().and_then(BackupSpec::times);
-                v.upkeep.next_backup =
-                    times.and_then(|times| cron::next_run(&times.cron, &times.timezone, now).ok());
+            if v.upkeep.next_backup.is_some_and(|at| at <= calendar) {
+                v.upkeep.next_backup = next_backup(v, calendar);
             }
         });
     }

@@ -29,13 +29,13 @@ fn strictest<'a>(all: impl Iterator<Item = &'a Protection> + Clone) -> SharedSet
     (standby, all.filter_map(|p| p.max_pause).min())
 }
 
-fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, now: Timestamp) {
+fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timestamp) {
     let old = std::mem::replace(&mut volume.upkeep.protection.backup, backup);
     let new = volume.upkeep.protection.backup.as_ref();
     let times = new.and_then(BackupSpec::times);
     if times != old.as_ref().and_then(BackupSpec::times) {
         volume.upkeep.next_backup =
-            times.and_then(|times| cron::next_run(&times.cron, &times.timezone, now).ok());
+            times.and_then(|times| cron::next_run(&times.cron, &times.timezone, calendar).ok());
     }
     if new.map(|b| &b.to) != old.as_ref().map(|b| &b.to) {
         volume.upkeep.last_backup = None;
@@ -90,14 +90,14 @@ impl Group<'_> {
         } else {
             strictest(self.volumes.iter().map(|v| &v.upkeep.protection))
         };
-        let now = self.now;
+        let calendar = self.state.calendar_offset().calendar(self.now);
         self.edit_settings(|v| {
             if let Some(own) = used
                 .get(&v.name)
                 .filter(|own| own.is_some() || v.upkeep.is_set_by_services)
             {
                 v.upkeep.is_set_by_services = own.is_some();
-                set_backup(v, own.as_ref().and_then(|p| p.backup.clone()), now);
+                set_backup(v, own.as_ref().and_then(|p| p.backup.clone()), calendar);
             }
             (v.upkeep.protection.standby, v.upkeep.protection.max_pause) = shared;
         });
@@ -120,12 +120,12 @@ impl Group<'_> {
                 ));
             }
         }
-        let now = self.now;
+        let calendar = self.state.calendar_offset().calendar(self.now);
         self.edit_settings(|v| {
             (v.upkeep.protection.standby, v.upkeep.protection.max_pause) = shared;
             if v.name == name {
                 v.upkeep.is_set_by_services = false;
-                set_backup(v, protection.backup.clone(), now);
+                set_backup(v, protection.backup.clone(), calendar);
             }
         });
         Ok(())

@@ -104,7 +104,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         let turn = writer.turn().await;
         drain(&mut subscription, &mut dirty);
         let timer = Timer::start(&PLANS);
-        let state = log.read();
+        let state = log.with_calendar(log.read());
         let decide = || plan(&state, &dirty, &unregistered, log.now(), &mut RandomIds);
         let next = if state.task_count() < LONG_PLANS_FROM {
             decide()

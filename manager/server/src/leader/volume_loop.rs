@@ -31,7 +31,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
         // A plan reserves space on disks, so it needs the turn.
         let turn = writer.turn().await;
         while subscription.try_next().is_some() {}
-        let plan = upkeep::plan(&log.read(), &mut volumes.reports(), log.now());
+        let plan = upkeep::plan(&log.with_calendar(log.read()), &mut volumes.reports(), log.now());
         if !plan.txn.is_empty() {
             crash::point("leader.before_volume_commit");
             let written = log.propose(plan.txn).await;

@@ -152,7 +152,7 @@ fn send(answers: Vec<(QueuedRequest, Decision)>) {
 async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> Option<Vec<(QueuedRequest, Decision)>> {
     let mut attempt = 1;
     loop {
-        let state = log.read();
+        let state = log.with_calendar(log.read());
         let (txn, decisions) = decide_all(&state, log.now(), batch);
         let written = if txn.is_empty() {
             Ok(state.index())

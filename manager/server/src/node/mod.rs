@@ -529,6 +529,7 @@ impl Manager {
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
         tasks.spawn(log.clone().watch_leaders());
+        tasks.spawn(log.clone().watch_calendar());
         tasks.spawn(crate::audit_copy::run(log.clone()));
         let audited = log.clone();
         let progress = move || (audited.read().index(), audited.now());

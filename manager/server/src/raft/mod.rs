@@ -11,7 +11,8 @@ mod members;
 mod quorum;
 mod start_check;
 
-// Other ways to use the log: following its changes, backups, and the service for other managers.
+// Other ways to use the log: its calendar, following its changes, backups, and the service for other managers.
+mod calendar;
 mod restore;
 mod service;
 mod subscription;

@@ -302,6 +302,22 @@ fn backups_fire_once_do_not_pile_up_and_are_tried_again_a_few_times() {
 }
 
 #[test]
+fn a_calendar_that_was_ahead_holds_back_no_backup() {
+    let mut hosts = Hosts::with(2, database(HOURLY));
+    for (hours_ahead, next_hour) in [(8, 9), (0, 1)] {
+        let sim = &mut hosts.sim;
+        let calendar = model::Timestamp(sim.now.0 + hours_ahead * 3_600_000);
+        sim.state = (sim.state).with_calendar(crate::calendar::CalendarOffset::between(sim.now, calendar));
+        sim.upkeep_at = Some(sim.now);
+        hosts.steps(4);
+        assert_eq!(
+            hosts.upkeep().next_backup,
+            Some(model::Timestamp(next_hour * 3_600_000))
+        );
+    }
+}
+
+#[test]
 fn one_entry_changes_a_bounded_number_of_volumes_and_the_next_one_the_rest() {
     let mut hosts = Hosts::with(2, database(""));
     let put = |number: usize| {

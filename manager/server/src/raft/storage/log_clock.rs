@@ -1,7 +1,8 @@
-//! The time of log entries on this manager: [`LogClock`] with the clocks of this host.
+//! The time of log entries on this manager: [`LogClock`] and [`CalendarClock`] with the clocks of this host.
 
 use std::time::Instant;
 
+use manager_core::calendar::{CalendarClock, CalendarOffset};
 use manager_core::log_time::LogClock;
 use model::Timestamp;
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ use crate::clock::wall_clock;
 pub(crate) struct SystemLogClock {
     began: Instant,
     log: Mutex<LogClock>,
+    calendar: Mutex<CalendarClock>,
 }
 
 impl SystemLogClock {
@@ -20,6 +22,7 @@ impl SystemLogClock {
         Self {
             began: Instant::now(),
             log: Mutex::new(LogClock::new(wall_clock(), Timestamp::default())),
+            calendar: Mutex::new(CalendarClock::new(wall_clock(), Timestamp::default())),
         }
     }
 
@@ -31,6 +34,12 @@ impl SystemLogClock {
     /// Returns the time for the next log entry.
     pub(crate) fn now(&self) -> Timestamp {
         self.log.lock().now(wall_clock(), self.uptime())
+    }
+
+    /// Returns how far the calendar of this manager is from the time of the log.
+    pub(crate) fn calendar_offset(&self) -> CalendarOffset {
+        let log = self.now();
+        self.calendar.lock().offset(wall_clock(), self.uptime(), log)
     }
 
     fn uptime(&self) -> Timestamp {

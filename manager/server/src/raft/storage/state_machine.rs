@@ -32,7 +32,8 @@ const EVENTS_MAX: usize = 4096;
 pub(crate) enum LogEvent {
     /// A log entry changed the cluster state.
     Applied(Arc<Changes>),
-    /// The whole cluster state may have changed, because a snapshot was installed or the subscriber missed events.
+    /// The whole cluster state may have changed, because a snapshot was installed or the subscriber missed events. A
+    /// calendar that was set has the same effect.
     Replaced,
 }
 

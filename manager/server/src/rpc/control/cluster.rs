@@ -150,6 +150,7 @@ impl ControlRpc {
         info.warnings.extend(admit::network_advice(&state));
         info.warnings.extend(self.manager.user_port_warnings(&state));
         info.warnings.extend(cluster.dispatcher.duplicates.warnings());
+        info.warnings.extend(cluster.log.calendar_offset().advice());
         info
     }
 

@@ -53,7 +53,7 @@ impl ControlRpc {
         };
         let turn = TURN.acquire().await.expect("the semaphore is never closed");
         let cluster = self.manager.require_cluster()?;
-        let (state, now) = (self.read().await?, cluster.log.now());
+        let (state, now) = (cluster.log.with_calendar(self.read().await?), cluster.log.now());
         let volumes = cluster.dispatcher.volumes.clone();
         let compute = move || -> Result<wire::StackPlan, Refusal> {
             // The turn ends with the work, also if the caller has left before.
