@@ -2,8 +2,10 @@
 //!
 //! The stand-in gets the last names on its standard input, and listens beside the daemon (`SO_REUSEPORT`), so that a socket is open at
 //! every moment. It has one empty file for each container, its **claim**. The next daemon removes the claim when it listens itself, or
-//! when it removes the container. The stand-in ends with its last claim.
+//! when it removes the container. The stand-in ends with its last claim. A daemon of level 4 knows no claims, so the stand-in also leaves a
+//! container in which it finds a new socket at its port.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -15,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::server::{Served, Server, Sockets, Upstream};
+use super::server::{ADDRESS, Served, Server, Sockets, Upstream};
 use crate::config::DataplaneConfig;
 use crate::namespace;
 use crate::wanted::Zone;
@@ -24,6 +26,8 @@ use crate::wanted::Zone;
 const ARGUMENT: &str = "__names";
 /// Interval at which the stand-in looks for its claims.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Number of containers whose sockets are read at each look. The kernel searches the sockets of the whole host for each.
+const READ_AT_ONCE: usize = 16;
 /// Longest wait of a daemon until the stand-in listens. Then the daemon ends without it.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
@@ -137,12 +141,15 @@ fn stand_in(claims: &Path) -> io::Result<()> {
         srv: input.srv.into_iter().collect(),
     });
     fs::create_dir_all(claims)?;
+    let mut watched = VecDeque::new();
     for Served { id, port, upstream } in input.served {
         let path = namespaces.join(&id);
         // A container that has just ended must not cost the others their names.
-        let Ok(Ok(sockets)) = namespace::inside(&path, || Sockets::open(port)) else {
+        let Ok((Ok(sockets), first)) = namespace::inside(&path, || (Sockets::open(port), listeners(port)))
+        else {
             continue;
         };
+        watched.extend(first.map(|first| (id.clone(), port, first)));
         fs::File::create(claims.join(&id))?;
         let own = (!upstream.is_empty()).then(|| Upstream::from_inside(upstream, path));
         server.serve(id, sockets, own);
@@ -152,9 +159,30 @@ fn stand_in(claims: &Path) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     while !server.served().is_empty() {
         std::thread::sleep(LOOK_EVERY);
+        for _ in 0..watched.len().min(READ_AT_ONCE) {
+            let Some((id, port, first)) = watched.pop_front() else {
+                break;
+            };
+            match namespace::inside(&namespaces.join(&id), || listeners(port)) {
+                Ok(Some(now)) if !now.is_subset(&first) => drop(fs::remove_file(claims.join(&id))),
+                _ => watched.push_back((id, port, first)),
+            }
+        }
         let is_over = |id: &String| !claims.join(id).exists() || !namespace::exists(&namespaces.join(id));
         let ids = server.served().into_iter().map(|container| container.id);
         runtime.block_on(server.retire(ids.filter(is_over).collect()));
     }
     Ok(())
+}
+
+/// The inodes of the UDP sockets at the address of the name server, in the network namespace of the calling thread.
+fn listeners(port: u16) -> Option<BTreeSet<u64>> {
+    let table = fs::read_to_string("/proc/thread-self/net/udp").ok()?;
+    let local = format!("{:08X}:{port:04X}", u32::from_ne_bytes(ADDRESS.ip().octets()));
+    let inode = |line: &str| {
+        let mut columns = line.split_whitespace();
+        columns.nth(1).filter(|address| *address == local)?;
+        columns.nth(7)?.parse().ok()
+    };
+    Some(table.lines().filter_map(inode).collect())
 }
