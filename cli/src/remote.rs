@@ -54,7 +54,9 @@ impl Destination {
             .port
             .into_iter()
             .flat_map(|port| ["-p".into(), port.to_string()]);
-        port.chain(["--".into(), self.host.clone()]).collect()
+        // A command in the user's settings for the host would exclude ours.
+        let plain = ["-oRemoteCommand=none".into(), "--".into(), self.host.clone()];
+        port.chain(plain).collect()
     }
 }
 
@@ -154,7 +156,11 @@ mod tests {
 
     #[test]
     fn an_address_becomes_arguments_of_ssh() {
-        let line = |address: &str| arguments(address).map(|words| words.join(" ")).ok();
+        let line = |address: &str| {
+            let words = arguments(address).ok()?.join(" ");
+            let (port, rest) = words.split_once("-oRemoteCommand=none ")?;
+            Some(format!("{port}{rest}"))
+        };
         let command = "rswarm system dial-stdio --daemon";
         for (address, expected) in [
             ("ssh://h1", Some(format!("-- h1 {command}"))),

@@ -2,8 +2,10 @@
 
 mod acme_flags;
 mod add;
+mod install;
 mod node_options;
 mod update;
+mod upgrade;
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -65,6 +67,7 @@ pub(crate) enum Command {
     },
     /// Update the settings of the cluster
     Update(Box<update::UpdateArgs>),
+    Upgrade(Box<upgrade::UpgradeArgs>),
     /// Display the root certificate of the cluster, or rotate the certificate authority
     Ca {
         /// Replace the certificate authority and issue new certificates to all nodes
@@ -232,6 +235,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             }
         }
         Command::Update(args) => update::run(client, *args).await?,
+        Command::Upgrade(args) => upgrade::run(client, &args).await?,
         Command::Ca {
             rotate,
             ca_cert,
@@ -447,6 +451,12 @@ async fn restore(
         reply.node_id
     ));
     join_line("worker", &reply.token, &reply.address);
+    if let Some(info) = client.info().await.ok().filter(|i| i.level < i.level_known) {
+        render::progress(&format!(
+            "The restored cluster uses level {0}, so hosts need a version of rswarm that knows level {0}. `rswarm swarm update --level newest` raises it.",
+            info.level
+        ));
+    }
     super::volume::copies::advise_after_restore(client).await;
     Ok(())
 }

@@ -1,36 +1,24 @@
 //! `swarm add`: installs rswarm on another host over ssh, and joins that host to the cluster.
 
-mod facts;
-mod ssh;
-
 use std::path::{Path, PathBuf};
-use std::process::Output;
-use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
 use model::object::{NodeRole, NodeState, Object};
 use proto::control::{Info, JoinTokenRequest};
 use proto::types::Kind;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::install::{
+    HostFacts, Login, PATIENCE, PAUSE, SshArgs, ask, copy, destination, require_success, said, step,
+};
 use super::node_options::{NodeArgs, ROLE};
 use crate::choice::choice;
 use crate::client::{Client, Fail};
-use crate::remote::Destination;
 use crate::render;
-use facts::HostFacts;
-use ssh::Login;
 
-/// The shell script that runs on the new host.
-const STEPS: &str = include_str!("add/steps");
 /// The systemd unit of the daemon.
 const UNIT: &str = include_str!("../../../../examples/rswarm.service");
-/// Where the script and the unit expect the program.
+/// Where a new host gets the program, as the unit expects it.
 const PROGRAM: &str = "/usr/local/bin/rswarm";
-/// Longest wait for the new daemon to answer, and for the new node to be ready.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between two looks during these waits.
-const PAUSE: Duration = Duration::from_millis(200);
 /// Validity of the token that is made for the host, in nanoseconds: ten minutes.
 const TOKEN_NS: u64 = 600_000_000_000;
 
@@ -45,12 +33,8 @@ pub(crate) struct AddArgs {
     role: NodeRole,
     #[command(flatten)]
     node: NodeArgs,
-    /// Log in with this private key
-    #[arg(long, short, value_name = "FILE")]
-    identity: Option<String>,
-    /// Pass an option to ssh, such as ProxyJump=gate (repeatable)
-    #[arg(long, short = 'o', value_name = "OPTION=VALUE")]
-    ssh_option: Vec<String>,
+    #[command(flatten)]
+    ssh: SshArgs,
     /// Copy this build of rswarm, for a host with another processor [default: this program]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
@@ -61,13 +45,10 @@ pub(crate) struct AddArgs {
 
 pub(super) async fn run(client: &Client, args: AddArgs) -> Result<(), Fail> {
     let host = args.host.strip_prefix("ssh://").unwrap_or(&args.host);
-    let destination = Destination::parse(host)
-        .ok_or_else(|| Fail::new(format!("{} is not valid: write [USER@]HOST[:PORT]", args.host)))?;
+    let destination = destination(host)?;
     // Only a manager with a quorum answers this. Any other node must leave the host alone.
     let cluster = client.cluster().await?.id.to_string();
-    let identity = args.identity.iter().map(|file| format!("-i{file}"));
-    let options = identity.chain(args.ssh_option.iter().map(|option| format!("-o{option}")));
-    let login = Login::new(destination, options.collect())?;
+    let login = Login::new(Some(destination), args.ssh.options())?;
     let added = add(client, login, &cluster, &args).await;
     added.map_err(|error| Fail::new(format!("cannot add {host}: {}", error.message)))
 }
@@ -111,53 +92,15 @@ async fn add(client: &Client, mut login: Login, cluster: &str, args: &AddArgs) -
     }
 }
 
-/// The command that runs a step of the script.
-fn step<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
-    [&["sh", "-c", STEPS, "rswarm"], arguments].concat()
-}
-
-/// All that a program printed.
-fn said(output: &Output) -> String {
-    let bytes = [output.stdout.as_slice(), &output.stderr].concat();
-    String::from_utf8_lossy(&bytes).trim_end().to_owned()
-}
-
-fn require_success(attempt: &str, output: &Output) -> Result<(), Fail> {
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(Fail::new(format!("{attempt} failed:\n{}", said(output))))
-}
-
-/// The state of the host's daemon, if it answers.
-async fn ask(there: &Client) -> Option<Info> {
-    timeout(PATIENCE, there.info()).await.ok()?.ok()
-}
-
 /// Copies the program. It stays only on a host that passes its checks.
 async fn install(login: &Login, program: Option<&Path>) -> Result<(), Fail> {
-    // This name also leads to a program whose file was replaced meanwhile.
-    let path = program.unwrap_or(Path::new("/proc/self/exe"));
-    let file = tokio::fs::File::open(path).await;
-    let file = file.map_err(|e| Fail::new(format!("read {}: {e}", path.display())))?;
-    let size = file.metadata().await?.len();
-    render::progress(&format!(
-        "Copying rswarm ({} MiB) to {PROGRAM}",
-        size.div_ceil(1 << 20)
-    ));
-    let style = ProgressStyle::with_template("{bar:40} {bytes} of {total_bytes}");
-    let progress = ProgressBar::new(size).with_style(style.expect("the template is valid"));
-    let sent = login
-        .send(&step(&["receive", &size.to_string()]), file, &progress)
-        .await;
-    progress.finish_and_clear();
-    require_success("the copy", &sent?)?;
+    copy(login, program, PROGRAM).await?;
     if let Err(error) = examine(login, &format!("{PROGRAM}.new")).await {
         // The first error says more than a second one.
-        let _ = login.run(&step(&["discard"])).await;
+        let _ = login.run(&step(&["discard", PROGRAM])).await;
         return Err(error);
     }
-    require_success("the installation", &login.run(&step(&["keep"])).await?)
+    require_success("the installation", &login.run(&step(&["keep", PROGRAM])).await?)
 }
 
 async fn examine(login: &Login, program: &str) -> Result<(), Fail> {

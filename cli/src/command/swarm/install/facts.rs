@@ -1,27 +1,30 @@
-//! The facts about a new host that decide whether and how rswarm is installed there.
+//! The facts about a host that decide whether and how rswarm is installed there.
+
+/// Finds a fact in the output of a step, among the lines that a login may print. Absent if it is empty.
+pub(crate) fn fact<'a>(output: &'a str, name: &str) -> Option<&'a str> {
+    let mut facts = output
+        .lines()
+        .filter_map(|l| l.trim().strip_prefix("rswarm-")?.split_once('='));
+    facts.find_map(|(key, value)| (key == name && !value.is_empty()).then_some(value))
+}
 
 /// What the step `facts` found.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct HostFacts {
+pub(crate) struct HostFacts {
     /// Path of an installed rswarm.
-    pub(super) program: Option<String>,
+    pub(crate) program: Option<String>,
     /// Whether the user becomes root through `sudo`.
-    pub(super) needs_sudo: bool,
-    pub(super) has_systemd: bool,
+    pub(crate) needs_sudo: bool,
+    pub(crate) has_systemd: bool,
 }
 
 impl HostFacts {
     /// Reads the output of the step. `machine` is the processor of the program that would be copied, if it is known.
     ///
     /// # Errors
-    /// The reason why the host cannot be added, and the way out.
-    pub(super) fn read(output: &str, machine: Option<&str>) -> Result<Self, String> {
-        let fact = |name: &str| {
-            let mut facts = output
-                .lines()
-                .filter_map(|l| l.trim().strip_prefix("rswarm-")?.split_once('='));
-            facts.find_map(|(key, value)| (key == name && !value.is_empty()).then_some(value))
-        };
+    /// The reason why the host cannot be used, and the way out.
+    pub(crate) fn read(output: &str, machine: Option<&str>) -> Result<Self, String> {
+        let fact = |name: &str| fact(output, name);
         match fact("system") {
             Some("Linux") => {}
             Some(other) => return Err(format!("it runs {other}, and rswarm needs Linux")),

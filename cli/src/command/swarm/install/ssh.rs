@@ -1,4 +1,4 @@
-//! Runs programs on another host over one connection of `ssh`.
+//! Runs programs on another host over one connection of `ssh`, or on this host without it.
 
 use std::process::{Output, Stdio};
 
@@ -22,19 +22,20 @@ const OPTIONS: [&str; 4] = [
     "ControlPersist=60",
 ];
 
-/// A login on another host. Dropping this value ends the connection.
-pub(super) struct Login {
-    destination: Destination,
+/// A login on a host. Dropping this value ends the connection.
+pub(crate) struct Login {
+    /// Absent: the host is this one.
+    destination: Option<Destination>,
     options: Vec<String>,
     /// Holds the socket of the shared connection.
     _folder: tempfile::TempDir,
     /// Whether programs are started with `sudo`.
-    pub(super) needs_sudo: bool,
+    pub(crate) needs_sudo: bool,
 }
 
 impl Login {
-    /// Prepares a login. `options` are arguments of `ssh`.
-    pub(super) fn new(destination: Destination, mut options: Vec<String>) -> Result<Self, Fail> {
+    /// Prepares a login; without a destination, on this host. `options` are arguments of `ssh`.
+    pub(crate) fn new(destination: Option<Destination>, mut options: Vec<String>) -> Result<Self, Fail> {
         let folder = tempfile::tempdir()?;
         // The first value of an option counts. The path comes first, because `drop` must end no connection of the user.
         options.insert(
@@ -51,18 +52,31 @@ impl Login {
         })
     }
 
+    /// Whether the programs run on this host.
+    pub(crate) fn is_local(&self) -> bool {
+        self.destination.is_none()
+    }
+
+    /// The arguments of `ssh`, or those of `sh` on this host.
     fn arguments(&self, words: &[&str]) -> Vec<String> {
         let sudo = ["sudo", "-n"].into_iter().filter(|_| self.needs_sudo);
         let quoted = sudo.chain(words.iter().copied());
         let quoted = quoted.map(|word| format!("'{}'", word.replace('\'', r"'\''")));
-        let all = self.options.iter().cloned().chain(self.destination.arguments());
-        all.chain(quoted).collect()
+        let line = Vec::from_iter(quoted).join(" ");
+        match &self.destination {
+            Some(destination) => [self.options.clone(), destination.arguments(), vec![line]].concat(),
+            None => vec!["-c".into(), line],
+        }
     }
 
     fn spawn(&self, words: &[&str], input: Stdio) -> Result<Child, Fail> {
-        let mut ssh = Command::new("ssh");
-        ssh.args(self.arguments(words)).stdin(input);
-        let child = ssh
+        let mut command = Command::new(if self.is_local() { "/bin/sh" } else { "ssh" });
+        if self.is_local() {
+            // Ctrl-C must not end a step between the stop of a daemon and its start.
+            command.process_group(0);
+        }
+        command.args(self.arguments(words)).stdin(input);
+        let child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true)
@@ -84,12 +98,12 @@ impl Login {
     }
 
     /// Runs a program. Its failure is no error; a failure of `ssh` is one.
-    pub(super) async fn run(&self, words: &[&str]) -> Result<Output, Fail> {
+    pub(crate) async fn run(&self, words: &[&str]) -> Result<Output, Fail> {
         self.finish(self.spawn(words, Stdio::null())?).await
     }
 
     /// Runs a program with a file as its input.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         words: &[&str],
         mut file: tokio::fs::File,
@@ -113,8 +127,8 @@ impl Login {
         output
     }
 
-    /// Prepares calls to the daemon of the host, whose rswarm is `program`.
-    pub(super) fn daemon(&self, program: &str) -> Result<Remote, Fail> {
+    /// Prepares calls to the daemon of another host, whose rswarm is `program`.
+    pub(crate) fn daemon(&self, program: &str) -> Result<Remote, Fail> {
         let arguments = self.arguments(&[program, "system", "dial-stdio", "--daemon"]);
         Remote::through(arguments, Stdio::null)
     }
@@ -122,10 +136,13 @@ impl Login {
 
 impl Drop for Login {
     fn drop(&mut self) {
+        let Some(destination) = &self.destination else {
+            return;
+        };
         let mut ssh = Command::new("ssh");
         ssh.args(&self.options)
             .arg("-Oexit")
-            .args(self.destination.arguments());
+            .args(destination.arguments());
         // If this fails, the connection ends after its time without use.
         let _ = ssh.as_std_mut().stderr(Stdio::null()).status();
     }

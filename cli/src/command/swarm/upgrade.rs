@@ -1,0 +1,337 @@
+//! `swarm upgrade`: installs this program on the hosts of the cluster, and restarts their daemons one by one.
+
+mod host;
+mod order;
+mod recovery;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use model::NodeId;
+use model::object::{Node, NodeRole, Object};
+use model::units::parse_duration;
+use proto::control::UnlockKeyRequest;
+use proto::types::Kind;
+use tokio::io::AsyncReadExt;
+use tokio::time::{Instant, sleep};
+
+use super::install::{Login, PAUSE, SshArgs, destination, open};
+use crate::client::{Client, Fail};
+use crate::render;
+use host::Host;
+use order::Member;
+use recovery::Recovery;
+
+/// Longest wait for a well cluster at the beginning. The last host of an interrupted upgrade may still be starting.
+const FIRST_WAIT: Duration = Duration::from_secs(10);
+/// Highest value of `--timeout` and `--monitor`.
+const WAIT_MAX: Duration = Duration::from_secs(86_400);
+
+/// Upgrade the hosts of the cluster to this program over ssh, one by one
+#[derive(clap::Args)]
+#[command(
+    after_help = "Run the new program against a manager. The user must be root on each host, or be allowed to use sudo without a password; the host of the command needs no ssh. The command first checks the cluster and all hosts, and copies the program. Then it restarts the daemons: workers first, the leader last. Containers go on, and locked managers are unlocked. A host that does not become well gets its previous program back, and the command stops. Run it again to continue. It does not raise the level of the cluster."
+)]
+pub(crate) struct UpgradeArgs {
+    /// Log in as this user [default: as the settings of ssh say]
+    #[arg(long, short = 'l', value_name = "USER")]
+    user: Option<String>,
+    /// Log in at the host names of the nodes, instead of their advertised addresses
+    #[arg(long)]
+    by_name: bool,
+    /// Log in to a node at another address, such as h2=admin@10.0.0.2:2222 (repeatable)
+    #[arg(long, value_name = "NODE=[USER@]HOST[:PORT]")]
+    address: Vec<String>,
+    #[command(flatten)]
+    ssh: SshArgs,
+    /// Install this build of rswarm: one for another processor, or an earlier version to go back [default: this program]
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// Check the cluster and the logins, show the order of the restarts, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Give up on a host that is not well this long after its restart
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = wait)]
+    timeout: Duration,
+    /// Go on only after a host has been well for this long
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = wait)]
+    monitor: Duration,
+    /// Nodes to upgrade [default: all]
+    #[arg(value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
+fn wait(text: &str) -> Result<Duration, String> {
+    let time = parse_duration(text).map_err(|error| error.to_string())?;
+    (time <= WAIT_MAX)
+        .then_some(time)
+        .ok_or_else(|| "the longest time is 24h".to_owned())
+}
+
+pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail> {
+    let digest = digest(args.program.as_deref()).await?;
+    let level = client.cluster().await?.level;
+    let mut chosen = BTreeSet::new();
+    for name in &args.nodes {
+        chosen.insert(node_id(client, name).await?);
+    }
+    if chosen.is_empty() {
+        chosen.extend(client.nodes(&[]).await?.iter().map(|(node, _)| node.id));
+    }
+    let members = well_cluster(client, &chosen, FIRST_WAIT)
+        .await
+        .map_err(unchanged)?;
+    let mut hosts = outdated_hosts(client, args, (&members, &chosen), &digest)
+        .await
+        .map_err(unchanged)?;
+    announce(client, &members, &hosts).await.map_err(unchanged)?;
+    if args.dry_run {
+        return Ok(());
+    }
+    let work = async {
+        for host in hosts.values() {
+            render::progress(&format!("Preparing {}", host.name()));
+            let prepared = host.prepare(args.program.as_deref(), &digest, level).await;
+            prepared.map_err(|error| unchanged(Fail::new(format!("{}: {}", host.name(), error.message))))?;
+        }
+        restart_all(client, args, (&mut hosts, &chosen), &digest).await
+    };
+    let outcome = work.await;
+    for host in hosts.values() {
+        host.discard().await;
+    }
+    outcome?;
+    conclude(client, chosen.len()).await
+}
+
+fn unchanged(error: Fail) -> Fail {
+    Fail::new(format!("no host was upgraded: {}", error.message))
+}
+
+/// The SHA-256 digest of the program that the hosts get, in hexadecimal digits.
+async fn digest(program: Option<&Path>) -> Result<String, Fail> {
+    let (mut file, mut piece) = (open(program).await?, vec![0; 1 << 20]);
+    if !file.metadata().await?.is_file() {
+        return Err(Fail::new("--program must name a file"));
+    }
+    let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
+    loop {
+        match file.read(&mut piece).await? {
+            0 => return Ok(proto::identity::hex(digest.finish().as_ref())),
+            length => digest.update(&piece[..length]),
+        }
+    }
+}
+
+async fn node_id(client: &Client, reference: &str) -> Result<NodeId, Fail> {
+    match client.get(Kind::Node, reference).await? {
+        Object::Node(node) => Ok(node.id),
+        _ => Err(Fail::new("the daemon answered another kind of object")),
+    }
+}
+
+/// Waits at most `limit` until the cluster can bear the restart of one of the `chosen` nodes, and returns all nodes.
+async fn well_cluster(
+    client: &Client,
+    chosen: &BTreeSet<NodeId>,
+    limit: Duration,
+) -> Result<Vec<Member>, Fail> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let members = client.nodes(&[]).await.map_err(|error| error.message);
+        match members.and_then(|members| order::prove(&members, chosen).map(|()| members)) {
+            Ok(members) => return Ok(members),
+            Err(why) if Instant::now() >= deadline => {
+                return Err(Fail::new(format!(
+                    "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade"
+                )));
+            }
+            Err(_) => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// The login on the host of a node. `address` is the one that the user gave, and `is_here` tells that this command runs there.
+fn login(args: &UpgradeArgs, node: &Node, address: Option<&str>, is_here: bool) -> Result<Login, Fail> {
+    let about = &node.description;
+    let advertised = about.address.rsplit_once(':').map(|(host, _)| host);
+    let own = advertised.filter(|_| !args.by_name).unwrap_or(&about.hostname);
+    let with_user = |host: &str| match &args.user {
+        Some(user) if !host.contains('@') => format!("{user}@{}", host.trim_start_matches("ssh://")),
+        _ => host.to_owned(),
+    };
+    let host = address.or((!is_here).then_some(own)).map(with_user);
+    Login::new(host.as_deref().map(destination).transpose()?, args.ssh.options())
+}
+
+/// Logs in to each chosen node, and returns those that run another program. An error names every host that fails.
+async fn outdated_hosts(
+    client: &Client,
+    args: &UpgradeArgs,
+    (members, chosen): (&[Member], &BTreeSet<NodeId>),
+    digest: &str,
+) -> Result<BTreeMap<NodeId, Host>, Fail> {
+    let mut addresses = BTreeMap::new();
+    for text in &args.address {
+        let wrong = || {
+            Fail::new(format!(
+                "--address {text} is not valid: write NODE=[USER@]HOST[:PORT]"
+            ))
+        };
+        let (node, address) = text.split_once('=').ok_or_else(wrong)?;
+        addresses.insert(node_id(client, node).await?, address);
+    }
+    let here = client.info().await?.node_id;
+    let (mut hosts, mut problems) = (BTreeMap::new(), Vec::new());
+    for node in order::in_order(members, chosen) {
+        let (name, version) = (&node.description.hostname, &node.description.engine_version);
+        let is_here = !client.is_remote() && node.id.to_string() == here;
+        let examine = async {
+            let login = login(args, node, addresses.get(&node.id).copied(), is_here)?;
+            let host = Host::reach(client, node.clone(), login).await?;
+            if host.runs(digest).await? {
+                return Ok(None);
+            }
+            host.check_owner(digest).await?;
+            Ok::<_, Fail>(Some(host))
+        };
+        match examine.await {
+            Ok(Some(host)) => {
+                render::progress(&format!("{name} runs rswarm {version} from {}", host.program));
+                hosts.insert(node.id, host);
+            }
+            Ok(None) => render::progress(&format!("{name} runs the new program already")),
+            Err(error) => problems.push(format!("{name}: {}", error.message)),
+        }
+    }
+    if problems.is_empty() {
+        Ok(hosts)
+    } else {
+        Err(Fail::new(problems.join("\n")))
+    }
+}
+
+/// Shows the order of the restarts, and warns about their effects. Proves that this user gets the unlock key.
+async fn announce(client: &Client, members: &[Member], hosts: &BTreeMap<NodeId, Host>) -> Result<(), Fail> {
+    let open = BTreeSet::from_iter(hosts.keys().copied());
+    let names = order::in_order(members, &open).into_iter();
+    let names = Vec::from_iter(names.map(|node| node.description.hostname.as_str()));
+    if names.is_empty() {
+        render::line("No daemon needs a restart.");
+        return Ok(());
+    }
+    let key = client
+        .control()
+        .unlock_key(UnlockKeyRequest {})
+        .await?
+        .into_inner()
+        .key;
+    render::line(format!("Order of the restarts: {}", names.join(", ")));
+    if order::pauses(members, &open) {
+        render::warn(
+            "with fewer than three managers, the cluster accepts no change while one of them restarts. Containers go on",
+        );
+    }
+    if !key.is_empty()
+        && hosts
+            .values()
+            .any(|host| host.node.spec.role == NodeRole::Manager)
+    {
+        render::warn(
+            "managers are locked, and this command unlocks each one after its restart. If it is interrupted, you need the key: `rswarm swarm unlock-key` shows it now",
+        );
+    }
+    Ok(())
+}
+
+/// Upgrades the prepared hosts, and takes each one out of `hosts` when its turn comes.
+async fn restart_all(
+    client: &Client,
+    args: &UpgradeArgs,
+    (hosts, chosen): (&mut BTreeMap<NodeId, Host>, &BTreeSet<NodeId>),
+    digest: &str,
+) -> Result<(), Fail> {
+    let all = hosts.len();
+    for done in 0..all {
+        let stopped = |error: Fail| {
+            Fail::new(format!(
+                "the upgrade stopped after {done} of {all} hosts: {}\nOld and new versions work together. Run this command again to continue.",
+                error.message
+            ))
+        };
+        // The leader may have changed, and a host may have failed, since the last look.
+        let members = well_cluster(client, chosen, args.timeout)
+            .await
+            .map_err(stopped)?;
+        let open = BTreeSet::from_iter(hosts.keys().copied());
+        let next = order::in_order(&members, &open)
+            .first()
+            .and_then(|node| hosts.remove(&node.id));
+        let host = next.ok_or_else(|| stopped(Fail::new("the other nodes have left the cluster")))?;
+        let heading = format!("[{}/{all}] {}", done + 1, host.name());
+        render::progress(&format!("{heading} restarts"));
+        let summary = upgrade(client, args, &host, digest).await;
+        if summary.is_err() {
+            host.discard().await;
+        }
+        render::line(format!("{heading} {}", summary.map_err(stopped)?));
+    }
+    Ok(())
+}
+
+/// Restarts one daemon with the new program, and with the previous one if the host does not become well.
+async fn upgrade(client: &Client, args: &UpgradeArgs, host: &Host, digest: &str) -> Result<String, Fail> {
+    let (name, program) = (host.name(), &host.program);
+    let recovery = Recovery::expect(client, host).await?;
+    let old = host.process().await?;
+    let attempt = async {
+        host.switch().await?;
+        let summary = recovery.wait(old.as_deref(), args.timeout, args.monitor).await?;
+        let is_new = host.runs(digest).await?;
+        is_new
+            .then_some(summary)
+            .ok_or_else(|| Fail::new(format!("its daemon was not started from {program}")))
+    };
+    let why = match attempt.await {
+        Ok(summary) => return Ok(summary),
+        Err(error) => error.message,
+    };
+    let log = host.log().await;
+    render::progress(&format!("{name} is not well, and gets its previous program back"));
+    let back = async {
+        let failed = host.process().await?;
+        host.switch_back().await?;
+        recovery
+            .wait(failed.as_deref(), args.timeout, Duration::ZERO)
+            .await
+    };
+    let now = match back.await {
+        Ok(summary) => format!("{name} has its previous program again, and {summary}."),
+        Err(error) => format!(
+            "The way back failed as well: {}. On {name}, move {program}.previous to {program} if it still exists, and restart the daemon.",
+            error.message
+        ),
+    };
+    Err(Fail::new(format!(
+        "{name} is not well with the new program: {why}. Its log ended with:\n{log}\n{now}"
+    )))
+}
+
+/// Tells the result, and how to raise the level.
+async fn conclude(client: &Client, chosen: usize) -> Result<(), Fail> {
+    let (level, members) = (client.cluster().await?.level, client.nodes(&[]).await?);
+    let which = if chosen < members.len() {
+        "The named"
+    } else {
+        "All"
+    };
+    render::line(format!("{which} nodes run the new program."));
+    let known = members.iter().map(|(node, _)| node.description.level).min();
+    if let Some(known) = known.filter(|known| *known > level) {
+        render::line(format!(
+            "The cluster still uses level {level}, so hosts can go back to their previous program. When none needs to, raise it to {known}:\n\n    rswarm swarm update --level newest"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! One host during an upgrade: its daemon, and the files of the old and the new program.
+
+use std::path::Path;
+use std::process::Output;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::Level;
+use model::object::Node;
+
+use super::order::level_of;
+use crate::client::{Client, Fail};
+use crate::command::swarm::install::{HostFacts, Login, ask, copy, fact, require_success, said, step};
+use crate::remote::Remote;
+
+/// Longest time of one step on a host. The slowest one waits 70 s for the end of a daemon.
+const STEP_LIMIT: Duration = Duration::from_secs(180);
+
+/// A login on the host of a node, and what was found there.
+pub(super) struct Host {
+    pub(super) node: Arc<Node>,
+    login: Login,
+    /// The way to the daemon; absent on the host of this command.
+    remote: Option<Remote>,
+    data_dir: String,
+    /// Path of the program that the daemon runs.
+    pub(super) program: String,
+}
+
+impl Host {
+    /// Logs in, and makes sure that the daemon there is that of `node`. Changes nothing.
+    pub(super) async fn reach(client: &Client, node: Arc<Node>, login: Login) -> Result<Self, Fail> {
+        let mut host = Self {
+            node,
+            login,
+            remote: None,
+            data_dir: String::new(),
+            program: String::new(),
+        };
+        let facts = HostFacts::read(&host.step("the login", &["facts"]).await?, None)?;
+        host.login.needs_sudo = facts.needs_sudo;
+        if !host.login.is_local() {
+            let program = facts
+                .program
+                .ok_or_else(|| Fail::new("it has no rswarm in its PATH"))?;
+            host.remote = Some(host.login.daemon(&program)?);
+        }
+        let info = ask(&host.daemon(client)).await.ok_or_else(|| {
+            Fail::new("no daemon answers at its default socket. A login that prints text also causes this")
+        })?;
+        if info.node_id != host.node.id.to_string() {
+            return Err(Fail::new(format!(
+                "the login leads to {}, which is not this node: name its address with --address",
+                info.hostname
+            )));
+        }
+        host.data_dir = info.data_dir;
+        let found = host
+            .step("the search for the daemon", &["daemon", &host.data_dir])
+            .await?;
+        let path = fact(&found, "path").ok_or_else(|| {
+            Fail::new("the process of its daemon is not visible to the login: name the host that runs it with --address")
+        })?;
+        host.program = path.to_owned();
+        Ok(host)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.node.description.hostname
+    }
+
+    /// A new client of the host's daemon, because a client keeps a connection that failed. `client` is that of this command.
+    pub(super) fn daemon(&self, client: &Client) -> Client {
+        (self.remote.as_ref()).map_or_else(|| client.clone(), |remote| Client::new(remote.socket()))
+    }
+
+    async fn run(&self, words: &[&str]) -> Result<Output, Fail> {
+        let ended = tokio::time::timeout(STEP_LIMIT, self.login.run(words)).await;
+        ended.map_err(|_| Fail::new(format!("a step did not end within {} s", STEP_LIMIT.as_secs())))?
+    }
+
+    /// Runs a step of the script, and returns its output.
+    async fn step(&self, attempt: &str, arguments: &[&str]) -> Result<String, Fail> {
+        let output = self.run(&step(arguments)).await?;
+        require_success(attempt, &output)?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// The process ID of the daemon; absent if none runs.
+    pub(super) async fn process(&self) -> Result<Option<String>, Fail> {
+        let found = self
+            .step("the search for the daemon", &["daemon", &self.data_dir])
+            .await?;
+        Ok(fact(&found, "pid").map(str::to_owned))
+    }
+
+    async fn has_digest(&self, path: &str, digest: &str) -> Result<bool, Fail> {
+        let found = self.step("the checksum of the program", &["file", path]).await?;
+        Ok(fact(&found, "digest") == Some(digest))
+    }
+
+    /// Whether the daemon runs the program with this SHA-256 digest. Versions cannot tell, because two builds may have the same.
+    pub(super) async fn runs(&self, digest: &str) -> Result<bool, Fail> {
+        match self.process().await? {
+            Some(pid) => self.has_digest(&format!("/proc/{pid}/exe"), digest).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Refuses a program that belongs to a package, unless the package has the new one already.
+    pub(super) async fn check_owner(&self, digest: &str) -> Result<(), Fail> {
+        let found = self
+            .step("the search for a package", &["package", &self.program])
+            .await?;
+        if fact(&found, "package").is_some() && !self.has_digest(&self.program, digest).await? {
+            return Err(Fail::new(format!(
+                "{} belongs to a package: upgrade this host with apt, or name only the other nodes",
+                self.program
+            )));
+        }
+        Ok(())
+    }
+
+    /// Puts the new program and a copy of the running one beside the installed one, and proves that the new one suits the host and a
+    /// cluster at `level`. The daemon notices nothing.
+    pub(super) async fn prepare(
+        &self,
+        program: Option<&Path>,
+        digest: &str,
+        level: Level,
+    ) -> Result<(), Fail> {
+        let new = format!("{}.new", self.program);
+        if !self.has_digest(&new, digest).await? {
+            copy(&self.login, program, &self.program).await?;
+            if !self.has_digest(&new, digest).await? {
+                return Err(Fail::new("the copy of the program differs from the original"));
+            }
+        }
+        let output = self.run(&[&new, "--version"]).await?;
+        let text = said(&output);
+        let version = text.lines().find_map(|line| line.strip_prefix("rswarm "));
+        let Some(version) = version.filter(|_| output.status.success()) else {
+            return Err(Fail::new(format!(
+                "the new program does not run there: {text}: for another processor, name its nodes and a build for it with --program"
+            )));
+        };
+        if level_of(version).is_some_and(|known| known < level) {
+            return Err(Fail::new(format!(
+                "rswarm {version} does not know level {level}, which the cluster uses: a raised level cannot go back"
+            )));
+        }
+        let doctor = ["doctor", "--data-dir", self.data_dir.as_str()];
+        let found = self.run(&[&[new.as_str()][..], &doctor[..]].concat()).await?;
+        // A fault that the host has today is no reason to keep it on an old version.
+        if !found.status.success() {
+            let today = self
+                .run(&[&[self.program.as_str()][..], &doctor[..]].concat())
+                .await?;
+            if today.status.success() {
+                return require_success("the check of the host", &found);
+            }
+            crate::render::warn(&format!(
+                "`rswarm doctor` fails on {} with both versions",
+                self.name()
+            ));
+        }
+        let pid = self
+            .process()
+            .await?
+            .ok_or_else(|| Fail::new("its daemon has ended"))?;
+        let keep = ["keep-previous", self.program.as_str(), pid.as_str()];
+        self.step("the copy of the present program", &keep)
+            .await
+            .map(drop)
+    }
+
+    /// Removes the new program, if it was not installed.
+    pub(super) async fn discard(&self) {
+        // A file that stays does no harm, and the next upgrade uses or replaces it.
+        let _ = self.step("the removal", &["discard", &self.program]).await;
+    }
+
+    /// Installs the new program, and begins the restart of the daemon.
+    pub(super) async fn switch(&self) -> Result<(), Fail> {
+        let arguments = ["switch", self.program.as_str(), self.data_dir.as_str()];
+        self.step("the restart", &arguments).await.map(drop)
+    }
+
+    /// Installs the previous program again, and begins the restart of the daemon.
+    pub(super) async fn switch_back(&self) -> Result<(), Fail> {
+        let arguments = ["switch-back", self.program.as_str(), self.data_dir.as_str()];
+        self.step("the restart", &arguments).await.map(drop)
+    }
+
+    /// The last lines of the daemon's log, or the reason why there are none.
+    pub(super) async fn log(&self) -> String {
+        let log = self.step("the reading of the log", &["log"]).await;
+        log.map_or_else(|error| error.message, |log| log.trim_end().to_owned())
+    }
+}
