@@ -7,8 +7,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
-use model::NodeId;
 use model::object::{Cluster, Network, Node, Object, Service, Task};
+use model::spec::ServiceSpec;
+use model::{Level, NodeId};
 use proto::authz::User;
 use proto::channel::ConnectError;
 use proto::control::audit_client::AuditClient;
@@ -25,6 +26,7 @@ use proto::control::{
 use proto::convert::WireError;
 use proto::host::host_client::HostClient;
 use proto::host::{ContainerDetails, ContainerRequest};
+use proto::release;
 use proto::token::TokenText;
 use proto::types::{self, JobTally, Kind, ManagerStatus, ServiceStatus};
 use proto::user_port::{PortError, PortTrust, PortUrl};
@@ -32,7 +34,7 @@ use tokio::sync::OnceCell;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response, header};
 use tonic::metadata::MetadataValue;
-use tonic::{Status, transport::Channel};
+use tonic::{Code, Status, transport::Channel};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
@@ -105,6 +107,21 @@ fn unsent(error: impl std::error::Error + Send + Sync + 'static) -> Status {
     status
 }
 
+/// The error of a denied call that only builds of the level `needed` know, if its cause is an older daemon.
+fn too_new(info: &Info, needed: Level) -> Option<Status> {
+    let older = if info.level_known < needed.number() {
+        format!("rswarm {} on {}", info.engine_version, info.hostname)
+    } else if (1..Level::ACCESS.number()).contains(&info.level) {
+        // Such a cluster has no roles, so the leader or the named host has refused a call that it does not know.
+        "the rswarm of the node that must answer".to_owned()
+    } else {
+        return None;
+    };
+    Some(Status::unimplemented(format!(
+        "E_LEVEL: this command needs level {needed}, and {older} is older: upgrade the hosts with rswarm swarm upgrade"
+    )))
+}
+
 /// Carries calls to the daemon. All clients use this one type, because the code of each call is compiled once for each such type.
 #[derive(Clone)]
 pub struct Transport {
@@ -116,9 +133,26 @@ pub struct Transport {
 }
 
 impl Transport {
-    async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        if let Some(node) = self.node {
-            request.headers_mut().insert(proto::status::NODE, node);
+    /// Makes a call. A daemon of level 4 or 5 answers PERMISSION_DENIED to a call that it does not know, which becomes UNIMPLEMENTED here.
+    async fn send(self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        let is_own_daemon = matches!(*self.route, Route::Inside(..));
+        let needed = release::first_level_of(request.uri().path()).filter(|_| !is_own_daemon);
+        let response = self.carry(request).await?;
+        let code = response.headers().get("grpc-status");
+        let is_denied = code.is_some_and(|code| Code::from_bytes(code.as_bytes()) == Code::PermissionDenied);
+        let Some(needed) = needed.filter(|_| is_denied) else {
+            return Ok(response);
+        };
+        let mut control = ControlClient::new(Self { node: None, ..self });
+        let info = control.get_info(GetInfoRequest {}).await.ok();
+        let too_new = info.and_then(|info| too_new(info.get_ref(), needed));
+        Ok(too_new.map_or(response, Status::into_http))
+    }
+
+    async fn carry(&self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        (request.headers_mut()).insert(release::CLIENT_LEVEL, Level::OURS.number().into());
+        if let Some(node) = &self.node {
+            request.headers_mut().insert(proto::status::NODE, node.clone());
         }
         match &*self.route {
             Route::Socket(path) => {
@@ -460,11 +494,11 @@ impl<E: CallError> Client<E> {
     }
 
     /// Refuses settings of a service while a manager runs a release that would drop them without a word.
-    pub async fn check_managers_know(&self, spec: &model::spec::ServiceSpec) -> Result<(), E> {
+    pub async fn check_managers_know(&self, spec: &ServiceSpec) -> Result<(), E> {
         let options = spec.task.container.options.given();
         let (flag, level) = match (spec.setting_of_routes(), options.first()) {
-            (Some(setting), _) => (setting, model::Level::ROUTES),
-            (None, Some(&(flag, _))) => (flag, model::Level::CONTAINER_OPTIONS),
+            (Some(setting), _) => (setting, Level::ROUTES),
+            (None, Some(&(flag, _))) => (flag, Level::CONTAINER_OPTIONS),
             (None, None) => return Ok(()),
         };
         let managers = self.nodes(&["role=manager".into()]).await?;
@@ -477,6 +511,26 @@ impl<E: CallError> Client<E> {
             .into()),
             None => Ok(()),
         }
+    }
+
+    /// Writes the jobs among `specs` as the leader accepts them, which may run an earlier release.
+    pub async fn write_jobs_for_leader(&self, specs: &mut [ServiceSpec]) {
+        if !specs.iter().any(|spec| spec.mode.is_job()) {
+            return;
+        }
+        // The write that follows meets the same error, and reports it.
+        let managers = self.nodes(&["role=manager".into()]).await.unwrap_or_default();
+        let mut managers = managers.into_iter();
+        if let Some((leader, _)) = managers.find(|(_, status)| status.as_ref().is_some_and(|s| s.leader)) {
+            (specs.iter_mut()).for_each(|spec| spec.write_job_for(leader.description.level));
+        }
+    }
+
+    /// Returns the message for the creation or the update of a service.
+    pub async fn service_message(&self, spec: &ServiceSpec) -> spec::Spec {
+        let mut specs = [spec.clone()];
+        self.write_jobs_for_leader(&mut specs).await;
+        spec::Spec::Service((&specs[0]).into())
     }
 
     /// Returns one service.

@@ -14,6 +14,7 @@ mod node_volumes;
 mod prepare;
 mod project;
 pub use images::ImageOptions;
+pub use node_volumes::cluster_volumes;
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT};
 

@@ -91,6 +91,10 @@ impl Level {
     /// Lowest level at which volumes move, and have snapshots, backups and standbys. An older agent would start a task on a sealed
     /// folder.
     pub const COPIES: Self = Self(5);
+    /// Lowest level at which the monitor time of a rollout can be left out. An older manager takes only 5 s for the default.
+    pub const UNSET_MONITOR: Self = Self(5);
+    /// Lowest level whose builds tell the clients of level 4 from those of level 5. Neither says its level.
+    pub const TELLS_CLIENTS: Self = Self(6);
     /// Lowest level at which a node with a silent daemon keeps its tasks. An older manager could not read the state of such a
     /// node.
     pub const SILENT_DAEMONS: Self = Self(6);
@@ -110,6 +114,14 @@ impl Level {
     /// Number of the level, from 1.
     pub const fn number(self) -> u32 {
         self.0
+    }
+
+    /// The level that "newest" means for a cluster at this level, whose nodes know the levels `known`: the highest one that all
+    /// know. If that raises nothing, it is the highest one that any node knows, so that the request is refused with the names of the others.
+    #[must_use]
+    pub fn newest(self, known: &[Self]) -> Self {
+        let of_all = known.iter().min().filter(|level| **level > self);
+        of_all.or(known.iter().max()).copied().unwrap_or(self)
     }
 }
 

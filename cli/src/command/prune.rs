@@ -69,8 +69,7 @@ impl PruneFlags {
 
 async fn call(client: &Client, request: PruneRequest) -> Result<PruneReply, Fail> {
     let pruned = match client.host().prune(request).await {
-        // A gateway refuses each call that it does not know.
-        Err(status) if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) => {
+        Err(status) if status.code() == Code::Unimplemented => {
             return Err(Fail::new(format!(
                 "nothing was removed: {}: if the daemon is older than this command, restart it (`rswarm version` shows both versions)",
                 status.message()

@@ -8,7 +8,7 @@ use model::object::{Object, Service};
 use model::spec::ServiceSpec;
 use proto::control::{
     CreateRequest, GetRequest, RebalanceServiceRequest, RollbackServiceRequest, Scale, ScaleServicesRequest,
-    Spec, Steer, SteerRolloutRequest, UpdateRequest, spec,
+    Spec, Steer, SteerRolloutRequest, UpdateRequest,
 };
 use proto::types::Kind;
 use serde_json::json;
@@ -181,7 +181,7 @@ pub(crate) async fn create(
     client.check_managers_know(spec).await?;
     let request = CreateRequest {
         spec: Some(Spec {
-            spec: Some(spec::Spec::Service(spec.into())),
+            spec: Some(client.service_message(spec).await),
         }),
         no_resolve_image,
     };
@@ -226,7 +226,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             .await?;
             let image = new.task.container.image.clone();
             let spec = Some(Spec {
-                spec: Some(spec::Spec::Service((&new).into())),
+                spec: Some(client.service_message(&new).await),
             });
             let request = UpdateRequest {
                 reference: old.id.to_string(),
@@ -245,7 +245,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 let mut new = from_update(&args, &now.spec)?;
                 new.task.container.image.clone_from(&image);
                 let spec = Some(Spec {
-                    spec: Some(spec::Spec::Service((&new).into())),
+                    spec: Some(client.service_message(&new).await),
                 });
                 result = client
                     .control()

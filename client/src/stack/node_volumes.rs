@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::NodeId;
 use model::object::NodeState;
 use model::spec::{Mount, ServiceSpec};
+use model::{Level, NodeId};
 use proto::control::{ClusterVolume, ListClusterVolumesRequest};
 use proto::host::{ListVolumesRequest, Volume};
 use tokio::time::{Instant, sleep, timeout};
@@ -47,12 +47,18 @@ pub(super) async fn node_volumes<E: CallError>(client: &Client<E>) -> Result<Vec
     Ok(futures::future::join_all(lists).await)
 }
 
-/// The volumes that the managers know.
-pub(super) async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
+/// The volumes that the managers know; none in a cluster below [`Level::HOMES`].
+///
+/// # Errors
+/// The error of the call.
+pub async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
     let reply = client
         .control()
         .list_cluster_volumes(ListClusterVolumesRequest::default())
         .await;
+    if reply.is_err() && client.cluster().await?.level < Level::HOMES {
+        return Ok(Vec::new());
+    }
     Ok(client.reply(reply).await?.volumes)
 }
 

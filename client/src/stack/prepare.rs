@@ -116,6 +116,7 @@ pub async fn prepare<F: Frontend>(
         existing?;
     }
     check_level(&info, &converted.stack, options)?;
+    client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
         let services = &mut converted.stack.services;
         check_external(client, frontend, services, &project.compose.external_volumes()).await?;

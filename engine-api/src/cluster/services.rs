@@ -7,7 +7,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
 use model::spec::ContainerSpec;
-use proto::control::{RollbackServiceRequest, spec};
+use proto::control::RollbackServiceRequest;
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
 
@@ -197,7 +197,7 @@ pub(crate) async fn create(
     let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
     check_managers_know(&daemon, &wanted).await?;
     share_login(&daemon, &headers, &mut wanted).await?;
-    let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
+    let mut reply = daemon.create(daemon.service_message(&wanted).await).await?;
     reply.warnings.extend(wanted.task.log.warning());
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
     Ok((StatusCode::CREATED, Json(shown)))
@@ -229,7 +229,7 @@ pub(crate) async fn update(
         keep_newer_settings(api, &stored.spec.task.container, &mut wanted.task.container);
         check_managers_know(&daemon, &wanted).await?;
         share_login(&daemon, &headers, &mut wanted).await?;
-        let spec = spec::Spec::Service((&wanted).into());
+        let spec = daemon.service_message(&wanted).await;
         let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
         reply.warnings.extend(wanted.task.log.warning());
         reply

@@ -11,6 +11,7 @@ mod join;
 pub mod level;
 mod network;
 mod node;
+pub mod older_client;
 mod owner;
 mod pin;
 mod rebalance;

@@ -3,7 +3,7 @@
 use super::{Problems, SpecPart, duration};
 use crate::Timestamp;
 use crate::cron;
-use crate::spec::{HISTORY_MAX, RestartCondition, ServiceSpec, UpdateConfig};
+use crate::spec::{HISTORY_MAX, RestartCondition, ServiceSpec};
 
 pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     if !spec.mode.is_job() {
@@ -25,7 +25,7 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
         (SpecPart::Update, &spec.update),
         (SpecPart::Rollback, &spec.rollback),
     ] {
-        if *config != UpdateConfig::default() {
+        if !config.is_default() {
             out.add(
                 part,
                 "a job has no rollout: remove the settings for update and rollback",

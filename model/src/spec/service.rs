@@ -45,6 +45,15 @@ impl ServiceSpec {
             && self.update.order == UpdateOrder::StopFirst
     }
 
+    /// Writes the unused rollout settings of a job as the builds of `level` do, because earlier releases refuse any other form.
+    pub fn write_job_for(&mut self, level: crate::Level) {
+        for config in [&mut self.update, &mut self.rollback] {
+            if self.mode.is_job() && config.is_default() {
+                config.monitor = (level < crate::Level::UNSET_MONITOR).then_some(super::MONITOR);
+            }
+        }
+    }
+
     /// Whether a task that leaves its node must end before its replacement starts on another node. Two tasks could
     /// otherwise write to the same files.
     pub fn leaves_first(&self, task: &TaskSpec) -> bool {

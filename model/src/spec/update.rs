@@ -44,6 +44,16 @@ impl UpdateConfig {
     pub fn monitor_or_default(&self) -> Duration {
         self.monitor.unwrap_or(MONITOR)
     }
+
+    /// Whether all settings have their defaults, as any release has written them.
+    pub fn is_default(&self) -> bool {
+        let monitor = self.monitor.filter(|time| *time != MONITOR);
+        let plain = Self {
+            monitor,
+            ..self.clone()
+        };
+        plain == Self::default()
+    }
 }
 
 // Admission checks that `max_failure_ratio` is a number, so every value equals itself.

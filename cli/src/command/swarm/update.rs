@@ -57,6 +57,13 @@ fn level(text: &str) -> Result<u32, String> {
     }
 }
 
+/// The number for "newest". The leader of an earlier release would answer the word with a success that raises nothing.
+async fn newest(client: &Client) -> Result<Level, Fail> {
+    let nodes = client.nodes(&[]).await?;
+    let known = Vec::from_iter(nodes.iter().map(|(node, _)| node.description.level));
+    Ok(client.cluster().await?.level.newest(&known))
+}
+
 pub(super) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -94,6 +101,10 @@ async fn update_api(client: &Client, host: Option<String>, port: Option<u16>) ->
 pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     let acme = args.acme.request()?;
     let sets_ingress = args.trusted_proxies.is_some() || args.ingress_constraint.is_some();
+    let level = match args.level {
+        Some(0) => Some(newest(client).await?.number()),
+        given => given,
+    };
     let request = UpdateClusterRequest {
         version: 0,
         task_history_limit: args.task_history_limit,
@@ -101,7 +112,7 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         certificate_expiry_ns: args.cert_expiry.map(nanos),
         autolock: args.autolock,
         rotate_unlock_key: false,
-        level: args.level,
+        level,
         trusted_proxies: args.trusted_proxies.map(list),
         ingress_constraints: args.ingress_constraint.map(list),
     };
@@ -124,7 +135,7 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     // A new unlock key is valid even if the rest has failed.
     unlock_line(&reply.unlock_key);
     applied?;
-    let Some(wanted) = args.level else { return Ok(()) };
+    let Some(wanted) = level else { return Ok(()) };
     if reply.level == 0 || reply.level < wanted {
         return Err(Fail::new(
             "the level was not raised: the manager that leads knows no levels; install a newer rswarm there",

@@ -518,7 +518,7 @@ pub(crate) async fn advise_after_restore(client: &Client) {
     let volumes = cluster::list(client, &[]).await.unwrap_or_default();
     if volumes.iter().any(|volume| !volume.home_id.is_empty()) {
         render::progress(
-            "The backup of a cluster has no files of volumes, so tasks with volumes wait. Let the hosts join: one that still has the files becomes their home again. Then `rswarm volume restore --lost` brings back the other volumes from their backups.",
+            "The backup of a cluster has no files of volumes, so tasks with volumes wait. Let the hosts join: one that still has the files becomes their home again, or `rswarm service why` names the command for that. Then `rswarm volume restore --lost` brings back the other volumes from their backups.",
         );
     }
 }

@@ -6,7 +6,6 @@ use client::volumes::step;
 use model::NodeId;
 use proto::types::WorkKind;
 
-use super::cluster;
 use super::work::WorkDisplay;
 use crate::client::{Client, Fail};
 use crate::render;
@@ -39,7 +38,7 @@ impl DrainedVolumes {
     /// Shows the progress, and returns whether a volume is moving or about to try again.
     pub(crate) async fn look(&mut self, client: &Client) -> Result<bool, Fail> {
         let (mut steps, mut shown, mut will_retry) = (Vec::new(), None, false);
-        let all = cluster::list(client, &[]).await?;
+        let all = client::stack::cluster_volumes(client).await?;
         for volume in &all {
             let name = &volume.name;
             let Some(details) = &volume.details else { continue };

@@ -253,7 +253,7 @@ pub struct Revival {
 }
 
 /// Makes one manager the only manager of the cluster, and increases the cluster's epoch. The cluster then refuses
-/// managers that still have the old epoch.
+/// managers that still have the old epoch. A backup with volumes from below [`Level::HOMES`] gets that level.
 ///
 /// # Errors
 /// [`Refusal`] if the state contains no cluster.
@@ -264,7 +264,18 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
     let mut scratch = Scratch::new(state);
     let mut cluster = (**cluster).clone();
     cluster.security.epoch += 1;
+    // Without homes, the tasks of volumes would start on the new nodes at once, with empty folders.
+    let gets_homes = !request.keep_nodes
+        && cluster.level < Level::HOMES
+        && request.description.level >= Level::HOMES
+        && (state.tasks()).any(|t| t.node.is_some() && crate::volumes::of_task(t).next().is_some());
+    if gets_homes {
+        cluster.level = Level::HOMES;
+    }
     scratch.put(Object::Cluster(Arc::new(cluster)));
+    if gets_homes {
+        crate::schedule::survey::record_all(&mut scratch);
+    }
     // A backup does not know which of its tokens were revoked later, and which of its invitations were used.
     for (id, _) in state.tokens().filter(|_| !request.keep_nodes) {
         scratch.delete(Key::Access(id));

@@ -46,6 +46,22 @@ pub(crate) fn require(state: &State, level: Level, what: &str, they_would: &str)
     )))
 }
 
+/// Refuses a question about `subject`, of which a cluster below `level` has nothing. An empty answer would mislead.
+///
+/// # Errors
+/// [`RefusalKind::InUse`] with the command that raises the level.
+pub fn has(state: &State, level: Level, subject: &str) -> Result<(), Refusal> {
+    let written = state.level();
+    if written >= level {
+        return Ok(());
+    }
+    let message = format!(
+        "E_LEVEL: {subject} need level {level}, but the cluster uses level {written}: upgrade all hosts, and raise the level with \
+         rswarm swarm update --level newest"
+    );
+    Err(Refusal::new(RefusalKind::InUse, message))
+}
+
 /// Refuses the settings of a service that hosts below [`Level::PROJECTS`] would lose.
 ///
 /// # Errors
@@ -82,6 +98,12 @@ pub(super) fn check_project_fields(state: &State, spec: &ServiceSpec) -> Result<
 pub fn may_say_key(state: &State, node: NodeId, key: &TunnelKey) -> bool {
     let others = || state.nodes().filter(|n| n.id != node);
     state.level() >= Level::ENCRYPTED && !others().any(|n| n.description.tunnel_key.as_ref() == Some(key))
+}
+
+/// The level that a request for the newest one asks for.
+pub fn newest(state: &State) -> Level {
+    let known = Vec::from_iter(state.nodes().map(|n| n.description.level));
+    state.level().newest(&known)
 }
 
 /// The highest level that the rswarm builds of all nodes know.
@@ -159,7 +181,7 @@ mod tests {
 
     fn level_after(mut state: State, wanted: Option<u32>) -> Result<u32, String> {
         let changes = ClusterChanges {
-            level: Some(wanted.map_or_else(|| known_by_all(&state), Level::new)),
+            level: Some(wanted.map_or_else(|| newest(&state), Level::new)),
             ..ClusterChanges::default()
         };
         let admitted = update_cluster(&state, None, &changes).map_err(|r| r.to_string())?;
@@ -178,10 +200,11 @@ mod tests {
     #[test]
     fn a_level_rises_only_as_far_as_all_nodes_know_and_never_falls() {
         type Row<'a> = (u32, &'a [u32], Option<u32>, Result<u32, &'a str>);
-        let rows: [Row<'_>; 7] = [
+        let rows: [Row<'_>; 8] = [
             (1, &[1, 1], None, Ok(1)),
             (1, &[2, 2], None, Ok(2)),
             (1, &[3, 2], None, Ok(2)),
+            (1, &[2, 1], None, Err("h2 (1) does not know level 2")),
             (1, &[3, 3], Some(2), Ok(2)),
             (1, &[2, 1], Some(2), Err("h2 (1) does not know level 2")),
             (2, &[3, 3], Some(1), Err("lower level 1")),

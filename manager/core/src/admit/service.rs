@@ -121,8 +121,10 @@ fn ignore_unconfined(state: &State, spec: &mut ServiceSpec, warnings: &mut Vec<S
     }
 }
 
-/// Leaves out that the user wrote stop-first where it has no meaning, or where an older manager would lose it.
+/// Leaves out that the user wrote stop-first where it has no meaning, or where an older manager would lose it. Writes a job as
+/// that manager accepts it.
 fn keep_known_order(state: &State, spec: &mut ServiceSpec) {
+    spec.write_job_for(state.level());
     spec.update.is_stop_first_explicit &=
         state.level() >= Level::HOMES && spec.update.order == UpdateOrder::StopFirst;
     spec.rollback.is_stop_first_explicit = false;

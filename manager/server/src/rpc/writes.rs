@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use manager_core::access::{self, Sight};
 use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, audit};
-use model::Timestamp;
 use model::access::{Rights, Role};
 use model::audit::{Actor, AuditedObject};
 use model::object::{Key, Object};
+use model::{Level, Timestamp};
 use proto::authz::Rpc;
 use proto::roles::Permission;
 use proto::status;
@@ -35,6 +35,8 @@ pub(crate) struct RequestOrigin {
     pub(crate) rights: Rights,
     /// HTTP/2 path of the gRPC method.
     pub(crate) path: &'static str,
+    /// The highest level that the client knows; absent: it does not say.
+    pub(crate) client_level: Option<Level>,
     /// The least role for the method; absent: the method may change only records about access.
     needs: Option<Role>,
     id: Option<RequestId>,
@@ -57,8 +59,10 @@ impl RequestOrigin {
 
     /// The origin of a call that has passed the gateway.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
+        let level = request.metadata().get(proto::release::CLIENT_LEVEL);
         Self {
             id: request_id(request),
+            client_level: level.and_then(|text| text.to_str().ok()?.parse().ok().map(Level::new)),
             ..request.extensions().get().cloned().unwrap_or_default()
         }
     }

@@ -294,7 +294,7 @@ impl ControlRpc {
         let (admit::Admitted { mut warnings, .. }, version) = self
             .write(id, move |state, _, _| {
                 changes.level = level.map(|level| match level {
-                    0 => admit::level::known_by_all(state),
+                    0 => admit::level::newest(state),
                     level => Level::new(level),
                 });
                 admit::update_cluster(state, expected, &changes)

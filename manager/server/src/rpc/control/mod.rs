@@ -258,7 +258,7 @@ impl Control for ControlRpc {
         let (reference, version) = (request.reference, expected(request.version));
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
         let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
-        let (kind, rights) = (spec.heading().0, id.rights.clone());
+        let (kind, rights, client) = (spec.heading().0, id.rights.clone(), id.client_level);
         let id = id.naming(kind, [&reference]);
         let decide = move |state: &State, now, _: &mut RandomIds| {
             let sight = Sight::new(state, &rights);
@@ -274,10 +274,11 @@ impl Control for ControlRpc {
                         return admit::update_service(state, reference, version, spec, now);
                     }
                     let mut spec = (**spec).clone();
+                    let kept = admit::older_client::complete_update(state, client, reference, &mut spec)?;
                     let warning = pinning.as_ref().and_then(|p| p.apply(state, &mut spec));
                     access::confine(state, &rights, None, &mut spec);
                     let admitted = admit::update_service(state, reference, version, spec, now);
-                    image_pins::with_warnings(admitted, warning)
+                    image_pins::with_warnings(admitted, warning.into_iter().chain(kept))
                 }
                 ObjectSpec::Secret(spec) => admit::relabel_file(state, reference, version, spec),
                 ObjectSpec::Config(spec) => admit::relabel_file(state, reference, version, spec),
@@ -471,7 +472,7 @@ impl Control for ControlRpc {
             Kind::Stack,
             request.get_ref().stack.as_ref().map(|stack| &stack.namespace),
         );
-        let decision = self.deploy_decision(request.into_inner(), origin.rights.clone())?;
+        let decision = self.deploy_decision(request.into_inner(), &origin)?;
         self.change_stacks(origin, decision).await
     }
 

@@ -42,7 +42,7 @@ impl ControlRpc {
                     services: stack.map(|stack| stack.services.iter().map(|s| s.name.clone()).collect()),
                     built: deploy.built.clone(),
                 };
-                (asked, Some(self.deploy_decision(deploy, origin.rights.clone())?))
+                (asked, Some(self.deploy_decision(deploy, &origin)?))
             }
             Some(Subject::Rollback(rollback)) => (
                 of(&rollback.namespace),

@@ -48,8 +48,9 @@ impl ControlRpc {
     pub(super) fn deploy_decision(
         &self,
         request: wire::DeployStackRequest,
-        rights: Rights,
+        origin: &RequestOrigin,
     ) -> Result<Decision, Status> {
+        let (rights, client) = (origin.rights.clone(), origin.client_level);
         let when = image_pins::resolve_image(request.resolve_image());
         let stack = (request.stack).ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
         let stack = StackSpec::try_from(stack)?;
@@ -67,6 +68,7 @@ impl ControlRpc {
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&stack.namespace))?;
             let (mut wanted, mut warnings) = (stack.clone(), Vec::new());
+            admit::older_client::complete_deploy(state, client, &mut wanted)?;
             for spec in &mut wanted.services {
                 let pinning = if keep_images.contains(&spec.name) {
                     &keeping

@@ -1,11 +1,14 @@
 //! Decides whether a node or the user of a socket may make a call.
 
+use manager_core::admit;
 use model::access::Role;
 use model::object::NodeRole;
 use proto::authz::{self, Caller, Rpc, Standing};
+use proto::release;
 use tonic::Status;
 
 use super::{Gateway, ListenerKind};
+use crate::rpc::status::refused;
 
 impl Gateway {
     /// Returns the permissions of a caller for the gRPC method `path`. The permissions of a node depend on its role in
@@ -49,13 +52,37 @@ impl Gateway {
             ))),
         }
     }
+
+    /// Refuses a read about a subject that the level of the cluster does not have. The clients that do not say their level get the
+    /// empty answer, because some of their commands read it in passing and would fail.
+    ///
+    /// # Errors
+    /// FAILED_PRECONDITION with the command that raises the level.
+    pub(super) async fn check_level(&self, rpc: &Rpc, headers: &http::HeaderMap) -> Result<(), Status> {
+        let needs = release::subject_of(rpc.path).filter(|_| headers.contains_key(release::CLIENT_LEVEL));
+        let Some(((subject, level), cluster)) = needs.zip(self.manager.cluster()) else {
+            return Ok(());
+        };
+        if cluster.log.read().level() >= level {
+            return Ok(());
+        }
+        // This manager may not have applied the entry that has just raised the level.
+        let state = cluster.log.read_latest().await?;
+        admit::level::has(&state, level, subject).map_err(|refusal| refused(&refusal))
+    }
 }
 
-/// Returns the gRPC method `path`, if the caller may call it. Nobody may call an unknown method.
+/// Returns the gRPC method `path`, if the caller may call it. An unknown method is UNIMPLEMENTED for the users and nodes of
+/// the cluster, because it comes from a newer release.
 pub(super) fn check(path: &str, standing: Standing) -> Result<&'static Rpc, Status> {
-    authz::rpc(path)
-        .filter(|rpc| rpc.allows(standing))
-        .ok_or_else(|| refusal(path, standing))
+    match authz::rpc(path) {
+        Some(rpc) if rpc.allows(standing) => Ok(rpc),
+        None if standing != Standing::Anyone => Err(Status::unimplemented(format!(
+            "rswarm {} does not know the call {path:.200}: upgrade the hosts; `rswarm node ls` shows their versions",
+            release::version()
+        ))),
+        Some(_) | None => Err(refusal(path, standing)),
+    }
 }
 
 fn refusal(path: &str, standing: Standing) -> Status {

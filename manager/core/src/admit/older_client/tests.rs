@@ -1,0 +1,165 @@
+//! Tests of the clients, specs and backups of earlier releases.
+
+use model::NodeId;
+use model::object::{NodeDescription, NodeRole, Object, VolumeContent};
+use model::spec::{MONITOR, RestartCondition, STACK_LABEL, ServiceMode};
+
+use super::*;
+use crate::admit::{self, Admitted, Revival};
+use crate::orchestrate_tests::{Sim, node, spec};
+use crate::txn::{Action, Txn};
+use crate::volume_tests::service;
+
+/// A cluster at the level `written` whose only node is a manager that knows the level `known`.
+fn cluster(written: u32, known: u32) -> Sim {
+    let mut sim = Sim::new(0);
+    let mut manager = node(1, "n1");
+    (manager.spec.role, manager.description.level) = (NodeRole::Manager, Level::new(known));
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(Object::Node(manager.into()))],
+    });
+    sim.write_at(Level::new(written));
+    sim
+}
+
+fn closed() -> ServiceSpec {
+    let mut spec = spec("a", 1);
+    spec.allow_from = Some(Vec::new());
+    spec.task.container.options.privileged = true;
+    spec
+}
+
+/// Removes the settings of [`closed`], as a user does.
+fn open(spec: &mut ServiceSpec) {
+    spec.allow_from = None;
+    spec.task.container.options.privileged = false;
+}
+
+#[test]
+fn an_update_loses_only_the_fields_that_its_client_knows() {
+    let drops = |spec: &mut ServiceSpec| {
+        open(spec);
+        spec.rollback.is_stop_first_explicit = false;
+    };
+    let ours = Some(Level::OURS);
+    // The level of the manager, that which the client says, what the client does, and whether the service stays closed.
+    type Row = (u32, Option<Level>, fn(&mut ServiceSpec), Option<bool>);
+    let rows: [Row; 6] = [
+        (6, None, drops, Some(true)),
+        (6, None, open, Some(false)),
+        (6, ours, drops, Some(false)),
+        (6, Some(Level::new(4)), drops, Some(true)),
+        (5, None, open, Some(false)),
+        (5, None, drops, None),
+    ];
+    for (row, (known, client, change, stays_closed)) in rows.into_iter().enumerate() {
+        let mut sim = cluster(5, known);
+        sim.create(closed());
+        let mut read = sim.state.services().next().unwrap().clone();
+        mark(&sim.state, client, &mut read);
+        let mut sent = (*read.spec).clone();
+        change(&mut sent);
+        let done = complete_update(&sim.state, client, "web", &mut sent);
+        assert_eq!(done.as_ref().ok().map(Option::is_some), stays_closed, "row {row}");
+        match done {
+            Ok(Some(_)) => assert_eq!(sent, *sim.web().spec, "row {row}"),
+            Ok(None) => assert!(!has_newer_fields(&sent) && !sent.rollback.is_stop_first_explicit),
+            Err(refusal) => assert!(refusal.to_string().contains("allow_from"), "{refusal}"),
+        }
+    }
+}
+
+#[test]
+fn a_deploy_of_level_4_that_would_lose_a_field_is_refused() {
+    let mut sim = cluster(5, 6);
+    let mut stored = closed();
+    stored.labels.insert(STACK_LABEL.into(), "shop".into());
+    sim.create(stored.clone());
+    for (client, monitor, is_refused) in [
+        (None, Some(MONITOR), true),
+        (None, None, false),
+        (Some(Level::OURS), Some(MONITOR), false),
+    ] {
+        let mut sent = stored.clone();
+        open(&mut sent);
+        (sent.update.monitor, sent.rollback.monitor) = (monitor, monitor);
+        let mut stack = StackSpec {
+            namespace: "shop".into(),
+            services: vec![sent],
+            ..StackSpec::default()
+        };
+        let done = complete_deploy(&sim.state, client, &mut stack);
+        assert_eq!(done.is_err(), is_refused, "{client:?} {monitor:?}");
+    }
+}
+
+#[test]
+fn a_job_is_accepted_with_the_defaults_of_each_release_and_stored_with_those_of_the_level() {
+    for (level, stored) in [(4, Some(MONITOR)), (5, None), (6, None)] {
+        for sent in [Some(MONITOR), None] {
+            let mut job = spec("exit", 1);
+            job.mode = ServiceMode::GlobalJob;
+            job.task.restart.condition = RestartCondition::OnFailure;
+            (job.update.monitor, job.rollback.monitor) = (sent, sent);
+            let mut sim = cluster(level, 6);
+            sim.create(job);
+            let job = &sim.web().spec;
+            assert_eq!((job.update.monitor, job.rollback.monitor), (stored, stored));
+        }
+    }
+}
+
+#[test]
+fn a_database_from_a_backup_of_level_4_waits_for_its_files() {
+    for (volumes, level) in [(&[][..], 4), (&["data"][..], 5)] {
+        let mut sim = cluster(4, 4);
+        sim.create(service("web", 1, volumes));
+        let old = node(1, "n9");
+        let revival = Revival {
+            node: NodeId(9),
+            identity: old.identity,
+            description: NodeDescription {
+                level: Level::OURS,
+                ..old.description
+            },
+            keep_nodes: false,
+        };
+        let made = admit::revive(&sim.state, &revival, sim.now);
+        sim.admit(made);
+        assert_eq!(sim.state.level().number(), level);
+        if volumes.is_empty() {
+            continue;
+        }
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(Object::Node(node(2, "n2").into()))],
+        });
+        sim.reports(2, "data", VolumeContent::Files);
+        sim.run(100);
+        let reason = sim.waits("web");
+        assert!(reason.contains("volume adopt data n2"), "{reason}");
+    }
+}
+
+#[test]
+fn the_survival_of_a_stack_with_volumes_needs_their_homes() {
+    for (level, volumes, is_refused) in [
+        (4, &["data"][..], true),
+        (4, &[][..], false),
+        (5, &["data"][..], false),
+    ] {
+        let mut sim = cluster(level, 6);
+        let mut db = service("web", 1, volumes);
+        db.labels.insert(STACK_LABEL.into(), "shop".into());
+        sim.create(db);
+        let answer = crate::preview::survive(
+            &sim.state,
+            &Admitted::default(),
+            ("shop", ""),
+            sim.now,
+            &mut sim.ids,
+        );
+        assert_eq!(answer.is_err(), is_refused, "{level} {volumes:?}: {answer:?}");
+    }
+}
