@@ -80,6 +80,8 @@ mod project;
 mod recovery;
 #[path = "cluster/registry.rs"]
 mod registry;
+#[path = "cluster/releases.rs"]
+mod releases;
 #[path = "cluster/roles.rs"]
 mod roles;
 #[path = "cluster/rolling.rs"]
@@ -108,6 +110,8 @@ mod testapp;
 mod traefik;
 #[path = "cluster/traffic.rs"]
 mod traffic;
+#[path = "cluster/upgrading.rs"]
+mod upgrading;
 #[path = "cluster/volume_backups.rs"]
 mod volume_backups;
 #[path = "cluster/volume_crashes.rs"]
@@ -426,6 +430,26 @@ const ALL: &[(&str, Start, Scenario)] = &[
         levels::old_and_new_builds,
     ),
     (
+        releases::LEVEL_4.scenario,
+        Start::Hosts(4),
+        releases::from_level_4,
+    ),
+    (
+        releases::LEVEL_5.scenario,
+        Start::Hosts(4),
+        releases::from_level_5,
+    ),
+    (
+        "two hosts are upgraded over ssh",
+        Start::Hosts(2),
+        upgrading::two_hosts_are_upgraded,
+    ),
+    (
+        "four hosts are upgraded over ssh, after failures",
+        Start::Hosts(4),
+        upgrading::an_upgrade_stops_and_goes_on,
+    ),
+    (
         "tasks meet over hosts by name and by port",
         Start::Cluster(1, 2),
         network::tasks_meet_over_hosts,
@@ -698,6 +722,8 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
 
 /// Scenarios that take more than a minute. Only `.ci/all` runs them.
 const BEFORE_A_RELEASE: &[&str] = &[
+    // It copies the program seven times, and waits for a daemon that does not come.
+    "four hosts are upgraded over ssh, after failures",
     // It waits for eight elections.
     "one certificate is issued wherever the leader of three managers dies",
     "a daemon dies anywhere while a cluster forms",
@@ -745,6 +771,7 @@ fn main() -> ExitCode {
         let lacks_database =
             ON_DATABASES.iter().any(|(needy, ..)| needy == name) && !volume_databases::are_installed();
         let lacks_something = lacks_program || lacks_provider || lacks_s3 || lacks_database;
+        let lacks_something = lacks_something || releases::lacks_program(name);
         trial.with_ignored_flag(!can_run || lacks_something || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()

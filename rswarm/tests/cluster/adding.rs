@@ -9,17 +9,18 @@ use libtest_mimic::Failed;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
 
-/// Gives sshd empty folders for everything that rswarm installs. `$0` is the folder of the scenario.
+/// Gives sshd empty folders for everything that rswarm installs. `$0` is the folder of the scenario, `$1` the folder of the host, and
+/// `$2` a script that prepares the host.
 const BARE_HOST: &str = r#"
 for folder in /run /var/lib /var/log; do mount -t tmpfs none $folder; done
-mount --bind "$0/bin" /usr/local/bin
-hostname added
+mount --bind "$1/bin" /usr/local/bin
+eval "$2"
 mkdir /run/sshd
-exec /usr/sbin/sshd -D -E "$0/sshd.log" -f /dev/null -h "$0/key" -o "AuthorizedKeysFile=$0/key.pub" -o StrictModes=no -o UsePAM=yes
+exec /usr/sbin/sshd -D -E "$1/sshd.log" -f /dev/null -h "$0/key" -o "AuthorizedKeysFile=$0/key.pub" -o StrictModes=no -o UsePAM=yes
 "#;
 
 /// The server. It is the first process of its namespace, so the daemon that it starts ends with it.
-struct Sshd(Child);
+pub(crate) struct Sshd(Child);
 
 impl Drop for Sshd {
     fn drop(&mut self) {
@@ -28,7 +29,8 @@ impl Drop for Sshd {
     }
 }
 
-fn start_sshd(bed: &Bed, folder: &Path) -> Result<Sshd, Failed> {
+/// Makes the keys `key`, which every sshd accepts, and `other-key`.
+pub(crate) fn make_keys(folder: &Path) -> Outcome {
     for key in ["key", "other-key"] {
         let mut generate = std::process::Command::new("ssh-keygen");
         generate
@@ -36,8 +38,15 @@ fn start_sshd(bed: &Bed, folder: &Path) -> Result<Sshd, Failed> {
             .arg(folder.join(key));
         equal("ssh-keygen succeeds", generate.status()?.success(), true)?;
     }
+    Ok(())
+}
+
+/// Starts sshd on a host whose daemon is stopped. `bin` in the host's folder becomes its `/usr/local/bin`.
+pub(crate) fn start_sshd(bed: &Bed, number: u8, folder: &Path, prepare: &str) -> Result<Sshd, Failed> {
+    let host = bed.host(number);
+    fs::create_dir_all(host.dir().join("bin"))?;
     let mut server = std::process::Command::new("nsenter");
-    server.arg(format!("--net={}", bed.host(2).namespace().display()));
+    server.arg(format!("--net={}", host.namespace().display()));
     server.args([
         "unshare",
         "--mount",
@@ -46,8 +55,9 @@ fn start_sshd(bed: &Bed, folder: &Path) -> Result<Sshd, Failed> {
         "--kill-child",
         "--mount-proc",
     ]);
-    let server = Sshd(server.args(["sh", "-ec", BARE_HOST]).arg(folder).spawn()?);
-    let address = (bed.host(2).address(), 22);
+    server.args(["sh", "-ec", BARE_HOST]).arg(folder).arg(host.dir());
+    let server = Sshd(server.arg(prepare).spawn()?);
+    let address = (host.address(), 22);
     until("sshd listens", PATIENCE, || {
         let connected = bed.host(1).inside(|| std::net::TcpStream::connect(address))?;
         Ok(connected.map(drop).map_err(|e| e.to_string()))
@@ -65,14 +75,16 @@ fn add_from_here(bed: &Bed) -> Outcome {
     bed.load_images()?;
     bed.host(2).stop();
     let folder = bed.hosts.dir().join("ssh");
-    fs::create_dir_all(folder.join("bin"))?;
-    let _server = start_sshd(bed, &folder)?;
+    fs::create_dir_all(&folder)?;
+    make_keys(&folder)?;
+    let _server = start_sshd(bed, 2, &folder, "hostname added")?;
+    let bin = bed.host(2).dir().join("bin");
     let (at, address) = (folder.display(), bed.host(2).address());
     let add = |key: &str, more: &str| {
         let options = "-o BatchMode=yes -o StrictHostKeyChecking=no -o IdentitiesOnly=yes";
         format!("swarm add {options} -o UserKnownHostsFile={at}/known -i {at}/{key} {more} root@{address}")
     };
-    let installed = || fs::read_dir(folder.join("bin")).map(Iterator::count);
+    let installed = || fs::read_dir(&bin).map(Iterator::count);
 
     bed.refused(1, &add("key", ""), "swarm init")?;
     bed.ok(1, "swarm init")?;
@@ -84,7 +96,7 @@ fn add_from_here(bed: &Bed) -> Outcome {
 
     let said = bed.ok(1, &add("key", "--label disk=ssd"))?;
     contains(&said, "Node added joined the cluster as a worker")?;
-    let mode = fs::metadata(folder.join("bin/rswarm"))?.permissions().mode();
+    let mode = fs::metadata(bin.join("rswarm"))?.permissions().mode();
     equal("mode of the program", mode & 0o777, 0o755)?;
     contains(&bed.ok(1, &add("key", ""))?, "in the cluster already")?;
     equal("nodes", bed.nodes(1)?.len(), 2)?;

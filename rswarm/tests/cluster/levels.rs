@@ -1,15 +1,14 @@
 //! Old and new builds in one cluster: it is upgraded host by host, each can go back until it is said that none will, and
 //! what is too old then is told so.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use hosts::Host;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
 
 const SLEEPERS: &str = "service create -q --name web --replicas 3 web:v1 sleep 1000000";
-/// Levels of the newer and of the older build. The same binary says it is either; `RSWARM_OLD_BINARY` names another for the
-/// older.
+/// Levels of the newer and of the older build. The same binary says it is either; `releases.rs` runs the real earlier programs.
 const NEWER: [(&str, &str); 1] = [("RSWARM_LEVEL", "2")];
 const OLDER: [(&str, &str); 1] = [("RSWARM_LEVEL", "1")];
 
@@ -21,16 +20,7 @@ fn install(host: &Host, newer: bool) -> Outcome {
 }
 
 fn boot(host: &Host, newer: bool) -> Outcome {
-    let ours = Path::new(env!("CARGO_BIN_EXE_rswarm"));
-    let old = std::env::var_os("RSWARM_OLD_BINARY").map(PathBuf::from);
-    if newer {
-        host.install(ours);
-        host.boot_with(&NEWER)?;
-    } else {
-        host.install(old.as_deref().unwrap_or(ours));
-        host.boot_with(&OLDER)?;
-    }
-    Ok(())
+    Ok(host.boot_with(if newer { &NEWER } else { &OLDER })?)
 }
 
 /// Every manager writes, every task is as it was, and nobody is Down.
@@ -65,6 +55,7 @@ pub(crate) fn old_and_new_builds(bed: &Bed) -> Outcome {
         works(bed, &format!("upgraded{number}"), &containers)?;
         if number < 3 {
             bed.refused(1, "swarm update --level 2", "not know level 2")?;
+            bed.refused(1, "swarm update --level newest", "h3 (1) does not know level 2")?;
         }
     }
     equal("levels", levels()?.trim(), "1 2")?;
@@ -140,25 +131,23 @@ fn too_old(bed: &Bed, containers: &std::collections::BTreeMap<String, u64>) -> O
         .filter(|(name, _)| containers.contains_key(name))
         .collect();
     equal("what it runs goes on", its.len(), 1)?;
-    if std::env::var_os("RSWARM_OLD_BINARY").is_none() {
-        manager.stop();
-        // What it cannot read is no damage to it: a log that were damaged it would put aside, and take anew from the other.
-        let segments = hidden_segments(manager)?;
-        boot(manager, false)?;
-        until("the manager ends", PATIENCE, || Ok(is(manager.is_up(), false)))?;
-        until("and says why", PATIENCE, || told(manager))?;
-        equal(
-            "a log that was put aside",
-            manager.data().join("raft.damaged").exists(),
-            false,
-        )?;
-        for (hidden, segment) in segments {
-            std::fs::rename(hidden, segment)?;
-        }
-        // One of two managers is away: nothing can be written.
-        bed.refused(1, "network create nowhere", "E_NO_QUORUM")?;
-        install(manager, true)?;
+    manager.stop();
+    // What it cannot read is no damage to it: a log that were damaged it would put aside, and take anew from the other.
+    let segments = hidden_segments(manager)?;
+    boot(manager, false)?;
+    until("the manager ends", PATIENCE, || Ok(is(manager.is_up(), false)))?;
+    until("and says why", PATIENCE, || told(manager))?;
+    equal(
+        "a log that was put aside",
+        manager.data().join("raft.damaged").exists(),
+        false,
+    )?;
+    for (hidden, segment) in segments {
+        std::fs::rename(hidden, segment)?;
     }
+    // One of two managers is away: nothing can be written.
+    bed.refused(1, "network create nowhere", "E_NO_QUORUM")?;
+    install(manager, true)?;
     let token = bed.ok(1, "swarm join-token -q worker")?;
     install(stranger, false)?;
     let line = format!("swarm join --token {} {}", token.trim(), bed.host(1).peer());

@@ -1,0 +1,313 @@
+//! The real programs of earlier releases, as daemons and as commands: up, back, up again, and their backups.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+
+use libtest_mimic::Failed;
+
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until};
+
+/// An earlier release. `.ci/releases` and `tests/run` have the same list.
+pub(crate) struct Release {
+    commit: &'static str,
+    level: u32,
+    pub(crate) scenario: &'static str,
+}
+
+pub(crate) const LEVEL_4: Release = Release {
+    commit: "a49175c6",
+    level: 4,
+    scenario: "a cluster of the real release of level 4 is upgraded",
+};
+pub(crate) const LEVEL_5: Release = Release {
+    commit: "88a3591f",
+    level: 5,
+    scenario: "a cluster of the real release of level 5 is upgraded",
+};
+
+impl Release {
+    /// Its program, if the folder in `RSWARM_RELEASES` has it.
+    pub(crate) fn program(&self) -> Option<PathBuf> {
+        let folder = PathBuf::from(std::env::var_os("RSWARM_RELEASES")?);
+        folder.join(format!("rswarm-{}", self.commit)).canonicalize().ok()
+    }
+}
+
+/// Whether a scenario needs a program that is not at hand.
+pub(crate) fn lacks_program(scenario: &str) -> bool {
+    ([LEVEL_4, LEVEL_5].iter()).any(|release| release.scenario == scenario && release.program().is_none())
+}
+
+const SHOP: &str = r#"
+services:
+  web:
+    image: web:v1
+    ports: ["8080:8080"]
+    secrets: [word]
+    deploy: {replicas: 3, update_config: {monitor: 0s, parallelism: 0}}
+  db:
+    image: web:v1
+    command: [sh, -c, "[ -f /data/rows ] || echo fresh >/data/rows; exec sleep 1000000"]
+    volumes: ["data:/data"]
+volumes: {data: {}}
+secrets:
+  word: {file: word}
+"#;
+const JOB: &str = "--mode replicated-job --schedule @yearly web:v1 sleep 0";
+const NEW: &str = env!("CARGO_BIN_EXE_rswarm");
+
+/// A cluster of the managers h1 and h2 and the worker h3.
+struct Upgrade<'a> {
+    bed: &'a Bed,
+    old: &'a Path,
+    level: u32,
+    /// The processes of the containers that must outlive each step.
+    containers: BTreeMap<String, u64>,
+}
+
+/// Asks for a page at a port of a host, under the name of the route.
+fn page(bed: &Bed, number: u8, port: u16) -> Result<Result<(), String>, Failed> {
+    let host = bed.host(number);
+    let answer = host.inside(|| {
+        let mut stream = TcpStream::connect_timeout(&(host.address(), port).into(), PATIENCE / 20)?;
+        stream.set_read_timeout(Some(PATIENCE / 20))?;
+        stream.write_all(b"GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n")?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).map(|_| answer)
+    })?;
+    let answer = answer.unwrap_or_else(|error| error.to_string());
+    Ok(if answer.contains("hello") {
+        Ok(())
+    } else {
+        Err(answer)
+    })
+}
+
+/// Repeats a line until it prints `wanted`.
+fn prints(bed: &Bed, number: u8, line: &str, wanted: &str) -> Outcome {
+    until(line, PATIENCE, || {
+        let printed = bed.ok(number, line).map_err(|failed| text_of(&failed));
+        Ok(printed.and_then(|printed| is(printed.trim(), wanted)))
+    })?;
+    Ok(())
+}
+
+impl Upgrade<'_> {
+    /// Restarts daemons with a program, one by one.
+    fn install(&self, numbers: &[u8], program: &Path) -> Outcome {
+        for host in numbers.iter().map(|number| self.bed.host(*number)) {
+            host.stop();
+            host.install(program);
+            host.start()?;
+            let version = self.bed.ok(host.number, "info --format {{.ServerVersion}}")?;
+            let registered = format!("node ls -f name={} --format {{{{.EngineVersion}}}}", host.name);
+            prints(self.bed, 1, &registered, version.trim())?;
+            self.bed.settled(2, 1)?;
+        }
+        Ok(())
+    }
+
+    /// Makes later lines at the managers use the command of a program.
+    fn type_with(&self, program: &Path) {
+        (1..=2).for_each(|number| self.bed.host(number).install(program));
+    }
+
+    /// The old workloads serve with their old processes, and both commands change the cluster at both managers.
+    fn works(&self, step: &str) -> Outcome {
+        let bed = self.bed;
+        for (number, program) in [(1, self.old), (2, Path::new(NEW))] {
+            self.type_with(program);
+            bed.ok(
+                number,
+                &format!("service create -d --name {step}-job{number} {JOB}"),
+            )?;
+            bed.ok(
+                number,
+                &format!("service update -d --env-add {step}={number} nightly"),
+            )?;
+            bed.ok(
+                3 - number,
+                &format!("service update -d --label-add {step}={number} shop_web"),
+            )?;
+        }
+        bed.ok(
+            1,
+            &format!("service create -d --name {step} --network shop_default web:v1"),
+        )?;
+        bed.runs(1, step, 1)?;
+        // Two name servers in one container would each answer a part of the queries.
+        let lookups = format!(
+            "for n in 1 2 3 4 5 6 7 8 9 10 11 12; do nslookup -type=a {step} >/dev/null || exit 1; done; cat /run/secrets/word"
+        );
+        for number in 1..=3 {
+            prints(
+                bed,
+                1,
+                &format!("exec shop_web.{number} sh -c '{lookups}'"),
+                "sesame",
+            )?;
+            until("the port answers", PATIENCE, || page(bed, number, 8080))?;
+            if self.level >= 5 {
+                until("the route answers", PATIENCE, || page(bed, number, 80))?;
+            }
+        }
+        prints(bed, 1, "exec shop_db.1 cat /data/rows", "precious")?;
+        bed.ok(1, &format!("service rm {step}"))?;
+        equal(step, self.running()?, self.containers.clone())
+    }
+
+    fn running(&self) -> Result<BTreeMap<String, u64>, Failed> {
+        self.bed.all_containers("shop")
+    }
+
+    /// While h1 is old and h2 is new, the new command says what is too new.
+    fn tells_what_is_too_new(&self) -> Outcome {
+        let bed = self.bed;
+        self.type_with(Path::new(NEW));
+        for number in 1..=2 {
+            bed.refused(number, "swarm update --level newest", "does not know level")?;
+            if self.level < 5 {
+                bed.refused(number, "volume ls --cluster", "E_LEVEL")?;
+                bed.refused(number, "route ls", "E_LEVEL")?;
+            }
+        }
+        if self.level < 5 {
+            bed.refused(1, "stack diff -c shop.yml shop", "too old")?;
+        }
+        Ok(())
+    }
+
+    /// The old command keeps the settings that it does not know, and removes those that it knows.
+    fn old_command_loses_nothing(&self) -> Outcome {
+        let bed = self.bed;
+        let routes = "route ls --format {{.Service}}";
+        self.type_with(Path::new(NEW));
+        if self.level < 5 {
+            bed.ok(
+                1,
+                "service update -d --route-add shop.test,port=8080,tls=off shop_web",
+            )?;
+        }
+        self.type_with(self.old);
+        bed.ok(2, "service update -d --label-add team=blue shop_web")?;
+        if self.level < 5 {
+            bed.refused(1, "stack deploy -d -c shop.yml shop", "would lose settings")?;
+        }
+        self.type_with(Path::new(NEW));
+        prints(bed, 1, routes, "shop_web")?;
+        until("the route answers", PATIENCE, || page(bed, 3, 80))?;
+        if self.level >= 5 {
+            self.type_with(self.old);
+            bed.ok(2, "service update -d --route-rm shop.test shop_web")?;
+            prints(bed, 1, routes, "")?;
+        }
+        Ok(())
+    }
+
+    /// The database of a backup of the old release waits for its files, and gets them when their host joins.
+    fn restores(&self, backup: &str) -> Outcome {
+        let bed = self.bed;
+        let node = bed
+            .running(1, "shop_db")?
+            .pop()
+            .ok_or("the database does not run")?
+            .node;
+        let home = bed.hosts.all().iter().find(|host| host.name == node);
+        let home = home.ok_or("the database runs on no host")?.number;
+        let said = bed.types(4, &format!("swarm restore --key-file {backup}.key {backup}"))?;
+        contains(&said.all(), "tasks with volumes wait")?;
+        bed.runs(4, "shop_web", 3)?;
+        equal("tasks of the database", bed.running(4, "shop_db")?, Vec::new())?;
+        bed.host(home).install(Path::new(NEW));
+        bed.ok(home, "swarm leave --force")?;
+        let token = bed.ok(4, "swarm join-token -q worker")?;
+        bed.ok(
+            home,
+            &format!("swarm join --token {} {}", token.trim(), bed.host(4).peer()),
+        )?;
+        let adopt = format!("volume adopt shop_data {node}");
+        until("the database runs", PATIENCE, || {
+            if bed.ok(4, "service why shop_db")?.contains(&adopt) {
+                bed.types(4, &adopt)?;
+            }
+            Ok(is(bed.running(4, "shop_db")?.len(), 1))
+        })?;
+        prints(bed, 4, "exec shop_db.1 cat /data/rows", "precious")
+    }
+}
+
+fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
+    let old = release
+        .program()
+        .ok_or("RSWARM_RELEASES does not have the program")?;
+    let (old, new) = (old.as_path(), Path::new(NEW));
+    for host in &bed.hosts.all()[..3] {
+        host.stop();
+        host.install(old);
+        host.start()?;
+    }
+    bed.form(2, 1)?;
+    // Services are pinned to the image that the old release has built, and a backup has no images.
+    let image = bed.hosts.dir().join("web.tar").display().to_string();
+    bed.ok(1, &format!("image save -o {image} web:v1"))?;
+    bed.ok(4, &format!("image load -i {image}"))?;
+    // An old leader replaces the tasks of a daemon that misses three heartbeats, which a restart on a busy machine may do.
+    bed.ok(1, "swarm update --dispatcher-heartbeat 5s")?;
+    fs::write(bed.host(1).dir().join("shop.yml"), SHOP)?;
+    fs::write(bed.host(1).dir().join("word"), "sesame")?;
+    bed.ok(1, "stack deploy -d -c shop.yml shop")?;
+    bed.ok(1, &format!("service create -d --name nightly {JOB}"))?;
+    bed.ok(3, "run -d --name shop-single web:v1")?;
+    if release.level >= 5 {
+        bed.ok(
+            1,
+            "service update -d --route-add shop.test,port=8080,tls=off shop_web",
+        )?;
+    }
+    bed.runs(1, "shop_web", 3)?;
+    bed.runs(1, "shop_db", 1)?;
+    prints(bed, 1, "exec shop_db.1 cat /data/rows", "fresh")?;
+    bed.ok(1, "exec shop_db.1 sh -c 'echo precious >/data/rows'")?;
+    let upgrade = Upgrade {
+        bed,
+        old,
+        level: release.level,
+        containers: bed.all_containers("shop")?,
+    };
+    equal("containers", upgrade.containers.len(), 5)?;
+
+    upgrade.install(&[3, 2], new)?;
+    upgrade.works("mixed")?;
+    upgrade.tells_what_is_too_new()?;
+    upgrade.install(&[1], new)?;
+    upgrade.works("upgraded")?;
+    if release.level < 5 {
+        bed.refused(1, "stack plan --survive 1-node shop", "E_LEVEL")?;
+    }
+    upgrade.install(&[3, 2, 1], old)?;
+    upgrade.works("back")?;
+    upgrade.type_with(old);
+    let backup = bed.hosts.dir().join("backup").display().to_string();
+    bed.ok(1, &format!("swarm backup -o {backup} --key-file {backup}.key"))?;
+
+    upgrade.install(&[1, 2, 3], new)?;
+    let newest = format!("level {} now", model::Level::OURS);
+    contains(&bed.ok(2, "swarm update --level newest")?, &newest)?;
+    upgrade.works("raised")?;
+    upgrade.old_command_loses_nothing()?;
+    // Tasks that the old release has stored are replaced by tasks in the new format.
+    bed.ok(1, "service update -q --force shop_web")?;
+    until("the port answers", PATIENCE, || page(bed, 3, 8080))?;
+    upgrade.restores(&backup)
+}
+
+pub(crate) fn from_level_4(bed: &Bed) -> Outcome {
+    upgrade_from(bed, &LEVEL_4)
+}
+
+pub(crate) fn from_level_5(bed: &Bed) -> Outcome {
+    upgrade_from(bed, &LEVEL_5)
+}
