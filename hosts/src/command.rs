@@ -52,7 +52,7 @@ fn reader(stream: Option<impl Read + Send + 'static>) -> std::thread::JoinHandle
 ///
 /// # Errors
 /// If the command cannot be started or waited for.
-pub(crate) fn run(mut command: Command, input: Option<&str>, limit: Duration) -> io::Result<CommandOutput> {
+pub fn run(mut command: Command, input: Option<&str>, limit: Duration) -> io::Result<CommandOutput> {
     let began = Instant::now();
     let stdin = if input.is_some() {
         Stdio::piped()

@@ -1,5 +1,7 @@
 //! One host: its daemon, the commands of an operator, and faults.
 
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -14,6 +16,7 @@ use rustix::process::{Pid, Signal};
 
 use crate::command::{self, CommandOutput};
 use crate::error::{HostsError, step};
+use crate::remains;
 
 /// Default time limit of a command.
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
@@ -25,6 +28,13 @@ const END_LIMIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Number of log lines in error messages.
 const LOG_LINES: usize = 25;
+/// Mounts pairs of paths until `--`, and then runs the other arguments. No other mount namespace gets these mounts.
+const MOUNT_AND_RUN: &str = r#"while [ "$1" != -- ]; do
+    mount --make-private "$(findmnt -nfo TARGET -T "$2")" && mount --bind "$1" "$2" || exit 125
+    shift 2
+done
+shift
+exec "$@""#;
 
 /// One host.
 #[derive(Debug)]
@@ -40,6 +50,8 @@ pub struct Host {
     namespace: PathBuf,
     log: String,
     daemon: Mutex<Option<Child>>,
+    /// Paths at which this host has files of its own, and where these files really are.
+    own_files: Mutex<BTreeMap<PathBuf, PathBuf>>,
 }
 
 impl Host {
@@ -57,6 +69,7 @@ impl Host {
             namespace,
             log: log.to_owned(),
             daemon: Mutex::default(),
+            own_files: Mutex::default(),
         }
     }
 
@@ -260,10 +273,48 @@ impl Host {
         Ok(())
     }
 
+    /// Lets the next daemon and later commands of this host find the file or folder `source` at `path`, which must exist. Other hosts
+    /// do not see it there.
+    ///
+    /// These programs then get mount namespaces of their own. So the data folder must be a shared mount, or else the next daemon
+    /// misses the mounts of the last one.
+    pub fn show(&self, source: &Path, path: &Path) {
+        let mut own_files = self.own_files.lock().unwrap_or_else(PoisonError::into_inner);
+        own_files.insert(path.to_owned(), source.to_owned());
+    }
+
+    /// Creates a command of any program, which sees the files of [`Self::show`].
+    pub fn program(&self, program: impl AsRef<OsStr>) -> Command {
+        let own_files = self.own_files.lock().unwrap_or_else(PoisonError::into_inner);
+        if own_files.is_empty() {
+            return Command::new(program);
+        }
+        let mut command = Command::new("unshare");
+        command.args([
+            "--mount",
+            "--propagation",
+            "unchanged",
+            "sh",
+            "-c",
+            MOUNT_AND_RUN,
+            "sh",
+        ]);
+        for (path, source) in own_files.iter() {
+            command.arg(source).arg(path);
+        }
+        command.arg("--").arg(program);
+        command
+    }
+
+    /// Id and command line of each process in a container of this host, as the kernel lists them.
+    pub fn container_processes(&self) -> Vec<(i32, String)> {
+        remains::container_processes(&self.dataplane)
+    }
+
     /// Creates a command of the rswarm binary for this host.
     pub fn command(&self, words: &[&str]) -> Command {
         let exe = self.exe.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let mut command = Command::new(exe);
+        let mut command = self.program(exe);
         command
             .arg("-H")
             .arg(self.socket())

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use net::TestLan;
+use rustix::mount::UnmountFlags;
 
 use crate::error::{HostsError, step};
 use crate::host::Host;
-use crate::remains::Remains;
+use crate::remains::{self, Remains};
 
 /// Maximum number of hosts. Two digits keep the names of data planes within eight characters.
 const HOSTS_MAX: u8 = 99;
@@ -36,6 +38,21 @@ impl Hosts {
     /// # Errors
     /// [`HostsError`] with the failed step; everything is removed then.
     pub fn make(exe: &Path, count: u8, log: &str) -> Result<Self, HostsError> {
+        let hosts = Self::without_daemons(exe, count, log)?;
+        for host in &hosts.hosts {
+            host.boot()?;
+        }
+        for host in &hosts.hosts {
+            host.answers()?;
+        }
+        Ok(hosts)
+    }
+
+    /// Like [`Self::make`], but starts no daemon.
+    ///
+    /// # Errors
+    /// Like [`Self::make`].
+    pub fn without_daemons(exe: &Path, count: u8, log: &str) -> Result<Self, HostsError> {
         sweep_killed_runs();
         let id = fresh_id()?;
         let dir = std::env::temp_dir().join(format!("{PREFIX}{}-{id}", std::process::id()));
@@ -55,12 +72,6 @@ impl Hosts {
             hosts.hosts.push(Host::new((number, &hosts.id), paths, log));
         }
         *hosts.wire() = Some(wire);
-        for host in &hosts.hosts {
-            host.boot()?;
-        }
-        for host in &hosts.hosts {
-            host.answers()?;
-        }
         Ok(hosts)
     }
 
@@ -174,6 +185,41 @@ impl Hosts {
     pub fn cable(&self, host: &Host, plugged: bool) -> Result<(), HostsError> {
         match self.wire().as_mut() {
             Some(wire) => Ok(wire.cable(host.number, plugged)?),
+            None => Ok(()),
+        }
+    }
+
+    /// Ends all processes of a host at once, and removes the mounts of its daemon, except those of volumes. No other host is
+    /// notified. Files keep their contents, also those that were not synced. For at most nine hosts.
+    ///
+    /// # Errors
+    /// [`HostsError`]; nothing has changed then.
+    pub fn cut_power(&self, host: &Host) -> Result<(), HostsError> {
+        self.cable(host, false)?;
+        host.kill();
+        remains::switch_off(host.namespace(), &host.data(), &host.dataplane);
+        Ok(())
+    }
+
+    /// Gives a host after [`Self::cut_power`] the state of a kernel that has just booted: a new network namespace and a new boot ID.
+    /// It starts no daemon. This needs the program `ip`, and a data folder as [`Host::show`] describes it.
+    ///
+    /// # Errors
+    /// [`HostsError`]; the host may have no network then.
+    pub fn restore_power(&self, host: &Host) -> Result<(), HostsError> {
+        let what = format!("boot {}", host.name);
+        let boot_id = host.dir().join("boot_id");
+        let fresh = step(&what, fs::read("/proc/sys/kernel/random/uuid"))?;
+        step(&what, fs::write(&boot_id, fresh))?;
+        host.show(&boot_id, Path::new("/proc/sys/kernel/random/boot_id"));
+
+        let mut wire = self.wire();
+        let remove_link = || Command::new("ip").args(["link", "delete", "eth0"]).output();
+        step(&what, host.inside(remove_link)?)?;
+        let unmounted = rustix::mount::unmount(host.namespace(), UnmountFlags::DETACH);
+        step(&what, unmounted.map_err(Into::into))?;
+        match wire.as_mut() {
+            Some(wire) => Ok(wire.add(host.number)?),
             None => Ok(()),
         }
     }

@@ -14,7 +14,7 @@ mod error;
 mod program;
 mod remains;
 
-pub use command::CommandOutput;
+pub use command::{CommandOutput, run};
 pub use error::HostsError;
 pub use host::Host;
 pub use hosts::Hosts;

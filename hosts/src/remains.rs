@@ -102,6 +102,46 @@ impl Remains {
     }
 }
 
+/// Id and command line of each process in the cgroups of a data plane.
+pub(crate) fn container_processes(dataplane: &str) -> Vec<(i32, String)> {
+    let is_own = |cgroup: &&PathBuf| cgroup.iter().any(|part| part == dataplane);
+    let ids: BTreeSet<i32> = (cgroups(dataplane).iter().filter(is_own))
+        .flat_map(|cgroup| members(cgroup))
+        .collect();
+    ids.into_iter().map(|pid| (pid, command_line(pid))).collect()
+}
+
+/// Kills the processes of one host, and removes its cgroups and the mounts in its data folder, except those of volumes.
+pub(crate) fn switch_off(namespace: &Path, data: &Path, dataplane: &str) {
+    let began = Instant::now();
+    let find = || {
+        let mut left = Remains::find(data, dataplane);
+        left.processes
+            .extend(Remains::find(namespace, dataplane).processes);
+        left
+    };
+    let mut left = find();
+    while !(left.processes.is_empty() && left.cgroups.is_empty()) && began.elapsed() < LIMIT {
+        // All stop before the first one dies, so that no shim records the end of its container.
+        for signal in [Signal::STOP, Signal::KILL] {
+            for pid in left.processes.iter().filter_map(|(pid, _)| Pid::from_raw(*pid)) {
+                let _ = rustix::process::kill_process(pid, signal);
+            }
+        }
+        for cgroup in left.cgroups.iter().rev() {
+            // With cgroup v1, a frozen process dies only when it is thawed.
+            let _ = fs::write(cgroup.join("freezer.state"), "THAWED");
+            let _ = fs::remove_dir(cgroup);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        left = find();
+    }
+    let is_lasting = |mount: &Path| mount == data || mount.starts_with(data.join("volumes"));
+    for mount in left.mounts.iter().rev().filter(|mount| !is_lasting(mount)) {
+        let _ = rustix::mount::unmount(mount, UnmountFlags::DETACH);
+    }
+}
+
 fn pids() -> Vec<i32> {
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
