@@ -31,6 +31,7 @@ const CRATES: &[&str] = &[
     "daemon",
     "cli",
     "devtools",
+    "robustness",
 ];
 
 type Imports = BTreeMap<String, BTreeSet<String>>;

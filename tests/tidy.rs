@@ -118,6 +118,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     ),
     ("devtools", &["model", "proto", "hosts"], false),
     ("rswarm", &["daemon", "cli", "devtools", "runtime"], false),
+    ("robustness", &["hosts"], false),
     ("tests", &["model", "manager-core", "agent-core"], false),
 ];
 

@@ -1,0 +1,5 @@
+FROM scratch
+COPY app /app
+ENTRYPOINT ["/app"]
+STOPSIGNAL SIGKILL
+EXPOSE 8080

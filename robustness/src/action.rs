@@ -1,0 +1,230 @@
+//! What a step or a fault is, and the means that it has while it runs.
+
+use std::time::{Duration, Instant};
+
+use hosts::{CommandOutput, Host};
+
+use crate::schedule::Event;
+use crate::violation::Outcome;
+use crate::workloads::{Keeps, Service, Workload};
+use crate::world::{Fact, World, deployed};
+
+/// A step of an operator, or a fault.
+#[derive(Debug)]
+pub(crate) struct Action {
+    pub(crate) name: &'static str,
+    pub(crate) variants: &'static [&'static str],
+    /// The workload that it needs. The steps of one workload wait for each other.
+    pub(crate) workload: Option<Workload>,
+    pub(crate) place: Place,
+    pub(crate) harm: Harm,
+    /// The durations of a fault, in seconds. A step has none.
+    pub(crate) lasts: &'static [u32],
+    /// The commands of rswarm that it types, and that change something.
+    pub(crate) commands: &'static [&'static str],
+    pub(crate) run: fn(&Turn) -> Outcome,
+}
+
+impl Action {
+    /// The usual values, for the fields that an action does not set.
+    pub(crate) const USUAL: Self = Self {
+        name: "",
+        variants: &[],
+        workload: None,
+        place: Place::Manager,
+        harm: Harm::None,
+        lasts: &[],
+        commands: &[],
+        run: |_| Ok(()),
+    };
+
+    pub(crate) fn is_fault(&self) -> bool {
+        !self.lasts.is_empty()
+    }
+}
+
+/// The hosts among which a seed chooses for an action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    First,
+    Manager,
+    Worker,
+    /// Any node, and often one that has work.
+    Node,
+    /// A node with a standby of the ledger.
+    Standby,
+}
+
+/// What an action may cost. The checks excuse this, and nothing else.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Harm {
+    None,
+    /// The tasks of its workload are replaced, but no request through a route fails.
+    Rollout,
+    /// The services of its workload stop for a while.
+    Outage,
+    /// The tasks leave its host.
+    Drain,
+    /// The daemon of its host is away, or is no manager. Containers and their clients go on.
+    Daemon,
+    /// Its host is lost, wholly or in part.
+    Host,
+}
+
+/// An event of the present round, with its action and its host.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Planned<'a> {
+    pub(crate) event: &'a Event,
+    pub(crate) action: &'static Action,
+    pub(crate) host: &'a Host,
+}
+
+/// The present round, and what it excuses.
+#[derive(Debug)]
+pub(crate) struct Round<'a> {
+    pub(crate) world: &'a World,
+    pub(crate) events: Vec<Planned<'a>>,
+    pub(crate) began: Instant,
+}
+
+impl Round<'_> {
+    fn with(&self, harms: &[Harm]) -> impl Iterator<Item = &Planned<'_>> {
+        self.events
+            .iter()
+            .filter(|planned| harms.contains(&planned.action.harm))
+    }
+
+    fn names(&self, service: &Service, harms: &[Harm]) -> bool {
+        self.with(harms)
+            .any(|planned| planned.action.workload == Some(service.workload))
+    }
+
+    /// The number of events that trouble a host. A stall of the machine counts as many.
+    pub(crate) fn troubles(&self) -> usize {
+        let stalls = if self.world.patience.has_stalled_since(self.began) {
+            9
+        } else {
+            0
+        };
+        stalls + self.with(&[Harm::Drain, Harm::Daemon, Harm::Host]).count()
+    }
+
+    /// Whether the managers keep their quorum, even if all troubles come at once.
+    pub(crate) fn keeps_quorum(&self) -> bool {
+        let managers = self.world.cluster.managers();
+        let is_hit = |host: &&Host| {
+            self.with(&[Harm::Daemon, Harm::Host])
+                .any(|p| p.host.number == host.number)
+        };
+        2 * managers.iter().filter(is_hit).count() < managers.len()
+    }
+
+    /// Whether any process on this host may be stopped or replaced.
+    pub(crate) fn may_lose_tasks_of(&self, host: u8) -> bool {
+        // Managers that are cut off take the other hosts for lost.
+        let is_split = !self.keeps_quorum() && self.with(&[Harm::Host]).next().is_some();
+        is_split
+            || self.world.patience.has_stalled_since(self.began)
+            || self
+                .with(&[Harm::Drain, Harm::Host])
+                .any(|planned| planned.host.number == host)
+    }
+
+    /// Whether a process of this service on this host may be stopped or replaced.
+    pub(crate) fn may_restart(&self, service: &Service, host: u8) -> bool {
+        self.may_lose_tasks_of(host)
+            || self.names(service, &[Harm::Rollout, Harm::Outage])
+            || (service.keeps == Keeps::FencedRows && self.troubles() > 0)
+    }
+
+    /// Whether a client of this service may be turned away.
+    pub(crate) fn may_refuse(&self, service: &Service) -> bool {
+        let is_calm = self.troubles() == 0;
+        self.world.patience.has_stalled_since(self.began)
+            || self.with(&[Harm::Drain, Harm::Host]).next().is_some()
+            || self.names(service, &[Harm::Outage])
+            || (self.names(service, &[Harm::Rollout]) && !(is_calm && service.route.is_some()))
+            || (service.keeps == Keeps::FencedRows && !is_calm)
+    }
+
+    /// Whether no step works on this service.
+    pub(crate) fn leaves_alone(&self, service: &Service) -> bool {
+        !self.names(service, &[Harm::Rollout, Harm::Outage])
+    }
+}
+
+/// One event while it runs.
+#[derive(Debug)]
+pub(crate) struct Turn<'a> {
+    pub(crate) world: &'a World,
+    pub(crate) round: &'a Round<'a>,
+    pub(crate) host: &'a Host,
+    pub(crate) variant: &'a str,
+    /// How long a fault lasts, or when a step is interrupted. Zero: never.
+    pub(crate) time: Duration,
+    pub(crate) workload: Option<Workload>,
+}
+
+impl Turn<'_> {
+    /// The host of the event if it is a manager, or else a manager that is well.
+    fn desk(&self) -> &Host {
+        if self.world.cluster.is_manager(self.host) {
+            self.host
+        } else {
+            self.world.manager()
+        }
+    }
+
+    /// Types a command on a manager. It may fail, and the schedule may interrupt it.
+    pub(crate) fn attempt(&self, line: &str) -> Outcome<CommandOutput> {
+        let output = match self.time {
+            Duration::ZERO => self.world.attempt(self.desk(), line)?,
+            limit => self.world.cluster.type_on(self.desk(), line, limit)?,
+        };
+        if !output.ok() {
+            self.world.expected.lock().failed.extend(self.workload);
+        }
+        Ok(output)
+    }
+
+    /// Like [`Self::attempt`]. After a success the facts must hold, and after a failure they may.
+    pub(crate) fn change(&self, line: &str, facts: &[Fact]) -> Outcome<CommandOutput> {
+        let output = self.attempt(line)?;
+        self.world.expected.lock().learn(facts, output.ok());
+        Ok(output)
+    }
+
+    /// Types a command on a manager until it succeeds. It must do so once the troubles of the round are over.
+    pub(crate) fn insist(&self, line: &str) -> Outcome<CommandOutput> {
+        self.despite_troubles(|| self.world.insist(self.desk(), line))
+    }
+
+    /// Runs `work` again if it fails in a round with troubles, after these have ended.
+    pub(crate) fn despite_troubles<T>(&self, work: impl Fn() -> Outcome<T>) -> Outcome<T> {
+        work().or_else(|violation| {
+            if self.round.troubles() == 0 {
+                return Err(violation);
+            }
+            let is_over = || self.world.troubled.lock().is_empty();
+            // The wait has an end, because the step itself may be the trouble.
+            let _ = (self.world.patience).until(|| is_over().then_some(()).ok_or_else(|| violation.clone()));
+            work()
+        })
+    }
+
+    /// Deploys a new version from the files until that succeeds, as an operator does to repair a mistake.
+    pub(crate) fn deploy_again(&self, workload: Workload) -> Outcome {
+        let version = self.world.fresh();
+        self.insist(&workload.deploy(&version))?;
+        self.world
+            .expected
+            .lock()
+            .learn(&deployed(workload, &version), true);
+        Ok(())
+    }
+
+    /// Adds a line about the host of the event to the transcript.
+    pub(crate) fn note(&self, words: &str) {
+        self.world.cluster.note(&format!("{}{words}", self.host.name));
+    }
+}

@@ -1,0 +1,32 @@
+//! All steps and faults.
+
+use crate::action::Action;
+use crate::schedule::Event;
+use crate::{faults, steps};
+
+const TABLES: &[&[Action]] = &[
+    steps::cluster::STEPS,
+    steps::web::STEPS,
+    steps::ledger::STEPS,
+    steps::project::STEPS,
+    steps::tenant::STEPS,
+    faults::daemon::FAULTS,
+    faults::host::FAULTS,
+    faults::network::FAULTS,
+    faults::disk::FAULTS,
+];
+
+pub(crate) fn actions() -> impl Iterator<Item = &'static Action> {
+    TABLES.iter().copied().flatten()
+}
+
+/// The action of an event, if it exists and has the event's variant.
+pub(crate) fn action_of(event: &Event) -> Option<&'static Action> {
+    let has_variant = |action: &&Action| match action.variants {
+        [] => event.variant.is_empty(),
+        variants => variants.contains(&event.variant.as_str()),
+    };
+    actions()
+        .find(|action| action.name == event.action)
+        .filter(has_variant)
+}

@@ -1,0 +1,38 @@
+//! The checks. They ask clients, files and the kernel, and compare what rswarm says with that.
+
+pub(crate) mod absence;
+pub(crate) mod backups;
+pub(crate) mod bystanders;
+pub(crate) mod leftovers;
+pub(crate) mod rest;
+pub(crate) mod rows;
+
+use std::collections::BTreeSet;
+
+use crate::action::Round;
+use crate::cluster::Server;
+use crate::violation::Outcome;
+use crate::workloads::Workload;
+
+/// Checks a round after the cluster has come to rest. `before` are the processes at its start.
+pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
+    let world = round.world;
+    let mut outcomes = vec![leftovers::no_panic(world), rows::jobs_ran_once(round)];
+    for service in world.services() {
+        outcomes.push(bystanders::keep_their_processes(round, service, before));
+        outcomes.push(bystanders::keep_their_clients(round, service));
+        if service.has_rows() {
+            outcomes.push(rows::have_one_writer(round, service));
+            outcomes.push(rows::are_there(round, service));
+        }
+    }
+    // A restore takes seconds. It comes last, because it must know which rows are gone for a good reason.
+    if round
+        .events
+        .iter()
+        .any(|planned| planned.action.workload == Some(Workload::Ledger))
+    {
+        outcomes.push(backups::of_volume(world));
+    }
+    outcomes
+}

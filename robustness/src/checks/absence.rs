@@ -1,0 +1,123 @@
+//! What must hold while a fault lasts, if it is the only trouble of its round.
+
+use super::rest;
+use crate::action::Turn;
+use crate::cluster::{last_words, text};
+use crate::violation::{Check, Outcome};
+use crate::workloads::{Keeps, VOLUME, Workload};
+use crate::world::REPLICAS;
+
+/// Whether the other managers can work, and the fault of this turn is the only reason for anything.
+fn is_alone(turn: &Turn) -> bool {
+    turn.round.troubles() == 1 && turn.round.keeps_quorum()
+}
+
+/// The other managers accept a write, and `doctor` does not call the nodes well while one of them is not.
+pub(crate) fn of_a_daemon(turn: &Turn) -> Outcome {
+    if !is_alone(turn) {
+        return Ok(());
+    }
+    let (world, manager) = (turn.world, turn.world.manager());
+    let write = format!(
+        "rswarm node update --label-add seen={} {}",
+        world.fresh(),
+        manager.name
+    );
+    (world.insist(manager, &write))
+        .map_err(|cause| Check::ItHeals.broken("quorum-takes-no-write", "cluster", cause.detail))?;
+
+    let nodes = world
+        .cluster
+        .read(manager, "node ls --format json")
+        .unwrap_or_default();
+    let Some(node) = nodes
+        .iter()
+        .find(|node| text(node, "Hostname") == turn.host.name && node["Status"] != "Ready")
+    else {
+        return Ok(());
+    };
+    let said = world.attempt(manager, "rswarm doctor --data-dir $DATA")?.out;
+    match said
+        .lines()
+        .find(|row| row.split_whitespace().take(2).eq(["nodes", "ok"]))
+    {
+        Some(row) => {
+            let detail = format!("{} is {}, and doctor says: {row}", turn.host.name, node["Status"]);
+            Err(Check::ItTellsTheTruth.broken("doctor-says-ok", "cluster", detail))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Other hosts take over the services that keep nothing, and the database that has standbys.
+pub(crate) fn of_a_host(turn: &Turn) -> Outcome {
+    let world = turn.world;
+    let others = || {
+        world
+            .cluster
+            .nodes()
+            .iter()
+            .filter(|host| host.number != turn.host.number)
+    };
+    let alone = world
+        .services()
+        .filter(|service| turn.round.leaves_alone(service));
+    for service in alone.filter(|service| matches!(service.keeps, Keeps::Nothing | Keeps::FencedRows)) {
+        let wanted = world
+            .expected
+            .lock()
+            .facts
+            .get(&(service.name, REPLICAS))
+            .cloned();
+        world.patience.until(|| {
+            if !is_alone(turn) {
+                return Ok(());
+            }
+            let servers = world.cluster.servers();
+            let count = servers
+                .iter()
+                .filter(|s| s.service == service.name && s.host != turn.host.number)
+                .count();
+            if wanted
+                .as_ref()
+                .is_some_and(|wanted| !wanted.allowed.contains(&count.to_string()))
+            {
+                let seen = format!("{count} processes run while {} is lost", turn.host.name);
+                return Err(rest::unhealed(world, service, "not-replaced", &seen));
+            }
+            rest::serves(world, service, others())
+        })?;
+    }
+    Ok(())
+}
+
+/// The history of the volume fails, or shows the newest backup.
+pub(crate) fn of_the_backups(turn: &Turn) -> Outcome {
+    let Some((id, _)) = turn.world.expected.lock().backup.clone() else {
+        return Ok(());
+    };
+    let history = turn
+        .world
+        .attempt(turn.world.manager(), &format!("rswarm volume history {VOLUME}"))?;
+    if !history.ok() || history.out.contains(&id) {
+        return Ok(());
+    }
+    let detail = format!("the history lacks the backup {id}; {}", last_words(&history));
+    Err(Check::ItTellsTheTruth.broken("history-hides-a-backup", "bank_db", detail))
+}
+
+/// The database can leave a host whose disk is full.
+pub(crate) fn of_room(turn: &Turn) -> Outcome {
+    let world = turn.world;
+    let is_free = world.has(Workload::Ledger)
+        && Workload::Ledger
+            .services()
+            .all(|service| turn.round.leaves_alone(service));
+    if !is_alone(turn) || !is_free || world.volume()?["Home"] != turn.host.name {
+        return Ok(());
+    }
+    let moved = world.insist(world.manager(), &format!("rswarm volume move {VOLUME}"));
+    moved
+        .map(drop)
+        .map_err(|cause| Check::ItHeals.broken("cannot-leave-a-full-disk", "bank_db", cause.detail))
+}

@@ -1,0 +1,154 @@
+//! Nothing is lost, and there is one writer: the rows that servers have acknowledged, and the runs of jobs.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use crate::action::Round;
+use crate::clients::{self, Answer, Door, Request};
+use crate::cluster::text;
+use crate::violation::{Check, Outcome};
+use crate::workloads::{Keeps, Service};
+use crate::world::World;
+
+/// A reported loss may be so much too short, because the two sides measure at different moments.
+const LOSS_SLACK: Duration = Duration::from_secs(1);
+
+/// The acknowledged writes before `moment` that the file `rows` lacks, and that no earlier check has excused.
+pub(crate) fn missing(world: &World, service: &'static str, rows: &str, moment: Instant) -> Vec<Request> {
+    let kept: BTreeSet<usize> = rows
+        .lines()
+        .filter_map(|row| row.strip_suffix(';')?.parse().ok())
+        .collect();
+    let (requests, excused) = (world.requests.lock(), world.excused_rows.lock());
+    let is_missing = |write: &&Request| {
+        write.server().is_some()
+            && write.ended < moment
+            && !kept.contains(&write.number)
+            && !excused.contains(&(service, write.number))
+    };
+    requests
+        .get(service)
+        .into_iter()
+        .flatten()
+        .filter(is_missing)
+        .cloned()
+        .collect()
+}
+
+pub(crate) fn are_there(round: &Round, service: &Service) -> Outcome {
+    let (world, now) = (round.world, Instant::now());
+    let rows = world.patience.until(|| {
+        match clients::get(
+            world.cluster.first().address(),
+            Door::Port(service.port),
+            "/file/data/log/rows",
+        ) {
+            Answer::Body(rows) => Ok(rows),
+            answer => {
+                Err(Check::NothingIsLost.broken("rows-are-unreadable", service.name, format!("{answer:?}")))
+            }
+        }
+    })?;
+    let mut lost = missing(world, service.name, &rows, now);
+    world
+        .excused_rows
+        .lock()
+        .extend(lost.iter().map(|write| (service.name, write.number)));
+    let mut reported = None;
+    if service.keeps == Keeps::FencedRows {
+        let restored_to = world.expected.lock().restored_to;
+        lost.retain(|write| restored_to.is_none_or(|moment| write.ended < moment));
+        reported = reported_loss(world)?;
+    }
+    // Each failover loses the last writes of one server.
+    for writes in lost.chunk_by(|one, next| one.server() == next.server()) {
+        let span = writes[writes.len() - 1]
+            .began
+            .saturating_duration_since(writes[0].ended);
+        let detail = format!("{} acknowledged writes of {span:.1?} are gone", writes.len());
+        match reported.filter(|_| round.troubles() > 0) {
+            Some(reported) if span <= reported + LOSS_SLACK => {}
+            Some(reported) => {
+                let detail = format!("{detail}, and the cluster reports a loss of {reported:.1?}");
+                return Err(Check::NothingIsLost.broken("loss-is-understated", service.name, detail));
+            }
+            None => return Err(Check::NothingIsLost.broken("rows-are-gone", service.name, detail)),
+        }
+    }
+    Ok(())
+}
+
+/// The greatest loss that the managers report for a failover or a promotion.
+fn reported_loss(world: &World) -> Outcome<Option<Duration>> {
+    let volume = world.volume()?;
+    let outcomes = volume["Outcomes"].as_array().into_iter().flatten();
+    let losses =
+        outcomes.filter(|outcome| ["failover", "promote", "promotion"].contains(&text(outcome, "Kind")));
+    Ok(losses
+        .filter_map(|outcome| outcome["TimeMs"].as_u64())
+        .max()
+        .map(Duration::from_millis))
+}
+
+/// A server acknowledges no write after its successor has acknowledged one.
+pub(crate) fn have_one_writer(round: &Round, service: &Service) -> Outcome {
+    let requests = round.world.requests.lock();
+    let writes = requests
+        .get(service.name)
+        .into_iter()
+        .flatten()
+        .filter(|write| write.began > round.began);
+    let mut turns: Vec<&str> = writes.filter_map(Request::server).collect();
+    turns.dedup();
+    let servers = turns.iter().collect::<BTreeSet<_>>().len();
+    // A fence is a timer, so it is late on a machine that stands still.
+    if turns.len() == servers || round.world.patience.has_stalled_since(round.began) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{servers} servers have acknowledged writes in {} turns",
+        turns.len()
+    );
+    Err(Check::OneWriter.broken("two-writers", service.name, detail))
+}
+
+/// Each job of the round has begun once. It may begin again if its host was lost, and never if its creation has failed.
+pub(crate) fn jobs_ran_once(round: &Round) -> Outcome {
+    let world = round.world;
+    let jobs = std::mem::take(&mut world.expected.lock().jobs);
+    let may_repeat = world
+        .cluster
+        .nodes()
+        .iter()
+        .any(|host| round.may_lose_tasks_of(host.number));
+    for (name, _) in jobs.iter().filter(|(_, is_created)| *is_created && !may_repeat) {
+        let tasks = world.patience.until(|| {
+            let list = world
+                .cluster
+                .ask(world.manager(), &format!("service ps {name}"))?
+                .out;
+            let tasks = world
+                .cluster
+                .read(world.manager(), &format!("service ps --format json {name}"))?;
+            if tasks
+                .iter()
+                .any(|task| task["Raw"]["Status"]["State"] == "complete")
+            {
+                return Ok(list);
+            }
+            Err(Check::SuccessHasItsEffect.broken("job-does-not-complete", "job", list))
+        })?;
+        let runs = std::fs::read_to_string(world.cluster.lan().join(name))
+            .unwrap_or_default()
+            .lines()
+            .count();
+        if runs != 1 {
+            return Err(Check::OneWriter.broken(
+                "job-ran-twice",
+                "job",
+                format!("it began {runs} times\n{tasks}"),
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,245 @@
+//! The hosts of one run, the commands that are typed on them, and the transcript of these commands.
+//!
+//! Each host has a disk of its own in memory, and its own files at `$SRV`. All hosts share the folder `$LAN`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use hosts::{CommandOutput, Host, Hosts, Program};
+use parking_lot::Mutex;
+use rustix::mount::{MountFlags, MountPropagationFlags};
+use serde_json::Value;
+
+use crate::programs::Programs;
+use crate::schedule::Schedule;
+use crate::violation::{Check, Outcome};
+use crate::workloads::FILES;
+
+/// Time limit of a command that only reads.
+const READ_LIMIT: Duration = Duration::from_secs(20);
+/// Characters of a command's last line that the transcript shows.
+const SHOWN_MAX: usize = 300;
+
+/// A process of a service, as the kernel lists it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Server {
+    pub(crate) service: String,
+    pub(crate) host: u8,
+    pub(crate) pid: i32,
+}
+
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) hosts: Hosts,
+    pub(crate) programs: Programs,
+    managers: usize,
+    began: Instant,
+    transcript: Mutex<Vec<String>>,
+}
+
+impl Cluster {
+    /// Makes the nodes of a schedule and a spare host, with their disks and files. No daemon runs yet.
+    pub(crate) fn new(programs: &Programs, schedule: &Schedule) -> Outcome<Self> {
+        let count = schedule.managers + schedule.workers + 1;
+        let cluster = Self {
+            hosts: Hosts::without_daemons(&programs.rswarm, count, "info,openraft=error")?,
+            programs: programs.clone(),
+            managers: schedule.managers.into(),
+            began: Instant::now(),
+            transcript: Mutex::default(),
+        };
+        mount_disk(&cluster.lan())?;
+        fs::create_dir(cluster.lan().join("share"))?;
+        fs::create_dir(cluster.srv())?;
+        let workload = Program::read(&programs.workload)?.content;
+        for host in cluster.hosts.all() {
+            mount_disk(&host.data())?;
+            let srv = host.dir().join("srv");
+            for (name, text) in FILES {
+                fs::create_dir_all(srv.join(name).parent().unwrap_or(&srv))?;
+                fs::write(srv.join(name), text)?;
+            }
+            fs::write(srv.join("image/app"), &workload)?;
+            fs::set_permissions(srv.join("image/app"), fs::Permissions::from_mode(0o755))?;
+            host.show(&srv, &cluster.srv());
+            fs::create_dir(host.dir().join("bin"))?;
+            symlink(programs.oldest(), host.dir().join("bin/rswarm-oldest"))?;
+            symlink(programs.previous(), host.dir().join("bin/rswarm-previous"))?;
+            install(host, &programs.rswarm)?;
+        }
+        Ok(cluster)
+    }
+
+    pub(crate) fn lan(&self) -> PathBuf {
+        self.hosts.dir().join("lan")
+    }
+
+    fn srv(&self) -> PathBuf {
+        self.hosts.dir().join("srv")
+    }
+
+    /// The hosts of the cluster, the managers first.
+    pub(crate) fn nodes(&self) -> &[Host] {
+        self.hosts.all().split_last().map_or(&[], |(_, nodes)| nodes)
+    }
+
+    pub(crate) fn managers(&self) -> &[Host] {
+        &self.nodes()[..self.managers]
+    }
+
+    pub(crate) fn is_manager(&self, host: &Host) -> bool {
+        usize::from(host.number) <= self.managers
+    }
+
+    pub(crate) fn first(&self) -> &Host {
+        self.hosts.host(1)
+    }
+
+    /// A host outside the cluster. Its daemon runs only while it is needed.
+    pub(crate) fn spare(&self) -> &Host {
+        &self.hosts.all()[self.nodes().len()]
+    }
+
+    pub(crate) fn node(&self, name: &str) -> Option<&Host> {
+        self.nodes().iter().find(|host| host.name == name)
+    }
+
+    /// Starts a daemon, and does not wait for it.
+    pub(crate) fn boot(&self, host: &Host) -> Outcome {
+        let socket = host.dir().join("docker.sock");
+        Ok(host.boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])?)
+    }
+
+    /// Adds a line to the transcript, and returns its number.
+    pub(crate) fn note(&self, line: &str) -> usize {
+        let mut transcript = self.transcript.lock();
+        transcript.push(format!("{:6.1}s  {line}", self.began.elapsed().as_secs_f64()));
+        transcript.len() - 1
+    }
+
+    pub(crate) fn transcript(&self) -> Vec<String> {
+        self.transcript.lock().clone()
+    }
+
+    /// Runs a line of the shell on a host, in `$SRV`, and adds it to the transcript. After `limit` it is interrupted, as by Ctrl-C.
+    pub(crate) fn type_on(&self, host: &Host, line: &str, limit: Duration) -> Outcome<CommandOutput> {
+        let number = self.note(&format!("{}# {line}", host.name));
+        let mut command = host.program("timeout");
+        command.args(["--signal=INT", "--kill-after=2", &limit.as_secs().to_string()]);
+        command.args(["sh", "-c", &format!("cd $SRV && {line}")]);
+        let path = std::env::var("PATH").unwrap_or_default();
+        command
+            .env_clear()
+            .env("PATH", format!("{}/bin:{path}", host.dir().display()))
+            .env("HOME", host.dir())
+            .env("SRV", self.srv())
+            .env("LAN", self.lan())
+            .env("DATA", host.data())
+            .env("RSWARM_SOCKET", host.socket())
+            .env(
+                "DOCKER_HOST",
+                format!("unix://{}/docker.sock", host.dir().display()),
+            );
+        let output = host.inside(|| hosts::run(command, None, limit + READ_LIMIT))??;
+        if !output.ok() {
+            self.transcript.lock()[number] += &format!("    # {}", last_words(&output));
+        }
+        Ok(output)
+    }
+
+    /// Runs a command that only reads, and returns the JSON values that it prints. The transcript does not show it.
+    pub(crate) fn read(&self, host: &Host, words: &str) -> Outcome<Vec<Value>> {
+        let output = self.ask(host, words)?;
+        let values = serde_json::Deserializer::from_str(&output.out).into_iter();
+        match values.collect::<Result<Vec<Value>, _>>() {
+            Ok(values) if output.ok() => Ok(values),
+            _ => {
+                let detail = format!("rswarm {words}: {}", last_words(&output));
+                Err(Check::ItHeals.broken("no-answer", &host.name, detail))
+            }
+        }
+    }
+
+    /// Like [`Self::read`], for any output and exit code.
+    pub(crate) fn ask(&self, host: &Host, words: &str) -> Outcome<CommandOutput> {
+        let mut command = Command::new(host.dir().join("bin/rswarm"));
+        command.arg("-H").arg(host.socket()).args(words.split(' '));
+        Ok(hosts::run(command, None, READ_LIMIT)?)
+    }
+
+    /// The processes of all services on the nodes.
+    pub(crate) fn servers(&self) -> BTreeSet<Server> {
+        let mut servers = BTreeSet::new();
+        for host in self.nodes() {
+            for (pid, line) in host.container_processes() {
+                if let ["/app", "serve", service, ..] = line.split(' ').collect::<Vec<_>>()[..] {
+                    servers.insert(Server {
+                        service: service.to_owned(),
+                        host: host.number,
+                        pid,
+                    });
+                }
+            }
+        }
+        servers
+    }
+
+    /// Switches a host off, and on again with an empty disk. Its daemon does not run then.
+    pub(crate) fn erase(&self, host: &Host) -> Outcome {
+        self.note(&format!("{} is switched off, and gets an empty disk", host.name));
+        self.hosts.cut_power(host)?;
+        rustix::mount::unmount(host.data(), rustix::mount::UnmountFlags::DETACH)?;
+        mount_disk(&host.data())?;
+        Ok(self.hosts.restore_power(host)?)
+    }
+}
+
+/// Makes a program the `rswarm` of a host, for commands and for the next daemon.
+pub(crate) fn install(host: &Host, program: &Path) -> Outcome {
+    host.install(program);
+    symlink(program, host.dir().join("bin/new"))?;
+    Ok(fs::rename(
+        host.dir().join("bin/new"),
+        host.dir().join("bin/rswarm"),
+    )?)
+}
+
+/// Mounts a small disk in memory. All hosts see what is mounted in it later.
+fn mount_disk(folder: &Path) -> Outcome {
+    fs::create_dir_all(folder)?;
+    rustix::mount::mount(
+        "disk",
+        folder,
+        "tmpfs",
+        MountFlags::empty(),
+        c"size=400m,mode=755",
+    )?;
+    Ok(rustix::mount::mount_change(
+        folder,
+        MountPropagationFlags::SHARED,
+    )?)
+}
+
+/// The exit code of a command, and the last line of its errors or else of its output.
+pub(crate) fn last_words(output: &CommandOutput) -> String {
+    let last = output
+        .out
+        .lines()
+        .chain(output.err.lines())
+        .rfind(|line| !line.trim().is_empty());
+    let last: String = last.unwrap_or_default().chars().take(SHOWN_MAX).collect();
+    format!(
+        "exit code {} after {:.1?}: {last}",
+        output.code.unwrap_or(-1),
+        output.took
+    )
+}
+
+/// The text in a field of a JSON object, or nothing.
+pub(crate) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap_or_default()
+}

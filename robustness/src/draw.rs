@@ -1,0 +1,146 @@
+//! Makes a schedule from a seed. The same seed gives the same schedule, as long as the catalogue is the same.
+
+use crate::action::{Action, Place};
+use crate::catalogue;
+use crate::schedule::{Event, Schedule};
+use crate::steps::cluster::UPGRADE;
+use crate::workloads::Workload;
+
+const ROUNDS: usize = 4;
+/// Managers and workers.
+const SHAPES: &[(u8, u8)] = &[(3, 1), (3, 1), (3, 1), (3, 2), (1, 2)];
+
+/// The generator SplitMix64.
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        usize::try_from((mixed ^ (mixed >> 31)) >> 32).unwrap_or_default() % bound
+    }
+
+    fn one_in(&mut self, cases: usize) -> bool {
+        self.below(cases) == 0
+    }
+
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
+        (!choices.is_empty()).then(|| choices[self.below(choices.len())].clone())
+    }
+}
+
+/// The schedule of a seed. All workloads run, but its steps work on only one or two, with a part of the steps and faults.
+pub fn draw(seed: u64) -> Schedule {
+    let dice = &mut Dice(seed);
+    let (managers, workers) = dice.pick(SHAPES).unwrap_or_default();
+    let mut schedule = Schedule {
+        managers,
+        workers,
+        workloads: Workload::ALL.to_vec(),
+        rounds: Vec::new(),
+    };
+    let main = dice.pick(&[Workload::Web, Workload::Ledger, Workload::Project]);
+    let focus = [main, dice.pick(&Workload::ALL)];
+
+    let (mut steps, mut faults) = (Vec::new(), Vec::new());
+    for action in catalogue::actions().filter(|action| action.name != UPGRADE) {
+        let is_used = match action.workload {
+            Some(_) => focus.contains(&action.workload) && !dice.one_in(3),
+            None => dice.one_in(2),
+        };
+        if is_used {
+            // An action with more variants comes more often.
+            let list = if action.is_fault() {
+                &mut faults
+            } else {
+                &mut steps
+            };
+            list.extend(std::iter::repeat_n(action, action.variants.len().max(1)));
+        }
+    }
+    if dice.one_in(6) {
+        let upgrade = catalogue::actions().filter(|action| action.name == UPGRADE);
+        let round = upgrade
+            .map(|action| event(dice, action, &schedule, main))
+            .map(|event| Event { seconds: 0, ..event });
+        let round = round.collect();
+        schedule.rounds.push(round);
+    }
+    for _ in 0..ROUNDS {
+        let mut round = Vec::new();
+        for (actions, counts) in [(&steps, &[1, 2, 2, 3][..]), (&faults, &[0, 0, 1, 1, 1, 2])] {
+            for _ in 0..dice.pick(counts).unwrap_or_default() {
+                round.extend(
+                    dice.pick(actions)
+                        .map(|action| event(dice, action, &schedule, main)),
+                );
+            }
+        }
+        round.sort_by_key(|event| event.at);
+        schedule.rounds.push(round);
+    }
+    schedule
+}
+
+fn event(dice: &mut Dice, action: &Action, schedule: &Schedule, main: Option<Workload>) -> Event {
+    let hosts = |numbers: std::ops::RangeInclusive<u8>| {
+        numbers.map(|number| format!("h{number}")).collect::<Vec<_>>()
+    };
+    let last = schedule.managers + schedule.workers;
+    let places = match action.place {
+        Place::First => Vec::new(),
+        Place::Manager => hosts(1..=schedule.managers),
+        Place::Worker => hosts(schedule.managers + 1..=last),
+        Place::Standby => vec!["standby".to_owned()],
+        Place::Node if dice.one_in(4) => vec!["leader".to_owned()],
+        Place::Node if dice.one_in(3) => hosts(1..=last),
+        Place::Node => main
+            .into_iter()
+            .flat_map(Workload::services)
+            .map(|service| service.name.to_owned())
+            .collect(),
+    };
+    let interruptions: &[u32] = if dice.one_in(8) { &[1, 2] } else { &[] };
+    Event {
+        // The events of a round begin close to each other, so that faults hit work that is under way.
+        at: dice.pick(&[0, 0, 1, 1, 2, 3]).unwrap_or_default(),
+        action: action.name.to_owned(),
+        variant: dice.pick(action.variants).unwrap_or_default().to_owned(),
+        place: dice.pick(&places).unwrap_or_default(),
+        seconds: dice
+            .pick(if action.is_fault() {
+                action.lasts
+            } else {
+                interruptions
+            })
+            .unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schedule_is_read_back_from_its_text() {
+        for seed in 0..200 {
+            assert_eq!(draw(seed).to_string().parse(), Ok(draw(seed)), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn seeds_draw_every_variant_of_every_action() {
+        let events: Vec<Event> = (0..200).flat_map(|seed| draw(seed).rounds).flatten().collect();
+        assert!(events.iter().all(|event| catalogue::action_of(event).is_some()));
+        for action in catalogue::actions() {
+            let variants = action
+                .variants
+                .iter()
+                .map(|variant| format!("{} {variant}", action.name));
+            for name in variants.chain([action.name.to_owned()]) {
+                assert!(events.iter().any(|event| event.is(&name)), "{name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Faults of disks and file servers.
+
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::thread::sleep;
+
+use rustix::mount::{MountFlags, UnmountFlags};
+
+use crate::action::{Action, Harm, Place, Turn};
+use crate::checks::{absence, rest};
+use crate::violation::Outcome;
+use crate::workloads::{IMAGE, VOLUME, Workload};
+
+const LEDGER: Action = Action {
+    workload: Some(Workload::Ledger),
+    lasts: &[8],
+    ..Action::USUAL
+};
+
+pub(crate) const FAULTS: &[Action] = &[
+    Action {
+        name: "disk-full",
+        place: Place::Node,
+        harm: Harm::Host,
+        lasts: &[8, 25],
+        run: fill,
+        ..Action::USUAL
+    },
+    Action {
+        name: "copy-damaged",
+        variants: &["byte", "file"],
+        place: Place::Standby,
+        run: damage,
+        ..LEDGER
+    },
+    Action {
+        name: "share-unmounted",
+        place: Place::First,
+        run: unmount_share,
+        ..LEDGER
+    },
+    Action {
+        name: "file-server-silent",
+        place: Place::Node,
+        lasts: &[8],
+        run: silence_file_server,
+        ..Action::USUAL
+    },
+];
+
+fn fill(turn: &Turn) -> Outcome {
+    let world = turn.world;
+    world.attempt(
+        turn.host,
+        "fallocate -l $(df -B1 --output=avail $DATA | tail -1) $DATA/filler; cat /dev/zero >>$DATA/filler",
+    )?;
+    sleep(turn.time);
+    let checked = absence::of_room(turn);
+    world.insist(turn.host, "rm -f $DATA/filler")?;
+    // A manager that cannot write its log may end. The init system starts it again.
+    if !turn.host.is_up() {
+        world.start(turn.host)?;
+    }
+    checked
+}
+
+/// A standby loses a file, as after a repair of its file system, or a file changes and keeps its time.
+fn damage(turn: &Turn) -> Outcome {
+    let change = match turn.variant {
+        "file" => "rm table",
+        _ => {
+            "touch -r table $SRV/time && printf A | dd of=table conv=notrunc status=none && touch -r $SRV/time table"
+        }
+    };
+    turn.world
+        .attempt(
+            turn.host,
+            &format!("cd $DATA/volumes/{VOLUME}/copy/files && {change}"),
+        )
+        .map(drop)
+}
+
+/// The folder of the backups is empty, as a mount point without its file server is.
+fn unmount_share(turn: &Turn) -> Outcome {
+    let (world, share) = (turn.world, turn.world.cluster.lan().join("share"));
+    world.cluster.note("all hosts# mount -t tmpfs empty $LAN/share");
+    rustix::mount::mount("empty", &share, "tmpfs", MountFlags::RDONLY, None)?;
+    sleep(turn.time);
+    let checked = absence::of_the_backups(turn);
+    world.cluster.note("all hosts# umount $LAN/share");
+    rustix::mount::unmount(&share, UnmountFlags::DETACH)?;
+    checked
+}
+
+/// The tasks of one service need a folder whose file server never answers. Other tasks still start.
+fn silence_file_server(turn: &Turn) -> Outcome {
+    let (world, name) = (turn.world, format!("media{}", turn.world.fresh()));
+    let folder = world.cluster.lan().join(&name);
+    fs::create_dir(&folder)?;
+    // Nobody reads the requests of this mount. They fail when the device is closed.
+    let device = File::options().read(true).write(true).open("/dev/fuse")?;
+    let options = CString::new(format!(
+        "fd={},rootmode=40000,user_id=0,group_id=0",
+        device.as_raw_fd()
+    ));
+    world
+        .cluster
+        .note(&format!("the file server of $LAN/{name} stops answering"));
+    rustix::mount::mount(
+        "silent",
+        &folder,
+        "fuse",
+        MountFlags::empty(),
+        options.ok().as_deref(),
+    )?;
+    let place = format!(
+        "--constraint node.hostname=={} --mount type=bind,src=$LAN/{name}/films,dst=/films",
+        turn.host.name
+    );
+    world.attempt(
+        world.manager(),
+        &format!("rswarm service create -d --name {name} --replicas 12 {place} {IMAGE}:1"),
+    )?;
+    sleep(turn.time);
+    let checked = if turn.round.troubles() == 0 {
+        rest::new_tasks_start(world)
+    } else {
+        Ok(())
+    };
+    world.cluster.note(&format!("the requests to $LAN/{name} fail"));
+    drop(device);
+    rustix::mount::unmount(&folder, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+    world
+        .expected
+        .lock()
+        .afterwards
+        .push(format!("rswarm service rm {name}"));
+    checked
+}

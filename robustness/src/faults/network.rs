@@ -1,0 +1,86 @@
+//! Faults of the network between the hosts, and of clients.
+
+use std::thread::sleep;
+
+use super::host::stay_lost;
+use crate::action::{Action, Harm, Place, Turn};
+use crate::clients::{self, Door};
+use crate::violation::Outcome;
+use crate::workloads::Workload;
+
+/// The UDP port for the packets of containers.
+const DATA_PORT: u16 = 4789;
+
+const NETWORK: Action = Action {
+    place: Place::Node,
+    harm: Harm::Host,
+    lasts: &[2, 8, 25],
+    ..Action::USUAL
+};
+
+pub(crate) const FAULTS: &[Action] = &[
+    Action {
+        name: "network-cut",
+        variants: &["both", "inward", "outward"],
+        run: cut,
+        ..NETWORK
+    },
+    Action {
+        name: "containers-cut",
+        run: cut_containers,
+        ..NETWORK
+    },
+    Action {
+        name: "client-stalls",
+        workload: Some(Workload::Web),
+        place: Place::Node,
+        lasts: &[45],
+        run: stall,
+        ..Action::USUAL
+    },
+];
+
+/// Clients still reach the host.
+fn cut(turn: &Turn) -> Outcome {
+    let (cluster, host) = (&turn.world.cluster, turn.host);
+    let set = |is_lost| -> Outcome {
+        for other in cluster.nodes().iter().filter(|other| other.number != host.number) {
+            cluster
+                .hosts
+                .lose(other, host, is_lost && turn.variant != "outward")?;
+            cluster
+                .hosts
+                .lose(host, other, is_lost && turn.variant != "inward")?;
+        }
+        Ok(())
+    };
+    turn.note(&format!(
+        " loses its packets with the other hosts ({})",
+        turn.variant
+    ));
+    set(true)?;
+    let checked = stay_lost(turn);
+    turn.note(" has its network again");
+    set(false)?;
+    checked
+}
+
+fn cut_containers(turn: &Turn) -> Outcome {
+    let hosts = &turn.world.cluster.hosts;
+    turn.note(&format!("# iptables -I INPUT -p udp --dport {DATA_PORT} -j DROP"));
+    hosts.lose_udp(turn.host, DATA_PORT, true)?;
+    sleep(turn.time);
+    turn.note("# iptables -D INPUT 1");
+    Ok(hosts.lose_udp(turn.host, DATA_PORT, false)?)
+}
+
+/// A client opens a stream through each route, and reads nothing.
+fn stall(turn: &Turn) -> Outcome {
+    turn.note("# curl -N -H 'Host: feed.test' localhost/stream | sleep infinity &");
+    let routes = Workload::Web.services().map(Door::of);
+    let _streams: Vec<_> = routes
+        .map(|door| clients::open(turn.host.address(), door, "/stream"))
+        .collect();
+    sleep(turn.time);
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! The faults of rswarm that are known and not mended yet. Remove an entry together with its fault.
+//!
+//! Each entry is as narrow as its fault allows, so that it hides no other one.
+
+use crate::schedule::Event;
+use crate::violation::Violation;
+
+struct Known {
+    name: &'static str,
+    /// The violation has one of these symptoms, and this subject.
+    symptoms: &'static [&'static str],
+    subject: &'static str,
+    /// One of these actions is in the round of the violation. An action may be followed by its variant.
+    during: &'static [&'static str],
+    /// If there are any, one of these actions is in that round or in an earlier one.
+    after: &'static [&'static str],
+}
+
+const KNOWN: &[Known] = &[
+    Known {
+        name: "a move ends on a node that cannot start the task",
+        symptoms: &["port-is-dead"],
+        subject: "bank_db",
+        during: &["ledger-move path-is-missing"],
+        after: &[],
+    },
+    Known {
+        name: "a rollback ends the backups without a word",
+        symptoms: &["backups-end-silently"],
+        subject: "bank_db",
+        during: &["ledger-redeploy rollback"],
+        after: &[],
+    },
+    Known {
+        name: "down removes a stack that has the name of the folder",
+        symptoms: &["port-is-dead"],
+        subject: "site_web",
+        during: &["project-namesake"],
+        after: &[],
+    },
+    Known {
+        name: "up does not run a new migration",
+        symptoms: &["/file/db/schema"],
+        subject: "notes_app",
+        during: &["project-up migration"],
+        after: &[],
+    },
+    Known {
+        name: "a service runs on a host that lacks the files of its absolute folder",
+        symptoms: &["/file/photos/cat"],
+        subject: "notes_front",
+        during: &["project-up absolute-folder"],
+        after: &[],
+    },
+];
+
+/// The name of the known fault that a violation in the last of these rounds shows.
+pub(crate) fn name_of(violation: &Violation, rounds: &[Vec<Event>]) -> Option<&'static str> {
+    let has =
+        |events: &[Event], names: &[&str]| events.iter().any(|event| names.iter().any(|name| event.is(name)));
+    let matches = |known: &&Known| {
+        known.symptoms.contains(&violation.symptom)
+            && known.subject == violation.subject
+            && rounds.last().is_some_and(|round| has(round, known.during))
+            && (known.after.is_empty() || rounds.iter().any(|round| has(round, known.after)))
+    };
+    KNOWN.iter().find(matches).map(|known| known.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalogue;
+    use crate::schedule::Schedule;
+    use crate::violation::Check;
+
+    #[test]
+    fn known_faults_name_actions_that_exist() {
+        for name in KNOWN
+            .iter()
+            .flat_map(|known| known.during.iter().chain(known.after))
+        {
+            let (action, variant) = name.split_once(' ').unzip();
+            let found = catalogue::actions().find(|found| found.name == action.unwrap_or(name));
+            assert!(
+                found.is_some_and(|found| variant.is_none_or(|variant| found.variants.contains(&variant))),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_known_fault_hides_no_other_symptom_service_action_or_round() {
+        let Some(known) = KNOWN.iter().find(|known| known.after.is_empty()) else {
+            return;
+        };
+        let event = format!("0s {}", known.during[0].replace(' ', " as="));
+        for (symptom, subject, rounds, is_known) in [
+            (known.symptoms[0], known.subject, event.clone(), true),
+            ("other", known.subject, event.clone(), false),
+            (known.symptoms[0], "other", event.clone(), false),
+            (known.symptoms[0], known.subject, "0s other".to_owned(), false),
+            (
+                known.symptoms[0],
+                known.subject,
+                format!("{event}\nround\n0s other"),
+                false,
+            ),
+        ] {
+            let schedule: Schedule = format!("managers 1\nround\n{rounds}").parse().unwrap();
+            let found = name_of(&Check::ItHeals.broken(symptom, subject, ""), &schedule.rounds);
+            assert_eq!(found.is_some(), is_known, "{symptom} {subject} {rounds}");
+        }
+    }
+}

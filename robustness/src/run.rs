@@ -1,0 +1,333 @@
+//! Runs one schedule: sets the cluster up, plays each round, and checks it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hosts::Host;
+use parking_lot::Mutex;
+
+use crate::action::{Harm, Planned, Round, Turn};
+use crate::checks::{self, backups, leftovers, rest};
+use crate::cluster::{Cluster, install, text};
+use crate::patience::Patience;
+use crate::programs::Programs;
+use crate::schedule::{Event, Schedule};
+use crate::steps::cluster::UPGRADE;
+use crate::violation::{Check, Outcome, Violation};
+use crate::workloads::{Service, Workload};
+use crate::world::{World, deployed};
+use crate::{catalogue, clients, known};
+
+/// A violation, and where it was found.
+#[derive(Debug, Clone)]
+pub struct Failure {
+    pub(crate) violation: Violation,
+    /// The number of rounds that had begun.
+    pub(crate) rounds: usize,
+    /// The name of the known fault that it shows.
+    pub known: Option<&'static str>,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.known {
+            Some(name) => write!(f, "round {}, known: {name}", self.rounds),
+            None => write!(f, "round {}: {}", self.rounds, self.violation),
+        }
+    }
+}
+
+/// What a run has done and found.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The violations, in the order in which they were found.
+    pub failures: Vec<Failure>,
+    /// The commands and faults, each with its time and its host.
+    pub transcript: Vec<String>,
+    /// The name and the log of each host.
+    pub logs: Vec<(String, String)>,
+    /// Each step and each fault that were under way at the same time.
+    pub(crate) overlaps: Vec<(&'static str, &'static str)>,
+    /// The rounds in which the machine stalled, which excuses much.
+    pub stalled_rounds: usize,
+}
+
+impl Report {
+    /// The first failure that is no known fault.
+    pub fn new_failure(&self) -> Option<&Failure> {
+        self.failures.iter().find(|failure| failure.known.is_none())
+    }
+
+    fn add(&mut self, outcomes: impl IntoIterator<Item = Outcome>, rounds: &[Vec<Event>]) {
+        for violation in outcomes.into_iter().filter_map(Result::err) {
+            let known = known::name_of(&violation, rounds);
+            self.failures.push(Failure {
+                violation,
+                rounds: rounds.len(),
+                known,
+            });
+        }
+    }
+
+    /// Whether a failure has left the cluster in a state about which the checks know nothing.
+    fn is_spoiled(&self) -> bool {
+        let passing = [
+            Check::BystandersAreSpared,
+            Check::ItTellsTheTruth,
+            Check::OneWriter,
+            Check::StrangersStayOutside,
+        ];
+        self.failures
+            .iter()
+            .any(|failure| !passing.contains(&failure.violation.check))
+    }
+}
+
+/// Runs a schedule on new hosts, and removes them. `patience` is the time that the cluster may take for anything. This needs root.
+pub fn run(programs: &Programs, schedule: &Schedule, patience: Duration) -> Report {
+    let mut report = Report::default();
+    let outcome = Cluster::new(programs, schedule).and_then(|cluster| {
+        let world = World::new(cluster, &schedule.workloads, Patience::new(patience));
+        // The clients are on a machine of their own, which reaches only these hosts.
+        let played = hosts::inside(&world.cluster.hosts.outside(), || {
+            play(&world, schedule, &mut report)
+        });
+        report.transcript = world.cluster.transcript();
+        report.logs = (world.cluster.hosts.all().iter())
+            .map(|host| (host.name.clone(), host.whole_log()))
+            .collect();
+        played.map_err(hosts::HostsError::from)?
+    });
+    report.add([outcome], &[]);
+    report
+}
+
+/// Ends the clients, also after a panic.
+struct Running<'a>(&'a AtomicBool);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}
+
+fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
+    let is_running = &AtomicBool::new(true);
+    thread::scope(|scope| {
+        let running = Running(is_running);
+        scope.spawn(|| {
+            while is_running.load(Ordering::Relaxed) {
+                world.patience.tick();
+            }
+        });
+        set_up(world, schedule)?;
+        for service in world.services() {
+            scope.spawn(move || visit(world, service, is_running));
+        }
+        for (index, events) in schedule.rounds.iter().enumerate() {
+            world.cluster.note(&format!("round {}", index + 1));
+            let outcomes = play_round(world, events, report).unwrap_or_else(|violation| vec![Err(violation)]);
+            report.add(outcomes, &schedule.rounds[..=index]);
+            if report.is_spoiled() {
+                return Ok(());
+            }
+        }
+        drop(running);
+        world.cluster.note("the end");
+        let end = backups::of_cluster(world, |_| Ok(())).and_then(|()| leftovers::after_removal(world));
+        report.add([end], &schedule.rounds);
+        Ok(())
+    })
+}
+
+/// Does the same for all items at the same time.
+fn side_by_side<T: Sync>(items: &[T], work: impl Fn(&T) -> Outcome + Sync) -> Vec<Outcome> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
+        let panicked = |_| Err(Check::TheTestWorks.broken("panic", "the test", "a thread has panicked"));
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(panicked))
+            .collect()
+    })
+}
+
+fn set_up(world: &World, schedule: &Schedule) -> Outcome {
+    let (cluster, first) = (&world.cluster, world.cluster.first());
+    let begins_earlier = schedule.rounds.iter().flatten().any(|event| event.is(UPGRADE));
+    let prepare = |host: &Host| {
+        if begins_earlier {
+            install(host, cluster.programs.previous())?;
+        }
+        world.start(host)?;
+        world.build_images(host)
+    };
+    side_by_side(cluster.nodes(), prepare)
+        .into_iter()
+        .collect::<Outcome>()?;
+    world.insist(
+        first,
+        &format!("rswarm swarm init --advertise-addr {}", first.address()),
+    )?;
+    for host in &cluster.nodes()[1..] {
+        world.join(host, first)?;
+    }
+    let deploy = |workload: &Workload| {
+        for line in workload.preparation() {
+            world.insist(first, line)?;
+        }
+        world.insist(first, &workload.deploy("0"))?;
+        world.expected.lock().learn(&deployed(*workload, "0"), true);
+        Ok(())
+    };
+    side_by_side(&world.workloads, deploy)
+        .into_iter()
+        .collect::<Outcome>()?;
+    rest::comes(world)
+}
+
+/// The client of one service. It asks each host in turn.
+fn visit(world: &World, service: &'static Service, is_running: &AtomicBool) {
+    let hosts = world.cluster.nodes().iter().cycle().enumerate();
+    for (number, host) in hosts.take_while(|_| is_running.load(Ordering::Relaxed)) {
+        let request = clients::visit(service, host.address(), number);
+        world
+            .requests
+            .lock()
+            .entry(service.name)
+            .or_default()
+            .push(request);
+        world.patience.tick();
+    }
+}
+
+fn play_round(world: &World, events: &[Event], report: &mut Report) -> Outcome<Vec<Outcome>> {
+    let events = events
+        .iter()
+        .map(|event| plan(world, event))
+        .collect::<Outcome<_>>()?;
+    world.expected.lock().begin_round();
+    let (before, round) = (
+        world.cluster.servers(),
+        Round {
+            world,
+            events,
+            began: Instant::now(),
+        },
+    );
+
+    // The steps of a workload wait for each other, and so do the troubles of a host.
+    let queues: BTreeMap<_, _> = round
+        .events
+        .iter()
+        .map(|planned| (queue_of(planned), Mutex::new(())))
+        .collect();
+    let spans = Mutex::new(Vec::new());
+    let mut outcomes = side_by_side(&round.events, |planned| {
+        thread::sleep(Duration::from_secs(planned.event.at.into()));
+        let queue = queue_of(planned);
+        let _held = queue.is_some().then(|| queues[&queue].lock());
+        let began = Instant::now();
+        let outcome = take_turn(&round, planned);
+        spans.lock().push((planned.action, began, Instant::now()));
+        outcome
+    });
+    let spans = spans.into_inner();
+    for (step, begin, end) in spans.iter().filter(|(action, ..)| !action.is_fault()) {
+        let faults = spans
+            .iter()
+            .filter(|(fault, from, to)| fault.is_fault() && from < end && begin < to);
+        report
+            .overlaps
+            .extend(faults.map(|(fault, ..)| (step.name, fault.name)));
+    }
+
+    match rest::comes(world) {
+        Ok(()) => outcomes.extend(checks::after(&round, &before)),
+        Err(violation) => outcomes.extend([Err(violation), leftovers::no_panic(world)]),
+    }
+    report.stalled_rounds += usize::from(world.patience.has_stalled_since(round.began));
+    let afterwards = std::mem::take(&mut world.expected.lock().afterwards);
+    for line in afterwards {
+        world.attempt(world.manager(), &line)?;
+    }
+    Ok(outcomes)
+}
+
+fn is_trouble(planned: &Planned) -> bool {
+    matches!(planned.action.harm, Harm::Drain | Harm::Daemon | Harm::Host)
+}
+
+fn queue_of(planned: &Planned) -> Option<String> {
+    match planned.action.workload {
+        _ if is_trouble(planned) => Some(planned.host.name.clone()),
+        Some(workload) if !planned.action.is_fault() => Some(workload.name().to_owned()),
+        Some(_) | None => None,
+    }
+}
+
+fn take_turn(round: &Round, planned: &Planned) -> Outcome {
+    let Planned { event, action, host } = *planned;
+    let time = Duration::from_secs(event.seconds.into());
+    let turn = Turn {
+        world: round.world,
+        round,
+        host,
+        variant: &event.variant,
+        time,
+        workload: action.workload,
+    };
+    if !is_trouble(planned) {
+        return (action.run)(&turn);
+    }
+    round.world.troubled.lock().insert(host.number);
+    let outcome = (action.run)(&turn);
+    round.world.troubled.lock().remove(&host.number);
+    outcome
+}
+
+/// Finds the action and the host of an event.
+fn plan<'a>(world: &'a World, event: &'a Event) -> Outcome<Planned<'a>> {
+    let invalid =
+        |problem: &str| Check::TheTestWorks.broken("schedule", "the test", format!("{event}: {problem}"));
+    let action = catalogue::action_of(event).ok_or_else(|| invalid("there is no such action or variant"))?;
+    if action.workload.is_some_and(|workload| !world.has(workload)) {
+        return Err(invalid("the schedule lacks its workload"));
+    }
+    let names: BTreeSet<String> = match event.place.as_str() {
+        "" => [world.cluster.first().name.clone()].into(),
+        "leader" => {
+            let nodes = world
+                .patience
+                .until(|| world.cluster.read(world.manager(), "node ls --format json"))?;
+            let leaders = nodes.iter().filter(|node| node["ManagerStatus"] == "Leader");
+            let leader = leaders.map(|node| text(node, "Hostname")).next();
+            // During an election, any manager may become the leader.
+            [leader.unwrap_or(&world.cluster.first().name).to_owned()].into()
+        }
+        "standby" => rest::standbys(&world.patience.until(|| world.volume())?)
+            .map(str::to_owned)
+            .collect(),
+        place => {
+            let servers = world
+                .cluster
+                .servers()
+                .into_iter()
+                .filter(|server| server.service == place);
+            servers
+                .map(|server| format!("h{}", server.host))
+                .chain([place.to_owned()])
+                .collect()
+        }
+    };
+    // The last host is a worker, if any of them is.
+    let host = names.iter().rev().find_map(|name| world.cluster.node(name));
+    Ok(Planned {
+        event,
+        action,
+        host: host.ok_or_else(|| invalid("no host is at this place"))?,
+    })
+}

@@ -1,0 +1,181 @@
+//! A schedule, and its form as text.
+//!
+//! ```text
+//! managers 3
+//! workers 1
+//! workloads web ledger
+//!
+//! round
+//! 0s web-update as=docker
+//! 1s daemon-stop on=bank_db for=8s
+//! ```
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::workloads::Workload;
+
+/// Most hosts in a cluster. One more host is a spare.
+const NODES_MAX: u8 = 8;
+
+/// Everything that one run does.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Schedule {
+    pub(crate) managers: u8,
+    pub(crate) workers: u8,
+    pub(crate) workloads: Vec<Workload>,
+    /// The events of a round overlap. After each round, the cluster must come to rest.
+    pub(crate) rounds: Vec<Vec<Event>>,
+}
+
+/// One step or fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Event {
+    /// Seconds after the start of the round.
+    pub(crate) at: u32,
+    pub(crate) action: String,
+    /// One of the variants of the action, or empty.
+    pub(crate) variant: String,
+    /// A host such as `h2`, `leader`, `standby`, or a service for the host that runs it when the round begins. Empty is `h1`.
+    pub(crate) place: String,
+    /// The duration of a fault. A step is interrupted after this time, unless it is 0.
+    pub(crate) seconds: u32,
+}
+
+impl Event {
+    /// Whether `name` is the action of this event, alone or followed by its variant.
+    pub(crate) fn is(&self, name: &str) -> bool {
+        name == self.action || name.split_once(' ') == Some((&self.action, &self.variant))
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}s {}", self.at, self.action)?;
+        for (key, value) in [("as", &self.variant), ("on", &self.place)] {
+            if !value.is_empty() {
+                write!(f, " {key}={value}")?;
+            }
+        }
+        if self.seconds > 0 {
+            write!(f, " for={}s", self.seconds)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "managers {}\nworkers {}\nworkloads",
+            self.managers, self.workers
+        )?;
+        for workload in &self.workloads {
+            write!(f, " {}", workload.name())?;
+        }
+        writeln!(f)?;
+        for round in &self.rounds {
+            writeln!(f, "\nround")?;
+            for event in round {
+                writeln!(f, "{event}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Schedule {
+    type Err = String;
+
+    /// Reads the form that `Display` writes. `#` begins a comment.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut schedule = Self::default();
+        for (index, line) in text.lines().enumerate() {
+            let words: Vec<&str> = line
+                .split('#')
+                .next()
+                .unwrap_or_default()
+                .split_whitespace()
+                .collect();
+            (schedule.read_line(&words)).map_err(|problem| format!("line {}: {problem}", index + 1))?;
+        }
+        if schedule.managers == 0 || schedule.managers.saturating_add(schedule.workers) > NODES_MAX {
+            return Err(format!(
+                "a schedule needs a manager, and has at most {NODES_MAX} nodes"
+            ));
+        }
+        Ok(schedule)
+    }
+}
+
+impl Schedule {
+    fn read_line(&mut self, words: &[&str]) -> Result<(), String> {
+        let count = |text: &str| text.parse().map_err(|_| format!("{text} is no number of hosts"));
+        match *words {
+            [] => {}
+            ["managers", number] => self.managers = count(number)?,
+            ["workers", number] => self.workers = count(number)?,
+            ["workloads", ref names @ ..] => {
+                for name in names {
+                    let workload = Workload::ALL
+                        .into_iter()
+                        .find(|workload| workload.name() == *name);
+                    (self.workloads).push(workload.ok_or(format!("there is no workload {name}"))?);
+                }
+            }
+            ["round"] => self.rounds.push(Vec::new()),
+            [at, action, ref settings @ ..] => {
+                let event = read_event(at, action, settings)?;
+                let round = self.rounds.last_mut();
+                round
+                    .ok_or("an event needs the line `round` before it")?
+                    .push(event);
+            }
+            [word] => return Err(format!("{word} is neither a setting nor an event")),
+        }
+        Ok(())
+    }
+}
+
+fn read_event(at: &str, action: &str, settings: &[&str]) -> Result<Event, String> {
+    let seconds = |text: &str| {
+        let number = text.strip_suffix('s').and_then(|number| number.parse().ok());
+        number.ok_or(format!("{text} is no time such as 5s"))
+    };
+    let mut event = Event {
+        at: seconds(at)?,
+        action: action.to_owned(),
+        ..Event::default()
+    };
+    for setting in settings {
+        match setting.split_once('=') {
+            Some(("as", variant)) => variant.clone_into(&mut event.variant),
+            Some(("on", place)) => place.clone_into(&mut event.place),
+            Some(("for", time)) => event.seconds = seconds(time)?,
+            _ => return Err(format!("{setting} begins with none of as=, on= and for=")),
+        }
+    }
+    Ok(event)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_in_a_schedule_is_named() {
+        for (text, problem) in [
+            ("workers 2", "a schedule needs a manager"),
+            ("managers 3\nworkers 255", "a schedule needs a manager"),
+            ("managers many", "line 1: many is no number"),
+            ("workloads web mail", "line 1: there is no workload mail"),
+            ("managers 1\n0s job", "line 2: an event needs"),
+            ("round\n0 job", "line 2: 0 is no time"),
+            ("round\n0s job at=h2", "line 2: at=h2 begins with none"),
+        ] {
+            let found = text.parse::<Schedule>().unwrap_err();
+            assert!(found.starts_with(problem), "{text}: {found}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Steps with the token of the stack `shop`.
+
+use crate::action::{Action, Harm, Turn};
+use crate::cluster::last_words;
+use crate::violation::{Check, Outcome};
+use crate::workloads::{VOLUME, WITH_TOKEN, Workload};
+use crate::world::deployed;
+
+const TENANT: Action = Action {
+    workload: Some(Workload::Tenant),
+    ..Action::USUAL
+};
+
+pub(crate) const STEPS: &[Action] = &[
+    Action {
+        name: "tenant-deploy",
+        harm: Harm::Rollout,
+        run: deploy,
+        ..TENANT
+    },
+    Action {
+        name: "tenant-strays",
+        variants: &["services", "volumes"],
+        run: stray,
+        ..TENANT
+    },
+];
+
+fn deploy(turn: &Turn) -> Outcome {
+    let version = turn.world.fresh();
+    turn.change(
+        &Workload::Tenant.deploy(&version),
+        &deployed(Workload::Tenant, &version),
+    )
+    .map(drop)
+}
+
+/// The token names objects of other stacks. Each command must fail.
+fn stray(turn: &Turn) -> Outcome {
+    let mut lines = Vec::new();
+    if turn.variant == "volumes" {
+        for volume in [VOLUME, "notes_store"] {
+            let verbs = ["inspect --cluster", "history", "snapshot", "move"];
+            lines.extend(verbs.map(|verb| format!("volume {verb} {volume}")));
+        }
+    } else {
+        for service in ["site_web", "bank_db", "notes_db"] {
+            let verbs = [
+                "inspect",
+                "logs",
+                "history",
+                "update -d --force",
+                "rollback -d",
+                "rm",
+            ];
+            lines.extend(verbs.map(|verb| format!("service {verb} {service}")));
+            lines.push(format!("exec {service}.1 /app copy /app /copy"));
+        }
+    }
+    for line in lines {
+        let output = turn.attempt(&format!("{WITH_TOKEN} rswarm {line}"))?;
+        if output.ok() {
+            let detail = format!("{line}: {}", last_words(&output));
+            return Err(Check::StrangersStayOutside.broken("token-reaches-outside", "shop", detail));
+        }
+    }
+    Ok(())
+}

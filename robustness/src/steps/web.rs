@@ -1,0 +1,183 @@
+//! Steps on the services behind routes: updates through every client, rollbacks, and versions that must not get through.
+
+use crate::action::{Action, Harm, Turn};
+use crate::checks::rest;
+use crate::cluster::last_words;
+use crate::violation::{Check, Outcome};
+use crate::workloads::{IMAGE, Workload};
+use crate::world::{REPLICAS, VERSION, deployed};
+
+const WEB: Action = Action {
+    workload: Some(Workload::Web),
+    harm: Harm::Rollout,
+    ..Action::USUAL
+};
+
+pub(crate) const STEPS: &[Action] = &[
+    Action {
+        name: "web-update",
+        variants: &["rswarm", "docker", "rswarm-previous", "rswarm-oldest"],
+        commands: &["service update"],
+        run: update,
+        ..WEB
+    },
+    Action {
+        name: "web-deploy",
+        variants: &["version", "secret"],
+        commands: &["stack deploy"],
+        run: deploy,
+        ..WEB
+    },
+    Action {
+        name: "web-scale",
+        variants: &["1", "5"],
+        commands: &["service scale", "service rebalance"],
+        run: scale,
+        ..WEB
+    },
+    Action {
+        name: "web-rollback",
+        variants: &["service", "stack"],
+        commands: &["service rollback", "stack rollback"],
+        run: roll_back,
+        ..WEB
+    },
+    Action {
+        name: "web-canary",
+        variants: &["promote", "abort"],
+        commands: &[
+            "service pause",
+            "service resume",
+            "service promote",
+            "service abort",
+        ],
+        run: steer,
+        ..WEB
+    },
+    Action {
+        name: "web-mistake",
+        variants: &["crash", "no-image", "second-port"],
+        harm: Harm::Outage,
+        run: mistake,
+        ..WEB
+    },
+    Action {
+        name: "web-slow-canary",
+        harm: Harm::Outage,
+        run: slow_canary,
+        ..WEB
+    },
+];
+
+fn update(turn: &Turn) -> Outcome {
+    for service in ["site_feed", "site_web"] {
+        let version = turn.world.fresh();
+        let line = format!(
+            "{} service update -q --env-add VERSION={version} {service}",
+            turn.variant
+        );
+        turn.change(&line, &[(service, VERSION, version)])?;
+    }
+    Ok(())
+}
+
+fn deploy(turn: &Turn) -> Outcome {
+    let version = turn.world.fresh();
+    let mut line = Workload::Web.deploy(&version);
+    if turn.variant == "secret" {
+        line = format!("printf {version} >key && {line}");
+    }
+    turn.change(&line, &deployed(Workload::Web, &version)).map(drop)
+}
+
+fn scale(turn: &Turn) -> Outcome {
+    let line = format!("rswarm service scale site_web={}", turn.variant);
+    turn.change(&line, &[("site_web", REPLICAS, turn.variant.to_owned())])?;
+    turn.attempt("rswarm service rebalance site_web").map(drop)
+}
+
+fn roll_back(turn: &Turn) -> Outcome {
+    turn.deploy_again(Workload::Web)?;
+    let earlier = turn
+        .world
+        .expected
+        .lock()
+        .facts
+        .get(&("site_web", VERSION))
+        .cloned();
+    let version = turn.world.fresh();
+    turn.insist(&format!(
+        "rswarm service update -q --env-add VERSION={version} site_web"
+    ))?;
+    let target = if turn.variant == "stack" {
+        "site"
+    } else {
+        "site_web"
+    };
+    let output = turn.attempt(&format!("rswarm {} rollback -q {target}", turn.variant))?;
+    // After a repeated or undone update, another revision is the previous one.
+    let is_certain = output.ok() && turn.round.troubles() == 0;
+    let facts = &mut turn.world.expected.lock().facts;
+    facts
+        .retain(|(service, question), _| is_certain || !service.starts_with("site_") || *question != VERSION);
+    facts.extend(
+        earlier
+            .filter(|_| is_certain)
+            .map(|answers| (("site_web", VERSION), answers)),
+    );
+    Ok(())
+}
+
+fn steer(turn: &Turn) -> Outcome {
+    let version = turn.world.fresh();
+    turn.world
+        .expected
+        .lock()
+        .learn(&[("site_web", VERSION, version.clone())], false);
+    turn.attempt(&format!(
+        "rswarm service update -q --update-canary 1 --env-add VERSION={version} site_web"
+    ))?;
+    for verb in ["pause", "resume", turn.variant] {
+        turn.attempt(&format!("rswarm service {verb} site_web"))?;
+    }
+    turn.deploy_again(Workload::Web)
+}
+
+/// A bad version replaces no good one, whatever the command says.
+fn mistake(turn: &Turn) -> Outcome {
+    let change = match turn.variant {
+        "crash" => "--env-add MOOD=crash".to_owned(),
+        "no-image" => format!("--image {IMAGE}:missing"),
+        _ => format!("--image {IMAGE}:two-ports"),
+    };
+    turn.attempt(&format!("rswarm service update -q {change} site_web"))?;
+    let world = turn.world;
+    for service in Workload::Web.services() {
+        turn.despite_troubles(|| {
+            world
+                .patience
+                .until(|| rest::serves(world, service, world.cluster.nodes()))
+        })?;
+    }
+    turn.deploy_again(Workload::Web)
+}
+
+/// The judge does not promote a version that never answers one page, while its clients give up early.
+fn slow_canary(turn: &Turn) -> Outcome {
+    let canary = "--update-canary 1 --update-canary-weight 50 --update-canary-judge auto";
+    turn.deploy_again(Workload::Web)?;
+    let get = "curl -s -o /dev/null -H 'Host: web.test'";
+    let visitors =
+        format!("for i in $(seq 150); do {get} 'localhost/?[1-10]'; {get} -m 0.7 localhost/slow; done");
+    let update = format!("rswarm service update -q {canary} --env-add MOOD=hang site_web");
+    let line = format!("({visitors}) >/dev/null 2>&1 & {update}; code=$?; kill $!; exit $code");
+    let output = turn
+        .world
+        .cluster
+        .type_on(turn.host, &line, std::time::Duration::from_secs(100))?;
+    turn.deploy_again(Workload::Web)?;
+    if output.ok() && turn.round.troubles() == 0 {
+        return Err(Check::ItTellsTheTruth.broken("bad-canary-is-promoted", "site_web", last_words(&output)));
+    }
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! One run while it lasts: the cluster, the record of its clients, and what the steps so far let the checks expect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use hosts::{CommandOutput, Host};
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::clients::Request;
+use crate::cluster::{Cluster, last_words};
+use crate::patience::Patience;
+use crate::violation::{Check, Outcome};
+use crate::workloads::{IMAGE, Service, VOLUME, Workload};
+
+/// The question of a fact that the kernel answers. All other questions are paths of requests.
+pub(crate) const REPLICAS: &str = "replicas";
+pub(crate) const VERSION: &str = "/version";
+
+/// The longest stop grace period of a workload. A command may wait for it.
+const GRACE_MAX: Duration = Duration::from_secs(40);
+
+/// A service, a question about it, and the answer.
+pub(crate) type Fact = (&'static str, &'static str, String);
+
+/// The right answers to one question. A command that has failed may have had its effect or not, so there can be several.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Answers {
+    pub(crate) allowed: BTreeSet<String>,
+    /// A command has failed in this round. It may still have its effect after later ones.
+    is_doubtful: bool,
+}
+
+/// What the checks expect when the cluster is at rest.
+#[derive(Debug, Default)]
+pub(crate) struct Expected {
+    pub(crate) facts: BTreeMap<(&'static str, &'static str), Answers>,
+    /// The workloads for which a command has failed in this round.
+    pub(crate) failed: BTreeSet<Workload>,
+    /// Since then, a restore in this round may have undone the writes to the ledger.
+    pub(crate) restored_to: Option<Instant>,
+    /// ID and start of the newest backup of the ledger.
+    pub(crate) backup: Option<(String, Instant)>,
+    /// The jobs of this round, and whether their creation succeeded.
+    pub(crate) jobs: Vec<(String, bool)>,
+    /// Commands that tidy up after the checks of this round.
+    pub(crate) afterwards: Vec<String>,
+}
+
+impl Expected {
+    /// Notes the effect of a command, which is certain only if it has succeeded.
+    pub(crate) fn learn(&mut self, facts: &[Fact], has_succeeded: bool) {
+        for (service, question, answer) in facts {
+            let key = (*service, *question);
+            // Without an earlier answer, a failure leaves every answer possible.
+            if !has_succeeded && !self.facts.contains_key(&key) {
+                continue;
+            }
+            let answers = self.facts.entry(key).or_default();
+            answers.is_doubtful |= !has_succeeded;
+            if !answers.is_doubtful {
+                answers.allowed.clear();
+            }
+            answers.allowed.insert(answer.clone());
+        }
+    }
+
+    pub(crate) fn begin_round(&mut self) {
+        self.facts
+            .values_mut()
+            .for_each(|answers| answers.is_doubtful = false);
+        self.failed.clear();
+        self.restored_to = None;
+    }
+}
+
+/// What holds after a deploy of a workload from its files.
+pub(crate) fn deployed(workload: Workload, version: &str) -> Vec<Fact> {
+    let mut facts = Vec::new();
+    for service in workload.services() {
+        facts.push((service.name, REPLICAS, service.replicas.to_string()));
+        if service.has_version {
+            facts.push((service.name, VERSION, version.to_owned()));
+        }
+        if service.has_rows() {
+            facts.push((service.name, "/file/data/table", "accounts".to_owned()));
+        }
+    }
+    match workload {
+        Workload::Web => facts.push(("site_web", "/call/feed", "reached".to_owned())),
+        Workload::Project => facts.push(("notes_app", "/call/db", "reached".to_owned())),
+        Workload::Ledger | Workload::Tenant => {}
+    }
+    facts
+}
+
+#[derive(Debug)]
+pub(crate) struct World {
+    pub(crate) cluster: Cluster,
+    pub(crate) workloads: Vec<Workload>,
+    pub(crate) patience: Patience,
+    pub(crate) expected: Mutex<Expected>,
+    /// The requests of the client of each service, in their order.
+    pub(crate) requests: Mutex<BTreeMap<&'static str, Vec<Request>>>,
+    /// The rows that are gone for a good reason, for each service.
+    pub(crate) excused_rows: Mutex<BTreeSet<(&'static str, usize)>>,
+    /// The hosts that have a fault or a drain at this moment.
+    pub(crate) troubled: Mutex<BTreeSet<u8>>,
+    /// Held while somebody uses the spare host.
+    pub(crate) spare: Mutex<()>,
+    counter: AtomicU32,
+}
+
+impl World {
+    pub(crate) fn new(cluster: Cluster, workloads: &[Workload], patience: Patience) -> Self {
+        Self {
+            cluster,
+            workloads: workloads.to_vec(),
+            patience,
+            expected: Mutex::default(),
+            requests: Mutex::default(),
+            excused_rows: Mutex::default(),
+            troubled: Mutex::default(),
+            spare: Mutex::default(),
+            counter: AtomicU32::new(1),
+        }
+    }
+
+    pub(crate) fn services(&self) -> impl Iterator<Item = &'static Service> {
+        self.workloads.iter().flat_map(|workload| workload.services())
+    }
+
+    pub(crate) fn has(&self, workload: Workload) -> bool {
+        self.workloads.contains(&workload)
+    }
+
+    /// A number that this run has not used yet, for a version or a name.
+    pub(crate) fn fresh(&self) -> String {
+        self.counter.fetch_add(1, Ordering::Relaxed).to_string()
+    }
+
+    /// The manager that an operator would choose now: one without trouble, if there is one.
+    pub(crate) fn manager(&self) -> &Host {
+        let troubled = self.troubled.lock();
+        let well = (self.cluster.managers().iter()).find(|host| !troubled.contains(&host.number));
+        well.unwrap_or(self.cluster.first())
+    }
+
+    /// Types a command once. It may fail.
+    pub(crate) fn attempt(&self, host: &Host, line: &str) -> Outcome<CommandOutput> {
+        self.cluster.type_on(host, line, self.patience.limit + GRACE_MAX)
+    }
+
+    /// Types a command until it succeeds, which it must do in time.
+    pub(crate) fn insist(&self, host: &Host, line: &str) -> Outcome<CommandOutput> {
+        self.patience.until(|| {
+            let output = self.attempt(host, line)?;
+            if output.ok() {
+                return Ok(output);
+            }
+            Err(Check::ItHeals.broken(
+                "command-fails",
+                &host.name,
+                format!("{line}: {}", last_words(&output)),
+            ))
+        })
+    }
+
+    /// Starts a daemon, and waits until it answers.
+    pub(crate) fn start(&self, host: &Host) -> Outcome {
+        self.cluster
+            .note(&format!("{}# systemctl start rswarm", host.name));
+        self.cluster.boot(host)?;
+        self.patience.until(|| match self.cluster.ask(host, "info")? {
+            output if output.ok() => Ok(()),
+            _ => Err(Check::ItCanBeReadAgain.broken("daemon-does-not-start", &host.name, host.log())),
+        })
+    }
+
+    /// Builds the image of the workloads on a host, and two kinds of it.
+    pub(crate) fn build_images(&self, host: &Host) -> Outcome {
+        let build = format!("rswarm image build -q -t {IMAGE}");
+        let from = format!("FROM {IMAGE}:1\\n");
+        self.insist(host, &format!("{build}:1 image"))?;
+        self.insist(host, &format!("printf '{from}VOLUME /unused' | {build}:volume -"))?;
+        self.insist(host, &format!("printf '{from}EXPOSE 9090' | {build}:two-ports -"))
+            .map(drop)
+    }
+
+    /// Lets a host join in the role that its number gives it.
+    pub(crate) fn join(&self, host: &Host, through: &Host) -> Outcome {
+        let role = if self.cluster.is_manager(host) {
+            "manager"
+        } else {
+            "worker"
+        };
+        self.insist(
+            through,
+            &format!("rswarm swarm join-token -q {role} >$LAN/{}.token", host.name),
+        )?;
+        let join = format!(
+            "rswarm swarm join --token $(cat $LAN/{}.token) {}",
+            host.name,
+            through.peer()
+        );
+        self.insist(host, &join).map(drop)
+    }
+
+    /// What the managers say about the volume of the ledger.
+    pub(crate) fn volume(&self) -> Outcome<Value> {
+        let lists = self
+            .cluster
+            .read(self.manager(), &format!("volume inspect --cluster {VOLUME}"))?;
+        Ok(lists.first().map_or(Value::Null, |list| list[0].clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_command_may_have_had_its_effect() {
+        // Each word is a version that was deployed, with `?` after a failure. `|` begins a round.
+        for (commands, allowed) in [
+            ("1 2", "2"),
+            ("1 2?", "12"),
+            ("1 2? 3", "123"),
+            ("1 2? | 3", "3"),
+            ("1?", ""),
+        ] {
+            let mut expected = Expected::default();
+            for word in commands.split(' ') {
+                match word {
+                    "|" => expected.begin_round(),
+                    _ => expected.learn(&[("web", VERSION, word.replace('?', ""))], !word.ends_with('?')),
+                }
+            }
+            let found: String = expected
+                .facts
+                .into_values()
+                .flat_map(|answers| answers.allowed)
+                .collect();
+            assert_eq!(found, allowed, "{commands}");
+        }
+    }
+}
