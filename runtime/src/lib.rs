@@ -44,6 +44,7 @@ pub use operations::processes::Process;
 pub use privileges::apparmor::prepare_apparmor;
 pub use resources::limits::HostFacts;
 pub use resources::stats::{InterfaceStats, Stats};
+pub use state::lease::Lease;
 pub use state::state_dir::{DamagedFile, ExitStatus, boot_id};
 pub use sys::clock::is_clock_synchronized;
 
@@ -117,6 +118,7 @@ pub fn run_hidden() {
     let code = match part {
         launch::spawner::ARGUMENT => launch::spawner::main(),
         operations::hold::ARGUMENT => operations::hold::main(),
+        operations::leases::ARGUMENT => operations::leases::main(args.next()),
         "__exec" => operations::exec::main(args.next()),
         _ => return,
     };

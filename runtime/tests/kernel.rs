@@ -12,6 +12,8 @@ mod clients;
 mod damage;
 #[path = "kernel/differences.rs"]
 mod differences;
+#[path = "kernel/leases.rs"]
+mod leases;
 #[path = "../../rswarm/tests/common/needs.rs"]
 mod needs;
 #[path = "kernel/new_limits.rs"]
@@ -132,6 +134,7 @@ fn trials() -> Vec<Trial> {
         placement::TESTS,
         probes::TESTS,
         pauses::TESTS,
+        leases::TESTS,
         new_limits::TESTS,
         privileges::TESTS,
         clients::TESTS,

@@ -10,6 +10,7 @@ use crate::launch::clients::{Clients, ready_events, timespec};
 use crate::logs::{LogStream, LogWriter};
 use crate::resources::cgroup;
 use crate::resources::limits::CgroupPlan;
+use crate::state::lease::LeaseWatch;
 use crate::sys;
 
 /// Time without output after which the shim ends, if the container has ended but another process keeps its output open.
@@ -28,7 +29,13 @@ pub(crate) struct Child {
 
 /// Passes output of the container on until the container has ended and all output is read. Returns the raw wait status
 /// of the first process.
-pub(crate) fn pump(child: &Child, cgroups: &CgroupPlan, log: &mut LogWriter, clients: &mut Clients) -> i32 {
+pub(crate) fn pump(
+    child: &Child,
+    cgroups: &CgroupPlan,
+    log: &mut LogWriter,
+    clients: &mut Clients,
+    mut lease: Option<LeaseWatch>,
+) -> i32 {
     let mut buffer = vec![0u8; PIECE];
     let mut open: Vec<&(OwnedFd, LogStream)> = child.outputs.iter().collect();
     let mut ended: Option<i32> = None;
@@ -36,7 +43,10 @@ pub(crate) fn pump(child: &Child, cgroups: &CgroupPlan, log: &mut LogWriter, cli
     while ended.is_none() || !open.is_empty() {
         let limit = match ended {
             Some(_) => Some(SILENCE.saturating_sub(heard.elapsed())),
-            None => clients.patience(),
+            None => {
+                let next_look = lease.as_mut().map(|lease| lease.enforce(child.pidfd.as_fd()));
+                clients.patience().into_iter().chain(next_look).min()
+            }
         };
         // A client that does not read stops the program, but not the log of a program that has ended.
         let read = if clients.are_full() && ended.is_none() {

@@ -1,5 +1,5 @@
 //! The shim is the parent process of one container. It starts the first process, writes its output to the log, waits
-//! for its end and stores the exit status.
+//! for its end and stores the exit status. It stops a container whose lease has ended.
 //!
 //! Each container has its own shim with one thread. So no container, exit code or log line is lost when the daemon that
 //! started it dies.
@@ -19,6 +19,7 @@ use crate::launch::pump::{Child, pump};
 use crate::logs::{LogStream, LogWriter};
 use crate::plan::LaunchPlan;
 use crate::resources::cgroup;
+use crate::state::lease::LeaseWatch;
 use crate::state::state_dir::{self, EXIT, ExitStatus, RUNNING, RunningProcesses};
 use crate::sys::{self, Cloned};
 
@@ -190,6 +191,7 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
             );
         }
     };
+    let lease = LeaseWatch::begin(&plan.dir);
     let running = RunningProcesses {
         boot: state_dir::boot_id(),
         pid,
@@ -216,7 +218,7 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
         dir, cgroups, log, ..
     } = plan;
     let mut writer = LogWriter::open(&dir, log);
-    let status = pump(&child, &cgroups, &mut writer, &mut clients);
+    let status = pump(&child, &cgroups, &mut writer, &mut clients, lease);
     let (code, signal) = sys::decode(status);
     let exit = ExitStatus {
         code: Some(code),
