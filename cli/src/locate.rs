@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 
 use model::NodeId;
-use model::object::{Node, NodeState, Object, Task};
+use model::object::{Node, Object, Task};
 use model::task_state::TaskState;
 use proto::host::{Container, ContainerRequest};
 use proto::types::Kind;
@@ -97,7 +97,7 @@ async fn search_nodes(client: &Client, reference: &str) -> Result<Option<(Arc<No
         Err(error) => return Err(error),
     };
     let reachable = nodes.into_iter().map(|(node, _)| node);
-    let reachable = reachable.filter(|node| node.status.state != NodeState::Down);
+    let reachable = reachable.filter(|node| !node.status.is_away());
     let calls = reachable.map(|node| async move {
         let request = ContainerRequest {
             container: reference.into(),
@@ -172,9 +172,10 @@ pub(crate) async fn find_node(client: &Client, name: &str) -> Result<Arc<Node>, 
 async fn remote(client: &Client, node: &Node, container: String) -> Result<Located, Fail> {
     let node_label = format!("node {}", node.description.hostname);
     // A call to a node that is down would fail only after a timeout.
-    if node.status.state == NodeState::Down {
+    if node.status.is_away() {
         return Err(Fail::new(format!(
-            "{container} is on {node_label}, which is down: {}",
+            "{container} is on {node_label}, which is {}: {}",
+            node.status.state.as_str(),
             node.status.message
         )));
     }

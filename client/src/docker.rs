@@ -278,6 +278,7 @@ pub fn state(n: &Node) -> &'static str {
     match n.status.state {
         NodeState::Unknown => "Unknown",
         NodeState::Ready => "Ready",
+        NodeState::Disconnected => "Disconnected",
         NodeState::Down => "Down",
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::merge::{Merge, MergeTimeouts, Next};
-use model::object::{Key, Node, NodeState, Object, Task};
+use model::object::{Key, Node, Object, Task};
 use model::{NodeId, ServiceId, TaskId};
 use proto::control::{WatchEvent, WatchRequest};
 use proto::host::{LogEntry, LogsRequest};
@@ -285,7 +285,7 @@ impl<E: CallError> Follower<E> {
             Object::Node(node) => {
                 let view = NodeView {
                     hostname: node.description.hostname.clone(),
-                    down: node.status.state == NodeState::Down,
+                    down: node.status.is_away(),
                 };
                 self.plan.update_node(node.id, view);
                 self.news.push_back(LogItem::Node(node));

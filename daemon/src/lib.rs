@@ -345,16 +345,21 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         () = manager.stopped() => 1,
     };
     users.abort();
+    let is_last_daemon = host_shuts_down().await;
+    last_agent.say_farewell(is_last_daemon).await;
     manager.hand_over().await;
-    let _ = stop.send(true);
-    manager.close().await;
-    roles.abort();
-    let _ = agents.await;
-    if host_shuts_down().await {
+    if is_last_daemon {
         // The limit of systemd for the end of a service may be shorter than that of a container.
         let limit = u32::try_from(Agent::STOP_LIMIT.as_micros()).unwrap_or(u32::MAX);
         let _ = sd_notify::notify(&[sd_notify::NotifyState::ExtendTimeoutUsec(limit)]);
         last_agent.stop_containers().await;
+    }
+    let _ = stop.send(true);
+    manager.close().await;
+    roles.abort();
+    let _ = agents.await;
+    if is_last_daemon {
+        last_agent.stop_proxy().await;
     } else {
         last_agent.hand_over_names().await;
     }
@@ -362,6 +367,14 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     server.abort();
     let _ = fs::remove_file(&socket);
     Ok(code)
+}
+
+/// Waits until this node can read its key, and then calls [`serve_port`]. Never returns if a locked manager leaves its cluster.
+async fn serve_port_when_unlocked(manager: &Manager, agent: &Agent, ended: watch::Receiver<bool>) {
+    let mut membership = manager.membership();
+    let has_key = |m: &Membership| *m != Membership::Locked && *m != Membership::None;
+    let _ = membership.wait_for(has_key).await;
+    serve_port(manager, agent, ended);
 }
 
 /// Accepts connections from other nodes while this node is part of a cluster.
@@ -422,19 +435,12 @@ async fn follow(manager: Manager, agent: Agent, mut stopping: watch::Receiver<bo
             () = agent.run_alone() => return,
             _ = stopping.wait_for(|s| *s) => return,
         }
-        // A locked manager cannot read its identity. Its containers continue until it is unlocked or leaves the cluster.
-        tokio::select! {
-            result = membership.wait_for(|m| *m != Membership::Locked) => if result.is_err() { return },
-            _ = stopping.wait_for(|s| *s) => return,
-        }
         let (end, ended) = watch::channel(false);
-        serve_port(&manager, &agent, ended.clone());
         let runner = {
-            let (agent, taking_part) = (agent.clone(), *membership.borrow() != Membership::None);
+            let (manager, agent) = (manager.clone(), agent.clone());
             tokio::spawn(async move {
-                if taking_part {
-                    agent.run(ended).await;
-                }
+                let unlocked = serve_port_when_unlocked(&manager, &agent, ended.clone());
+                agent.run(unlocked, ended).await;
             })
         };
         let left = tokio::select! {

@@ -139,11 +139,11 @@ groups:
           summary: "The cluster has no leader"
           description: "Tasks continue, but nothing replaces lost ones. Start the missing managers."
       - alert: NodeDown
-        expr: max(rswarm_manager_nodes{state="down"} and on (job, instance) rswarm_manager_leader == 1) > 0
+        expr: max(rswarm_manager_nodes{state=~"down|disconnected"} and on (job, instance) rswarm_manager_leader == 1) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Nodes of the cluster are down"
+          summary: "Nodes of the cluster are down or disconnected"
           description: "Run: rswarm node ls"
       - alert: DaemonUnreachable
         expr: up{job="rswarm"} == 0

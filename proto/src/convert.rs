@@ -165,6 +165,8 @@ mod tests {
             state: NodeState::Down,
             message: "silent".into(),
             silent: Duration::from_millis(16_500),
+            host_answers: true,
+            lease_extension: Duration::from_secs(120),
             unreached: vec![model::NodeId(3)],
             used: model::object::NodeUse {
                 cpu: 7,

@@ -380,6 +380,8 @@ struct KeychainInner {
     dir: PathBuf,
     current: ArcSwapOption<Identity>,
     addresses: Mutex<NodeAddresses>,
+    /// The node in the certificate on disk. A locked manager knows it before it has an identity.
+    stored_node: Mutex<Option<NodeId>>,
     /// The private key as it is stored on disk, possibly encrypted.
     key_file: Mutex<String>,
     /// Locked while the files change, so that no late change brings back the files of a node that leaves its cluster.
@@ -401,6 +403,7 @@ impl Keychain {
                 dir: dir.to_owned(),
                 current: ArcSwapOption::empty(),
                 addresses: Mutex::default(),
+                stored_node: Mutex::default(),
                 key_file: Mutex::default(),
                 files: Mutex::default(),
                 changed: watch::Sender::new(0),
@@ -471,6 +474,8 @@ impl Keychain {
             certificates: node[split..].to_owned(),
             authorities,
         };
+        let chain = certificates(&credentials.certificates, "certificate").unwrap_or_default();
+        *self.inner.stored_node.lock() = chain.first().and_then(|own| Some(Subject::read(own).ok()?.node));
         let key = node[..split].to_owned();
         self.key_file().clone_from(&key);
         Ok(Some((key, credentials)))
@@ -704,6 +709,7 @@ impl Keychain {
         let _files = self.inner.files.lock();
         self.inner.current.store(None);
         self.inner.duplicate.send_replace(None);
+        *self.inner.stored_node.lock() = None;
         *self.inner.addresses.lock() = NodeAddresses::default();
         let dir = &self.inner.dir;
         let gone = |result: io::Result<()>| match result {
@@ -728,7 +734,7 @@ impl Keychain {
 
     /// Returns the ID of this node, if it is a member of a cluster.
     pub fn node(&self) -> Option<NodeId> {
-        self.identity().map(|i| i.subject.node)
+        (self.identity().map(|i| i.subject.node)).or_else(|| *self.inner.stored_node.lock())
     }
 
     /// Returns the addresses of this node and of the managers.

@@ -198,7 +198,7 @@ classify! {
     }
     types::PortsInUse { ports }
     types::PortInUse { protocol, port, address, program }
-    types::NodeStatus { state, message, silent_ns, unreached, used }
+    types::NodeStatus { state, message, silent_ns, unreached, used, host_answers, lease_extension_ns }
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
@@ -220,7 +220,7 @@ classify! {
     types::Slot { slot }
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
-        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes
+        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes, loss
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }

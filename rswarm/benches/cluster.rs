@@ -39,7 +39,7 @@ const WRITES: usize = 400;
 const AGENTS: usize = 1000;
 /// What a sync takes longer in the second part of the writes.
 const SLOWER: Duration = Duration::from_millis(2);
-/// How long agents come and go, a tenth of them a minute, each away for one of these times in turn: it is missed, or Down.
+/// How long agents come and go, a tenth of them a minute, each away for one of these times in turn: it is missed, or Disconnected.
 const FLAPS: Duration = Duration::from_secs(90);
 const AWAY: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(60)];
 

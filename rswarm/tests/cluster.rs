@@ -98,6 +98,8 @@ mod run_once;
 mod secret_drivers;
 #[path = "cluster/silence.rs"]
 mod silence;
+#[path = "cluster/silent_daemons.rs"]
+mod silent_daemons;
 #[path = "cluster/single_sign_on.rs"]
 mod single_sign_on;
 #[path = "cluster/stack_history.rs"]
@@ -558,6 +560,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "new connections avoid a silent host",
         Start::Cluster(1, 2),
         silence::new_connections_avoid_a_silent_host,
+    ),
+    (
+        "tasks outlive silent daemons, unless their leases end",
+        Start::Cluster(1, 2),
+        silent_daemons::tasks_outlive_silent_daemons,
+    ),
+    (
+        "a locked manager serves its names and routes",
+        Start::Cluster(1, 0),
+        silent_daemons::a_locked_manager_serves,
+    ),
+    (
+        "a host that shuts down sends a last round",
+        Start::Cluster(1, 1),
+        silent_daemons::a_host_that_shuts_down_sends_a_last_round,
     ),
     (
         "nobody listens to an encrypted network",

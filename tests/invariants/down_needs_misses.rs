@@ -1,7 +1,7 @@
 //! A node is declared down only after the leader has really missed three heartbeats, whatever its wall clock shows
-//! (I42).
+//! (I42). While its host answers, the leader waits two minutes.
 
-use manager_core::node_health::MISSES;
+use manager_core::node_health::{DAEMON_PATIENCE, MISSES};
 use model::object::{NodeState, Object};
 
 use super::Seen;
@@ -16,6 +16,12 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         };
         if before.status.state == NodeState::Down || after.status.state != NodeState::Down {
             continue;
+        }
+        if after.status.host_answers && after.status.silent < DAEMON_PATIENCE {
+            return Err(format!(
+                "node {} was declared down although its host answers",
+                after.id.0
+            ));
         }
         let last = seen.cluster.heard.get(&after.id).copied().unwrap_or(lead.since);
         let silent = seen.cluster.now.since(last);

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::NodeId;
-use model::object::{SlotKey, Task};
+use model::object::{SlotKey, Task, TaskLoss};
 use model::spec::OnDisconnect;
-use model::task_state::TaskState;
+use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId};
 
 use crate::sim::cluster::Cluster;
@@ -77,6 +77,12 @@ fn has_pairs(cluster: &Cluster, slot: (ServiceId, SlotKey)) -> bool {
     cluster.start_first.contains(&slot.0) || cluster.moved.contains(&slot)
 }
 
+/// Whether the slot of a task has an older task that has not ended.
+fn has_live_elder(cluster: &Cluster, task: &Task) -> bool {
+    let mut tasks = cluster.state.tasks_of_slot(task.service, task.slot);
+    tasks.any(|t| t.fence < task.fence && !t.status.state.is_terminal())
+}
+
 /// Adds the process of a task to the numbers of its slot, and checks that the task may still have a process.
 fn count(
     cluster: &Cluster,
@@ -88,6 +94,12 @@ fn count(
     let still = stands_still(cluster, host);
     slot.moving += u32::from(!still);
     let task: Option<&Task> = cluster.state.task(id).map(|t| &**t);
+    // A task that was to replace a lost one may have started just when the node returned.
+    let is_withdrawn =
+        |t: &Task| t.desired == DesiredState::Remove && slot.kept && has_live_elder(cluster, t);
+    if task.is_some_and(|t| !t.status.state.is_terminal() && (t.loss != TaskLoss::None || is_withdrawn(t))) {
+        return Ok(());
+    }
     let over = |t: &Task| t.status.state.is_terminal();
     if let Some(task) = task.filter(|t| !over(t)) {
         // After several start-first rollouts in a row, more than one task may still be stopping.

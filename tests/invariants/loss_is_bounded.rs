@@ -1,4 +1,5 @@
 //! A failover loses at most `max_loss` of writes, and those that the old tasks made between the last contact and their stop (I62).
+//! It never loses more than it reports.
 
 use std::time::Duration;
 
@@ -21,6 +22,17 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), String> {
             .iter()
             .map(|write| cluster.ledger.writes[*write].1)
             .sum();
+        let reported = volume
+            .upkeep
+            .outcomes
+            .iter()
+            .rfind(|outcome| outcome.kind == WorkKind::Failover);
+        if let Some(reported) = reported.filter(|reported| loss > reported.time + MARGIN) {
+            return Err(format!(
+                "the failover of volume {} lost {loss:?} of writes, but reported {:?}",
+                volume.name, reported.time
+            ));
+        }
         let max_loss = volume
             .upkeep
             .protection

@@ -16,7 +16,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             .is_none_or(|n| n.status.state == NodeState::Down)
     };
     for task in seen.after.tasks() {
-        let live = task.desired == DesiredState::Running && !task.status.state.is_terminal();
+        let live = task.desired == DesiredState::Running && task.fills_slot();
         if live && !task.node.is_some_and(down) {
             *slots
                 .entry((task.service, task.slot, task.iteration))

@@ -1,6 +1,6 @@
 //! The state of a task is changed only by the component that is responsible for this state (I16, I19).
 
-use model::object::{NodeState, Object};
+use model::object::Object;
 use model::task_state::{Owner, TaskState};
 
 use super::Seen;
@@ -31,11 +31,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         }
     }
     // The remaining tasks of a lost node become Orphaned and are deleted in the same entry.
-    let lives = |n| {
-        seen.after
-            .node(n)
-            .is_some_and(|n| n.status.state != NodeState::Down)
-    };
+    let lives = |n| seen.after.node(n).is_some_and(|n| !n.status.is_silent());
     for change in &seen.changes.items {
         let made_or_gone = change.before.is_none() || change.after.is_none();
         let task = [&change.before, &change.after]

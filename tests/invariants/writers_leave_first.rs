@@ -1,7 +1,7 @@
 //! Outside of a rollout, a task with a writable mount may start only after the earlier tasks of its slot have ended
 //! (I52).
 
-use model::object::{Object, Task};
+use model::object::{Object, Task, TaskLoss};
 use model::spec::UpdateOrder;
 use model::task_state::DesiredState;
 
@@ -28,7 +28,9 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             .after
             .tasks_of_slot(task.service, task.slot)
             .filter(|t| t.id != task.id);
-        let runs = |t: &Task| t.running_at.is_some() && !t.status.state.is_terminal() && writes(t);
+        let runs = |t: &Task| {
+            t.running_at.is_some() && !t.status.state.is_terminal() && t.loss == TaskLoss::None && writes(t)
+        };
         if !may_overlap && writes(task) && others.any(|t| runs(t)) {
             return Err(format!(
                 "task {} may start while its predecessor still writes",

@@ -151,6 +151,11 @@ impl Cluster {
                 }
                 "daemon restarts"
             }
+            17 | 18 if host.is_awake() && !quiet => {
+                let longest = if self.rng.percent(70) { 30_000 } else { 180_000 };
+                host.daemon_ends = Some((Duration::from_millis(self.rng.below(longest)), choice == 17));
+                "daemons told to end"
+            }
             _ => return,
         };
         self.note(kind, format!("{kind}: {}", id.0));

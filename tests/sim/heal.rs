@@ -29,6 +29,8 @@ impl Cluster {
         for host in self.hosts.values_mut() {
             (host.up, host.hears, host.heard) = (true, true, true);
             host.is_isolated = false;
+            host.daemon_ends = None;
+            host.daemon_away_until = host.daemon_away_until.map(|_| now);
             host.paused_until = host.paused_until.map(|_| now);
         }
         for manager in &mut self.managers.all {

@@ -41,6 +41,10 @@ pub struct Host {
     pub heard: bool,
     /// When the pause of the whole machine ends. `None` if the machine is not paused.
     pub paused_until: Option<Timestamp>,
+    /// For a daemon that is about to end: how long it stays away, and whether it stops in order.
+    pub daemon_ends: Option<(Duration, bool)>,
+    /// When the daemon starts again. `None` if it runs, or the machine has no power.
+    pub daemon_away_until: Option<Timestamp>,
     /// When the last pause of the machine ended.
     pub resumed_at: Timestamp,
     /// How many milliseconds the wall clock of the host is ahead of the simulated time.
@@ -102,7 +106,8 @@ impl Host {
     /// Simulates a power loss of the machine: all processes end, and the files stay.
     pub fn reboot(&mut self, now: Timestamp) {
         self.restart(now);
-        self.paused_until = None;
+        (self.paused_until, self.daemon_away_until) = (None, None);
+        self.contact = self.contact.min(now);
         for local in self.tasks.values_mut() {
             local.task.in_net = false;
             if local.runs() {
@@ -157,8 +162,28 @@ impl Host {
     }
 
     /// Whether the machine has power and is not paused.
-    pub fn is_awake(&self) -> bool {
+    pub fn is_powered(&self) -> bool {
         self.up && self.paused_until.is_none()
+    }
+
+    /// Whether the daemon runs, on a machine that has power and is not paused.
+    pub fn is_awake(&self) -> bool {
+        self.is_powered() && self.daemon_away_until.is_none()
+    }
+
+    /// Lets the shims kill the containers whose leases have ended. Returns whether there was one.
+    pub fn end_leases(&mut self, now: Timestamp) -> bool {
+        let away = now.since(self.contact);
+        let has_ended = |local: &&mut Local| local.task.on_disconnect.grace(Duration::MAX, away).is_zero();
+        let mut is_any = false;
+        for local in self.tasks.values_mut().filter(|l| l.runs()).filter(has_ended) {
+            local.task.seen = Seen::Ended {
+                code: Some(137),
+                reason: None,
+            };
+            (local.task.stopped_by_us, is_any) = (true, true);
+        }
+        is_any
     }
 
     /// Lets the agent do all work that is due. Returns the new statuses of its tasks.

@@ -10,6 +10,7 @@ pub mod manager;
 pub mod rng;
 pub mod script;
 pub mod session;
+pub mod silent_daemons;
 pub mod single;
 pub mod tenants;
 pub mod traffic;
@@ -65,11 +66,13 @@ pub enum Plant {
     KeepsForgotten,
     /// Draining a node stops all its tasks at once and ignores the drain settings, as in Docker.
     DrainStopsFirst,
+    /// Only the daemon stops a task with `stop_after`, so the task runs on while the daemon is away.
+    NoLease,
 }
 
 impl Plant {
     /// All planted bugs.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::NoSessionCheck,
         Self::CountersInRam,
         Self::KillsOnStart,
@@ -85,6 +88,7 @@ impl Plant {
         Self::ShortSnapshot,
         Self::KeepsForgotten,
         Self::DrainStopsFirst,
+        Self::NoLease,
     ];
 
     /// Texts of the properties that should find the bug. The problem of the run must contain one of them.
@@ -96,7 +100,7 @@ impl Plant {
             Self::WallClock | Self::NoGrace => &["I42"],
             // The assignments of the node differ from the expected ones as well.
             Self::KeptSecrets => &["I43", "I10"],
-            Self::EarlyReplacement => &["I21b"],
+            Self::EarlyReplacement | Self::NoLease => &["I21b"],
             Self::TrustsUnregistered => &["I26"],
             Self::StopsAtOnce => &["I33"],
             Self::FreesEarly => &["I28"],

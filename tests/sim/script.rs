@@ -139,6 +139,9 @@ fn run(cluster: &mut Cluster, command: &str) -> Result<String, String> {
             let now = cluster.now;
             host(cluster, first)?.restart(now);
         }
+        "stop-daemon" | "kill-daemon" => {
+            host(cluster, first)?.daemon_ends = Some((time(rest.get(1))?, verb == "stop-daemon"));
+        }
         "pause-host" => {
             let until = cluster.now + time(rest.get(1))?;
             host(cluster, first)?.paused_until = Some(until);
@@ -449,7 +452,11 @@ fn tasks(cluster: &Cluster, service: &str) -> String {
             "{slot:8} {:4} {:3} {:10} wanted {:8} {}",
             t.spec.container.image.chars().take(4).collect::<String>(),
             node_name(cluster, t.node),
-            t.status.state.as_str(),
+            if t.is_live() && !t.fills_slot() {
+                "lost"
+            } else {
+                t.status.state.as_str()
+            },
             t.desired.as_str(),
             t.status.error
         );

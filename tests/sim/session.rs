@@ -77,6 +77,8 @@ impl Cluster {
             {
                 (host.paused_until, host.resumed_at) = (None, now);
             }
+            self.end_daemon(node)?;
+            self.wait_for_daemon(node);
             if !self.hosts.get(&node).is_some_and(super::host::Host::is_awake) {
                 continue;
             }
@@ -221,7 +223,7 @@ impl Cluster {
             if !self.commit(Source::Health, txn)? {
                 return Ok(false);
             }
-            if known.is_some_and(|k| k.state == NodeState::Down) {
+            if known.is_some_and(|k| k.is_silent()) {
                 self.disturbed();
                 self.note("node returns", format!("node {} is back", node.0));
                 if let Some(host) = self.hosts.get_mut(&node) {
@@ -364,6 +366,7 @@ impl Cluster {
     /// # Errors
     /// A property that does not hold.
     pub(super) fn health(&mut self) -> Result<(), String> {
+        self.probe_hosts();
         let clock = self.watch_now();
         let configured = self
             .state
@@ -400,12 +403,17 @@ impl Cluster {
         };
         let nodes: Vec<NodeId> = ours.iter().map(|(n, _)| *n).collect();
         let lost: Vec<NodeId> = (nodes.iter().copied())
-            .filter(|n| {
-                self.state
-                    .node(*n)
-                    .is_some_and(|n| n.status.state != NodeState::Down)
-            })
+            .filter(|n| self.state.node(*n).is_some_and(|n| !n.status.is_silent()))
             .collect();
+        if ours
+            .iter()
+            .any(|(_, status)| status.state == NodeState::Down && status.host_answers)
+        {
+            self.note(
+                "daemons given up",
+                "a node is down although its host answers".into(),
+            );
+        }
         let actions = ours.into_iter().map(seen).collect();
         let txn = Txn {
             expect: Vec::new(),
@@ -416,7 +424,7 @@ impl Cluster {
             return Ok(());
         }
         for node in &lost {
-            self.note("node losses", format!("node {} is down", node.0));
+            self.note("node losses", format!("node {} is silent", node.0));
         }
         if lost.len() < nodes.len() {
             self.note(

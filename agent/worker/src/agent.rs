@@ -29,6 +29,7 @@ use crate::events::EventLog;
 use crate::host_api::{ControlService, HostService};
 use crate::images::Images;
 use crate::ingress::{Ingress, IngressAddresses};
+use crate::leases::Leases;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::manager_session::CurrentSession;
@@ -40,7 +41,7 @@ use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
     StatusQueue, TaskContext, stop_containers,
 };
-use crate::volume_keeper::VolumeKeeper;
+use crate::volume_keeper::{LAST_ROUND_LIMIT, VolumeKeeper};
 use crate::volumes::{VolumeDrivers, Volumes};
 
 /// Folder in the data folder in which programs for Docker find the containers.
@@ -196,6 +197,7 @@ impl Agent {
         volumes.report_damage();
         let volume_disk = crate::hardware::disk(&data("volumes"));
         let contact = Arc::new(ManagerContact::open(data("contact")));
+        let leases = Leases::open(runtime.clone(), contact.clone());
         let statuses = Arc::new(StatusQueue::default());
         let events = EventLog::open(data("events"));
         let tasks = TaskContext {
@@ -205,6 +207,7 @@ impl Agent {
             ingress,
             volumes: volumes.clone(),
             contact: contact.clone(),
+            leases: leases.clone(),
             statuses: statuses.clone(),
             secret_drivers: SecretDrivers::new(&config.secrets),
             writers: Arc::default(),
@@ -242,6 +245,8 @@ impl Agent {
                 ..NodeDescription::default()
             },
             contact,
+            leases,
+            is_stopping: watch::Sender::new(false),
             statuses,
             images: images.clone(),
             network: network.clone(),
@@ -340,7 +345,9 @@ impl Agent {
     }
 
     /// Runs the agent until `stop` is set. The containers continue to run afterwards.
-    pub async fn run(&self, stop: watch::Receiver<bool>) {
+    ///
+    /// The agent registers only when `unlocked` has returned. Until then it looks after its tasks as it does without a manager.
+    pub async fn run(&self, unlocked: impl Future<Output = ()>, stop: watch::Receiver<bool>) {
         let Parts {
             images,
             network,
@@ -351,8 +358,18 @@ impl Agent {
         } = &*self.parts;
         // Forget the role in an earlier cluster, so that even the same role counts as a change.
         session.role.send_replace(None);
+        let mut is_stopping = session.is_stopping.subscribe();
+        let mut ended = stop.clone();
+        let sessions = async {
+            tokio::select! {
+                () = session::run(session, tasks.clone(), unlocked, stop) => return,
+                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
+            }
+            let _ = ended.wait_for(|ended| *ended).await;
+        };
         tokio::select! {
-            () = session::run(session, tasks.clone(), stop) => {}
+            () = sessions => {}
+            () = tasks.leases.run() => {}
             () = images.run() => {}
             () = session.keeper.run() => {}
             () = network.run() => {}
@@ -364,12 +381,27 @@ impl Agent {
         tasks.cache.flush().await;
     }
 
-    /// The longest time that [`Agent::stop_containers`] may take.
-    pub const STOP_LIMIT: Duration = GRACE_MAX.saturating_add(STEP_LIMIT);
+    /// Ends the session and the workers of the tasks, and tells the leader that this daemon stops, which takes at most 2 seconds.
+    /// Call this while the manager of this node still runs.
+    pub async fn say_farewell(&self, host_shuts_down: bool) {
+        session::say_farewell(&self.parts.session, host_shuts_down).await;
+    }
 
-    /// Stops all containers of this host, because the host shuts down. Call this after [`Agent::run`] has returned.
+    /// The longest time that [`Agent::stop_containers`] may take.
+    pub const STOP_LIMIT: Duration = GRACE_MAX
+        .saturating_add(STEP_LIMIT)
+        .saturating_add(LAST_ROUND_LIMIT);
+
+    /// Stops all containers of this host, because the host shuts down, and sends their last writes to the standbys. Call this after
+    /// [`Agent::say_farewell`], while other nodes can still reach this node.
     pub async fn stop_containers(&self) {
+        self.parts.tasks.cache.flush().await;
         stop_containers(&self.parts.tasks, self.parts.containers.running()).await;
+        self.parts.session.keeper.send_last_round().await;
+    }
+
+    /// Ends the ingress proxy, because the host shuts down. Call this after [`Agent::run`] has returned.
+    pub async fn stop_proxy(&self) {
         self.ingress().end().await;
     }
 

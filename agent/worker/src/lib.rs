@@ -19,6 +19,7 @@ mod watching;
 // Names and connections that several parts share.
 mod build_containers;
 mod container_labels;
+mod leases;
 mod manager_contact;
 mod manager_session;
 mod peers;

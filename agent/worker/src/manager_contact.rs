@@ -34,9 +34,11 @@ pub(crate) struct ManagerContact {
     /// Whether the last write of the file failed. The agent logs only the first of several failures.
     is_failing: AtomicBool,
     absence: watch::Sender<ManagerAbsence>,
+    changes: watch::Sender<()>,
 }
 
 struct ContactTimes {
+    /// In the future while the managers wait longer, because an earlier daemon stopped in order.
     last: Timestamp,
     in_file: Timestamp,
 }
@@ -54,7 +56,7 @@ impl ManagerContact {
             (boot == boot_id()).then(|| ms.parse().ok().map(Timestamp))?
         });
         // After a restart of the host no container of an earlier agent runs.
-        let last = known.unwrap_or_else(boottime).min(boottime());
+        let last = known.unwrap_or_else(boottime);
         Self {
             path,
             times: Mutex::new(ContactTimes { last, in_file: last }),
@@ -63,6 +65,7 @@ impl ManagerContact {
                 since: Some(last),
                 last_gap: None,
             }),
+            changes: watch::Sender::new(()),
         }
     }
 
@@ -71,17 +74,10 @@ impl ManagerContact {
         let mut times = self.times.lock();
         times.last = times.last.max(sent);
         if times.last.since(times.in_file) >= WRITE_EVERY {
-            times.in_file = times.last;
-            // Without the file, a restarted agent counts from its own start. Tasks need no more than that.
-            let written = records::write_note(&self.path, &format!("{} {}\n", boot_id(), times.last.0));
-            let failed_before = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
-            if let Err(error) = written
-                && !failed_before
-            {
-                tracing::warn!(%error, path = %self.path.display(), "cannot write the file with the time of the last contact with a manager");
-            }
+            self.write(&mut times);
         }
         drop(times);
+        self.changes.send_replace(());
         self.absence.send_if_modified(|absence| {
             let Some(since) = absence.since.take() else {
                 return false;
@@ -91,6 +87,49 @@ impl ManagerContact {
             }
             true
         });
+    }
+
+    fn write(&self, times: &mut ContactTimes) {
+        times.in_file = times.last;
+        // Without the file, a restarted agent counts from its own start. Tasks need no more than that.
+        let written = records::write_note(&self.path, &format!("{} {}\n", boot_id(), times.last.0));
+        let failed_before = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
+        if let Err(error) = written
+            && !failed_before
+        {
+            tracing::warn!(%error, path = %self.path.display(), "cannot write the file with the time of the last contact with a manager");
+        }
+    }
+
+    /// Stores that the managers count the silence of this node only from `from` on. There is no session afterwards.
+    pub(crate) fn extend(&self, from: Timestamp) {
+        let mut times = self.times.lock();
+        times.last = times.last.max(from);
+        self.write(&mut times);
+        drop(times);
+        self.lost();
+    }
+
+    /// Gives up the rest of an extension. The agent must do this before it registers, because the managers forget the extension then,
+    /// also if their answer is lost.
+    pub(crate) fn end_extension(&self) {
+        let (mut times, now) = (self.times.lock(), boottime());
+        if times.last > now {
+            times.last = now;
+            self.write(&mut times);
+            drop(times);
+            self.lost();
+        }
+    }
+
+    /// The time from which the leases of tasks count.
+    pub(crate) fn last(&self) -> Timestamp {
+        self.times.lock().last
+    }
+
+    /// Returns a watch channel that changes with each answer of a manager.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
     /// Stores that the session with the manager ended.
@@ -108,6 +147,19 @@ impl ManagerContact {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_extension_counts_for_the_next_agent_until_it_registers() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || ManagerContact::open(folder.path().join("contact"));
+        let later = boottime() + Duration::from_secs(1_000);
+        open().extend(later);
+        let next = open();
+        assert_eq!(next.absence().borrow().since, Some(later));
+        next.end_extension();
+        assert_eq!(next.absence().borrow().since, Some(next.last()));
+        assert!(next.last() <= boottime() && open().last() <= boottime());
+    }
 
     #[test]
     fn the_last_contact_counts_after_a_restart_of_the_agent_but_not_of_the_host() {

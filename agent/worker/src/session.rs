@@ -2,6 +2,7 @@
 
 mod announcements;
 mod certificate;
+mod farewell;
 mod heartbeat;
 mod reports;
 mod traffic;
@@ -30,6 +31,7 @@ use crate::clock::boottime;
 use crate::hardware;
 use crate::images::Images;
 use crate::ingress::Ingress;
+use crate::leases::Leases;
 use crate::manager_contact::ManagerContact;
 use crate::manager_session::ManagerSession;
 use crate::network::HostNetwork;
@@ -38,6 +40,7 @@ use crate::tasks::{StatusQueue, TaskContext, Tasks};
 use certificate::WantedCertificate;
 
 pub(crate) use announcements::AnnouncedLeader;
+pub(crate) use farewell::say_farewell;
 pub(crate) use usage::UsageMeter;
 
 /// Maximum size of one message with assignments from a manager, in bytes.
@@ -57,6 +60,9 @@ pub(crate) struct SessionContext {
     /// The properties of this node that come from the settings of the daemon.
     pub(crate) settings: NodeDescription,
     pub(crate) contact: Arc<ManagerContact>,
+    pub(crate) leases: Arc<Leases>,
+    /// Set when the daemon stops. The agent must not register any more.
+    pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) statuses: Arc<StatusQueue>,
     pub(crate) images: Arc<Images>,
     pub(crate) network: Arc<HostNetwork>,
@@ -125,10 +131,22 @@ struct ManagerSearch {
     round: Vec<NodeId>,
 }
 
-/// Holds sessions with managers, one after the other, until `stop` is set.
-pub(crate) async fn run(context: &SessionContext, tasks: Arc<TaskContext>, mut stop: watch::Receiver<bool>) {
+/// Holds sessions with managers, one after the other, until `stop` is set. Until `unlocked` returns, this only supervises the tasks
+/// of an earlier agent.
+pub(crate) async fn run(
+    context: &SessionContext,
+    tasks: Arc<TaskContext>,
+    unlocked: impl Future<Output = ()>,
+    mut stop: watch::Receiver<bool>,
+) {
     let ingress = tasks.ingress.clone();
     let mut tasks = Tasks::resume(tasks).await;
+    tokio::select! {
+        () = unlocked => {}
+        _ = stop.wait_for(|s| *s) => return,
+    }
+    context.contact.end_extension();
+    context.leases.renew().await;
     let mut parts = HeldParts::default();
     let mut search = ManagerSearch {
         pause: PAUSE_FIRST,
@@ -268,6 +286,7 @@ impl SessionContext {
         if let Err(error) = self.keychain.set_managers(managers, message.epoch) {
             tracing::warn!(%error, "cannot store the addresses of the managers");
         }
+        self.leases.set_wanted(message.wants_leases);
         self.volume_store.clock.set(Timestamp(message.now_ms));
         if let Some(w::VolumeDuties { duties }) = message.volume_duties {
             match duties.into_iter().map(TryInto::try_into).collect() {

@@ -145,6 +145,10 @@ impl Tasks {
             tracing::error!(%error, "cannot restore the network of the tasks that ran before the daemon started");
         }
         let set = Arc::new(set);
+        // A proxy that still runs has the secrets, which the stored assignments lack. Routes that need one admit nobody.
+        if tasks.context.ingress.state().pid.is_none() {
+            tasks.context.ingress.assign(set.clone()).await;
+        }
         for id in resumed {
             let order = TaskOrder {
                 task: set.tasks.get(&id).cloned(),

@@ -4,6 +4,7 @@
 
 mod backup;
 mod group;
+mod last_round;
 mod link;
 mod pull;
 mod reports;
@@ -20,6 +21,7 @@ use model::volume_duty::VolumeDuty;
 use tokio::sync::{Semaphore, watch};
 
 use self::group::KeptGroup;
+pub(crate) use self::last_round::LAST_ROUND_LIMIT;
 use self::reports::ReportBoard;
 use crate::peers::Peers;
 use crate::tasks::TaskContext;

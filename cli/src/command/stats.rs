@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::NodeId;
-use model::object::NodeState;
 use proto::control::GetInfoRequest;
 use proto::host::{ContainerStats, StatsReply, StatsRequest};
 use serde_json::{Value, json};
@@ -89,8 +88,11 @@ async fn targets(client: &Client, args: &Args) -> Result<BTreeMap<SampledNode, V
     if args.cluster {
         for (node, _) in client.nodes(&[]).await? {
             let hostname = node.description.hostname.clone();
-            if node.status.state == NodeState::Down {
-                render::warn(&format!("node {hostname} is down: its containers are left out"));
+            if node.status.is_away() {
+                render::warn(&format!(
+                    "node {hostname} is {}: its containers are left out",
+                    node.status.state.as_str()
+                ));
             } else {
                 targets.insert((Some(node.id), hostname), Vec::new());
             }

@@ -11,7 +11,7 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Node, NodeRole, NodeState};
+use model::object::{Node, NodeRole};
 use model::units::parse_duration;
 use proto::control::{
     BackupRequest, GetInfoRequest, InitClusterRequest, JoinClusterRequest, JoinTokenRequest,
@@ -525,7 +525,7 @@ async fn authority(
             last = line;
         }
         // Only nodes that are down are missing. They get their certificates when they return.
-        if !missing.is_empty() && missing.iter().all(|n| n.status.state == NodeState::Down) {
+        if !missing.is_empty() && missing.iter().all(|n| n.status.is_away()) {
             render::warn(&pending_rotation(&missing));
             if !quiet {
                 render::text(&next.authority.certificate);

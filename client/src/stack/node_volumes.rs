@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::object::NodeState;
 use model::spec::{Mount, ServiceSpec};
 use model::{Level, NodeId};
 use proto::control::{ClusterVolume, ListClusterVolumesRequest};
@@ -33,7 +32,7 @@ pub(super) async fn node_volumes<E: CallError>(client: &Client<E>) -> Result<Vec
     let all = client.nodes(&[]).await?;
     let lists = all.iter().map(|(node, _)| async {
         let mut volumes = None;
-        if node.status.state != NodeState::Down {
+        if !node.status.is_away() {
             let mut host = client.host_of(Some(node.id));
             let reply = timeout(ANSWER_LIMIT, host.list_volumes(ListVolumesRequest::default())).await;
             volumes = reply

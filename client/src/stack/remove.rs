@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use deploy::ProjectVolumes;
 use model::NodeId;
-use model::object::NodeState;
 use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
 use proto::control::{ClusterVolume, RemoveRequest};
 use proto::host::RemoveVolumesRequest;
@@ -38,7 +37,7 @@ pub async fn wait_until_gone<E: CallError>(
         let mut stranded = BTreeSet::new();
         tasks.retain(
             |task| match nodes.iter().find(|(node, _)| Some(node.id) == task.node) {
-                Some((node, _)) if node.status.state == NodeState::Down => {
+                Some((node, _)) if node.status.is_away() => {
                     stranded.insert(&node.description.hostname);
                     false
                 }

@@ -107,7 +107,7 @@ pub(crate) fn node_health((node, manager): &ListedNode) -> (Tone, &'static str) 
     match (node.status.state, node.spec.availability) {
         (NodeState::Down, _) => (Tone::Bad, docker::state(node)),
         _ if is_silent => (Tone::Bad, "Unreachable"),
-        (NodeState::Unknown, _) => (Tone::Warn, docker::state(node)),
+        (NodeState::Unknown | NodeState::Disconnected, _) => (Tone::Warn, docker::state(node)),
         _ if node.description.disk_is_short => (Tone::Warn, "Disk nearly full"),
         _ if !node.status.unreached.is_empty() => (Tone::Warn, "Network degraded"),
         (NodeState::Ready, Availability::Active) => (Tone::Good, docker::state(node)),

@@ -510,9 +510,9 @@ pub struct Affected {
     pub everyone: bool,
 }
 
-/// The time for which a node that is down has been silent. If it grows, tasks may end on which removed services waited.
+/// The time for which a node has been silent. If it grows, tasks may end on which removed services waited.
 fn silence(node: &Node) -> Option<Duration> {
-    (node.status.state == NodeState::Down).then_some(node.status.silent)
+    node.status.is_silent().then_some(node.status.silent)
 }
 
 /// Finds the nodes whose assignments may have changed with a log entry.

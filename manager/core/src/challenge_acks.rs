@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use model::NodeId;
 use model::assignment::IngressAssignment;
-use model::object::NodeState;
 
 use crate::routes::serves_routes;
 use crate::state::State;
@@ -66,7 +65,7 @@ impl ChallengeAcks {
 
     /// Whether all live nodes that serve routes answer the challenge with this token, and there is such a node.
     pub fn all_have(&self, state: &State, token: &str) -> bool {
-        let live = state.nodes().filter(|node| node.status.state != NodeState::Down);
+        let live = state.nodes().filter(|node| !node.status.is_away());
         let mut serving = live.filter(|node| serves_routes(state, node)).peekable();
         serving.peek().is_some() && serving.all(|node| self.has(node.id, token))
     }
@@ -135,7 +134,7 @@ mod tests {
             acks.acknowledged(node, 1);
         }
         assert!(!acks.all_have(&sim.state, "a"));
-        sim.node_seen(2, NodeState::Down);
+        sim.node_seen(2, model::object::NodeState::Down);
         assert!(acks.all_have(&sim.state, "a") && !acks.all_have(&sim.state, "b"));
     }
 }

@@ -38,6 +38,13 @@ impl ReachabilityMonitor {
         self.said.insert(node, unreached);
     }
 
+    /// The nodes whose containers a healthy node cannot reach.
+    pub fn missed(&self, state: &State) -> BTreeSet<NodeId> {
+        let is_healthy = |n: &Node| n.status.state == NodeState::Ready && n.status.unreached.is_empty();
+        let reports = (self.said.iter()).filter(|(id, _)| state.node(**id).is_some_and(|n| is_healthy(n)));
+        reports.flat_map(|(_, unreached)| unreached).copied().collect()
+    }
+
     /// Returns the nodes whose status must change, with the new status. `heard` contains the nodes whose heartbeats
     /// arrive.
     ///

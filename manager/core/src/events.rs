@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::object::{
-    AcmeFailure, Availability, Certificate, Node, NodeRole, NodeState, Object, Service, WorkKind, WorkOutcome,
+    AcmeFailure, Availability, Certificate, Node, NodeRole, Object, Service, WorkKind, WorkOutcome,
 };
 use model::spec::{ATTACHMENT_LABEL, ServiceMode};
 
@@ -48,11 +48,7 @@ fn service_facts(service: &Service) -> Facts {
 }
 
 fn node_facts(node: &Node) -> Facts {
-    let state = match node.status.state {
-        NodeState::Unknown => "unknown",
-        NodeState::Ready => "ready",
-        NodeState::Down => "down",
-    };
+    let state = node.status.state.as_str();
     let availability = match node.spec.availability {
         Availability::Active => "active",
         Availability::Pause => "pause",

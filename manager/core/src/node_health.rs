@@ -1,15 +1,20 @@
-//! Tracks the heartbeats of all nodes for one leader, and decides which nodes are down.
+//! Tracks the heartbeats of all nodes for one leader, and decides which nodes are disconnected or down.
 //!
 //! All times come from a monotonic clock, so a change of the wall clock never makes a node look down. Each leadership
 //! has its own [`HeartbeatMonitor`].
 
+mod silent_daemons;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::object::{NodeState, NodeStatus, NodeUse};
-use model::{NodeId, Timestamp};
+use model::object::{Node, NodeState, NodeStatus};
+use model::{Level, NodeId, Timestamp};
 
 use crate::state::State;
+use silent_daemons::{HostProbes, patience};
+
+pub use silent_daemons::{DAEMON_PATIENCE, after_farewell, probe_every, probe_limit};
 
 /// Number of missed heartbeats after which a node is down.
 pub const MISSES: u32 = 3;
@@ -89,6 +94,8 @@ pub struct HeartbeatMonitor {
     /// Whether every node has registered or is down. From then on, a node can become Ready only by registering with
     /// this leader.
     complete: bool,
+    /// The probes of the hosts whose heartbeats are late.
+    hosts: BTreeMap<NodeId, HostProbes>,
     /// Nodes that this leader declared down without ever hearing from them. Their silence is counted from the start of
     /// the leadership.
     declared: BTreeSet<NodeId>,
@@ -122,6 +129,7 @@ impl HeartbeatMonitor {
             since: now,
             heard: BTreeMap::new(),
             complete: false,
+            hosts: BTreeMap::new(),
             declared: BTreeSet::new(),
             before: BTreeMap::new(),
             first: true,
@@ -180,6 +188,7 @@ impl HeartbeatMonitor {
             period,
         };
         self.heard.insert(node, heard);
+        self.hosts.remove(&node);
     }
 
     /// Whether a session is the current one of its node. Only the current session may send reports.
@@ -197,7 +206,7 @@ impl HeartbeatMonitor {
     /// Records a heartbeat of a node; `period` is the new time between its heartbeats.
     ///
     /// Returns false if the node must register again, because its session is not current, or because the log says that
-    /// the node is down or removed. Then the heartbeat does not count.
+    /// the node is disconnected, down or removed. Then the heartbeat does not count.
     pub fn beat(
         &mut self,
         state: &State,
@@ -206,9 +215,7 @@ impl HeartbeatMonitor {
         period: Duration,
         now: Timestamp,
     ) -> bool {
-        let counts = state
-            .node(node)
-            .is_some_and(|n| n.status.state != NodeState::Down);
+        let counts = state.node(node).is_some_and(|n| !n.status.is_silent());
         let heard = self
             .heard
             .get_mut(&node)
@@ -217,6 +224,7 @@ impl HeartbeatMonitor {
             Some(heard) => {
                 heard.at = now;
                 heard.period = period;
+                self.hosts.remove(&node);
                 true
             }
             None => false,
@@ -251,7 +259,7 @@ impl HeartbeatMonitor {
     fn silence(&mut self, node: NodeId, known: &NodeStatus, now: Timestamp) -> Duration {
         match self.heard.get(&node) {
             Some(heard) => now.since(heard.at),
-            None if known.state == NodeState::Down && !self.declared.contains(&node) => {
+            None if known.is_silent() && !self.declared.contains(&node) => {
                 let before = *self.before.entry(node).or_insert(known.silent);
                 before.saturating_add(now.since(self.since))
             }
@@ -274,7 +282,57 @@ impl HeartbeatMonitor {
         mute.map(|(node, _)| *node).collect()
     }
 
-    /// Checks which nodes are down. `configured` is the time between two heartbeats in the settings of the cluster.
+    /// The nodes whose hosts the leader must probe now, with their addresses. It asks every [`probe_every`], and passes each
+    /// result to [`Self::probed`].
+    pub fn hosts_to_probe(
+        &mut self,
+        state: &State,
+        period: Duration,
+        now: Timestamp,
+    ) -> Vec<(NodeId, String)> {
+        if state.level() < Level::SILENT_DAEMONS {
+            return Vec::new();
+        }
+        let is_late = |node: &Node| match self.heard.get(&node.id) {
+            _ if node.status.is_silent() => node.status.host_answers,
+            Some(heard) => now.since(heard.at) >= heard.period * 6 / 5,
+            None => now.since(self.since) >= period * 2 / 3,
+        };
+        let late: Vec<_> = state.nodes().filter(|node| is_late(node)).collect();
+        if late.is_empty() {
+            return Vec::new();
+        }
+        // A host that was installed again answers in the place of its former node.
+        let in_time = (state.nodes())
+            .filter(|n| self.heard.contains_key(&n.id) && !n.status.is_silent() && !is_late(n));
+        let taken: BTreeSet<&str> = in_time.map(|n| n.description.address.as_str()).collect();
+        let mut asked = Vec::new();
+        for node in late {
+            let address = &node.description.address;
+            if !address.is_empty() && taken.contains(address.as_str()) {
+                self.probed(node.id, false, now);
+            } else {
+                asked.push((node.id, address.clone()));
+            }
+        }
+        asked
+    }
+
+    /// Whether results of probes may change the state of a node.
+    pub fn has_probes(&self) -> bool {
+        !self.hosts.is_empty()
+    }
+
+    /// Records whether the host of a node has answered a probe.
+    pub fn probed(&mut self, node: NodeId, has_answered: bool, now: Timestamp) {
+        // A heartbeat has overtaken the probe.
+        let is_in_time = |h: &Registration| h.session.is_some() && now.since(h.at) < h.period;
+        if !self.heard.get(&node).is_some_and(is_in_time) {
+            self.hosts.entry(node).or_default().take(has_answered, now);
+        }
+    }
+
+    /// Checks which nodes are disconnected or down. `configured` is the time between two heartbeats in the settings of the cluster.
     /// `mute` is the result of [`Self::mute`].
     ///
     /// After the result is written to the log, the next check finds nothing new.
@@ -288,60 +346,93 @@ impl HeartbeatMonitor {
         self.heard.retain(|id, _| state.node(*id).is_some());
         self.declared.retain(|id| state.node(*id).is_some());
         self.before.retain(|id, _| state.node(*id).is_some());
+        let is_open = |n: &Node| !n.status.is_silent() || n.status.host_answers;
+        (self.hosts).retain(|id, _| state.node(*id).is_some_and(|n| is_open(n)));
         let period = heartbeat_for(configured, state.node_count());
         let mut review = Review::default();
         for node in state.nodes() {
             let silent = self.silence(node.id, &node.status, now);
-            let Some(mut due) = self.next_due(state, node.id, &node.status, period) else {
-                continue;
-            };
+            let known = &node.status;
+            let mut due = self.next_due(state, node, period);
             let lost_with_its_log = self.first
-                && node.status.state != NodeState::Down
+                && !known.is_silent()
                 && mute.contains(&node.id)
                 && !self.heard.contains_key(&node.id);
             if lost_with_its_log {
                 // Counted from the start of the leadership, because no other manager received an answer either.
                 let left = (self.since + period * MUTE_BEATS).since(now);
-                due = due.min(silent + left);
+                due = due.map(|due| due.min(silent + left));
             }
-            if silent < due {
-                let at = now + (due - silent);
-                review.look_at = Some(review.look_at.map_or(at, |l| l.min(at)));
-            } else if review.declare.len() == DOWN_BATCH_MAX {
+            let host_answers = self.host_answers(state, node, period, now);
+            let has_lost_its_host = known.host_answers && host_answers == Some(false);
+            if !has_lost_its_host && due.is_none_or(|due| silent < due) {
+                let at = due.map(|due| now + (due - silent));
+                review.look_at = review.look_at.into_iter().chain(at).min();
+                continue;
+            }
+            // The next result of a probe causes another check.
+            let Some(host_answers) = host_answers else {
+                continue;
+            };
+            if review.declare.len() == DOWN_BATCH_MAX {
                 review.look_at = Some(now);
-            } else {
-                let status = NodeStatus {
-                    state: NodeState::Down,
-                    message: format!("no heartbeat for {:.1} s", silent.as_secs_f64()),
-                    silent,
-                    unreached: Vec::new(),
-                    used: NodeUse::default(),
-                };
-                if node.status.state != NodeState::Down && !self.heard.contains_key(&node.id) {
-                    self.declared.insert(node.id);
-                }
-                review.declare.push((node.id, status));
+                continue;
             }
+            if !known.is_silent() && !self.heard.contains_key(&node.id) {
+                self.declared.insert(node.id);
+            }
+            let status = silent_daemons::after_silence(state, node, silent, host_answers);
+            review.declare.push((node.id, status));
         }
         review
     }
 
-    /// The silence at which the status of the node must be written to the log again: first when the node becomes down,
-    /// then when its silence exceeds the waiting time of one of its tasks.
-    fn next_due(&self, state: &State, id: NodeId, known: &NodeStatus, period: Duration) -> Option<Duration> {
-        if known.state != NodeState::Down {
-            return Some(match self.heard.get(&id) {
+    /// Whether the host of a node has answered ever since its last heartbeat; `None` while the probes do not tell.
+    fn host_answers(&self, state: &State, node: &Node, period: Duration, now: Timestamp) -> Option<bool> {
+        let known = &node.status;
+        // A host that was silent may have restarted, so its later answers say nothing about its containers.
+        if state.level() < Level::SILENT_DAEMONS || (known.is_silent() && !known.host_answers) {
+            return Some(false);
+        }
+        let probes = self.hosts.get(&node.id);
+        let found = probes.and_then(|probes| probes.verdict(down_after(period), now));
+        if !known.is_silent() {
+            return found;
+        }
+        // The host had answered, so it gets as much time as any node.
+        let since = self.heard.get(&node.id).map_or(self.since, |heard| heard.at);
+        Some(found != Some(false) || now.since(since) < down_after(period))
+    }
+
+    /// The silence at which the status of the node must be written to the log again: when its heartbeats are missing, when
+    /// the leader stops waiting for its daemon, and when its silence exceeds the waiting time of one of its tasks.
+    fn next_due(&self, state: &State, node: &Node, period: Duration) -> Option<Duration> {
+        let known = &node.status;
+        if !known.is_silent() {
+            return Some(match self.heard.get(&node.id) {
                 Some(heard) => down_after(heard.period),
                 None => grace(period),
             });
         }
-        (state.tasks_of_node(id))
+        let of_node = (known.state == NodeState::Disconnected).then(|| {
+            if known.is_away() && known.host_answers {
+                patience(state, node)
+            } else {
+                down_after(period)
+            }
+        });
+        (state.tasks_of_node(node.id))
             .filter(|t| !t.status.state.is_terminal())
-            .map(|t| t.spec.on_disconnect.replace_after())
+            .map(|t| known.replace_after(t.spec.on_disconnect))
             .filter(|after| *after > known.silent)
+            .chain(of_node)
             .min()
     }
 }
+
+#[cfg(test)]
+#[path = "node_health/silent_daemons_tests.rs"]
+mod silent_daemons_tests;
 
 #[cfg(test)]
 mod tests {

@@ -4,6 +4,7 @@ mod begun;
 pub mod dependencies;
 pub(crate) mod job;
 mod leave;
+mod lost;
 mod moves;
 mod node;
 mod pace;
@@ -43,6 +44,7 @@ pub(crate) fn reconcile(
     ids: &mut dyn IdSource,
 ) -> Option<Timestamp> {
     sleep::enforce(scratch, id, now);
+    lost::review_service(scratch, id);
     let Some(service) = scratch.service(id).cloned() else {
         remove_all(scratch, id);
         return None;
@@ -53,6 +55,7 @@ pub(crate) fn reconcile(
     if service.spec.mode.is_job() {
         job::drive(scratch, id, now, ids, &mut wake);
         sleep::wake_dependencies(scratch, &service, now);
+        lost::review_service(scratch, id);
         finish_unplaced(scratch, id, now);
         reap::history(scratch, id);
         return wake.at;
@@ -83,6 +86,7 @@ pub(crate) fn reconcile(
     let slots = by_slot(scratch, id);
     start_prepared(scratch, &service, slots, &leaving, now, &mut wake);
     sleep::wake_dependencies(scratch, &service, now);
+    lost::review_service(scratch, id);
     finish_unplaced(scratch, id, now);
     reap::history(scratch, id);
     wake.at
@@ -162,7 +166,7 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
             continue;
         }
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
-        let keep = !replicated && node::keeps(scratch, slot);
+        let keep = !replicated && node::keeps(scratch, service, slot);
         for task in tasks.iter().filter(|_| !keep) {
             let want = if replicated {
                 DesiredState::Remove
@@ -187,7 +191,7 @@ fn fill_slot(
     wake: &mut Wake,
 ) {
     retire_ended(scratch, tasks);
-    if tasks.iter().any(|t| t.is_live()) {
+    if tasks.iter().any(|t| t.fills_slot()) {
         return;
     }
     let run_at = match restart_after(service, tasks) {
@@ -246,7 +250,7 @@ fn leaving(scratch: &Scratch, id: ServiceId) -> BTreeSet<SlotKey> {
 
 /// Whether a task may still have a process. If so, the task that replaces it must wait.
 fn may_have_process(state: &State, task: &Task) -> bool {
-    !task.status.state.is_terminal() && task.node.is_some_and(|n| !node::is_lost(state, n, task))
+    !task.status.state.is_terminal() && task.node.is_some_and(|n| !lost::is_lost(state, n, task))
 }
 
 #[expect(clippy::too_many_arguments, reason = "a task is made of this many things")]
@@ -309,7 +313,7 @@ fn start_prepared(
         else {
             continue;
         };
-        let others_live = tasks.iter().any(|t| t.id != waiting.id && t.is_live());
+        let others_live = tasks.iter().any(|t| t.id != waiting.id && t.fills_slot());
         let others_hold = tasks
             .iter()
             .any(|t| t.id != waiting.id && may_have_process(scratch, t));

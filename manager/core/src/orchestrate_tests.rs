@@ -357,7 +357,7 @@ impl Sim {
 
     pub(crate) fn running(&self) -> Vec<&Task> {
         let all = self.tasks("web").into_iter();
-        all.filter(|t| t.status.state == TaskState::Running && t.desired == DesiredState::Running)
+        all.filter(|t| t.is_running() && t.desired == DesiredState::Running)
             .collect()
     }
 

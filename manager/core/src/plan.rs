@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, Object, Task};
+use model::object::{Key, NodeState, Object, Task};
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
@@ -153,7 +153,9 @@ impl Dirty {
 /// Whether a node takes tasks and can be reached now, and did not or could not before the change.
 fn joins(before: Option<&Object>, after: Option<&Object>) -> bool {
     let takes = |o: Option<&Object>| matches!(o, Some(Object::Node(n)) if schedule::filter::takes(n) && n.status.unreached.is_empty());
-    !takes(before) && takes(after)
+    // A node whose daemon has restarted still has its tasks.
+    let was_kept = matches!(before, Some(Object::Node(n)) if n.status.state == NodeState::Disconnected);
+    !takes(before) && !was_kept && takes(after)
 }
 
 /// Whether a task that should move to another node has left its old node.

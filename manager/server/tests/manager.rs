@@ -425,7 +425,7 @@ async fn the_last_manager_stops_all_tasks_and_removes_the_state_when_it_leaves()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_node_is_down_and_is_ready_again_when_it_registers() {
+async fn a_node_with_a_silent_daemon_is_disconnected_and_is_ready_again_when_it_registers() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(dir.path()).await;
     let heartbeat_ns = 100_000_000;
@@ -445,7 +445,7 @@ async fn a_silent_node_is_down_and_is_ready_again_when_it_registers() {
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut states = Vec::new();
-    while !states.ends_with(&[types::NodeState::Ready, types::NodeState::Down]) {
+    while !states.ends_with(&[types::NodeState::Ready, types::NodeState::Disconnected]) {
         let event = tokio::time::timeout(LIMIT, events.message())
             .await
             .unwrap()

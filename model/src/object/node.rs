@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::{Meta, NodeVolumes};
-use crate::spec::{GenericResources, Labels, Platform, Protocol, UpdateOrder};
+use crate::spec::{GenericResources, Labels, OnDisconnect, Platform, Protocol, UpdateOrder};
 use crate::{Bytes, Level, NanoCpus, NodeId, Timestamp};
 
 /// A host of the cluster.
@@ -177,9 +177,14 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The reason for `state`, in words.
     pub message: String,
-    /// For a node that is down: the time for which it was certainly silent, by the monotonic clocks of the leaders;
-    /// otherwise zero. The leader updates this value when it exceeds the waiting time of one of the node's tasks.
+    /// For a node that is disconnected or down: the time for which it was certainly silent, by the monotonic clocks of the
+    /// leaders; otherwise zero. The leader updates this value when it exceeds the waiting time of one of the node's tasks.
     pub silent: Duration,
+    /// For a node that is disconnected or down: whether its host has answered ever since the last heartbeat, so that its
+    /// containers probably still run.
+    pub host_answers: bool,
+    /// Time by which the leader has extended the leases of the node's tasks, because its daemon stopped in order.
+    pub lease_extension: Duration,
     /// For a ready node: the nodes that have no connection to it over the data plane; empty: all connections work.
     pub unreached: Vec<NodeId>,
     /// The measured load of the node's tasks. The leader updates it only after a large change.
@@ -214,6 +219,34 @@ impl NodeStatus {
             ..Self::default()
         }
     }
+
+    /// Whether the heartbeats of the node have ceased. It must register again.
+    pub fn is_silent(&self) -> bool {
+        matches!(self.state, NodeState::Disconnected | NodeState::Down)
+    }
+
+    /// Whether calls to the daemon of the node are pointless. A daemon that has only just stopped is usually back at once.
+    pub fn is_away(&self) -> bool {
+        self.state == NodeState::Down || (self.is_silent() && !self.silent.is_zero())
+    }
+
+    /// The silence after which the lease of a task with this rule has certainly ended; zero for a task without a lease.
+    pub fn replace_after(&self, rule: OnDisconnect) -> Duration {
+        match rule {
+            OnDisconnect::Keep => Duration::ZERO,
+            OnDisconnect::StopAfter(after) => {
+                OnDisconnect::StopAfter(after.saturating_add(self.lease_extension)).replace_after()
+            }
+        }
+    }
+
+    /// Whether a task with this rule may be replaced: its lease has ended, or it has none and the node is down.
+    pub fn has_lost(&self, rule: OnDisconnect) -> bool {
+        match rule {
+            OnDisconnect::Keep => self.state == NodeState::Down,
+            OnDisconnect::StopAfter(_) => self.is_silent() && self.silent >= self.replace_after(rule),
+        }
+    }
 }
 
 /// Whether the heartbeats of a node arrive.
@@ -224,6 +257,22 @@ pub enum NodeState {
     Unknown,
     /// The heartbeats of the node arrive.
     Ready,
-    /// Three heartbeats of the node in a row are missing.
+    /// The daemon of the node has stopped or is silent, but its containers probably run. They keep their clients, and the
+    /// node gets no new task. Only from [`Level::SILENT_DAEMONS`] on.
+    Disconnected,
+    /// Three heartbeats of the node in a row are missing, and its host does not answer or its daemon has been away for too
+    /// long.
     Down,
+}
+
+impl NodeState {
+    /// Lower-case name of the state, as in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::Ready => "ready",
+            Self::Disconnected => "disconnected",
+            Self::Down => "down",
+        }
+    }
 }

@@ -189,7 +189,10 @@ impl Service {
         for task in tasks {
             let up = task.desired == DesiredState::Running && task.is_ready();
             running += usize::from(up);
-            if self.spec.mode.is_global() && task.desired.is_live() {
+            if self.spec.mode.is_global()
+                && task.desired.is_live()
+                && task.loss != super::TaskLoss::Unreachable
+            {
                 slots.insert(task.slot);
             }
         }

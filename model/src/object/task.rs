@@ -67,6 +67,21 @@ pub struct Task {
     pub moving: u32,
     /// The volumes of the task whose home is its node. The scheduler sets them together with the node.
     pub volumes: Vec<VolumeClaim>,
+    /// Whether the task is lost with its node. It then stays until another task has started in its slot, and goes on if the
+    /// node returns before that.
+    pub loss: TaskLoss,
+}
+
+/// How a task is lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum TaskLoss {
+    /// The task is not lost.
+    #[default]
+    None,
+    /// The daemon of the node has been away for too long, but its host answers. The task keeps its clients.
+    Unsupervised,
+    /// The host does not answer, or the lease of the task has ended. The task gets no clients.
+    Unreachable,
 }
 
 /// Creates a task without a service and without a node.
@@ -95,6 +110,7 @@ impl Default for Task {
             granted: Names::default(),
             moving: 0,
             volumes: Vec::new(),
+            loss: TaskLoss::None,
         }
     }
 }
@@ -121,9 +137,19 @@ impl Task {
         self.desired.is_live() && !self.status.state.is_terminal()
     }
 
+    /// Whether the task is live and not lost with its node, so that its slot needs no other task.
+    pub fn fills_slot(&self) -> bool {
+        self.is_live() && self.loss == TaskLoss::None
+    }
+
+    /// Whether the task has reached the state Running, and has not become unreachable with its node.
+    pub fn is_running(&self) -> bool {
+        self.status.state == TaskState::Running && self.loss != TaskLoss::Unreachable
+    }
+
     /// Whether the task runs and its readiness check does not fail.
     pub fn is_ready(&self) -> bool {
-        self.status.state == TaskState::Running && !self.status.unready
+        self.is_running() && !self.status.unready
     }
 
     /// Name of the task: `web.1`, or `web.<node id>` for a global service.

@@ -47,7 +47,7 @@ checked_messages! {
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, moving;
+        host_ports, fence, iteration, granted, volumes, moving, loss;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, ended_at: ended_at_ms
     };
 
@@ -113,7 +113,7 @@ messages! {
         volumes: d.volumes.unwrap_or_default().into()
     };
 
-    s: m::NodeStatus, w::NodeStatus { state, message; silent: silent_ns }
+    s: m::NodeStatus, w::NodeStatus { state, message, host_answers; silent: silent_ns, lease_extension: lease_extension_ns }
     write { unreached: s.unreached.to_wire(), used: (s.used != m::NodeUse::default()).then(|| s.used.into()) }
     read {
         // Invalid ids are skipped.
@@ -130,7 +130,8 @@ messages! {
 
 enums! {
     m::Availability, w::Availability { Active: Active, Pause: Paused, Drain: Drain }
-    m::NodeState, w::NodeState { Unknown: Unknown, Ready: Ready, Down: Down }
+    m::NodeState, w::NodeState { Unknown: Unknown, Ready: Ready, Disconnected: Disconnected, Down: Down }
+    m::TaskLoss, w::TaskLoss { None: None, Unsupervised: Unsupervised, Unreachable: Unreachable }
     m::UpdateState, w::UpdateState {
         Updating: Updating, Paused: UpdatePaused, Completed: UpdateCompleted, Canary: UpdateCanary,
         RollbackStarted: RollbackStarted, RollbackPaused: RollbackPaused, RollbackCompleted: RollbackCompleted

@@ -140,6 +140,8 @@ pub(crate) fn a_schedule_outlives_its_leader(bed: &Bed) -> Outcome {
         Ok(is(due(bed, 1)?.len() >= 3, true))
     })?;
     let (leader, other) = (bed.leader()?, bed.followers(3)?[0].number);
+    // The schedule would wait for a run on a host that still answers.
+    bed.hosts.isolate(&[leader])?;
     leader.kill();
     let mut runs = Vec::new();
     until("it goes on", PATIENCE, || {
@@ -147,6 +149,7 @@ pub(crate) fn a_schedule_outlives_its_leader(bed: &Bed) -> Outcome {
         runs = due(bed, other).unwrap_or_default();
         Ok(is(runs.len() as u64 >= RUNS, true))
     })?;
+    bed.hosts.heal()?;
     leader.start()?;
     let times: BTreeSet<&String> = runs.iter().map(|(_, at)| at).collect();
     equal("each time fired once", times.len(), runs.len())?;

@@ -193,8 +193,8 @@ pub(crate) fn authority_rotated(bed: &Bed) -> Outcome {
     let off = bed.followers(3)?[0];
     off.kill();
     let asked = bed.leader()?.number;
-    until("it is down", PATIENCE, || {
-        Ok(is(bed.nodes(asked)?[&off.name].status.as_str(), "Down"))
+    until("it is disconnected", PATIENCE, || {
+        Ok(is(bed.nodes(asked)?[&off.name].status.as_str(), "Disconnected"))
     })?;
     let said =
         bed.host(asked)

@@ -122,10 +122,10 @@ pub(crate) fn node_removed(bed: &Bed) -> Outcome {
     let token = bed.ok(1, "swarm join-token -q worker")?;
     bed.join(3, token.trim())?;
     bed.settled(1, 2)?;
-    // One that is down goes without force.
+    // One whose daemon is away goes without force.
     bed.host(2).kill();
-    until("h2 is Down", PATIENCE, || {
-        Ok(is(bed.nodes(1)?["h2"].status.as_str(), "Down"))
+    until("h2 is disconnected", PATIENCE, || {
+        Ok(is(bed.nodes(1)?["h2"].status.as_str(), "Disconnected"))
     })?;
     bed.ok(1, "node rm h2")?;
     equal("nodes", bed.nodes(1)?.len(), 2)

@@ -57,6 +57,7 @@ pub(crate) fn specs_are_kept(bed: &Bed) -> Outcome {
     // The leader that follows knows all of it.
     let asked = bed.followers(3)?[0].number;
     let leader = bed.leader()?;
+    bed.hosts.isolate(&[leader])?;
     leader.kill();
     bed.ok(asked, "service rollback -q --to 1 web")?;
     equal("versions", versions(bed, asked)?, vec!["V=1".to_owned(); 2])?;

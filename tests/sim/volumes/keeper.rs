@@ -193,13 +193,16 @@ impl Cluster {
     /// The agent repeats steps for ever.
     pub(super) fn keep_volumes(&mut self, node: NodeId, time: Duration) -> Result<(), String> {
         let now = self.now;
-        let Some(host) = self.hosts.get_mut(&node).filter(|host| host.is_awake()) else {
+        let Some(host) = self.hosts.get_mut(&node).filter(|host| host.is_powered()) else {
             return Ok(());
         };
         host.disk.tell_claims(node, &mut self.ledger);
         for local in host.tasks.values().filter(|local| local.runs() && local.writes) {
             host.disk
                 .write(node, &local.claims, (now, time), &mut self.ledger);
+        }
+        if !host.is_awake() {
+            return Ok(());
         }
         host.keeper.readers.retain(|_, until| *until > now);
         for (name, stored) in &mut host.disk.volumes {

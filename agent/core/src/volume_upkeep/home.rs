@@ -125,7 +125,8 @@ pub(super) fn rounds(choice: &mut Choice) {
         Some(last) => (at + interval).clamp(last.ended_at + interval / 2, last.ended_at + interval),
         None => at + interval,
     });
-    if is_awaited || due.is_none_or(|due| choice.is_due(due)) {
+    let is_last = group.memory.last_round_from > common_time(&mine, GroupMember::round_time);
+    if is_awaited || is_last || due.is_none_or(|due| choice.is_due(due)) {
         choice.want(step);
     }
 }

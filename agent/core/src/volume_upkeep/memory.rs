@@ -24,6 +24,8 @@ pub struct UpkeepMemory {
     /// By the number of the work and the name of the volume. The empty name stands for all volumes.
     results: BTreeMap<u64, BTreeMap<String, WorkResult>>,
     pub(super) round: Option<LastRound>,
+    /// The standbys need a round from this time or later at once, because the host shuts down.
+    pub last_round_from: Option<Timestamp>,
     transfer: Transfer,
     /// The last step [`VolumeStep::FetchImages`] that succeeded.
     pub(super) fetched: Option<VolumeStep>,

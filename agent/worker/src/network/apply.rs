@@ -482,7 +482,7 @@ impl TaskNetwork {
     }
 
     fn node(&self) -> Option<NodeId> {
-        self.keychain.identity().map(|i| i.subject.node)
+        self.keychain.node()
     }
 
     /// Configures the network in the kernel. Returns when all changes before this call are in effect.

@@ -169,6 +169,7 @@ pub(super) async fn run(
             disk_is_short: Some(context.images.disk_is_short()),
             volumes: reported,
             usage: context.usage.take_news(),
+            farewell: w::Farewell::None.into(),
         };
         let (mut client, connection) = (connections[turn].clone(), turn);
         waiting.push(Box::pin(async move {

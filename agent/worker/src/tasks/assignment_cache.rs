@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::assignment::{AssignmentDiff, AssignmentSet};
+use model::assignment::{AssignmentDiff, AssignmentSet, IngressAssignment};
 use parking_lot::Mutex;
 use proto::dispatch::AssignmentsMessage;
 use runtime::boot_id;
@@ -120,8 +120,12 @@ impl AssignmentCache {
 fn write(path: &Path, set: &AssignmentSet) -> io::Result<()> {
     let update = AssignmentSet {
         secrets: Default::default(),
-        // The network keeps its ways to routed tasks if the file says that this node serves routes.
-        ingress: set.ingress.as_ref().map(|_| Arc::default()),
+        ingress: set.ingress.as_ref().map(|ingress| {
+            Arc::new(IngressAssignment {
+                trusted_proxies: ingress.trusted_proxies.clone(),
+                ..IngressAssignment::default()
+            })
+        }),
         ..set.clone()
     };
     let diff = AssignmentDiff {

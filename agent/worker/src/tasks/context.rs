@@ -19,6 +19,7 @@ use crate::blocking::blocking;
 use crate::events::EventLog;
 use crate::images::Images;
 use crate::ingress::Ingress;
+use crate::leases::Leases;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::network::TaskNetwork;
@@ -48,6 +49,7 @@ pub(crate) struct TaskContext {
     pub(crate) writers: Arc<VolumeWriters>,
     pub(crate) secret_drivers: SecretDrivers,
     pub(crate) contact: Arc<ManagerContact>,
+    pub(crate) leases: Arc<Leases>,
     pub(crate) statuses: Arc<StatusQueue>,
     pub(crate) health: HealthReports,
     pub(crate) attachments: Attachments,

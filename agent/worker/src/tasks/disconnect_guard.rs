@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use model::spec::OnDisconnect;
 use model::{TaskId, Timestamp};
-use runtime::{ContainerInfo, ContainerState, Runtime};
+use runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::clock::boottime;
-use crate::container_labels::STOP_AFTER_LABEL;
+use crate::leases::limited_containers;
 use crate::manager_contact::ManagerAbsence;
 
 /// Stops containers of an earlier agent when they have run without a manager for as long as their service allows. The
@@ -60,16 +60,4 @@ pub(super) async fn run(
             () = pause => {}
         }
     }
-}
-
-/// Running containers that may run only for a limited time without a manager, and this time.
-fn limited_containers(runtime: &Runtime) -> Vec<(String, Duration)> {
-    let limit = |info: ContainerInfo| {
-        let ms = info.labels.get(STOP_AFTER_LABEL)?.parse().ok()?;
-        Some((info.id, Duration::from_millis(ms)))
-    };
-    let all = runtime.list().into_iter();
-    all.filter(|info| matches!(info.state, ContainerState::Running { .. }))
-        .filter_map(limit)
-        .collect()
 }

@@ -25,7 +25,7 @@ use agent_core::step::{RETRY, restart_at};
 use agent_core::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};
 use model::assignment::AssignmentSet;
 use model::object::{Activity, ContainerStatus, Task, TaskStatus};
-use model::spec::{RestartPolicy, SecretRef};
+use model::spec::{OnDisconnect, RestartPolicy, SecretRef};
 use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
 use runtime::{ContainerState, ExitStatus, NetworkNamespace};
@@ -42,6 +42,9 @@ use crate::manager_contact::ManagerAbsence;
 use causes::chain;
 use checks::Checks;
 pub(super) use hooks::pre_stop;
+
+/// The error of a task whose lease has ended.
+const CUT_OFF: &str = "stopped, because its node could not reach a manager for too long (on-disconnect)";
 
 /// What the managers want for one task, with all assignments of this node.
 #[derive(Clone)]
@@ -248,6 +251,9 @@ impl Worker {
                 if let Err(error) = self.context.network.attach(&self.task, &[]).await {
                     tracing::warn!(%error, task = name, "cannot restore the network of a running task");
                 }
+                if let Err(error) = self.grant_lease().await {
+                    tracing::error!(task = name, "{error}");
+                }
                 let healthy = self.local.in_net;
                 self.local.seen = Seen::Running(if healthy {
                     Health::Healthy
@@ -447,6 +453,13 @@ impl Worker {
             return;
         }
         let name = self.id.to_string();
+        if let Err(error) = self.grant_lease().await {
+            self.local.seen = Seen::Failed {
+                error,
+                rejected: false,
+            };
+            return;
+        }
         let mut arrival = None;
         if self.has_mounts {
             let described = Described::of_task(&self.task);
@@ -494,6 +507,19 @@ impl Worker {
         }
     }
 
+    /// Lets the shim stop a task that must not run without a manager, in case this agent cannot.
+    async fn grant_lease(&self) -> Result<(), String> {
+        let OnDisconnect::StopAfter(after) = self.task.spec.on_disconnect else {
+            return Ok(());
+        };
+        let (signal, _) =
+            StopOptions::default().or_those_of(&self.task.spec.container, &self.context.images.store);
+        self.context
+            .leases
+            .grant(self.id.to_string(), after, signal)
+            .await
+    }
+
     fn watch_end(&self) {
         (self.context).watch_end(self.id.to_string(), self.events.0.clone(), ContainerEvent::Ended);
     }
@@ -505,9 +531,7 @@ impl Worker {
         self.local.seen = Seen::Stopping;
         self.set_activity(Activity::Other, "stopping");
         if self.local.cut_off(now) {
-            self.unhealthy = Some(
-                "stopped, because its node could not reach a manager for too long (on-disconnect)".into(),
-            );
+            self.unhealthy = Some(CUT_OFF.into());
         }
         self.checks = Checks::default();
         self.end_post_start();
@@ -569,6 +593,11 @@ impl Worker {
         .flatten()
         {
             self.context.events.program(&self.task, event);
+        }
+        let has_lease = self.task.spec.on_disconnect != OnDisconnect::Keep;
+        if has_lease && self.context.runtime.lease_has_ended(&self.id.to_string()) {
+            // The program did not end by itself, even if its exit code is 0.
+            (self.local.stopped_by_us, self.unhealthy) = (true, Some(CUT_OFF.into()));
         }
         let reason = self.unhealthy.take().or_else(|| {
             oom.then(|| {

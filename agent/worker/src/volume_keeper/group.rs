@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent_core::volume_upkeep::{GroupMember, LocalVolume, UpkeepMemory, VolumeGroup};
-use model::NodeId;
 use model::volume_duty::VolumeDuty;
+use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use volume_copies::{CopyError, CopyProgress, CopySource, FolderScanner, Replica};
@@ -48,6 +48,8 @@ pub(super) struct GroupState {
     pub(super) readers: usize,
     /// Whether a step may have changed the folders since the last look, so that no call may begin to read them.
     pub(super) is_changing: bool,
+    /// For each standby: the time of its copy, as its last call has told.
+    pub(super) standby_times: BTreeMap<NodeId, Timestamp>,
 }
 
 /// The volumes of one group on this node.
@@ -85,6 +87,7 @@ impl KeptGroup {
                 view,
                 readers: 0,
                 is_changing: true,
+                standby_times: BTreeMap::new(),
             }),
             duties: watch::Sender::new(duties),
             looked: watch::Sender::default(),

@@ -188,6 +188,9 @@ struct ServedPull {
 impl ServedPull {
     async fn run(&self, requests: impl Requests, replies: &Replies) -> Result<(), Status> {
         let (group, scan) = (self.group().await?, CancelOnDrop::default());
+        if let PullSource::Mirror(Some(at)) = self.request.source {
+            group.state.lock().standby_times.insert(self.peer, at);
+        }
         let Ok(admitted) = timeout(PULL_WAIT, self.admit(&group)).await else {
             return Ok(());
         };

@@ -2,7 +2,6 @@
 
 use client::images::has_platform;
 use model::NodeId;
-use model::object::NodeState;
 use model::spec::{ImageId, ImageRef};
 use proto::host::{
     Chunk, ImageRequest, LoadOptions, PullImageRequest, ResolveImageRequest, SaveImagesRequest,
@@ -156,7 +155,7 @@ impl ImageFlags {
 /// Copies an image to a node from another one that has it, for example because it was built there.
 async fn copy_from_other_node(client: &Client, host: &mut RemoteHost, name: &str) -> Result<(), Fail> {
     for (node, _) in client.nodes(&[]).await? {
-        if node.status.state == NodeState::Down {
+        if node.status.is_away() {
             continue;
         }
         let mut other = client.host_of(Some(node.id));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Availability, Drain, Key, Node, NodeRole, NodeSpec, NodeState, Object};
+use model::object::{Availability, Drain, Key, Node, NodeRole, NodeSpec, Object};
 use model::spec::UpdateOrder;
 use model::units::format_duration;
 use model::{Level, NodeId, Timestamp};
@@ -181,7 +181,7 @@ pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result
                 format!("node {reference} is a cluster manager: demote it before it is removed"),
             ));
         }
-        if node.status.state != NodeState::Down && !force {
+        if !node.status.is_away() && !force {
             return Err(Refusal::new(
                 RefusalKind::InUse,
                 format!(

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Key, NodeState, Secret};
+use model::object::{Key, Secret};
 use model::spec::{BackupSpec, VolumeScope, check_name};
 use model::{Bytes, Level, NodeId, Timestamp};
 
@@ -202,11 +202,7 @@ pub fn history_sources(
         }
         Some(_) => {}
     }
-    let is_up = |node: &NodeId| {
-        state
-            .node(*node)
-            .is_some_and(|n| n.status.state != NodeState::Down)
-    };
+    let is_up = |node: &NodeId| state.node(*node).is_some_and(|n| !n.status.is_away());
     let home = volume.and_then(|volume| volume.home);
     let others = volume.into_iter().flat_map(|volume| volume.upkeep.other_nodes());
     let mut seen = BTreeSet::new();

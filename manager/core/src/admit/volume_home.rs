@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{
-    Key, LEFTOVER_TIME, Leftover, Meta, NodeState, Object, SlotKey, Task, Upkeep, Volume, VolumeRole,
+    Key, LEFTOVER_TIME, Leftover, Meta, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole,
     WorkOutcome,
 };
 use model::spec::{UpdateOrder, VolumeScope, check_name};
+use model::task_state::DesiredState;
 use model::{Bytes, Level, NodeId};
 
 use super::{Admitted, Refusal, RefusalKind, level};
@@ -94,7 +95,7 @@ pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refu
 
 /// Refuses the removal of a node that may have the last copy of a volume whose home is lost.
 fn check_standby_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
-    let is_up = |id: &NodeId| state.node(*id).is_some_and(|n| n.status.state != NodeState::Down);
+    let is_up = |id: &NodeId| state.node(*id).is_some_and(|n| !n.status.is_away());
     let is_last = |v: &&Arc<Volume>| v.may_have_data && !v.home.iter().chain(&v.upkeep.standbys).any(is_up);
     state.volumes_kept_by(node).find(is_last).map_or(Ok(()), |volume| {
         let (host, name) = (host_name(state, node), &volume.name);
@@ -142,10 +143,10 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         )));
     }
     let mut scratch = Scratch::new(state);
-    let placed: Vec<Arc<Task>> = volumes::tasks_with(state, name)
+    let (placed, lost): (Vec<Arc<Task>>, Vec<_>) = volumes::tasks_with(state, name)
         .filter(|t| t.node.is_some())
         .cloned()
-        .collect();
+        .partition(|t| t.loss == TaskLoss::None);
     if let Some(task) = placed.iter().find(|t| home.is_none() || t.node != home) {
         return Err(Refusal::new(
             RefusalKind::InUse,
@@ -178,6 +179,9 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         // A waiting task that gets a node meanwhile would use the former contents.
         for task in volumes::tasks_with(state, name) {
             scratch.require_unchanged(Key::Task(task.id));
+        }
+        for task in lost {
+            scratch.edit_task(task.id, |t| t.desired = t.desired.max(DesiredState::Shutdown));
         }
     }
     Ok(Admitted::new(scratch, vec![Key::Volume(id)]))

@@ -129,7 +129,7 @@ pub fn rollout_waits(state: &State, service: &Service) -> Option<String> {
 }
 
 fn running(state: &State, id: ServiceId) -> Option<&Arc<Task>> {
-    let runs = |t: &&Arc<Task>| t.status.state == TaskState::Running;
+    let runs = |t: &&Arc<Task>| t.is_running();
     state.tasks_of_service(id).find(runs)
 }
 
@@ -219,7 +219,7 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
 fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     let ends = service.spec.mode.is_job() || service.spec.task.restart.condition != RestartCondition::Any;
     let runs = |t: &Task| {
-        let is_enough = t.status.state == TaskState::Running || is_started_early(t);
+        let is_enough = t.is_running() || (is_started_early(t) && t.fills_slot());
         is_enough && t.desired == DesiredState::Running
     };
     let ran = |t: &&Arc<Task>| runs(t) || (ends && t.status.state == TaskState::Complete);

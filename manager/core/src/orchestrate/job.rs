@@ -16,7 +16,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{Level, ServiceId, Timestamp};
 
 use super::{
-    Restart, SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, node, restart_after,
+    Restart, SlotTasks, Wake, by_slot, dependencies, lost, make_task, may_have_process, node, restart_after,
     retire_ended, start_prepared,
 };
 use crate::state::{Scratch, State};
@@ -190,7 +190,7 @@ fn wanted(state: &State, service: &Service) -> BTreeSet<SlotKey> {
 fn close(scratch: &mut Scratch, service: &Service, open: &[u64], wanted: &BTreeSet<SlotKey>) {
     let global = service.spec.mode.is_global();
     for (slot, tasks) in by_slot(scratch, service.id) {
-        let stays = wanted.contains(&slot) || (global && node::keeps(scratch, slot));
+        let stays = wanted.contains(&slot) || (global && node::keeps(scratch, service, slot));
         for task in &tasks {
             let want = if !stays && !global {
                 DesiredState::Remove
@@ -303,7 +303,7 @@ impl<'a> RunSlots<'a> {
 /// Decides what a slot of a run needs next. `tasks` contains the tasks of this slot and run, and none of them
 /// completed.
 fn next(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> SlotAction {
-    if tasks.iter().any(|t| t.is_live()) {
+    if (tasks.iter()).any(|t| t.fills_slot() || (t.is_live() && lost::must_not_repeat(service, &t.spec))) {
         return SlotAction::Nothing;
     }
     match restart_after(service, tasks) {

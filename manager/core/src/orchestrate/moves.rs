@@ -111,7 +111,7 @@ fn step(
     now: Timestamp,
     wake: &mut Wake,
 ) -> SlotMove {
-    let mut live = tasks.iter().filter(|t| t.is_live());
+    let mut live = tasks.iter().filter(|t| t.fills_slot());
     let (Some(old), new) = (live.next(), live.next_back()) else {
         return SlotMove::Stays;
     };

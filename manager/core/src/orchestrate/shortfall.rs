@@ -9,7 +9,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 
 use super::restart::{Restart, ended_by_itself, restart_after};
-use super::{by_slot, node};
+use super::{by_slot, lost, node};
 use crate::schedule::explain::TASKS_MAX;
 use crate::state::State;
 use crate::volumes::host_name;
@@ -89,8 +89,15 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
     let stopping = tasks
         .iter()
         .any(|t| t.id != live.id && !t.status.state.is_terminal());
-    let now = if is_down(live) {
+    let node_state = state.node(live.node?).map(|n| n.status.state);
+    let now = if is_down(live) && lost::must_not_repeat(service, &live.spec) {
+        format!(
+            "the task is on {host}, which is down, and may have done its work: the job waits for that node, or repeats the task after `rswarm node rm {host}`"
+        )
+    } else if is_down(live) {
         format!("the task is on {host}, which is down")
+    } else if node_state == Some(NodeState::Disconnected) {
+        format!("the task is on {host}, which is disconnected: start the daemon there")
     } else if live.status.unready {
         format!(
             "the task runs on {host}, but is not ready: {}",

@@ -270,7 +270,7 @@ fn that_matter<'a>(state: &State, services: &[Arc<Service>], losses: &'a [Loss])
 
 /// The numbers of a service's tasks that run, and of those without a node.
 fn count(state: &State, id: ServiceId) -> (usize, usize) {
-    let live = || state.tasks_of_service(id).filter(|task| task.is_live());
+    let live = || state.tasks_of_service(id).filter(|task| task.fills_slot());
     let runs = |task: &&Arc<Task>| task.node.is_some() && task.desired == DesiredState::Running;
     (
         live().filter(runs).count(),
@@ -293,7 +293,11 @@ fn risk(
     if missing == 0 {
         return None;
     }
-    let live = || after.tasks_of_service(service.id).filter(|task| task.is_live());
+    let live = || {
+        after
+            .tasks_of_service(service.id)
+            .filter(|task| task.fills_slot())
+    };
     let newest = live()
         .filter(|task| task.node.is_none())
         .max_by_key(|task| (task.meta.created_at, task.slot));

@@ -83,6 +83,9 @@ pub(super) fn waits_for_volume(
         (Some(ExclusionReason::NotReady), NodeState::Down) => {
             format!("{waits}, which is down: the task starts when {host} is back; {reset}")
         }
+        (Some(ExclusionReason::NotReady), NodeState::Disconnected) => {
+            format!("{waits}, which is disconnected: the task starts when the daemon of {host} is back")
+        }
         (Some(ExclusionReason::NotReady), NodeState::Ready) => {
             let stranded = upkeep.and_then(|upkeep| upkeep.outcomes.iter().find(|o| says_stranded(o)));
             format!(
@@ -199,6 +202,7 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
         ExclusionReason::NotReady => {
             let is = match (node.status.state, node.spec.availability) {
                 (NodeState::Down, _) => "down",
+                (NodeState::Disconnected, _) => "disconnected",
                 (NodeState::Unknown, _) => "not registered yet",
                 (NodeState::Ready, Availability::Drain) => "drained",
                 (NodeState::Ready, Availability::Pause) => "paused",

@@ -212,7 +212,7 @@ impl Group<'_> {
             lag: self
                 .copy_on(node)
                 .filter(|_| !self.is_away(node))
-                .map(|copy| copy.loss),
+                .map(|copy| copy.lag),
             until,
         };
         let standbys = upkeep.standbys.iter().map(|node| copy(*node, None));

@@ -105,6 +105,9 @@ impl Group<'_> {
             Some(n) if n.status.state == NodeState::Down => {
                 Err("the node is down: start it, or choose another one".into())
             }
+            Some(n) if n.status.is_away() => {
+                Err("the node is disconnected: start its daemon, or choose another one".into())
+            }
             Some(n) if super::is_drained(n) => Err("the node is drained: make it active first".into()),
             Some(node) => Ok(node),
         }

@@ -221,13 +221,14 @@ impl<'a> Group<'a> {
         host_name(self.state, node)
     }
 
+    /// Whether the daemon of a node runs, or has only just stopped.
     pub(super) fn is_ready(&self, node: NodeId) -> bool {
-        (self.state.node(node)).is_some_and(|n| n.status.state == NodeState::Ready)
+        (self.state.node(node)).is_some_and(|n| n.status.state != NodeState::Unknown && !n.status.is_away())
     }
 
-    /// Whether a node is down or not in the cluster.
+    /// Whether the daemon of a node is away, or the node is not in the cluster.
     pub(super) fn is_away(&self, node: NodeId) -> bool {
-        (self.state.node(node)).is_none_or(|n| n.status.state == NodeState::Down)
+        (self.state.node(node)).is_none_or(|n| n.status.is_away())
     }
 
     pub(super) fn report(&self, node: NodeId, volume: &Volume) -> Option<&'a VolumeReport> {
@@ -281,11 +282,16 @@ impl<'a> Group<'a> {
 
     /// Why the home cannot give the data any more; `None` if it can, or if there is no home.
     pub(crate) fn loss_of_home(&self) -> Option<HomeLoss> {
-        match self.state.node(self.home()?).map(|node| node.status.state) {
-            None => Some(HomeLoss::Removed),
-            Some(NodeState::Down) => Some(HomeLoss::Down),
-            Some(NodeState::Ready | NodeState::Unknown) => self.emptied().map(|_| HomeLoss::Emptied),
+        let Some(home) = self.state.node(self.home()?) else {
+            return Some(HomeLoss::Removed);
+        };
+        // A disconnected home serves nobody any more when the leases of all users have ended.
+        let mut rules = self.users.iter().map(|u| u.service.spec.task.on_disconnect);
+        let has_stopped = !self.users.is_empty() && rules.all(|rule| home.status.has_lost(rule));
+        if home.status.state == NodeState::Down || has_stopped {
+            return Some(HomeLoss::Down);
         }
+        self.emptied().map(|_| HomeLoss::Emptied)
     }
 
     /// A sentence about a lost home, such as `volume data is on h3, which is down`.

@@ -27,6 +27,8 @@ pub struct BestCopy {
     pub at: Timestamp,
     /// The time of writes that it lacks at most.
     pub loss: Duration,
+    /// The part of `loss` that `max_loss` limits: without the writes that a task makes until `stop_after` has passed.
+    pub lag: Duration,
 }
 
 /// A time for people, rounded up to seconds.
@@ -51,13 +53,40 @@ impl Group<'_> {
             node,
             at,
             loss: self.written_until().since(at),
+            lag: self.trusted_until().since(at),
         })
     }
 
-    /// The last time at which the home may have had writes that count.
+    /// The last time at which a task may have written on the home. A task without a lease may still write.
     fn written_until(&self) -> Timestamp {
+        if !matches!(self.loss_of_home(), Some(HomeLoss::Down | HomeLoss::Removed)) {
+            return self.trusted_until();
+        }
+        let left = |t: &&Arc<Task>| !t.status.state.is_terminal() || t.status.state == TaskState::Orphaned;
+        let of_tasks = self
+            .tasks_on(self.home())
+            .filter(left)
+            .map(|t| t.spec.on_disconnect);
+        let rules = of_tasks.chain(self.users.iter().map(|u| u.service.spec.task.on_disconnect));
+        let end = |rule: OnDisconnect| {
+            let home = self
+                .state
+                .node(self.home()?)
+                .filter(|_| rule != OnDisconnect::Keep)?;
+            Some(self.reports.last_contact(self.state, home.id)? + home.status.replace_after(rule))
+        };
+        let latest = rules.map(|rule| end(rule).unwrap_or(self.now)).max();
+        latest.map_or(self.now, |at| at.min(self.now))
+    }
+
+    /// The last contact with a lost home, plus the time by which the managers have extended its leases.
+    fn trusted_until(&self) -> Timestamp {
         let until = self.home().and_then(|home| match self.loss_of_home()? {
-            HomeLoss::Down | HomeLoss::Removed => self.reports.last_contact(self.state, home),
+            HomeLoss::Down | HomeLoss::Removed => {
+                let extension = self.state.node(home).map(|n| n.status.lease_extension);
+                let contact = self.reports.last_contact(self.state, home)?;
+                Some((contact + extension.unwrap_or_default()).min(self.now))
+            }
             HomeLoss::Emptied => self.reports.unchanged_since(home, &self.emptied()?.name),
         });
         until.unwrap_or(self.now)
@@ -97,6 +126,10 @@ impl Group<'_> {
         let name = self.name();
         if self.loss_of_home().is_none() {
             return Err(match self.home() {
+                Some(home) if self.is_away(home) => format!(
+                    "volume {name} is on {}, which is disconnected, and its tasks probably still serve: start the daemon there, or wait until the node is down",
+                    self.host(home)
+                ),
                 Some(home) => format!(
                     "volume {name} is on {}, which is up: `rswarm volume move {name} NODE` changes the home without a loss",
                     self.host(home)
@@ -275,7 +308,7 @@ impl Group<'_> {
             .filter(|copy| has_reported(copy.node))
         {
             let host = self.host(copy.node);
-            let why = if copy.loss > max_loss {
+            let why = if copy.lag > max_loss {
                 format!(
                     "the copy on {host} lacks more than the max_loss of {}",
                     format_duration(max_loss)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{Node, NodeState};
+use model::object::Node;
 use model::volume_duty::{NodeVolumeReports, VolumeReport};
 use model::{Bytes, NodeId, Timestamp};
 
@@ -128,9 +128,7 @@ impl VolumeReports {
         self.nodes.retain(|node, _| state.node(*node).is_some());
         self.last_at.retain(|node, _| state.node(*node).is_some());
         self.contacts.retain(|node, _| {
-            let is_away = state
-                .node(*node)
-                .is_none_or(|n| n.status.state == NodeState::Down);
+            let is_away = state.node(*node).is_none_or(|n| n.status.is_silent());
             is_away && state.volumes_kept_by(*node).next().is_some()
         });
         for node in state.nodes() {
@@ -142,5 +140,7 @@ impl VolumeReports {
 }
 
 fn stored_contact(node: &Node) -> Option<Timestamp> {
-    (node.status.state == NodeState::Down).then(|| node.meta.updated_at - node.status.silent)
+    node.status
+        .is_silent()
+        .then(|| node.meta.updated_at - node.status.silent)
 }

@@ -148,7 +148,7 @@ impl Group<'_> {
         let just_after = max_loss + Duration::from_millis(1);
         if let Some(copy) = self.copy_on(node) {
             return Some(
-                copy.loss > max_loss || self.loss_of_home().is_none() && self.has_come(copy.at + just_after),
+                copy.lag > max_loss || self.loss_of_home().is_none() && self.has_come(copy.at + just_after),
             );
         }
         let changes = self.volumes.iter().map(|v| {

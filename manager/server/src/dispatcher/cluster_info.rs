@@ -21,6 +21,8 @@ pub(super) struct ClusterInfo {
     authorities: String,
     issuer: String,
     epoch: u64,
+    /// Whether no host can go back to a release that would let the leases of tasks end.
+    wants_leases: bool,
     /// Nodes that are members of the Raft log.
     members: BTreeSet<NodeId>,
 }
@@ -73,6 +75,7 @@ impl ClusterInfo {
             authorities: security.map(ca::authorities).unwrap_or_default(),
             issuer: security.map(ca::current_issuer).unwrap_or_default(),
             epoch: security.map(|s| s.epoch).unwrap_or_default(),
+            wants_leases: state.level() >= Level::SILENT_DAEMONS,
             members: log.members().into_iter().map(|(_, node, ..)| node).collect(),
         }
     }
@@ -110,5 +113,6 @@ pub(super) fn session_message(info: &NodeInfo, heartbeat: Duration, now: Timesta
         renew: info.must_renew_certificate,
         adopted: info.adopted.iter().map(Into::into).collect(),
         volume_duties: None,
+        wants_leases: info.cluster.wants_leases,
     }
 }

@@ -1,6 +1,7 @@
 //! Collects reports about nodes that other nodes cannot reach over the data plane, which carries the packets of overlay
 //! networks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -86,6 +87,11 @@ impl DataPlaneReports {
     /// node.
     pub(crate) fn all_hear(&self) -> bool {
         self.all_hear.load(Ordering::Relaxed)
+    }
+
+    /// The nodes whose containers a healthy node cannot reach.
+    pub(super) fn missed(&self) -> BTreeSet<NodeId> {
+        self.watch.lock().missed(&self.log.read())
     }
 
     /// Stores the report of `node` about the nodes that it cannot reach.

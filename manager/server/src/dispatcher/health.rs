@@ -1,4 +1,4 @@
-//! Declares a node down when its heartbeats are missing.
+//! Declares a node disconnected or down when its heartbeats are missing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,12 +6,13 @@ use std::time::Duration;
 use manager_core::node_health::HeartbeatMonitor;
 use manager_core::{Action, Txn};
 use model::Timestamp;
+use model::object::Key;
 use tokio::sync::watch;
 
 use super::images::ClusterImages;
 use super::volumes::ClusterVolumes;
 use super::{Sessions, while_leading};
-use crate::raft::Log;
+use crate::raft::{Log, ProposeError};
 
 /// Pause before the next attempt to declare nodes down, after the Raft log has refused an attempt.
 const RETRY: Duration = Duration::from_secs(1);
@@ -63,7 +64,7 @@ async fn lead(sessions: &Sessions, mut agent_is_starting: watch::Receiver<bool>)
     }
 }
 
-/// Waits until a node has registered, and a little longer. A check reads all nodes, and after an election thousands of them
+/// Waits until a node has registered or was probed, and a little longer. A check reads all nodes, and after an election thousands of them
 /// register within seconds.
 async fn registration(sessions: &Sessions) {
     sessions.health_changed.notified().await;
@@ -96,20 +97,23 @@ async fn declare_down(sessions: &Sessions) -> Option<Duration> {
     }
     let mut actions = Vec::with_capacity(review.declare.len());
     for (node, status) in &review.declare {
-        tracing::warn!(%node, "node is down: {}", status.message);
+        tracing::warn!(%node, "node is {}: {}", status.state.as_str(), status.message);
         actions.push(Action::NodeSeen {
             node: *node,
             description: None,
             status: status.clone(),
         });
     }
-    let txn = Txn {
-        expect: Vec::new(),
-        actions,
-    };
-    if let Err(error) = log.propose(txn).await {
-        tracing::warn!("cannot declare nodes down: {error}");
-        return Some(RETRY);
+    // A node may have registered meanwhile, or have got longer leases.
+    let keys = review.declare.iter().map(|(node, _)| Key::Node(*node));
+    let expect = keys.map(|key| (key, state.version(key))).collect();
+    match log.propose(Txn { expect, actions }).await {
+        Ok(_) => {}
+        Err(ProposeError::Stale(_)) => return Some(CHECK_EVERY),
+        Err(error) => {
+            tracing::warn!("cannot declare nodes down: {error}");
+            return Some(RETRY);
+        }
     }
     let mut nodes = sessions.nodes();
     for (node, _) in &review.declare {

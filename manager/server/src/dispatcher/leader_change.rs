@@ -45,7 +45,7 @@ async fn announce(sessions: &Sessions, term: u64) {
     }
     sessions.wait_until_ready(term).await;
     let nodes: Vec<NodeId> = (log.read().nodes())
-        .filter(|node| node.status.state == NodeState::Ready)
+        .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Disconnected))
         .map(|node| node.id)
         .collect();
     let calls = futures::stream::iter(nodes).for_each_concurrent(CALLS_MAX, |node| call(sessions, node));

@@ -8,8 +8,10 @@ mod cluster_info;
 mod data_plane;
 mod descriptions;
 mod duplicates;
+mod farewell;
 mod frames;
 mod health;
+mod host_probes;
 mod images;
 mod leader_change;
 mod lists;
@@ -101,6 +103,10 @@ impl Dispatcher {
             dispatcher.images.clone(),
             dispatcher.volumes.clone(),
             agent_is_starting,
+        ));
+        tasks.spawn(host_probes::run(
+            dispatcher.sessions.clone(),
+            dispatcher.data_plane.clone(),
         ));
         tasks.spawn(volumes::send_duties(dispatcher.sessions.clone()));
         tasks.spawn(leader_change::run(dispatcher.sessions.clone()));

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::upkeep;
+use manager_core::{Action, State, Txn, upkeep};
+use model::NodeId;
+use model::object::{Object, WorkKind};
 
 use crate::clock::sleep_until;
 use crate::dispatcher::{ClusterVolumes, Sessions, while_leading};
@@ -33,12 +35,14 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
         while subscription.try_next().is_some() {}
         let plan = upkeep::plan(&log.with_calendar(log.read()), &mut volumes.reports(), log.now());
         if !plan.txn.is_empty() {
+            let failovers = failovers(&log.read(), &plan.txn);
             crash::point("leader.before_volume_commit");
             let written = log.propose(plan.txn).await;
             crash::point("leader.after_volume_commit");
             drop(turn);
             match written {
-                Ok(_) | Err(ProposeError::Stale(_)) => {}
+                Ok(_) => failovers.iter().for_each(|line| tracing::warn!("{line}")),
+                Err(ProposeError::Stale(_)) => {}
                 Err(error) => {
                     tracing::warn!(
                         "the leader could not write its decisions about volumes to the Raft log: {error}"
@@ -61,4 +65,25 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
             }
         }
     }
+}
+
+/// A line for the log about each volume that a transaction gives to a standby.
+fn failovers(state: &State, txn: &Txn) -> Vec<String> {
+    let host = |node: Option<NodeId>| Some(state.node(node?)?.description.hostname.clone());
+    let line = |action: &Action| {
+        let Action::Put(Object::Volume(new)) = action else {
+            return None;
+        };
+        let old = state.volume(&new.name)?;
+        let mut outcomes = new.upkeep.outcomes.iter();
+        let failover = outcomes.find(|o| o.kind == WorkKind::Failover && !old.upkeep.outcomes.contains(o))?;
+        Some(format!(
+            "volume {} has failed over from {} to {}, whose copy lacks up to {:.1} s of writes: see rswarm volume history",
+            new.name,
+            host(old.home)?,
+            host(new.home)?,
+            failover.time.as_secs_f64()
+        ))
+    };
+    txn.actions.iter().filter_map(line).collect()
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::NodeId;
-use model::object::{Key, NodeState};
+use model::object::Key;
 use proto::identity::{Credentials, IdentityError};
 
 use super::{ClusterError, Manager};
@@ -78,7 +78,7 @@ impl Manager {
     async fn confirms_lock(&self, log: &Log, node: NodeId, address: &str) -> bool {
         loop {
             let votes = (log.members().iter()).any(|(_, member, _, votes)| *member == node && *votes);
-            let is_down = (log.read().node(node)).is_none_or(|n| n.status.state == NodeState::Down);
+            let is_down = (log.read().node(node)).is_none_or(|n| n.status.is_away());
             let answer = if node == self.node_id() {
                 Some(Some(log.keys().lock_digest()))
             } else {

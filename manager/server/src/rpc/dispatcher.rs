@@ -1,5 +1,7 @@
 //! The Dispatcher gRPC service, which agents call. It converts their messages and passes them to [`crate::dispatcher`].
 
+use std::time::Duration;
+
 use manager_core::autoscale::TaskUsage;
 use manager_core::{State, admit};
 use model::object::Key;
@@ -79,9 +81,15 @@ impl Dispatcher for DispatcherRpc {
         if let Some(is_short) = request.disk_is_short {
             dispatcher.descriptions.report_disk(node, is_short);
         }
-        let heartbeat_ns = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
+        let extension = match request.farewell() {
+            wire::Farewell::None => Duration::ZERO,
+            wire::Farewell::DaemonStops => dispatcher.take_farewell(node, false).await?,
+            wire::Farewell::HostShutsDown => dispatcher.take_farewell(node, true).await?,
+        };
+        let in_ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         Ok(Response::new(wire::HeartbeatReply {
-            heartbeat_ns,
+            heartbeat_ns: in_ns(period),
+            lease_extension_ns: in_ns(extension),
             measure: dispatcher.task_usage.is_needed(),
             all_hear: dispatcher.data_plane.all_hear(),
         }))

@@ -7,7 +7,7 @@ use manager_core::State;
 use manager_core::access::Sight;
 use manager_core::routes::serves_routes;
 use manager_core::traffic::RouteFigures;
-use model::object::{Node, NodeState, Service};
+use model::object::{Node, Service};
 use model::spec::{Route, STACK_LABEL};
 use model::task_state::DesiredState;
 use proto::control::{Filter, ListRoutesReply, RouteLoad, RouteStatus, ServingNode};
@@ -113,6 +113,6 @@ fn serving_node(node: &Node) -> ServingNode {
         address: address
             .map(|address| address.ip().to_string())
             .unwrap_or_default(),
-        is_down: node.status.state == NodeState::Down,
+        is_down: node.status.is_away(),
     }
 }

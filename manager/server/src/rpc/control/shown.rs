@@ -3,8 +3,9 @@
 use manager_core::access::Sight;
 use manager_core::{Kind, Refusal, State, access};
 use model::access::Role;
-use model::object::{Key, Object};
+use model::object::{Key, Object, TaskLoss};
 use model::spec::{ServiceMode, ServiceSpec};
+use model::task_state::TaskState;
 use proto::secrets::Classified;
 use proto::types::{self, object::Object as Wire};
 
@@ -54,6 +55,16 @@ fn hide_keys(security: &mut types::Security) {
 pub(super) fn for_user(sight: Sight<'_>, object: &Object) -> types::Object {
     let mut wire = without_secrets(object);
     dependencies::add_reason(sight.state, &mut wire);
+    if let (Object::Task(task), Some(Wire::Task(shown))) = (object, &mut wire.object)
+        && task.loss == TaskLoss::Unreachable
+        && !task.status.state.is_terminal()
+        && let Some(status) = &mut shown.status
+    {
+        // The last report of the task is old. Clients of all releases know this state for it.
+        status.state = TaskState::Orphaned.number();
+        status.error =
+            "its node is down; the task goes on if the node returns before a replacement starts".into();
+    }
     if let Some(Wire::Node(node)) = &mut wire.object
         && let Some(description) = node.description.as_mut().filter(|_| !sight.sees_all())
     {

@@ -1,0 +1,115 @@
+//! Tells a silent daemon from a dead host, and decides how long the leader waits for the daemon.
+//!
+//! The leader connects to the port of a node whose heartbeat is late. The kernel of a living host accepts or refuses the
+//! connection, whatever the daemon does, and also if the two hosts share no network of containers.
+
+use std::time::Duration;
+
+use model::Timestamp;
+use model::object::{Availability, Node, NodeRole, NodeState, NodeStatus};
+
+use crate::state::State;
+
+/// Time for which the leader waits for a silent daemon whose host answers.
+pub const DAEMON_PATIENCE: Duration = Duration::from_secs(120);
+/// The same for a manager that needs its unlock key after each start, and so waits for a person.
+const UNLOCK_PATIENCE: Duration = Duration::from_secs(3600);
+/// Longest wait for the answer to a probe.
+const PROBE_LIMIT_MAX: Duration = Duration::from_secs(2);
+/// Number of failed probes in a row that show a silent host. One may fail because the leader itself stood still.
+const FAILURES_MIN: u32 = 2;
+
+/// Time between two rounds of probes. `period` is the time between two heartbeats.
+pub fn probe_every(period: Duration) -> Duration {
+    period / 3
+}
+
+/// Time limit of a probe. Two probes fail before a node has missed three heartbeats, so a dead host costs no extra time.
+pub fn probe_limit(period: Duration) -> Duration {
+    (period * 2 / 3).min(PROBE_LIMIT_MAX)
+}
+
+/// The results of the probes of one host since its last heartbeat.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct HostProbes {
+    answered_at: Option<Timestamp>,
+    failures_in_a_row: u32,
+}
+
+impl HostProbes {
+    pub(super) fn take(&mut self, has_answered: bool, now: Timestamp) {
+        if has_answered {
+            (self.answered_at, self.failures_in_a_row) = (Some(now), 0);
+        } else {
+            self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        }
+    }
+
+    /// Whether the host answers; `None` if more probes are needed. An answer counts for the time `lasts`.
+    pub(super) fn verdict(&self, lasts: Duration, now: Timestamp) -> Option<bool> {
+        if self.answered_at.is_some_and(|at| now.since(at) < lasts) {
+            return Some(true);
+        }
+        (self.failures_in_a_row >= FAILURES_MIN).then_some(false)
+    }
+}
+
+/// The silence after which a node is down, although its host answers.
+pub(super) fn patience(state: &State, node: &Node) -> Duration {
+    let may_be_locked = node.spec.role == NodeRole::Manager
+        && state.cluster().is_some_and(|c| !c.security.unlock_key.is_empty());
+    if may_be_locked && node.spec.availability != Availability::Drain {
+        UNLOCK_PATIENCE
+    } else {
+        DAEMON_PATIENCE
+    }
+}
+
+/// The status of a node whose heartbeats are missing.
+pub(super) fn after_silence(state: &State, node: &Node, silent: Duration, host_answers: bool) -> NodeStatus {
+    let waits = host_answers && node.status.state != NodeState::Down && silent < patience(state, node);
+    let seconds = silent.as_secs_f64();
+    NodeStatus {
+        state: if waits {
+            NodeState::Disconnected
+        } else {
+            NodeState::Down
+        },
+        message: if host_answers {
+            format!("no heartbeat for {seconds:.1} s, but the host answers: start or unlock its daemon")
+        } else {
+            format!("no heartbeat for {seconds:.1} s")
+        },
+        silent,
+        host_answers,
+        lease_extension: node.status.lease_extension,
+        ..NodeStatus::default()
+    }
+}
+
+/// The status of a node whose daemon says that it stops. If its host shuts down too, the node is down as soon as three heartbeats are
+/// missing.
+pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> NodeStatus {
+    let (message, lease_extension) = if host_shuts_down {
+        ("the host shuts down", Duration::ZERO)
+    } else {
+        ("the daemon was stopped", lease_extension(state, node))
+    };
+    NodeStatus {
+        state: NodeState::Disconnected,
+        message: message.into(),
+        host_answers: !host_shuts_down,
+        lease_extension,
+        ..node.status.clone()
+    }
+}
+
+/// The time by which the leases of a node's tasks are extended. Standbys get no rounds without the daemon, so a failover after this
+/// time must still be within `max_loss`, also if the last round was missed.
+fn lease_extension(state: &State, node: &Node) -> Duration {
+    let at_home = (state.volumes_kept_by(node.id))
+        .filter(|volume| volume.home == Some(node.id) && volume.upkeep.protection.fails_over());
+    let standbys = at_home.filter_map(|volume| volume.upkeep.protection.standby);
+    let limits = standbys.map(|standby| standby.max_loss.saturating_sub(standby.interval * 2));
+    limits.fold(DAEMON_PATIENCE, Duration::min)
+}

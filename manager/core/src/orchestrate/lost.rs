@@ -1,0 +1,133 @@
+//! Decides about tasks that are lost with their node. Such a task is given up only when its replacement has started. If the node
+//! returns earlier, the task goes on, and its result counts.
+
+use std::sync::Arc;
+
+use model::object::{Key, Service, Task, TaskLoss};
+use model::spec::{OnDisconnect, RestartCondition, TaskSpec};
+use model::task_state::{DesiredState, TaskState};
+use model::{Level, NodeId, ServiceId, TaskId};
+
+use crate::state::{Scratch, State};
+
+/// Whether a task is lost with its node: the node was removed, or has been silent for longer than the disconnect rule of
+/// the task allows.
+///
+/// The log contains the silence of the node, as monotonic clocks measured it. So wrong wall clocks do no harm.
+pub(super) fn is_lost(state: &State, id: NodeId, task: &Task) -> bool {
+    (state.node(id)).is_none_or(|n| n.status.has_lost(task.spec.on_disconnect))
+}
+
+/// Whether a lost task gets no replacement, because it may have done its work.
+pub(super) fn must_not_repeat(service: &Service, spec: &TaskSpec) -> bool {
+    service.spec.mode.is_job()
+        && spec.restart.condition == RestartCondition::None
+        && spec.on_disconnect == OnDisconnect::Keep
+}
+
+/// Calls [`review`] for the tasks of a service.
+pub(super) fn review_service(scratch: &mut Scratch, id: ServiceId) {
+    let is_concerned = |t: &&Arc<Task>| {
+        !t.status.state.is_terminal()
+            && (t.loss != TaskLoss::None || t.node.is_some_and(|node| is_lost(scratch, node, t)))
+    };
+    let tasks = scratch.tasks_of_service(id).filter(is_concerned);
+    for task in Vec::from_iter(tasks.map(|t| t.id)) {
+        review(scratch, task);
+    }
+}
+
+/// Marks an unfinished task as lost, gives it up, or lets it go on.
+pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
+    let Some(task) = scratch.task(id).cloned() else {
+        return;
+    };
+    let Some(node) = task.node else { return };
+    if !is_lost(scratch, node, &task) {
+        if task.loss != TaskLoss::None {
+            scratch.require_unchanged(Key::Node(node));
+            resume(scratch, &task);
+        }
+        return;
+    }
+    let is_reached = task.spec.on_disconnect == OnDisconnect::Keep
+        && scratch.node(node).is_some_and(|n| n.status.host_answers);
+    let loss = if is_reached {
+        TaskLoss::Unsupervised
+    } else {
+        TaskLoss::Unreachable
+    };
+    if scratch.node(node).is_none() || !may_go_on(scratch, &task) {
+        scratch.require_unchanged(Key::Node(node));
+        scratch.edit_task(id, |t| {
+            t.desired = t.desired.max(DesiredState::Shutdown);
+            t.status.state = TaskState::Orphaned;
+            t.status.error = "its node is down".into();
+        });
+    } else if task.loss != loss {
+        scratch.require_unchanged(Key::Node(node));
+        scratch.edit_task(id, |t| (t.loss, t.moving) = (loss, 0));
+    }
+}
+
+/// The other tasks of the same slot and run.
+fn others<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> {
+    let all = state.tasks_of_slot(task.service, task.slot);
+    all.filter(|t| t.id != task.id && t.iteration == task.iteration)
+}
+
+/// Whether a lost task would still be of use if its node returned.
+fn may_go_on(state: &State, task: &Task) -> bool {
+    let Some(service) = state.service(task.service) else {
+        return false;
+    };
+    let has_lease = task.spec.on_disconnect != OnDisconnect::Keep;
+    let is_of_use = if service.spec.mode.is_job() {
+        // The program may have completed before its lease ended, but must not start beside its replacement. The failover of a
+        // volume needs a task that has ended.
+        !has_lease || (task.status.state >= TaskState::Starting && task.volumes.is_empty())
+    } else {
+        // A rollout must not wait for the node, nor leave an old spec there.
+        let is_rolling = service.update.as_ref().is_some_and(|u| u.state.is_active());
+        !has_lease && service.is_current(task) && !is_rolling
+    };
+    let takes_over = |other: &Arc<Task>| {
+        if task.loss == TaskLoss::None {
+            // The slot has two tasks already, as in a move, or an earlier task is lost too.
+            return other.is_live();
+        }
+        // The replacement may need the address of the lost task.
+        let lacks_address = other.status.state == TaskState::New && !other.status.error.is_empty();
+        other.is_live() && (other.status.state >= TaskState::Starting || lacks_address)
+            || (other.fence > task.fence && other.spec_version == task.spec_version && has_run(other))
+    };
+    state.level() >= Level::SILENT_DAEMONS
+        && task.desired == DesiredState::Running
+        && is_of_use
+        && !others(state, task).any(takes_over)
+}
+
+/// Whether a task has started. A short one may end before the managers see it run.
+fn has_run(task: &Task) -> bool {
+    task.running_at.is_some() || matches!(task.status.state, TaskState::Complete | TaskState::Failed)
+}
+
+/// Lets a task go on whose node has returned, unless its replacement has started meanwhile.
+fn resume(scratch: &mut Scratch, task: &Task) {
+    let successors: Vec<Arc<Task>> = others(scratch, task).filter(|t| t.is_live()).cloned().collect();
+    let is_replaced = successors.iter().any(|t| t.status.state >= TaskState::Starting);
+    scratch.edit_task(task.id, |t| {
+        t.loss = TaskLoss::None;
+        if is_replaced {
+            t.desired = t.desired.max(DesiredState::Shutdown);
+        }
+    });
+    for successor in successors.iter().filter(|_| task.is_live() && !is_replaced) {
+        // It does not stay in the history, because the restart policy looks at the newest task of the slot.
+        scratch.edit_task(successor.id, |t| t.desired = DesiredState::Remove);
+    }
+}
+
+#[cfg(test)]
+#[path = "lost_tests.rs"]
+mod tests;

@@ -1,0 +1,238 @@
+//! Tests of tasks whose node is disconnected or down.
+
+use std::time::Duration;
+
+use model::job::RunState;
+use model::object::{NodeState, NodeStatus};
+use model::spec::{ServiceMode, ServiceSpec};
+
+use super::*;
+use crate::orchestrate::shortfall;
+use crate::orchestrate_tests::{Sim, spec};
+use crate::txn::{Action, Txn};
+use crate::{admit, assignments};
+
+const LEASE: OnDisconnect = OnDisconnect::StopAfter(Duration::from_secs(10));
+
+/// Two nodes and the service `web`, whose first task has just begun to run on node 1. Returns this task too.
+fn cluster(change: impl FnOnce(&mut ServiceSpec)) -> (Sim, TaskId) {
+    let mut sim = Sim::new(2);
+    sim.write_at(Level::OURS);
+    let mut web = spec("a", 1);
+    change(&mut web);
+    let made = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
+    sim.admit(made);
+    for _ in 0..5 {
+        sim.settle();
+        sim.step_agents();
+    }
+    let running = sim.running();
+    let first = running.iter().find(|t| t.node == Some(NodeId(1)));
+    let first = first.expect("a task runs on node 1").id;
+    (sim, first)
+}
+
+fn pin(spec: &mut ServiceSpec) {
+    spec.task.placement.constraints = vec!["node.hostname==n1".into()];
+}
+
+fn as_job(spec: &mut ServiceSpec, condition: RestartCondition) {
+    spec.mode = ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 1,
+    };
+    spec.task.container.image = "exit".into();
+    spec.task.restart.condition = condition;
+}
+
+fn set_status(sim: &mut Sim, status: NodeStatus) {
+    sim.dead = (status.is_silent().then_some(NodeId(1))).into_iter().collect();
+    let seen = Action::NodeSeen {
+        node: NodeId(1),
+        description: None,
+        status,
+    };
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![seen],
+    });
+    sim.settle();
+}
+
+fn silent(state: NodeState, seconds: u64, host_answers: bool) -> NodeStatus {
+    NodeStatus {
+        state,
+        silent: Duration::from_secs(seconds),
+        host_answers,
+        ..NodeStatus::default()
+    }
+}
+
+fn state_of(sim: &Sim, id: TaskId) -> TaskState {
+    sim.state.task(id).expect("the task exists").status.state
+}
+
+fn has_clients(sim: &Sim, id: TaskId) -> bool {
+    let backends = assignments::endpoints(&sim.state, sim.web()).backends;
+    backends.iter().any(|backend| backend.task == id)
+}
+
+#[test]
+fn a_task_has_clients_and_a_replacement_as_the_state_of_its_node_says() {
+    use NodeState::{Disconnected, Down};
+    let extended = |seconds| NodeStatus {
+        lease_extension: Duration::from_secs(100),
+        ..silent(Disconnected, seconds, true)
+    };
+    let keep = OnDisconnect::Keep;
+    for (name, rule, status, clients, tasks) in [
+        (
+            "the daemon is silent",
+            keep,
+            silent(Disconnected, 119, true),
+            true,
+            1,
+        ),
+        ("it stays silent", keep, silent(Down, 120, true), true, 2),
+        ("the host is silent", keep, silent(Down, 5, false), false, 2),
+        ("the lease lasts", LEASE, silent(Disconnected, 12, true), true, 1),
+        (
+            "the lease has ended",
+            LEASE,
+            silent(Disconnected, 13, true),
+            false,
+            2,
+        ),
+        ("a longer lease lasts", LEASE, extended(122), true, 1),
+        ("a longer lease has ended", LEASE, extended(123), false, 2),
+    ] {
+        let (mut sim, first) = cluster(|spec| spec.task.on_disconnect = rule);
+        set_status(&mut sim, status);
+        assert_eq!(
+            (has_clients(&sim, first), sim.tasks("web").len()),
+            (clients, tasks),
+            "{name}"
+        );
+        sim.run(5);
+        let is_given_up = state_of(&sim, first) == TaskState::Orphaned;
+        assert_eq!(
+            (is_given_up, sim.running().len()),
+            (tasks == 2, 1),
+            "{name}: later"
+        );
+    }
+}
+
+#[test]
+fn a_task_goes_on_if_its_node_returns_before_a_replacement_has_started() {
+    type Change = fn(&mut ServiceSpec);
+    let rows: [(&str, Change, u64, usize); 3] = [
+        ("no other node suits", pin, 600, 1),
+        ("a global service", |spec| spec.mode = ServiceMode::Global, 600, 2),
+        ("the replacement is only assigned", |_| {}, 0, 1),
+    ];
+    for (name, change, seconds, tasks) in rows {
+        let (mut sim, first) = cluster(change);
+        sim.follows_changes = true;
+        set_status(&mut sim, silent(NodeState::Down, 5, false));
+        sim.run(seconds);
+        assert_eq!(
+            sim.web().count(sim.tasks("web")).0,
+            tasks - 1,
+            "{name}: it is not counted"
+        );
+        set_status(&mut sim, NodeStatus::ready());
+        sim.run(5);
+        assert!(has_clients(&sim, first), "{name}");
+        assert_eq!(sim.tasks("web").len(), tasks, "{name}");
+    }
+}
+
+#[test]
+fn a_lost_task_is_given_up_when_it_is_not_wanted_any_more() {
+    type Change = fn(&mut Sim);
+    let rows: [(&str, Change); 3] = [
+        ("an update", |sim| {
+            sim.update(|spec| spec.task.container.image = "b".into())
+        }),
+        ("scaled to zero", |sim| sim.scale(0)),
+        ("a drain", |sim| {
+            sim.node_spec(1, |spec| spec.availability = model::object::Availability::Drain)
+        }),
+    ];
+    for (name, change) in rows {
+        let (mut sim, first) = cluster(pin);
+        set_status(&mut sim, silent(NodeState::Down, 5, false));
+        change(&mut sim);
+        sim.settle();
+        let left = sim.state.task(first);
+        assert!(
+            left.is_none_or(|t| t.status.state == TaskState::Orphaned),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_rollout_lets_a_task_serve_until_its_daemon_is_back() {
+    let (mut sim, first) = cluster(|_| {});
+    sim.follows_changes = true;
+    set_status(&mut sim, silent(NodeState::Disconnected, 5, true));
+    sim.update(|spec| spec.task.container.image = "b".into());
+    sim.run(60);
+    assert!(has_clients(&sim, first));
+    set_status(&mut sim, NodeStatus::ready());
+    sim.run(5);
+    assert_eq!(sim.images(), ["b"]);
+}
+
+#[test]
+fn the_late_result_of_a_job_counts() {
+    type Change = fn(&mut ServiceSpec);
+    let rows: [(&str, Change); 3] = [
+        ("it must not repeat", |spec| as_job(spec, RestartCondition::None)),
+        ("no other node suits", |spec| {
+            as_job(spec, RestartCondition::OnFailure);
+            pin(spec);
+        }),
+        ("it has a lease", |spec| {
+            as_job(spec, RestartCondition::None);
+            pin(spec);
+            spec.task.on_disconnect = LEASE;
+        }),
+    ];
+    for (name, change) in rows {
+        let (mut sim, first) = cluster(change);
+        set_status(&mut sim, silent(NodeState::Down, 20, false));
+        sim.run(60);
+        set_status(&mut sim, NodeStatus::ready());
+        sim.run(5);
+        assert_eq!(
+            (state_of(&sim, first), sim.tasks("web").len()),
+            (TaskState::Complete, 1),
+            "{name}"
+        );
+        let run = sim.web().job.as_ref().and_then(|job| job.runs.last());
+        assert_eq!(run.map(|run| run.state), Some(RunState::Completed), "{name}");
+    }
+}
+
+#[test]
+fn a_job_that_waits_for_a_lost_node_names_the_way_out() {
+    let (mut sim, _) = cluster(|spec| as_job(spec, RestartCondition::None));
+    set_status(&mut sim, silent(NodeState::Down, 5, false));
+    let reasons = shortfall::reasons(&sim.state, sim.web());
+    assert!(reasons[0].1.contains("rswarm node rm n1"), "{reasons:?}");
+}
+
+#[test]
+fn below_the_level_a_lost_task_is_given_up_at_once() {
+    let (mut sim, first) = cluster(pin);
+    sim.write_at(Level::COPIES);
+    set_status(&mut sim, silent(NodeState::Down, 5, false));
+    let task = sim.state.task(first).expect("the task exists");
+    assert_eq!(
+        (task.status.state, task.loss),
+        (TaskState::Orphaned, TaskLoss::None)
+    );
+}

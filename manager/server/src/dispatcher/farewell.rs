@@ -1,0 +1,39 @@
+//! Handles the last heartbeat of a daemon that stops in order.
+
+use std::time::Duration;
+
+use manager_core::Action;
+use manager_core::node_health::after_farewell;
+use model::{Level, NodeId};
+use tonic::Status;
+
+use super::Dispatcher;
+
+impl Dispatcher {
+    /// Records that the daemon of a node stops, and returns the time by which the leases of its tasks are extended. Every later leader
+    /// knows that time when this returns.
+    pub(crate) async fn take_farewell(
+        &self,
+        node: NodeId,
+        host_shuts_down: bool,
+    ) -> Result<Duration, Status> {
+        let state = self.log.read();
+        let Some(known) = state
+            .node(node)
+            .filter(|_| state.level() >= Level::SILENT_DAEMONS)
+        else {
+            return Ok(Duration::ZERO);
+        };
+        let status = after_farewell(&state, known, host_shuts_down);
+        tracing::info!(%node, "node is disconnected: {}", status.message);
+        let extension = status.lease_extension;
+        let action = Action::NodeSeen {
+            node,
+            description: None,
+            status,
+        };
+        self.task_reports.commit(vec![action]).await?;
+        self.sessions.health_changed.notify_one();
+        Ok(extension)
+    }
+}
