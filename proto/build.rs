@@ -43,6 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // The messages to thousands of nodes share these bytes.
         .bytes(".rswarm.dispatch.Part")
         .bytes(".rswarm.dispatch.PartList")
+        .codec_path("crate::codec::FillingCodec")
         .build_transport(false)
         .compile_fds(compiler.file_descriptor_set())?;
     for entry in std::fs::read_dir(out)? {

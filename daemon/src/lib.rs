@@ -307,7 +307,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     }
     let mut served = stopping.clone();
     let server = tokio::spawn(
-        proto::listener::server()
+        proto::listener::socket_server()
             .layer(gateway)
             .add_routes(services)
             .serve_with_incoming_shutdown(UnixListenerStream::new(listener), async move {

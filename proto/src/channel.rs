@@ -26,6 +26,9 @@ use crate::identity::{self, Keychain, NAME_MANAGER};
 pub const MESSAGE_MAX: usize = 4 << 20;
 /// Maximum size of a message from an operator to the API of a host, in bytes. A container with all its settings fits.
 pub const HOST_REQUEST_MAX: usize = 4 << 20;
+/// Flow-control window of a connection on which only the windows of the streams count, in bytes. Streams that nobody reads then hold
+/// up no other call. h2 also accepts the small frames of earlier releases, and of other programs, up to half of this size.
+pub const WIDE_WINDOW: u32 = 1 << 30;
 /// Time limit for opening a connection. After it, the server counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -92,7 +95,7 @@ pub async fn connect(path: &Path) -> Result<Channel, ConnectError> {
         .keep_alive_timeout(KEEP_ALIVE_HERE)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20)
+        .initial_connection_window_size(WIDE_WINDOW)
         .connect_with_connector(connector)
         .await
         .map_err(|source| ConnectError::Protocol {
@@ -224,7 +227,7 @@ enum TrafficKind {
 }
 
 impl TrafficKind {
-    /// Returns the flow-control window of one stream in bytes. The window of the whole connection is twice as large. On
+    /// Returns the flow-control window of one stream in bytes. On
     /// a network of 1 Mbit/s, the data in the window of a `Calls` connection takes 1 s. This is less than the interval
     /// of heartbeats, whose answers wait behind this data.
     fn window(self) -> u32 {
@@ -232,6 +235,14 @@ impl TrafficKind {
             Self::Calls => 64 << 10,
             Self::Stream => 256 << 10,
             Self::Bulk => 2 << 20,
+        }
+    }
+
+    /// Returns the flow-control window of the whole connection in bytes.
+    fn connection_window(self) -> u32 {
+        match self {
+            Self::Calls | Self::Bulk => 2 * self.window(),
+            Self::Stream => WIDE_WINDOW,
         }
     }
 
@@ -252,7 +263,7 @@ fn endpoint(traffic: TrafficKind) -> Endpoint {
         .keep_alive_timeout(traffic.keep_alive_timeout())
         .keep_alive_while_idle(true)
         .initial_stream_window_size(traffic.window())
-        .initial_connection_window_size(traffic.window() * 2)
+        .initial_connection_window_size(traffic.connection_window())
 }
 
 /// Returns a connection to another node. It is opened at its first use, and opened again after it broke. Each attempt

@@ -5,6 +5,7 @@
 
 pub mod authz;
 pub mod channel;
+pub mod codec;
 pub mod convert;
 pub mod identity;
 pub mod listener;

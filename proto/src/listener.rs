@@ -19,6 +19,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
 use crate::authz::Caller;
+use crate::channel::WIDE_WINDOW;
 use crate::identity::{Keychain, Subject};
 
 /// Time limit for a TLS handshake.
@@ -55,6 +56,14 @@ pub fn server() -> Server {
         .http2_keepalive_timeout(Some(KEEP_ALIVE * 2))
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(STREAM_WINDOW * 2)
+}
+
+/// Like [`server`], for the Unix socket. It sends no pings: the kernel reports a client that is gone, and a command that its user has
+/// suspended cannot answer them.
+pub fn socket_server() -> Server {
+    server()
+        .http2_keepalive_interval(None)
+        .initial_connection_window_size(WIDE_WINDOW)
 }
 
 /// The caller at the other end of a connection.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore};
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::channel::{RemoteError, dial};
+use crate::channel::{RemoteError, WIDE_WINDOW, dial};
 use crate::identity::{self, NAME_MANAGER};
 use crate::token::AuthorityPin;
 
@@ -18,8 +18,6 @@ use crate::token::AuthorityPin;
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Flow-control window of a stream, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Window of the connection. All calls share it, and streams that nobody reads must not fill it.
-const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// The reason why a command line has no connection to the port for users. No call was sent.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -134,7 +132,7 @@ pub async fn connect(url: &PortUrl, trust: &PortTrust) -> Result<Channel, PortEr
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_connection_window_size(WIDE_WINDOW)
         .connect_with_connector(connector)
         .await
         .map_err(|_| {

@@ -16,9 +16,9 @@ use tokio::sync::watch;
 
 use crate::clock::now;
 use crate::container_labels::{NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL, SERVICE_LABEL, TASK_LABEL};
-use crate::records::RecordSeries;
+use crate::records::{RecordSeries, SeriesFile};
 
-/// Number of events in memory. A client that falls further behind must connect again.
+/// Number of events in memory. A client that falls further behind continues in the files.
 const RECENT_MAX: usize = 4096;
 
 /// The events of this host.
@@ -33,13 +33,15 @@ struct State {
     files: RecordSeries,
     /// Whether the last write failed. The log of the daemon names only the first failure in a row.
     is_failing: bool,
+    /// Position of the last event that is missing in the files.
+    unwritten_ns: u64,
     last_ns: u64,
 }
 
 /// Too many events happened since a client read the last one.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the client reads events too slowly, and more than {RECENT_MAX} are waiting: connect again with the time of the last one"
+    "the client reads events too slowly, and this host no longer has the next one: connect again with the time of the last one"
 )]
 pub(crate) struct FellBehind;
 
@@ -94,6 +96,7 @@ impl EventLog {
                 recent,
                 files,
                 is_failing: false,
+                unwritten_ns: 0,
                 last_ns,
             }),
             last: watch::Sender::new(last_ns),
@@ -191,6 +194,9 @@ impl EventLog {
             tracing::warn!(%error, "cannot write the events of this host to its data folder: clients that ask for the past will miss them");
         }
         state.is_failing = written.is_err();
+        if state.is_failing {
+            state.unwritten_ns = time_ns;
+        }
         if state.recent.len() >= RECENT_MAX {
             state.recent.pop_front();
         }
@@ -235,7 +241,7 @@ impl EventReader {
     /// Returns the next event that has already happened.
     ///
     /// # Errors
-    /// [`FellBehind`] if events after the last one of this client are not in memory any more.
+    /// [`FellBehind`] if events after the last one of this client are neither in memory nor in the files.
     pub(crate) fn ready(&mut self) -> Result<Option<Arc<Event>>, FellBehind> {
         if let Some(event) = self.past.pop_front() {
             self.position = event.time_ns;
@@ -246,7 +252,10 @@ impl EventReader {
             .recent
             .partition_point(|event| event.time_ns <= self.position);
         if next == 0 && state.recent.len() >= RECENT_MAX {
-            return Err(FellBehind);
+            let files = (state.unwritten_ns <= self.position).then(|| state.files.files());
+            drop(state);
+            self.past = stored_after(files.ok_or(FellBehind)?, self.position)?;
+            return self.ready();
         }
         let event = state.recent.get(next).cloned();
         if let Some(event) = &event {
@@ -261,6 +270,25 @@ impl EventReader {
         let position = self.position;
         let _ = self.last.wait_for(|last| *last > position).await;
     }
+}
+
+/// Returns the events after `position`, which are at least one, if the files have all of them.
+fn stored_after(
+    files: impl IntoIterator<Item = SeriesFile>,
+    position: u64,
+) -> Result<VecDeque<Arc<Event>>, FellBehind> {
+    let (mut later, mut reaches_back) = (VecDeque::new(), false);
+    for file in files {
+        let (events, None) = file.read::<Event>() else {
+            return Err(FellBehind);
+        };
+        reaches_back |= events.first().is_some_and(|event| event.time_ns <= position);
+        let events = events.into_iter().filter(|event| event.time_ns > position);
+        later.extend(events.map(Arc::new));
+    }
+    (reaches_back && !later.is_empty())
+        .then_some(later)
+        .ok_or(FellBehind)
 }
 
 #[cfg(test)]
@@ -298,18 +326,19 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_is_told_that_it_missed_events() {
+    fn a_slow_reader_continues_in_the_files_and_is_told_if_they_lack_events() {
         let folder = tempfile::tempdir().expect("a folder");
         let log = EventLog::open(folder.path().join("events"));
-        let mut slow = log.reader(0);
+        add(&log, "before");
+        let (mut slow, mut slower) = (log.reader(0), log.reader(0));
         for _ in 0..=RECENT_MAX {
             add(&log, "a");
         }
-        assert_eq!(slow.ready(), Err(FellBehind));
-        assert_eq!(
-            ids(&mut log.reader(1)).len(),
-            RECENT_MAX + 1,
-            "the files have all of them"
-        );
+        assert_eq!(ids(&mut slow), ["a"; RECENT_MAX + 1]);
+        assert_eq!(ids(&mut log.reader(1)).len(), RECENT_MAX + 2);
+        for _ in 0..20 {
+            add(&log, &"x".repeat(1 << 20));
+        }
+        assert_eq!(slower.ready(), Err(FellBehind));
     }
 }

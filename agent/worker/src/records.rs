@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use crate::blocking::in_place;
 use crate::clock::now;
-pub(crate) use series::RecordSeries;
+pub(crate) use series::{RecordSeries, SeriesFile};
 
 /// Maximum size of a record in bytes. The largest one has the assignments of a node, with all their configs.
 const SIZE_MAX: usize = 64 << 20;

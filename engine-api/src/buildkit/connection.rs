@@ -15,13 +15,15 @@ use hyper::server::conn::http2 as server;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioExecutor;
 use hyper_util::service::TowerToHyperService;
+use proto::channel::WIDE_WINDOW;
 use tonic::body::Body;
 use tonic::service::Routes;
 
 use crate::error::ApiError;
 
-/// Number of bytes that a client may send before this side has read them. Build contexts are large.
-const WINDOW: u32 = 8 << 20;
+/// Number of bytes that a client may send on one stream before this side has read them. The files of a context arrive in many small
+/// frames, and h2 accepts a full window of those only because the connection has [`WIDE_WINDOW`].
+const WINDOW: u32 = 2 << 20;
 
 /// The connection of a request that changes to HTTP/2.
 pub(super) struct Connection(OnUpgrade);
@@ -61,7 +63,10 @@ pub(super) async fn serve<C>(connection: C, services: Routes)
 where
     C: Read + Write + Unpin + Send + 'static,
 {
-    let server = server::Builder::new(TokioExecutor::new());
+    let mut server = server::Builder::new(TokioExecutor::new());
+    server
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(WIDE_WINDOW);
     // An error means that the client left in the middle of a call.
     let _ = server
         .serve_connection(connection, TowerToHyperService::new(services))
@@ -81,7 +86,7 @@ impl ReversedCalls {
         let mut client = client::Builder::new(TokioExecutor::new());
         client
             .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW);
+            .initial_connection_window_size(WIDE_WINDOW);
         let (requests, connection) = client.handshake(connection).await?;
         Ok((Self(requests), async { drop(connection.await) }))
     }

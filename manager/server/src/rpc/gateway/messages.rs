@@ -102,7 +102,10 @@ fn take_rewritten(pending: &mut BytesMut, rewrite: &Rewrite) -> Result<Bytes, St
         |why: &str| Status::internal(format!("the reply cannot be shown without its secrets: {why}"));
     let mut shown = Vec::new();
     while let Some(message) = take_message(pending, ANSWER_MAX).map_err(|e| unreadable(e.message()))? {
-        if let Some(message) = rewrite(&message).map_err(|e| unreadable(&e.to_string()))? {
+        if let Some(mut message) = rewrite(&message).map_err(|e| unreadable(&e.to_string()))? {
+            if shown.is_empty() {
+                proto::codec::fill_frame(message.len(), &mut message);
+            }
             put_message(&mut shown, &message);
         }
     }
@@ -161,9 +164,14 @@ mod tests {
             let (mut pending, mut shown) = (BytesMut::new(), Vec::new());
             for piece in STREAM.chunks(size) {
                 pending.extend_from_slice(piece);
-                shown.extend(take_rewritten(&mut pending, &first_byte).unwrap());
+                let mut frame = BytesMut::from(take_rewritten(&mut pending, &first_byte).unwrap());
+                assert!(frame.is_empty() || frame.len() >= 256, "no frame is small");
+                while let Some(message) = take_message(&mut frame, 256).unwrap() {
+                    shown.extend(message.into_iter().filter(u8::is_ascii_lowercase));
+                }
+                assert!(frame.is_empty());
             }
-            assert_eq!(shown, b"\0\0\0\0\x01a\0\0\0\0\x01d", "{size}");
+            assert_eq!(shown, b"ad", "{size}");
         }
         for head in [b"\x01\0\0\0\0", b"\0\xff\0\0\0"] {
             assert!(take_rewritten(&mut head[..].into(), &first_byte).is_err());
