@@ -103,6 +103,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
             "manager-server",
             "agent-worker",
             "runtime",
+            "image",
             "net",
             "resolver",
             "overlayfs",

@@ -1,5 +1,7 @@
 //! Servers of the daemon for other hosts: over TLS, and only for clients with a certificate if the operator has an authority for them.
 
+mod clients;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::Listener;
+use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
@@ -77,13 +79,8 @@ impl TlsServer {
         if !self.needs_authority && !file.exists() {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
-        let mut roots = RootCertStore::empty();
-        for authority in self.certificates(&file)? {
-            roots.add(authority).map_err(|e| self.wrong(&file, e))?;
-        }
-        let provider = proto::identity::provider();
-        let check = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        check.map_err(|e| self.wrong(&file, e))
+        let check = clients::ClientVerifier::new(self.certificates(&file)?);
+        Ok(Arc::new(check.map_err(|e| self.wrong(&file, e))?))
     }
 
     /// Reads the files of the server, which have the names of Docker: `ca.pem`, `cert.pem` and `key.pem`.
@@ -97,10 +94,11 @@ impl TlsServer {
         let builder = builder
             .with_safe_default_protocol_versions()
             .map_err(|e| self.wrong(folder, e))?;
-        builder
+        let own =
+            image::own_certificate(certificate, key).map_err(|e| self.wrong(&folder.join("cert.pem"), e))?;
+        Ok(builder
             .with_client_cert_verifier(clients)
-            .with_single_cert(certificate, key)
-            .map_err(|e| self.wrong(&folder.join("cert.pem"), e))
+            .with_cert_resolver(Arc::new(own)))
     }
 
     /// Listens at `address` with the files in `folder`.

@@ -11,7 +11,9 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use x509_parser::x509::X509Version;
 
 use super::error::RegistryError;
 
@@ -79,11 +81,39 @@ impl CertificateFiles {
             .with_custom_certificate_verifier(Arc::new(verifier));
         match &self.own {
             None => Ok(builder.with_no_client_auth()),
-            Some((path, chain, key)) => builder
-                .with_client_auth_cert(chain.clone(), key.clone_key())
-                .map_err(|e| wrong(path, e.to_string())),
+            Some((path, chain, key)) => match own_certificate(chain.clone(), key.clone_key()) {
+                Ok(own) => Ok(builder.with_client_cert_resolver(Arc::new(own))),
+                Err(problem) => Err(wrong(path, problem)),
+            },
         }
     }
+}
+
+/// Joins a chain of certificates with its key, for showing it to a peer.
+///
+/// rustls alone refuses a certificate of version 1, which `openssl x509 -req` makes before OpenSSL 3.2. Go and OpenSSL accept it.
+///
+/// # Errors
+/// Words about a certificate or key that cannot be read, or a key of another certificate.
+pub fn own_certificate(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<SingleCertAndKey, String> {
+    let key = (rustls::crypto::ring::default_provider()
+        .key_provider
+        .load_private_key(key))
+    .map_err(|_| "the key is not RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")?;
+    let first = chain
+        .first()
+        .and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    let (_, first) = first.ok_or("the first certificate cannot be read")?;
+    if key
+        .public_key()
+        .is_some_and(|public| public[..] != *first.public_key().raw)
+    {
+        return Err("the key belongs to another certificate".into());
+    }
+    Ok(CertifiedKey::new(chain, key).into())
 }
 
 fn wrong(path: &Path, problem: String) -> RegistryError {
@@ -170,7 +200,13 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(server)?;
+        let parsed = ParsedCertificate::try_from(server).map_err(|error| {
+            match x509_parser::parse_x509_certificate(server) {
+                // A certificate of version 1 has no place for the name of a server.
+                Ok((_, old)) if old.version() == X509Version::V1 => CertificateError::NotValidForName.into(),
+                _ => error,
+            }
+        })?;
         if self.trusted.iter().any(|trusted| trusted[..] == server[..]) {
             check_dates(server, now)?;
         } else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use image::ServerVerifier;
+use image::{ServerVerifier, own_certificate};
 use model::spec::LogTls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
@@ -109,9 +109,9 @@ pub(super) fn client_config(tls: &LogTls) -> Result<ClientConfig, String> {
         return Ok(builder.with_no_client_auth());
     };
     let secret: PrivateKeyDer<'_> = read_pem(key, "key without a password")?.remove(0);
-    builder
-        .with_client_auth_cert(read_pem(chain, "certificate")?, secret)
-        .map_err(|e| unusable(chain, format!("it does not work with the key {key} ({e})")))
+    let own = own_certificate(read_pem(chain, "certificate")?, secret)
+        .map_err(|e| unusable(chain, format!("it does not work with the key {key} ({e})")))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(own)))
 }
 
 fn unusable(path: &str, why: impl std::fmt::Display) -> String {
