@@ -25,12 +25,14 @@ use super::{Events, HostService, QUEUE, done};
 use crate::build_containers::BuildContainer;
 use crate::containers::{HostContainers, check_memory};
 use crate::images::{FetchStatus, Images, credentials};
-use crate::tasks::container_config;
+use crate::tasks::{OWN_NAME_ADDRESS, container_config};
 use causes::chain;
 
 /// Interval at which a build checks whether its client is still connected. The daemon waits longer than this when it
 /// stops, so running builds can end.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The host name of every step. It never changes, so that the files which a step makes do not depend on it.
+const HOSTNAME: &str = "build";
 /// Capabilities that build commands have in addition to those of normal containers. Docker adds them too: package
 /// managers create device files, and some tools open raw sockets.
 const CAPABILITIES: [&str; 3] = ["NET_RAW", "MKNOD", "AUDIT_WRITE"];
@@ -168,6 +170,9 @@ impl BuildHost for BuildClient {
                 address
             };
             lines.push_str(&format!("{address}\t{name}\n"));
+        }
+        if hosts.iter().all(|(name, _)| name != HOSTNAME) {
+            lines.push_str(&format!("{OWN_NAME_ADDRESS}\t{HOSTNAME}\n"));
         }
         let resolvers = match network {
             BuildNetwork::None => String::new(),
@@ -366,7 +371,7 @@ fn config(
     };
     ContainerConfig {
         id: id.to_owned(),
-        hostname: "build".into(),
+        hostname: HOSTNAME.into(),
         argv: command.argv.clone(),
         env: command.env.clone(),
         cwd: command.cwd.clone(),

@@ -15,17 +15,22 @@ use super::described::Described;
 use super::host_facts::HostFacts;
 use super::{host_resolver_copies, resolvers};
 
-/// Lines of `/etc/hosts` that map the host name of the task to its addresses in its first network. With a domain name,
-/// the complete name comes first, because programs such as `hostname -f` print the first one.
+/// The address of a container's own name if it has no network of its own. Debian uses it for hosts without a fixed address.
+pub(crate) const OWN_NAME_ADDRESS: &str = "127.0.1.1";
+
+/// Lines of `/etc/hosts` that map the host name of the task to its addresses in its first network, or to [`OWN_NAME_ADDRESS`]. With a
+/// domain name, the complete name comes first, because programs such as `hostname -f` print the first one.
 fn own_lines(addresses: &[(NetworkId, IpAddr)], hostname: &str, domainname: &str) -> String {
     let names = if domainname.is_empty() {
         hostname.to_owned()
     } else {
         format!("{hostname}.{domainname} {hostname}")
     };
-    let first = addresses.chunk_by(|(a, _), (b, _)| a == b).next();
+    let Some(first) = addresses.chunk_by(|(a, _), (b, _)| a == b).next() else {
+        return format!("{OWN_NAME_ADDRESS}\t{names}\n");
+    };
     let line = |(_, address): &(NetworkId, IpAddr)| format!("{address}\t{names}\n");
-    first.unwrap_or_default().iter().map(line).collect()
+    first.iter().map(line).collect()
 }
 
 /// The usual IPv6 lines of `/etc/hosts` in Linux distributions.
@@ -140,7 +145,12 @@ pub(super) fn files(
     if facts.has_ipv6 {
         hosts.push_str(HOSTS_OF_IPV6);
     }
-    hosts.push_str(&own_lines(&of.addresses, hostname, &spec.options.domainname));
+    // In the network of the host, the name may be that of the host, or have a real address in the DNS.
+    let may_be_known = of.spec.host_network && (hostname == facts.hostname || hostname.contains('.'));
+    let mut own = own_lines(&of.addresses, hostname, &spec.options.domainname);
+    if !of.addresses.is_empty() {
+        hosts.push_str(&std::mem::take(&mut own));
+    }
     for (name, address) in &spec.hosts {
         match address.as_str() {
             HOST_GATEWAY => hosts.push_str(&format!("{}\t{name}\n", facts.address)),
@@ -152,6 +162,13 @@ pub(super) fn files(
         // A task in the network of the host resolves names as the host does. Its own lines come first.
         resolvers = host_resolver_copies::content();
         hosts.push_str(&std::fs::read_to_string("/etc/hosts").unwrap_or_default());
+    }
+    let mut known = hosts
+        .lines()
+        .flat_map(|line| line.split('#').next().unwrap_or_default().split_whitespace());
+    if !may_be_known && !known.any(|name| name == hostname) {
+        hosts.push_str(if hosts.ends_with('\n') { "" } else { "\n" });
+        hosts.push_str(&own);
     }
     for (target, content) in [
         ("/etc/hosts", hosts),
@@ -196,7 +213,7 @@ mod tests {
                 .map(|(network, address)| (NetworkId(network), address.parse().unwrap()))
                 .into();
         for (name, addresses, want) in [
-            ("none", &all[..0], ""),
+            ("none", &all[..0], "127.0.1.1\th\n"),
             ("one", &all[..1], "10.0.0.2\th\n"),
             ("all", &all[..], "10.0.0.2\th\nfd00::2\th\n"),
         ] {
