@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_core::host_network::HostAddress;
 use agent_core::single::{Input, Phase};
@@ -16,6 +17,9 @@ use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK, Turn};
 use crate::blocking::blocking;
 use crate::tasks::StopOptions;
 use crate::tasks::container_config;
+
+/// Longest wait for a manager that keeps an address.
+const KEEP_LIMIT: Duration = Duration::from_secs(5);
 
 impl HostContainers {
     /// Gives a container another name.
@@ -136,10 +140,19 @@ impl HostContainers {
             }
             return Err(error);
         }
+        self.keep_fixed_addresses(entry).await;
         if let Some(network) = network {
             self.events.network(&network, "connect", Some(&entry.id));
         }
         Ok(())
+    }
+
+    /// Asks the managers to keep the fixed addresses of a container that does not run. Its start reports a refusal.
+    pub(super) async fn keep_fixed_addresses(&self, entry: &Entry) {
+        let fixed = self.fixed_in_cluster(entry);
+        if !fixed.is_empty() && !entry.record().phase.has_program() {
+            let _ = tokio::time::timeout(KEEP_LIMIT, self.cluster.join(entry, &fixed)).await;
+        }
     }
 
     /// Takes a container out of a network of this host.

@@ -1,9 +1,13 @@
 //! Connects containers that belong to no service to networks of the cluster. A manager chooses their addresses.
+//!
+//! A container with a fixed address stays connected to that network from its creation to its removal, so that no other gets the address.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::host_network::HostAddress;
+use agent_core::single::Phase;
 use model::NetworkId;
 use model::object::{Network, Task};
 use model::spec::NetworkAttachment;
@@ -11,12 +15,27 @@ use proto::dispatch as w;
 
 use super::entry::Entry;
 use super::error::ContainerError;
+use super::place::{self, Place};
 use crate::manager_session::ManagerSession;
 use crate::tasks::TaskContext;
 use crate::watching;
 
 /// Longest wait for a manager, and for the addresses that it chooses.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+
+/// The addresses that a user has chosen in a network.
+pub(super) fn fixed_addresses(network: &NetworkAttachment) -> impl Iterator<Item = IpAddr> + use<> {
+    (network.address.map(IpAddr::V4).into_iter()).chain(network.address6.map(IpAddr::V6))
+}
+
+/// The networks in which a container wants a fixed address, also those of this host.
+pub(super) fn with_fixed_address(entry: &Entry) -> Vec<NetworkAttachment> {
+    let Ok(Place::Own(mut networks)) = place::place(&entry.config()) else {
+        return Vec::new();
+    };
+    networks.retain(|network| fixed_addresses(network).next().is_some());
+    networks
+}
 
 /// The networks of the cluster, as the containers of this host use them.
 pub(super) struct ClusterNetworks {
@@ -59,9 +78,15 @@ impl ClusterNetworks {
         entry: &Entry,
         wanted: &[NetworkAttachment],
     ) -> Result<Vec<HostAddress>, ContainerError> {
-        let (config, names) = (entry.config(), super::place::names(&entry.id, &entry.config()));
+        let (config, names) = (entry.config(), place::names(&entry.id, &entry.config()));
         let image = config.task.as_ref().and_then(|t| t.container.as_ref());
         let _change = entry.cluster_change.lock().await;
+        if !matches!(entry.record().phase, Phase::Running | Phase::Paused) {
+            // An attachment that has kept an address also has the names of that time.
+            let is_outdated =
+                |kept: &NetworkAttachment| names.iter().any(|name| !kept.aliases.contains(name));
+            self.leave_where(&entry.id, is_outdated).await;
+        }
         let mut services = Vec::new();
         for network in wanted {
             let ManagerSession { mut client, session } = self.manager(&network.name).await?;
@@ -131,9 +156,36 @@ impl ClusterNetworks {
 
     /// Disconnects a container from a network of the cluster, or from all if `network` is empty.
     pub(super) async fn leave(&self, container: &str, network: &str) {
-        if self.tasks.attachments.of_container(container).is_empty() {
-            return;
+        if !self.tasks.attachments.of_container(container).is_empty() {
+            self.detach(container, network).await;
         }
+    }
+
+    /// Disconnects a container from the networks of those attachments that `is_over` selects.
+    pub(super) async fn leave_where(&self, container: &str, is_over: impl Fn(&NetworkAttachment) -> bool) {
+        for task in self.tasks.attachments.of_container(container) {
+            if let Some(attachment) = task
+                .spec
+                .networks
+                .first()
+                .filter(|attachment| is_over(attachment))
+            {
+                self.detach(container, &attachment.network.to_string()).await;
+            }
+        }
+    }
+
+    /// Disconnects a container that is being removed. A fixed address may be kept without a task, for example on a drained node.
+    pub(super) async fn leave_for_good(&self, entry: &Entry, may_keep_address: bool) {
+        let _change = entry.cluster_change.lock().await;
+        if may_keep_address {
+            self.detach(&entry.id, "").await;
+        } else {
+            self.leave(&entry.id, "").await;
+        }
+    }
+
+    async fn detach(&self, container: &str, network: &str) {
         let Ok(ManagerSession { mut client, session }) = self.manager(network).await else {
             // `follow_attachments` repeats this later.
             return;
@@ -151,14 +203,18 @@ impl ClusterNetworks {
         }
     }
 
-    /// Disconnects a container from all networks of the cluster, unless it was started again in the meantime.
+    /// Disconnects a container from the networks in which it has no fixed address, unless it was started again in the meantime.
     pub(super) async fn leave_if_ended(&self, entry: &Entry) {
         let has_ended = || !entry.record().phase.is_listed();
         // A start holds the lock until it has its addresses, and other containers must not wait for that.
         if has_ended() {
             let _change = entry.cluster_change.lock().await;
             if has_ended() {
-                self.leave(&entry.id, "").await;
+                let fixed = with_fixed_address(entry);
+                let is_wanted = |kept: &NetworkAttachment| {
+                    (fixed.iter()).any(|n| (n.address, n.address6) == (kept.address, kept.address6))
+                };
+                self.leave_where(&entry.id, |kept| !is_wanted(kept)).await;
             }
         }
     }

@@ -247,6 +247,7 @@ impl HostContainers {
         if made.is_ok() {
             self.events.container(&entry, "create", &[]);
             tokio::spawn(worker::run(self.clone(), entry.clone(), requests));
+            self.keep_fixed_addresses(&entry).await;
         } else {
             self.all.lock().remove(&entry.id);
             entry.record.send_modify(|record| record.phase = Phase::Removing);

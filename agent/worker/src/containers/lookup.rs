@@ -99,6 +99,13 @@ impl HostContainers {
         fixed
     }
 
+    /// The networks of the cluster in which a container wants a fixed address.
+    pub(super) fn fixed_in_cluster(&self, entry: &Entry) -> Vec<model::spec::NetworkAttachment> {
+        let mut fixed = super::cluster::with_fixed_address(entry);
+        fixed.retain(|network| self.networks.find(&network.name).is_err());
+        fixed
+    }
+
     /// Adds an event about a container, also about one that belongs to a task.
     pub(crate) fn report(&self, container: &str, action: &str, more: &[(&str, String)]) {
         if let Some(entry) = self.get(container) {

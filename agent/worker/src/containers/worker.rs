@@ -250,7 +250,10 @@ impl Worker {
             return Some(Input::RemovalFailed(error));
         }
         // Whoever removes a container may remove its network next. Without a manager, this is repeated later.
-        let _ = tokio::time::timeout(DETACH_LIMIT, host.cluster.leave(&entry.id, "")).await;
+        let leave = host
+            .cluster
+            .leave_for_good(entry, !host.fixed_in_cluster(entry).is_empty());
+        let _ = tokio::time::timeout(DETACH_LIMIT, leave).await;
         host.events.container(entry, "destroy", &[]);
         host.tasks.health.forget(entry.number());
         host.all.lock().remove(&entry.id);
