@@ -66,6 +66,8 @@ mod network;
 mod options;
 #[path = "cluster/order.rs"]
 mod order;
+#[path = "cluster/own_addresses.rs"]
+mod own_addresses;
 #[path = "cluster/placement.rs"]
 mod placement;
 #[path = "cluster/policies.rs"]
@@ -104,6 +106,8 @@ mod silent_daemons;
 mod single_sign_on;
 #[path = "cluster/stack_history.rs"]
 mod stack_history;
+#[path = "cluster/stalls.rs"]
+mod stalls;
 #[path = "cluster/strain.rs"]
 mod strain;
 #[path = "cluster/testapp.rs"]
@@ -655,6 +659,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "the machine is busy",
         Start::Cluster(3, 2),
         strain::the_machine_is_busy,
+    ),
+    (
+        "no stream ends because its reader stalls",
+        Start::Cluster(1, 1),
+        stalls::no_stream_ends_because_its_reader_stalls,
+    ),
+    (
+        "a silent file server holds up only its tasks",
+        Start::Cluster(1, 0),
+        stalls::a_silent_file_server_holds_up_only_its_tasks,
+    ),
+    (
+        "containers keep their own names and fixed addresses",
+        Start::Cluster(1, 1),
+        own_addresses::containers_keep_their_names_and_addresses,
     ),
     (
         "every manager's disk is slow",

@@ -1,5 +1,10 @@
 //! Runs blocking work, such as reading files, on a separate thread.
 
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
 /// A job panicked, or the async runtime is shutting down.
 #[derive(Debug, thiserror::Error)]
 #[error("a background thread of the daemon failed: {0}")]
@@ -33,5 +38,42 @@ pub(crate) fn in_place<T>(job: impl FnOnce() -> T) -> T {
         tokio::task::block_in_place(job)
     } else {
         job()
+    }
+}
+
+/// Runs `work` with one of the permits, but gives the permit back after `limit`. So work that hangs in a call that cannot be cancelled
+/// holds up no other.
+pub(crate) async fn with_permit<T>(permits: &Semaphore, limit: Duration, work: impl Future<Output = T>) -> T {
+    let permit = permits.acquire().await;
+    let mut work = pin!(work);
+    if let Ok(done) = tokio::time::timeout(limit, &mut work).await {
+        return done;
+    }
+    drop(permit);
+    work.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_hangs_gives_its_permit_back_and_goes_on() {
+        let (permits, limit, began) = (
+            Semaphore::new(1),
+            Duration::from_secs(5),
+            tokio::time::Instant::now(),
+        );
+        let after = async |seconds| {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            began.elapsed().as_secs()
+        };
+        let ends = tokio::join!(
+            biased;
+            with_permit(&permits, limit, after(3600)),
+            with_permit(&permits, limit, after(1)),
+            with_permit(&permits, limit, after(1)),
+        );
+        assert_eq!(ends, (3600, 6, 7));
     }
 }

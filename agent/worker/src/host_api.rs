@@ -53,6 +53,8 @@ pub(crate) const QUEUE: usize = 64;
 const EXECS_MAX: usize = 256;
 /// Maximum number of copies at the same time. Each one occupies a thread, and reads or writes the disk at full speed.
 const COPIES_MAX: usize = 16;
+/// Maximum number of further copies that wait for a silent file system. Each one occupies a thread.
+const HANGING_COPIES_MAX: usize = 256;
 /// Maximum number of builds at the same time. Each one runs several commands, and each command needs a CPU.
 const BUILDS_MAX: usize = 8;
 /// Maximum number of logs that clients read at the same time. Each one has an open file and up to 1 MiB of lines in memory.
@@ -71,6 +73,7 @@ pub struct HostService {
     execs: Arc<ExecRegistry>,
     exec_slots: Arc<Semaphore>,
     copies: Arc<Semaphore>,
+    hanging_copies: Arc<Semaphore>,
     builds: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     ssh_connections: Arc<WaitingConnections>,
@@ -95,6 +98,7 @@ impl HostService {
             execs: Arc::default(),
             exec_slots: Arc::new(Semaphore::new(EXECS_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
+            hanging_copies: Arc::new(Semaphore::new(HANGING_COPIES_MAX)),
             builds: Arc::new(Semaphore::new(BUILDS_MAX)),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
             ssh_connections: Arc::default(),

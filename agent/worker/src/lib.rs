@@ -10,6 +10,7 @@
 mod blocking;
 mod chunk_streams;
 mod clock;
+mod file_servers;
 mod hardware;
 mod mount_table;
 mod random;

@@ -1,6 +1,7 @@
 //! Finds the file system and the folder behind a path. By this, the agent recognizes a volume in a container, where it
 //! is mounted at another path than on the host.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -63,6 +64,18 @@ fn all(process: &str) -> Vec<(MountLocation, PathBuf)> {
     mounts_where(process, |_| true).unwrap_or_default()
 }
 
+/// The visible file systems of this host: mount point → number of the device, and type. Empty if the kernel does not show them.
+pub(crate) fn file_systems() -> BTreeMap<PathBuf, (String, String)> {
+    let bytes = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let read = |line: &str| {
+        let (place, at) = read_line(line)?;
+        let kind = line.split_once(" - ")?.1.split(' ').next()?;
+        Some((at, (place.device, kind.to_owned())))
+    };
+    // If several mounts have the same path, the last one hides the others.
+    String::from_utf8_lossy(&bytes).lines().filter_map(read).collect()
+}
+
 /// Which mounts of a container count.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum MountKinds {
@@ -98,14 +111,20 @@ pub(crate) fn contains(mounts: &[MountLocation], volume: Option<&MountLocation>)
     volume.is_some_and(|volume| mounts.iter().any(|mount| mount.is_in(volume)))
 }
 
+/// Returns an absolute path without symbolic links. A mount point at its end is not entered, because its file server may not answer.
+pub(crate) fn real_path(path: &Path) -> io::Result<PathBuf> {
+    mount_point(path).map_or_else(|| path.canonicalize(), Ok)
+}
+
 /// Whether a file system or folder is mounted at this absolute path. Symbolic links are followed except in the last
 /// part of the path, because a mounted file server may not answer.
 pub(crate) fn is_mounted(path: &Path) -> bool {
-    let folder = path.parent().and_then(|folder| folder.canonicalize().ok());
-    let real = folder
-        .zip(path.file_name())
-        .map(|(folder, name)| folder.join(name));
-    real.is_some_and(|path| all("self").iter().any(|(_, at)| *at == path))
+    mount_point(path).is_some()
+}
+
+fn mount_point(path: &Path) -> Option<PathBuf> {
+    let real = path.parent()?.canonicalize().ok()?.join(path.file_name()?);
+    all("self").iter().any(|(_, at)| *at == real).then_some(real)
 }
 
 /// The location of an absolute path on this host. The path must not contain symbolic links.

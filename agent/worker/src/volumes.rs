@@ -17,14 +17,14 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use causes::chain;
 use model::TaskId;
 use model::spec::{VolumeMount, is_local_driver, volume_mount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{OwnedMutexGuard, watch};
 
 pub(crate) use self::drivers::VolumeDrivers;
 use self::error::MountError;
@@ -32,6 +32,7 @@ pub(crate) use self::error::VolumeError;
 pub(crate) use self::handover::label_of;
 use crate::blocking::in_place;
 use crate::clock::ClusterTime;
+use crate::file_servers::{FileServers, LONG_PATIENCE};
 use crate::mount_table::{self, MountLocation};
 use crate::records::{self, Stored};
 
@@ -85,6 +86,8 @@ pub(crate) struct Volumes {
     /// Volume → tasks for which its file system is mounted. Each volume has its own lock, because a mount from a slow
     /// file server can take long.
     users: Mutex<BTreeMap<String, Arc<Mutex<BTreeSet<TaskId>>>>>,
+    /// Volume → the queue of the starts and ends that will take its lock in `users`.
+    turns: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     pub(crate) clock: ClusterTime,
     /// Volume → why a duty of this node needs its folders.
     needed: Mutex<BTreeMap<String, &'static str>>,
@@ -129,6 +132,7 @@ impl Volumes {
             root,
             drivers: VolumeDrivers::default(),
             users: Mutex::default(),
+            turns: Mutex::default(),
             clock: ClusterTime::default(),
             needed: Mutex::default(),
             changes: watch::Sender::default(),
@@ -247,6 +251,24 @@ impl Volumes {
         })
     }
 
+    /// Waits without a thread until earlier callers have finished their work at a volume.
+    pub(crate) async fn turn(&self, name: &str) -> OwnedMutexGuard<()> {
+        let queue = {
+            let mut turns = self.turns.lock();
+            turns.retain(|_, queue| queue.strong_count() > 0);
+            let queue = turns.get(name).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(name.to_owned(), Arc::downgrade(&queue));
+            queue
+        };
+        queue.lock_owned().await
+    }
+
+    /// Whether another call keeps a volume for longer than [`LONG_PATIENCE`], such as a mount that hangs. Blocks.
+    pub(crate) fn stays_busy(&self, name: &str) -> bool {
+        let users = self.users.lock().get(name).cloned();
+        users.is_some_and(|users| users.try_lock_for(LONG_PATIENCE).is_none())
+    }
+
     /// Runs `work` while no other call creates, mounts, fills or removes this volume.
     pub(crate) fn alone<T>(&self, name: &str, work: impl FnOnce() -> T) -> T {
         let users = self.users_of(name);
@@ -298,6 +320,8 @@ impl Volumes {
                     .ask(&driver, async |plugin| plugin.remove(name).await),
             )?;
         }
+        (FileServers::of_host().check_tree(&self.root.join(name), LONG_PATIENCE))
+            .map_err(io::Error::other)?;
         let is_needed = self.needed.lock().contains_key(name);
         if is_needed || self.has_copies(name) && self.is_stray(name) {
             volume_copies::remove_folder(&path).map_err(io::Error::other)?;
@@ -317,7 +341,7 @@ impl Volumes {
 
     /// The location of the volume's files. The agent uses it to find containers that have this volume mounted.
     pub(crate) fn location(&self, name: &str) -> Option<MountLocation> {
-        mount_table::location_of(&self.path(name).canonicalize().ok()?)
+        mount_table::location_of(&mount_table::real_path(&self.path(name)).ok()?)
     }
 
     fn users_of(&self, name: &str) -> Arc<Mutex<BTreeSet<TaskId>>> {
@@ -357,7 +381,7 @@ impl Volumes {
         else {
             return Ok(());
         };
-        let path = self.path(name).canonicalize().map_err(VolumeError::Disk)?;
+        let path = mount_table::real_path(&self.path(name)).map_err(VolumeError::Disk)?;
         if mount_table::is_mounted(&path) {
             if is_same {
                 users.insert(task);
@@ -414,7 +438,7 @@ impl Volumes {
         let Some(record) = self.get(name).filter(|r| r.mounts && users.is_empty()) else {
             return;
         };
-        let Ok(path) = self.path(name).canonicalize() else {
+        let Ok(path) = mount_table::real_path(&self.path(name)) else {
             return;
         };
         if mount_table::is_mounted(&path)
@@ -490,6 +514,20 @@ mod tests {
         assert!(chain(error).contains(RECORD));
         assert!(volumes.list()[0].labels[DAMAGE_LABEL].contains(RECORD));
         assert_eq!(fs::read(&file).unwrap(), b"");
+    }
+
+    #[test]
+    fn a_silent_file_server_at_a_volume_stops_no_list() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        let record = VolumeRecord {
+            name: "data".into(),
+            ..VolumeRecord::default()
+        };
+        volumes.ensure(&record).unwrap();
+        let _mount = crate::file_servers::tests::SilentMount::at(&volumes.path("data"));
+        assert!(volumes.contents().contains_key("data"), "silent is not empty");
+        assert!(volumes.location("data").is_some());
     }
 
     /// In this test, the data folder is a symbolic link to another disk.

@@ -305,8 +305,10 @@ impl Runtime {
         }
         // The default profile may have been unloaded while the container waited.
         config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
-        let plan = self.plan(&config, true).map_err(|text| step(text.into()))?;
-        drop(config);
+        // The plan reads the sources of mounts, whose file server may not answer.
+        let runtime = self.clone();
+        let planned = tokio::task::spawn_blocking(move || runtime.plan(&config, true)).await;
+        let plan = (planned.unwrap_or_else(|e| Err(e.to_string()))).map_err(|text| step(text.into()))?;
         let answer = self.run_shim(plan).await.map_err(|source| StartError::Shim {
             id: id.into(),
             source,

@@ -1,5 +1,6 @@
 //! Opens the files of a container for a copy. A container that does not run gets its volumes and folders for that time.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::TaskId;
@@ -9,6 +10,7 @@ use runtime::{ContainerConfig, ContainerState, MountConfig};
 use super::create::random;
 use super::options::Moment;
 use super::{HostContainers, image_mounts};
+use crate::file_servers::{self, LONG_PATIENCE};
 use crate::mount_table::{contains, mounts_of};
 use crate::tasks::{Described, TaskContext, container_config};
 use crate::volume_gates::WriterGate;
@@ -77,6 +79,7 @@ impl HostContainers {
             problem,
         };
         let of = self.described(id).map_err(failed)?;
+        file_servers::check(&self.tasks.host_paths(&of), LONG_PATIENCE).map_err(|e| failed(chain(e)))?;
         let (mounts, lent) = self.lend_mounts(id, &of, write).map_err(failed)?;
         let mut config = ContainerConfig {
             mounts,
@@ -88,6 +91,11 @@ impl HostContainers {
         }
         let tree = runtime.mounted_tree(id, write, &config.mounts, of.spec.container.read_only)?;
         Ok((tree, Some(lent)))
+    }
+
+    /// The paths of this host behind the mounts of a container, each with its path in the container. Empty if the mounts are unknown.
+    pub(crate) fn mounted_paths(&self, id: &str) -> Vec<(PathBuf, PathBuf)> {
+        (self.described(id)).map_or_else(|_| Vec::new(), |of| self.tasks.mounted_paths(&of))
     }
 
     fn described(&self, id: &str) -> Result<Described, String> {

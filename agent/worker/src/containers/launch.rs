@@ -16,6 +16,7 @@ use model::spec::{ContainerSpec, NetworkAttachment, PortSpec, PublishMode, is_cd
 use proto::host as w;
 use runtime::{ContainerConfig, ContainerState, NetworkNamespace, StartError, Started};
 
+use super::cluster::fixed_addresses;
 use super::links;
 use super::options::{self, Moment};
 use super::place::{Place, interfaces, mac, memberships, names, place};
@@ -23,8 +24,9 @@ use super::{ContainerError, Entry, HostContainers, LiveNetwork, NETWORK};
 use crate::blocking::blocking;
 use crate::container_labels::IMAGE_LABEL;
 use crate::exposed_ports::{all_ports, exposed_ports};
+use crate::file_servers::{self, LONG_PATIENCE};
 use crate::tasks::container_config::ConfigError;
-use crate::tasks::{Described, container_config};
+use crate::tasks::{Described, StartProgress, container_config};
 use causes::chain;
 
 /// Exit code of a container that could not start because of its host, as in Docker.
@@ -49,6 +51,8 @@ fn runtime_config(
     moment: Moment,
 ) -> Result<ContainerConfig, ContainerError> {
     let (context, config, image) = (&host.tasks, entry.config(), image_of(host, entry)?);
+    file_servers::check(&context.host_paths(of), LONG_PATIENCE)
+        .map_err(|e| ContainerError::Internal(chain(e)))?;
     let none = AssignmentSet::default();
     let made = container_config::container(of, &image, &none, &context.volumes, &context.facts(), network);
     let mut made = made.map_err(|error| match error {
@@ -129,11 +133,11 @@ pub(super) async fn launch(
         })
     };
     prepared.await.unwrap_or_else(|e| Err(e.into())).map_err(failed)?;
-    let volumes = host.tasks.prepare_volumes(&of, &entry.id).await;
+    let progress = StartProgress::default();
+    let volumes = host.tasks.prepare_volumes(&of, &entry.id, &progress).await;
     let _arrival = volumes.map_err(|e| failed(ContainerError::Internal(e)))?;
     host.tasks.report_volumes(&of, &entry.id, "mount");
-    let _permit = host.tasks.start_limits.start.acquire().await;
-    host.tasks.runtime.start(&entry.id).await.map_err(|error| {
+    host.tasks.start_program(&entry.id).await.map_err(|error| {
         let code = match &error {
             StartError::Step { code, .. } if *code > 0 => i32::from(*code),
             _ => HOST_FAILED,
@@ -217,6 +221,15 @@ pub(super) async fn join(
     if of_host.len() < wanted.len() {
         let is_elsewhere = |n: &&NetworkAttachment| !of_host.iter().any(|h| h.name == n.name);
         let of_cluster: Vec<_> = wanted.iter().filter(is_elsewhere).cloned().collect();
+        // As in networks of this host, a user may give the address of a stopped container to another one.
+        let asked: Vec<IpAddr> = of_cluster.iter().flat_map(fixed_addresses).collect();
+        let is_asked =
+            |kept: &NetworkAttachment| fixed_addresses(kept).any(|address| asked.contains(&address));
+        for other in host.list() {
+            if !asked.is_empty() && other.id != entry.id && !other.record().phase.is_listed() {
+                host.cluster.leave_where(&other.id, &is_asked).await;
+            }
+        }
         addresses.extend(host.cluster.join(entry, &of_cluster).await?);
         addresses
             .sort_by_key(|a| position_of(&a.network, wanted.iter().map(|n| &n.name)).unwrap_or(wanted.len()));

@@ -1,19 +1,22 @@
 //! The command `cp`: copies files out of and into containers as tar streams (`runtime::copy`).
 
 use std::io::{ErrorKind, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::spec::{ContainerSpec, MountKind};
+use parking_lot::Mutex;
 use proto::host as w;
 use runtime::copy::{CopyError, CopyOptions, FileOwner, Shape, unpack};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
 use super::{Events, HostService, admit};
 use crate::blocking::blocking;
 use crate::chunk_streams::{ChunkReader, ChunkWriter};
+use crate::file_servers::{self, LONG_PATIENCE, SHORT_PATIENCE};
 use causes::chain;
 
 /// Maximum number of pieces that wait for a slow client; each has 128 KiB.
@@ -23,6 +26,9 @@ const START_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes that are read and ignored after the end of a tar stream, because programs that write tar
 /// files fill the last block.
 const PADDING_MAX: u64 = 1 << 20;
+
+/// Time between two looks at the file systems of a copy that has not ended.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The error for a copy into a read-only root file system, as clients of Docker know it.
 const READ_ONLY: &str = "container rootfs is marked read-only";
@@ -60,14 +66,48 @@ fn refused(error: &CopyError) -> Status {
     }
 }
 
+/// The slot of a copy. It is free again when this value is dropped.
+type CopySlot = Arc<Mutex<OwnedSemaphorePermit>>;
+
+/// Reserves a slot for a copy of `path` in a container; `None`: of its own files, without mounts. A copy into or out of a file system
+/// that does not answer is refused. If one falls silent later, the copy goes on waiting, but leaves its slot to other copies.
+async fn admit_copy(host: &HostService, id: &str, path: Option<&str>) -> Result<CopySlot, Status> {
+    let (mut all, mut touched) = (Vec::<PathBuf>::new(), Vec::new());
+    if let Some(path) = path.map(|path| Path::new("/").join(path)) {
+        for (on_host, target) in host.containers.mounted_paths(id) {
+            touched.extend((path.starts_with(&target) || target.starts_with(&path)).then(|| on_host.clone()));
+            all.push(on_host);
+        }
+    }
+    if !touched.is_empty() {
+        let checked = blocking(move || file_servers::check(&touched, LONG_PATIENCE)).await?;
+        checked.map_err(|silent| Status::failed_precondition(format!("cannot copy, because {silent}")))?;
+    }
+    let slot = Arc::new(Mutex::new(admit(&host.copies, 1, "copies")?));
+    let (watched, hanging) = (Arc::downgrade(&slot), host.hanging_copies.clone());
+    tokio::spawn(async move {
+        while !all.is_empty() && watched.strong_count() > 0 {
+            let paths = all.clone();
+            if let Ok(Err(_)) = blocking(move || file_servers::check(&paths, SHORT_PATIENCE)).await
+                && let (Some(slot), Ok(other)) = (watched.upgrade(), hanging.clone().try_acquire_owned())
+            {
+                *slot.lock() = other;
+                return;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    });
+    Ok(slot)
+}
+
 /// Copies files out of a container. Errors about the source, such as a missing file, are returned before the stream
 /// begins.
 pub(super) async fn from(
     host: &HostService,
     r: w::CopyFromRequest,
 ) -> Result<Response<Events<w::CopyOutput>>, Status> {
-    let place = admit(&host.copies, 1, "copies")?;
     let (runtime, id) = (host.runtime.clone(), host.find(&r.container)?.id);
+    let place = admit_copy(host, &id, (!r.export).then_some(r.path.as_str())).await?;
     let containers = host.containers.clone();
     let open = move || {
         if !r.export {
@@ -78,7 +118,9 @@ pub(super) async fn from(
         all.name.clear();
         Ok::<_, CopyError>((all, None))
     };
-    let (source, volumes) = blocking(open).await?.map_err(|e| refused(&e))?;
+    // The slot stays with the thread, also if the client leaves.
+    let (opened, place) = blocking(move || (open(), place)).await?;
+    let (source, volumes) = opened.map_err(|e| refused(&e))?;
     let (sender, receiver) = mpsc::channel(QUEUE);
     let first = w::CopySource {
         name: source.name.clone(),
@@ -105,8 +147,9 @@ pub(super) async fn from(
         });
         drop((place, volumes));
         if let Err(error) = packed {
-            // This fails if the client is gone or takes no messages. Then nobody waits for the error.
-            let _ = sender.try_send(Err(refused(&error)));
+            // The error waits for a slow client, which would otherwise take the stream for complete.
+            let error = refused(&error);
+            tokio::spawn(async move { sender.send(Err(error)).await.is_ok() });
         }
     });
     Ok(Response::new(ReceiverStream::new(receiver)))
@@ -129,8 +172,8 @@ pub(super) async fn to(
     let start = first.start.ok_or_else(|| {
         Status::invalid_argument("the first message of the request must contain the target of the copy")
     })?;
-    let place = admit(&host.copies, 1, "copies")?;
     let (containers, info) = (host.containers.clone(), host.find(&start.container)?);
+    let place = admit_copy(host, &info.id, Some(&start.path)).await?;
     let (id, spec) = (info.id.clone(), host.containers.spec(&info.id));
     let read_only = why_read_only(&spec, &start.path);
     let mut data = ChunkReader::new(first.data, input, |m: w::CopyInput| m.data);

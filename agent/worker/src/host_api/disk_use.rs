@@ -8,6 +8,7 @@ use tonic::Status;
 use super::HostService;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
+use crate::file_servers::{FileServers, SHORT_PATIENCE};
 use crate::mount_table::{self, MountLocation};
 use crate::volumes::Volumes;
 
@@ -73,12 +74,16 @@ fn containers(runtime: &Runtime) -> Vec<Item> {
 
 fn volumes(runtime: &Runtime, volumes: &Volumes) -> Vec<Item> {
     let mounts: Vec<MountLocation> = (runtime.list().iter()).flat_map(mount_table::mounts_of).collect();
+    let servers = FileServers::of_host();
     let item = |name: String| {
         let location = volumes.location(&name);
         let path = volumes.path(&name);
         let is_kept = volumes.has_copies(&name);
         // Mounted files are on another disk.
         let bytes = if mount_table::is_mounted(&path) {
+            0
+        } else if let Err(silent) = servers.check_tree(&path, SHORT_PATIENCE) {
+            tracing::warn!(volume = name, "cannot measure a volume: {silent}");
             0
         } else if is_kept {
             bytes_below(&volumes.folder_of(&name))

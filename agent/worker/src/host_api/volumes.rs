@@ -7,15 +7,21 @@ use super::HostService;
 use crate::blocking::blocking;
 use crate::clock::now;
 use crate::container_labels::NAME_LABEL;
+use crate::file_servers::{FileServers, SHORT_PATIENCE};
 use crate::mount_table;
 use crate::volumes::{VolumeError, VolumeRecord, Volumes};
 
-fn volume(volumes: &Volumes, record: VolumeRecord, users: Vec<String>) -> w::Volume {
+/// Describes a volume. Blocks.
+fn volume(volumes: &Volumes, servers: &FileServers, record: VolumeRecord, users: Vec<String>) -> w::Volume {
+    // A folder that cannot be read may be a home.
+    let is_silent = servers
+        .check(&[volumes.path(&record.name)], SHORT_PATIENCE)
+        .is_err();
     w::Volume {
         is_reported: false,
         anonymous: record.anonymous_of.is_some(),
         // A prune would take the copies and snapshots with it.
-        is_home: volumes.is_home(&record.name) || volumes.has_copies(&record.name),
+        is_home: is_silent || volumes.is_home(&record.name) || volumes.has_copies(&record.name),
         users,
         mountpoint: volumes.path(&record.name).display().to_string(),
         name: record.name,
@@ -78,7 +84,8 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         })?;
     let record = host.volumes.get(&r.name).unwrap_or(record);
     report(host, "create", &r.name);
-    Ok(volume(&host.volumes, record, Vec::new()))
+    let volumes = host.volumes.clone();
+    Ok(blocking(move || volume(&volumes, &FileServers::of_host(), record, Vec::new())).await?)
 }
 
 pub(super) async fn list(host: &HostService, names: Vec<String>) -> Result<w::ListVolumesReply, Status> {
@@ -107,7 +114,7 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         .iter()
         .map(|e| host.containers.summary(e))
         .collect();
-    let reported = host.volumes.contents();
+    let (reported, servers) = (host.volumes.contents(), FileServers::of_host());
     let volumes = records.into_iter().map(|record| {
         let location = host.volumes.location(&record.name);
         let running = containers
@@ -120,7 +127,7 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         users.dedup();
         w::Volume {
             is_reported: reported.contains_key(&record.name),
-            ..volume(&host.volumes, record, users)
+            ..volume(&host.volumes, &servers, record, users)
         }
     });
     Ok(w::ListVolumesReply {
@@ -158,6 +165,12 @@ pub(super) async fn remove(
             }
         }
         check_unused(&host, &r.names)?;
+        if let Some(name) = r.names.iter().find(|name| host.volumes.stays_busy(name)) {
+            return Err(Status::failed_precondition(format!(
+                "cannot remove the volume {name}, because it is still being mounted, filled or removed: check its driver or its file \
+                 server, and try again"
+            )));
+        }
         r.names
             .iter()
             .try_for_each(|name| host.volumes.alone(name, || remove_one(&host, name, r.force)))

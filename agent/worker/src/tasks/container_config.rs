@@ -487,7 +487,12 @@ pub(crate) fn names_of_volumes(of: &Described, facts: &HostFacts<'_>) -> Vec<Str
     uses.map(|wanted| wanted.record.name).collect()
 }
 
-fn volume_use(mount: &Mount, of: &Described, facts: &HostFacts<'_>) -> Result<Option<VolumeUse>, String> {
+/// The volume of a mount; `None` for another kind of mount.
+pub(super) fn volume_use(
+    mount: &Mount,
+    of: &Described,
+    facts: &HostFacts<'_>,
+) -> Result<Option<VolumeUse>, String> {
     let MountKind::Volume {
         name,
         no_copy,
@@ -595,15 +600,7 @@ fn translate_mount(
             {
                 (volumes.claim(&wanted.record, claim, task.meta.created_at)).map_err(causes::chain)?;
             }
-            volumes.ensure(&wanted.record).map_err(|error| {
-                let text = format!("cannot use the volume {name}: {error}");
-                match error {
-                    VolumeError::NoDriver { .. } | VolumeError::Refused { .. } => ConfigError::Spec(text),
-                    VolumeError::Damaged(_) | VolumeError::Disk(_) => ConfigError::Host(text),
-                }
-            })?;
-            // A new volume may turn out to be one of a plugin.
-            volumes.check_owner(&wanted.record)?;
+            ensure_volume(&wanted.record, volumes)?;
             match wanted.subpath.as_str() {
                 "" => MountSource::Bind {
                     path: volumes.path(name),
@@ -621,6 +618,19 @@ fn translate_mount(
         source,
         read_only: mount.read_only,
     })
+}
+
+/// Creates a volume, unless it exists already. May block.
+pub(super) fn ensure_volume(wanted: &VolumeRecord, volumes: &Volumes) -> Result<(), ConfigError> {
+    volumes.ensure(wanted).map_err(|error| {
+        let text = format!("cannot use the volume {}: {error}", wanted.name);
+        match error {
+            VolumeError::NoDriver { .. } | VolumeError::Refused { .. } => ConfigError::Spec(text),
+            VolumeError::Damaged(_) | VolumeError::Disk(_) => ConfigError::Host(text),
+        }
+    })?;
+    // A new volume may turn out to be one of a plugin.
+    Ok(volumes.check_owner(wanted)?)
 }
 
 /// Environment variables with the generic resources of a task. Each resource has one variable with the prefix `RSWARM_`

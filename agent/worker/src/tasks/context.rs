@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proto::identity::Keychain;
-use runtime::{ExitStatus, Runtime};
+use runtime::{ExitStatus, Runtime, StartError, Started};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::task::TaskTracker;
 
 use super::assignment_cache::AssignmentCache;
@@ -15,7 +16,7 @@ use super::host_facts::HostFacts;
 use super::host_resolver_copies;
 use super::resolvers::Resolvers;
 use super::status_queue::StatusQueue;
-use crate::blocking::blocking;
+use crate::blocking::with_permit;
 use crate::events::EventLog;
 use crate::images::Images;
 use crate::ingress::Ingress;
@@ -35,6 +36,8 @@ const RESOLVER_UPDATES: u32 = 15;
 /// Maximum number of containers in the same stage of their start at the same time. With more containers, they would
 /// only wait for each other in the kernel.
 const STARTS_MAX: usize = 8;
+/// Time after which a container no longer counts against [`STARTS_MAX`]. Its file server may have fallen silent a moment ago.
+pub(super) const STAGE_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
 /// Maximum number of containers that wait for their network. One thread creates the namespaces, and one change of the dataplane
 /// serves all containers that wait for it.
 const ATTACHES_MAX: usize = 32;
@@ -79,7 +82,7 @@ pub(crate) struct StartLimits {
     pub(super) look: Semaphore,
     pub(super) attach: Semaphore,
     pub(super) create: Semaphore,
-    pub(crate) start: Semaphore,
+    start: Semaphore,
 }
 
 impl Default for StartLimits {
@@ -107,6 +110,16 @@ impl TaskContext {
         }
     }
 
+    /// Starts the program of a container when it is its turn.
+    pub(crate) async fn start_program(&self, container: &str) -> Result<Started, StartError> {
+        with_permit(
+            &self.start_limits.start,
+            STAGE_LIMIT,
+            self.runtime.start(container),
+        )
+        .await
+    }
+
     /// Delivers the output of a running program, and sends its end to the worker of the container. The status is `None` if the runtime
     /// does not know the program.
     pub(crate) fn watch_end<T: Send + 'static>(
@@ -127,6 +140,8 @@ impl TaskContext {
     /// the daemon. Runs as long as the agent.
     pub(crate) async fn follow_resolvers(&self) {
         let (mut copied, mut updates_left) = (String::new(), 0);
+        // The file of a container may be on a server that does not answer, so this loop never waits for an update.
+        let mut update: Option<JoinHandle<()>> = None;
         loop {
             tokio::time::sleep(RESOLVERS_EVERY).await;
             let found = Resolvers::of_host();
@@ -136,10 +151,12 @@ impl TaskContext {
             if content != copied {
                 (copied, updates_left) = (content.clone(), RESOLVER_UPDATES);
             }
-            if updates_left > 0 {
+            if updates_left > 0 && update.as_ref().is_none_or(JoinHandle::is_finished) {
                 updates_left -= 1;
                 let runtime = self.runtime.clone();
-                let _ = blocking(move || host_resolver_copies::update_all(&runtime, &content)).await;
+                update = Some(spawn_blocking(move || {
+                    host_resolver_copies::update_all(&runtime, &content)
+                }));
             }
         }
     }

@@ -2,17 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use model::TaskId;
 use model::spec::LOCAL_DRIVER;
 
 use super::container_config;
 use super::context::TaskContext;
 use super::described::Described;
+use super::host_paths::StartProgress;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
+use crate::file_servers::{self, LONG_PATIENCE};
 use crate::mount_table::{MountLocation, contains, mounts_of};
 use crate::volume_gates::WriterGate;
+use crate::volumes::VolumeUse;
 use causes::chain;
+
+/// Longest wait of an ended container for the unmounts of its volumes. They go on without it.
+const RELEASE_LIMIT: Duration = Duration::from_secs(10);
 
 impl TaskContext {
     /// Whether a running container other than `container` has a volume mounted.
@@ -33,44 +41,52 @@ impl TaskContext {
         self: &Arc<Self>,
         of: &Described,
         container: &str,
+        progress: &StartProgress,
     ) -> Result<WriterGate, String> {
-        let (context, of, container) = (self.clone(), of.clone(), container.to_owned());
-        blocking(move || {
-            let image = context
-                .images
-                .store
-                .resolve(&of.spec.container.image)
-                .map_err(chain)?;
-            let all = container_config::volumes_of(&of, &image, &context.facts())?;
+        let (context, described) = (self.clone(), of.clone());
+        let arrive = move || {
+            let image = (context.images.store.resolve(&described.spec.container.image)).map_err(chain)?;
+            let all = container_config::volumes_of(&described, &image, &context.facts())?;
             let arrival = context.arrive_at(&Vec::from_iter(all.iter().map(|v| v.record.name.clone())))?;
-            for wanted in all {
-                let name = &wanted.record.name;
-                let failed = |why: String| format!("volume {name}: {why}");
-                let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
-                context
-                    .volumes
-                    .mount(&wanted.record, of.number(), &is_used).map_err(|e| failed(chain(e)))?;
-                if wanted.is_filled {
-                    let fill = |folder: &std::path::Path| {
-                        let copied = context.runtime.copy_folder(&container, &wanted.target, folder);
-                        copied.map_err(|e| {
-                            format!(
-                                "cannot copy the files of the image at {} into the volume (volume-nocopy skips this): {}",
-                                wanted.target,
-                                chain(e)
-                            )
-                        })
-                    };
-                    context.volumes.fill(name, fill).map_err(failed)?;
-                }
-                let folder = context.volumes.path(name).join(&wanted.subpath);
-                if !folder.exists() {
-                    return Err(failed(format!("the volume does not contain the folder {}", wanted.subpath)));
-                }
-            }
-            Ok(arrival)
-        })
-        .await?
+            Ok::<_, String>((all, arrival))
+        };
+        let (all, arrival) = blocking(arrive).await??;
+        for wanted in all {
+            let (context, user, container) = (self.clone(), of.number(), container.to_owned());
+            let name = wanted.record.name.clone();
+            let prepare = move || context.prepare_volume(&wanted, user, &container);
+            (self.at_volume(&name, progress, prepare).await?)
+                .map_err(|why| format!("volume {name}: {why}"))?;
+        }
+        Ok(arrival)
+    }
+
+    /// Mounts and fills one volume. Blocks.
+    fn prepare_volume(&self, wanted: &VolumeUse, user: TaskId, container: &str) -> Result<(), String> {
+        let name = &wanted.record.name;
+        let is_used = |volume: &MountLocation| self.is_mounted_elsewhere(container, volume);
+        (self.volumes.mount(&wanted.record, user, &is_used)).map_err(chain)?;
+        let folder = [self.volumes.path(name).join(&wanted.subpath)];
+        file_servers::check(&folder, LONG_PATIENCE).map_err(chain)?;
+        if wanted.is_filled {
+            self.volumes.fill(name, |folder| {
+                let copied = self.runtime.copy_folder(container, &wanted.target, folder);
+                copied.map_err(|e| {
+                    format!(
+                        "cannot copy the files of the image at {} into the volume (volume-nocopy skips this): {}",
+                        wanted.target,
+                        chain(e)
+                    )
+                })
+            })?;
+        }
+        if !folder[0].exists() {
+            return Err(format!(
+                "the volume does not contain the folder {}",
+                wanted.subpath
+            ));
+        }
+        Ok(())
     }
 
     /// Adds an event for each volume of a container: `mount` before its program starts, `unmount` after its end.
@@ -109,17 +125,25 @@ impl TaskContext {
         if names.is_empty() {
             return;
         }
-        let (context, id, container) = (self.clone(), of.number(), container.to_owned());
-        let claims = of.task().map(|task| task.volumes.clone()).unwrap_or_default();
-        let done = blocking(move || {
-            claims.iter().for_each(|claim| context.volumes.claim_late(claim));
-            for name in names {
-                let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
-                context.volumes.release(&name, id, &is_used);
+        let claims = of.task().map(|task| task.volumes.as_slice()).unwrap_or_default();
+        let release = |name: String| {
+            let (context, user, container) = (self.clone(), of.number(), container.to_owned());
+            let claim = claims.iter().find(|claim| claim.name == name).cloned();
+            async move {
+                let turn = context.volumes.turn(&name).await;
+                let done = blocking(move || {
+                    let _turn = turn;
+                    claim.iter().for_each(|claim| context.volumes.claim_late(claim));
+                    let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
+                    context.volumes.release(&name, user, &is_used);
+                });
+                if let Err(error) = done.await {
+                    tracing::warn!(%error, task = %user, "cannot unmount a volume of a task");
+                }
             }
-        });
-        if let Err(error) = done.await {
-            tracing::warn!(%error, task = %of.number(), "cannot unmount the volumes of a task");
-        }
+        };
+        // All take their places in the queues at once, so each comes before the mount for a later start of this container.
+        let releases = tokio::spawn(futures::future::join_all(names.into_iter().map(release)));
+        let _ = tokio::time::timeout(RELEASE_LIMIT, releases).await;
     }
 }

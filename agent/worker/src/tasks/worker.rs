@@ -9,6 +9,7 @@ mod former_writers;
 mod hooks;
 mod image_fetch;
 mod secrets;
+mod slow_steps;
 mod volume_arrival;
 
 use std::sync::Arc;
@@ -32,12 +33,14 @@ use runtime::{ContainerState, ExitStatus, NetworkNamespace};
 use tokio::sync::{mpsc, watch};
 
 use super::container_config;
-use super::context::TaskContext;
+use super::context::{STAGE_LIMIT, TaskContext};
 use super::described::Described;
+use super::host_paths::StartProgress;
 use super::stop::StopOptions;
-use crate::blocking::blocking;
+use crate::blocking::{blocking, with_permit};
 use crate::clock::{boottime, now};
 use crate::exposed_ports::exposed_ports;
+use crate::file_servers::{self, LONG_PATIENCE};
 use crate::manager_contact::ManagerAbsence;
 use causes::chain;
 use checks::Checks;
@@ -339,6 +342,9 @@ impl Worker {
         self.report();
         let mut preparation = self.fetch_image().await;
         if let Preparation::Done = preparation {
+            preparation = self.wait_for_host_paths().await;
+        }
+        if let Preparation::Done = preparation {
             preparation = self.wait_for_former_writers().await;
         }
         if let Preparation::Done = preparation {
@@ -427,25 +433,20 @@ impl Worker {
     /// Creates the container. Returns whether it has mounts.
     async fn create(&self, image: Arc<image::Image>, namespace: NetworkNamespace) -> Result<bool, String> {
         let _counted = self.context.statuses.count_start();
-        let _permit = self.context.start_limits.create.acquire().await;
         let (context, task) = (self.context.clone(), self.task.clone());
         let set = self.files();
-        blocking(move || {
-            let config = container_config::container(
-                &Described::of_task(&task),
-                &image,
-                &set,
-                &context.volumes,
-                &context.facts(),
-                namespace,
-            )
-            .map_err(chain)?;
+        let create = blocking(move || {
+            let of = Described::of_task(&task);
+            file_servers::check(&context.host_paths(&of), LONG_PATIENCE).map_err(chain)?;
+            let config =
+                container_config::container(&of, &image, &set, &context.volumes, &context.facts(), namespace)
+                    .map_err(chain)?;
             let has_mounts = !config.mounts.is_empty();
             context.runtime.create(config).map_err(chain)?;
             context.events.container(&task, "create", &[]);
             Ok(has_mounts)
-        })
-        .await?
+        });
+        with_permit(&self.context.start_limits.create, STAGE_LIMIT, create).await?
     }
 
     async fn start(&mut self) {
@@ -460,25 +461,34 @@ impl Worker {
             };
             return;
         }
+        let (context, progress) = (self.context.clone(), StartProgress::default());
         let mut arrival = None;
         if self.has_mounts {
             let described = Described::of_task(&self.task);
-            match self.context.prepare_volumes(&described, &name).await {
+            let mount = async {
+                context.wait_for_file_servers(&described, &progress).await?;
+                context.prepare_volumes(&described, &name, &progress).await
+            };
+            match self.attend(&progress, mount).await {
                 Ok(gate) => arrival = Some(gate),
-                Err(error) => {
+                Err(Preparation::Failed(error)) => {
                     self.local.seen = Seen::Failed {
                         error,
                         rejected: false,
                     };
                     return;
                 }
+                Err(Preparation::Done | Preparation::NotWanted | Preparation::AgentStops) => return,
+            }
+            // The order may have changed during a long wait.
+            if next_step(&self.local, boottime()) != Step::Start {
+                return;
             }
             self.context.report_volumes(&described, &name, "mount");
         }
         let counted = self.context.statuses.count_start();
-        let permit = self.context.start_limits.start.acquire().await;
-        let result = self.context.runtime.start(&name).await;
-        drop((permit, counted, arrival));
+        let result = self.context.start_program(&name).await;
+        drop((counted, arrival));
         match result {
             Ok(started) => {
                 crash::point("agent.after_start");

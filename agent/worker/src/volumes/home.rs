@@ -17,6 +17,7 @@ use super::home_record::{DataPresence, FolderStage, HomeRecord};
 use super::{VolumeRecord, Volumes, is_empty};
 use crate::blocking::blocking;
 use crate::clock::now;
+use crate::file_servers::{FileServers, SHORT_PATIENCE};
 use crate::{mount_table, records};
 
 /// Time between two looks at the volumes of the node, unless a folder arrives or leaves.
@@ -270,11 +271,14 @@ impl Volumes {
     /// The named volumes of this node that have files, a driver or options.
     pub(crate) fn contents(&self) -> NodeVolumes {
         let named = self.list().into_iter().filter(|v| v.anonymous_of.is_none());
+        let servers = FileServers::of_host();
         let content = |v: VolumeRecord| {
             if v.is_mount() {
                 return Some((v.name, VolumeContent::Mount));
             }
-            (!is_empty(&self.path(&v.name))).then_some((v.name, VolumeContent::Files))
+            let path = [self.path(&v.name)];
+            let is_silent = servers.check(&path, SHORT_PATIENCE).is_err();
+            (is_silent || !is_empty(&path[0])).then_some((v.name, VolumeContent::Files))
         };
         named.filter_map(content).take(NODE_VOLUMES_MAX).collect()
     }

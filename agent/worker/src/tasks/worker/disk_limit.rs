@@ -11,11 +11,14 @@ use runtime::Runtime;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{Preparation, Worker};
-use crate::blocking::blocking;
+use crate::blocking::{blocking, with_permit};
+use crate::file_servers::{FileServers, SHORT_PATIENCE};
 use crate::tasks::context::TaskContext;
 
 /// Allows only one measurement at a time on this host, because a measurement loads the disk.
 static SCANS: Semaphore = Semaphore::const_new(1);
+/// Time after which a measurement lets the next one begin, because it may hang.
+const TURN_LIMIT: Duration = Duration::from_secs(60);
 /// Shortest time between two measurements of the same task.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Pause after a measurement, as a multiple of its duration: after a measurement of 1 s, the pause is 50 s.
@@ -86,24 +89,24 @@ async fn measure(
     limits: &[WriteLimit],
 ) -> (Option<Excess>, Duration) {
     let (context, id, limits) = (context.clone(), task.id.to_string(), limits.to_vec());
-    let _turn = SCANS.acquire().await;
-    let began = Instant::now();
-    let excess = blocking(move || {
+    let scan = blocking(move || {
+        let began = Instant::now();
         let all = limits.into_iter().filter_map(|limit| {
-            let (used, error) = match &limit.volume {
-                Some(name) => Runtime::used_below(&context.volumes.path(name)),
+            let (used, error) = match limit.volume.as_ref().map(|name| context.volumes.path(name)) {
+                Some(folder) => match FileServers::of_host().check_tree(&folder, SHORT_PATIENCE) {
+                    Ok(()) => Runtime::used_below(&folder),
+                    Err(silent) => (0, Some(std::io::Error::other(silent))),
+                },
                 None => context.runtime.written(&id),
             };
             let (used, is_over) = (Bytes(used), used > limit.most.0);
             let error = if is_over { None } else { Some(error?) };
             Some(Excess { limit, used, error })
         });
-        all.min_by_key(|excess| excess.error.is_some())
+        (all.min_by_key(|excess| excess.error.is_some()), began.elapsed())
     });
-    (
-        excess.await.unwrap_or(None),
-        LOOK_EVERY.max(began.elapsed() * PAUSE),
-    )
+    let (excess, took) = with_permit(&SCANS, TURN_LIMIT, scan).await.unwrap_or_default();
+    (excess, LOOK_EVERY.max(took * PAUSE))
 }
 
 /// Starts to measure how many bytes a task has written. `None` if the task has no limit.

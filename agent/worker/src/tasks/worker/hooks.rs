@@ -19,6 +19,7 @@ use crate::clock::boottime;
 use crate::tasks::container_config;
 use crate::tasks::context::TaskContext;
 use crate::tasks::described::Described;
+use crate::tasks::host_paths::StartProgress;
 use crate::tasks::probes::outcome;
 use causes::chain;
 
@@ -68,11 +69,13 @@ impl Worker {
         namespace: NetworkNamespace,
     ) -> Preparation {
         let context = self.context.clone();
+        let (task, set, progress) = (self.task.clone(), self.files(), StartProgress::default());
         let begun = async {
             // An earlier try may have left its container.
             context.runtime.remove(name).await.map_err(chain)?;
-            let (task, set) = (self.task.clone(), self.files());
-            let (inner, hook, id) = (context.clone(), hook.clone(), name.to_owned());
+            let of = Described::of_task(&task);
+            context.wait_for_file_servers(&of, &progress).await?;
+            let (inner, task, hook, id) = (context.clone(), task.clone(), hook.clone(), name.to_owned());
             blocking(move || {
                 let facts = inner.facts();
                 let config =
@@ -81,13 +84,11 @@ impl Worker {
                 inner.runtime.create(config).map_err(chain)
             })
             .await??;
-            let _arrival = context
-                .prepare_volumes(&Described::of_task(&self.task), name)
-                .await?;
+            let _arrival = context.prepare_volumes(&of, name, &progress).await?;
             context.runtime.start(name).await.map_err(chain)
         };
-        if let Err(error) = begun.await {
-            return Preparation::Failed(error);
+        if let Err(end) = self.attend(&progress, begun).await {
+            return end;
         }
         let ended = context.runtime.wait(name);
         tokio::pin!(ended);
