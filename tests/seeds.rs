@@ -41,6 +41,7 @@ const MUST_HAPPEN: &[&str] = &[
     "nodes drained",
     "nodes lost together",
     "paused",
+    "plans cut",
     "power failures",
     "proposals doubled",
     "proposals lost",

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use model::ServiceId;
 use model::object::{Key, Object};
 use proto::control::WatchRequest;
+use proto::shared_specs::SharedSpecs;
 use proto::types::Kind;
 
 pub(crate) use display::ProgressOutput;
@@ -65,6 +66,7 @@ pub(crate) async fn wait_for_all(
         service,
         services,
         without_objects: false,
+        shares_specs: true,
     };
     let mut events = client.control().watch(request).await?.into_inner();
     let mut waiting = Waiting::new(by_id, output, on_crashes);
@@ -74,7 +76,7 @@ pub(crate) async fn wait_for_all(
         tokio::select! {
             event = events.message() => {
                 let event = event?.ok_or_else(|| Fail::new("the daemon ended the watch: is it still running?"))?;
-                let changed = event.changed.into_iter().map(Object::try_from).collect::<Result<_, _>>()?;
+                let changed = SharedSpecs::read_all(event.changed)?;
                 let removed = event.removed.into_iter().map(Key::try_from).collect::<Result<Vec<_>, _>>()?;
                 waiting.apply(event.snapshot, changed, &removed)?;
             }

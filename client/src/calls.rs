@@ -27,6 +27,7 @@ use proto::convert::WireError;
 use proto::host::host_client::HostClient;
 use proto::host::{ContainerDetails, ContainerRequest};
 use proto::release;
+use proto::shared_specs::SharedSpecs;
 use proto::token::TokenText;
 use proto::types::{self, JobTally, Kind, ManagerStatus, ServiceStatus};
 use proto::user_port::{PortError, PortTrust, PortUrl};
@@ -428,13 +429,36 @@ impl<E: CallError> Client<E> {
 
     /// Lists objects of the cluster as messages, which also have the fields that only clients get.
     pub async fn list_wire(&self, kind: Kind, filters: Vec<Filter>) -> Result<Vec<types::Object>, E> {
-        let kind = kind.into();
-        let request = self.read_request(ListRequest {
-            kind,
-            filters,
-            ..ListRequest::default()
-        });
-        Ok(self.reply(self.control().list(request).await).await?.objects)
+        self.list_pages(kind, filters, kind != Kind::Task).await
+    }
+
+    /// Asks for a list until it is complete. Only a compact list of hundreds of megabytes needs more than one call.
+    async fn list_pages(
+        &self,
+        kind: Kind,
+        filters: Vec<Filter>,
+        is_compact: bool,
+    ) -> Result<Vec<types::Object>, E> {
+        let mut all = Vec::new();
+        loop {
+            let request = self.read_request(ListRequest {
+                kind: kind.into(),
+                filters: filters.clone(),
+                limit: 0,
+                offset: u32::try_from(all.len()).unwrap_or(u32::MAX),
+                is_compact,
+            });
+            let page = self.reply(self.control().list(request).await).await?;
+            let is_last = page.objects.is_empty() || all.len() + page.objects.len() >= page.total as usize;
+            if all.is_empty() {
+                all = page.objects;
+            } else {
+                all.extend(page.objects);
+            }
+            if is_last {
+                return Ok(all);
+            }
+        }
     }
 
     /// Returns one object as a message, by its ID, its name, or a unique prefix of its ID.
@@ -446,8 +470,8 @@ impl<E: CallError> Client<E> {
 
     /// Returns the objects of a kind that match the filters. Each filter is `key=value`.
     pub async fn list(&self, kind: Kind, filters: &[String]) -> Result<Vec<Object>, E> {
-        let objects = self.list_wire(kind, read_filters(filters)?).await?.into_iter();
-        Ok(objects.map(Object::try_from).collect::<Result<_, _>>()?)
+        let objects = self.list_pages(kind, read_filters(filters)?, true).await?;
+        Ok(SharedSpecs::read_all(objects)?)
     }
 
     /// Returns one object by its ID, its name, or a unique prefix of its ID.

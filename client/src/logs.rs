@@ -11,6 +11,7 @@ use model::object::{Key, Node, Object, Task};
 use model::{NodeId, ServiceId, TaskId};
 use proto::control::{WatchEvent, WatchRequest};
 use proto::host::{LogEntry, LogsRequest};
+use proto::shared_specs::SharedSpecs;
 use proto::types::Kind;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -198,6 +199,7 @@ impl<E: CallError> Follower<E> {
             .watch(WatchRequest {
                 kinds,
                 service,
+                shares_specs: true,
                 ..WatchRequest::default()
             })
             .await;
@@ -259,8 +261,8 @@ impl<E: CallError> Follower<E> {
     }
 
     fn change(&mut self, event: WatchEvent) -> Result<(), E> {
-        for object in event.changed {
-            self.update(object.try_into()?);
+        for object in SharedSpecs::read_all(event.changed)? {
+            self.update(object);
         }
         for key in event.removed {
             match key.try_into()? {

@@ -18,6 +18,7 @@ mod volume;
 
 use std::time::Duration;
 
+use crate::fields::{EncodedSize, SPEC_BYTES_MAX};
 use crate::spec::{Labels, check_name};
 
 pub use endpoint::{KnownNetwork, assignable, can_be_given, endpoint, is_of_node, is_on_host, ports_clash};
@@ -31,8 +32,7 @@ pub use stack::{StackObject, stack};
 
 /// Maximum number of problems that one check returns.
 pub const PROBLEMS_MAX: usize = 100;
-/// Maximum number of labels of one object. With this limit and [`LABEL_MAX`], objects stay below the size limit of a
-/// Raft entry.
+/// Maximum number of labels of one object.
 const LABELS_MAX: usize = 1_000;
 /// Maximum size of one label with its name, in bytes.
 const LABEL_MAX: usize = 16 << 10;
@@ -167,6 +167,16 @@ impl<'a> Problems<'a> {
         }
     }
 
+    /// Bounds the sum of all fields, also of those without a limit of their own.
+    fn check_size(&mut self, spec: &impl EncodedSize) {
+        let bytes = spec.encoded_size();
+        if bytes > SPEC_BYTES_MAX {
+            self.add(SpecPart::Name, format!(
+                "its settings have {bytes} bytes together, but at most {SPEC_BYTES_MAX} are allowed: use fewer or shorter labels, options and variables"
+            ));
+        }
+    }
+
     fn check_name_and_labels(&mut self, labels: &Labels) {
         if let Err(error) = check_name(self.kind, self.name) {
             self.add_sentence(SpecPart::Name, error.to_string());
@@ -192,6 +202,7 @@ impl<'a> Problems<'a> {
 pub fn labels(kind: &'static str, name: &str, labels: &Labels) -> Vec<SpecProblem> {
     let mut out = Problems::of(kind, name);
     out.check_labels(SpecPart::Labels, kind, labels);
+    out.check_size(labels);
     out.all
 }
 

@@ -1,10 +1,12 @@
-//! The fields in which two specs differ. The commands that compare specs and the audit log use this module.
+//! The fields of specs: those in which two specs differ, and the size of all of them.
 
 mod names;
 
 mod flatten;
+mod size;
 
 pub use flatten::{Difference, Fields, Flatten, differences};
+pub use size::{EncodedSize, SPEC_BYTES_MAX};
 
 /// Number of digits of a digest that tell two images apart.
 const DIGEST_DIGITS: usize = 12;

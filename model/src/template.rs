@@ -178,7 +178,7 @@ fn facts(task: &Task, node: TemplateNode<'_>) -> Value {
     let get = |name: &str| field(name, task, node);
     tmap! {
         "Service" => tmap! {
-            "ID" => get(".Service.ID"), "Name" => get(".Service.Name"), "Labels" => task.service_labels,
+            "ID" => get(".Service.ID"), "Name" => get(".Service.Name"), "Labels" => *task.service_labels,
         },
         "Node" => tmap! {
             "ID" => get(".Node.ID"), "Hostname" => get(".Node.Hostname"),
@@ -228,7 +228,7 @@ pub fn problems<'a>(
 ) -> impl Iterator<Item = (&'a str, String)> {
     let task = move || Task {
         service_name: service.to_owned(),
-        service_labels: labels.clone(),
+        service_labels: labels.clone().into(),
         ..Task::default()
     };
     let templates = texts(container).filter(|text| text.contains("{{"));
@@ -263,7 +263,7 @@ mod tests {
         };
         let task = Task {
             service_name: "web".into(),
-            service_labels: Labels::from([("com.example.tier".into(), "front".into())]),
+            service_labels: Labels::from([("com.example.tier".into(), "front".into())]).into(),
             slot: SlotKey::Replica(3),
             ..Task::default()
         };

@@ -13,6 +13,7 @@ pub mod own_address;
 pub mod parts;
 pub mod release;
 pub mod secrets;
+pub mod shared_specs;
 pub mod status;
 pub mod token;
 pub mod unlock_key;

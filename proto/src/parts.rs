@@ -14,6 +14,7 @@ use prost::Message;
 
 use crate::convert::WireError;
 use crate::dispatch as w;
+use crate::shared_specs::SharedSpecs;
 
 /// Length of a digest in bytes: the first half of the SHA-256 of a part.
 const DIGEST_BYTES: usize = 16;
@@ -210,6 +211,8 @@ pub struct HeldParts {
     arrived: BTreeMap<Digest, Bytes>,
     /// Lists that this message has named so far.
     named: BTreeSet<ListKey>,
+    /// The specs in the frames of this message so far.
+    specs: SharedSpecs,
 }
 
 impl HeldParts {
@@ -217,6 +220,7 @@ impl HeldParts {
     pub fn request(&mut self, session: String) -> w::AssignmentsRequest {
         self.arrived.clear();
         self.named.clear();
+        self.specs = SharedSpecs::default();
         let held = self.lists.iter().map(|(key, parts)| {
             let digests: Vec<u8> = parts.iter().flat_map(|(digest, _)| *digest).collect();
             part_list(*key, digests.into())
@@ -246,12 +250,17 @@ impl HeldParts {
         for list in std::mem::take(&mut frame.lists) {
             self.replace(&list, &mut frame)?;
         }
+        let tasks = std::mem::take(&mut frame.tasks).into_iter();
+        let tasks = tasks.map(|task| self.specs.read_task(task, |_| None).map(|task| (task.id, task)));
+        let tasks = tasks.collect::<Result<_, _>>()?;
         if !frame.more {
+            self.specs = SharedSpecs::default();
             self.arrived.clear();
             let named = std::mem::take(&mut self.named);
             self.lists.retain(|key, _| !frame.full || named.contains(key));
         }
-        let diff = AssignmentDiff::try_from(frame)?;
+        let mut diff = AssignmentDiff::try_from(frame)?;
+        diff.update.tasks = tasks;
         for service in &diff.remove_services {
             self.lists.remove(&Some(*service));
         }

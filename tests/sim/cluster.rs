@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use manager_core::connection_drains::ConnectionDrains;
 use manager_core::node_health::UnregisteredNodes;
-use manager_core::{Action, Dirty, State, Txn, admit};
+use manager_core::{Action, Dirty, PlanLimits, State, Txn, admit};
 use model::assignment::AssignmentSet;
 use model::object::{Availability, Key, Node, NodeDescription, NodeSpec, NodeStatus, Object, SlotKey};
 use model::spec::{GenericResources, Platform};
@@ -99,6 +99,7 @@ pub struct Cluster {
     pub(super) rng: Rng,
     // State in the memory of the leader.
     pub(super) dirty: Dirty,
+    pub(super) plan_limits: PlanLimits,
     pub(super) unregistered: UnregisteredNodes,
     pub(super) wake: BTreeMap<ServiceId, Timestamp>,
     pub(super) counters: BTreeMap<ServiceId, (Timestamp, Vec<SlotKey>)>,
@@ -149,6 +150,7 @@ impl Cluster {
             last: VecDeque::new(),
             rng: Rng::new(seed),
             dirty: Dirty::everything(),
+            plan_limits: PlanLimits::default(),
             unregistered: UnregisteredNodes::default(),
             wake: BTreeMap::new(),
             counters: BTreeMap::new(),

@@ -2,6 +2,7 @@
 //! result.
 
 use manager_core::node_health::UnregisteredNodes;
+use manager_core::plan::plan_within;
 use manager_core::{Action, Dirty, State, Txn, plan};
 use model::ServiceId;
 use model::object::Object;
@@ -12,6 +13,8 @@ use super::log::Source;
 
 /// Maximum number of plans in a row. If the leader needs more, its plans never become empty.
 const PLANS_MAX: u32 = 40;
+/// Maximum number of cut plans in a row, which do not count for [`PLANS_MAX`].
+const CUT_PLANS_MAX: u32 = 400;
 /// Probability in percent that the leader fails right after a plan that counts a failure of a rollout.
 const FALLS_COUNTING: u64 = 5;
 
@@ -128,7 +131,9 @@ impl Cluster {
             self.dirty.add_room();
             self.dirty.add_joined();
         }
-        for _ in 0..PLANS_MAX {
+        let (mut plans, mut cut) = (0, 0);
+        while plans - cut < PLANS_MAX && cut < CUT_PLANS_MAX {
+            plans += 1;
             if self.dirty.is_empty() {
                 if !self.plan_upkeep()? {
                     return self.settled();
@@ -141,7 +146,20 @@ impl Cluster {
             let dirty = self.dirty.take();
             let now = self.managers.log_now(self.now);
             let unregistered = self.unregistered();
-            let mut next = plan(&self.remembered(), &dirty, &unregistered, now, &mut self.rng);
+            let state = self.remembered();
+            let mut next = plan_within(
+                self.plan_limits,
+                &state,
+                &dirty,
+                &unregistered,
+                now,
+                &mut self.rng,
+            );
+            if !next.rest.is_empty() {
+                cut += 1;
+                self.note("plans cut", "the plan leaves work to the next one".into());
+            }
+            self.dirty = next.rest.take();
             if self.plant == Some(Plant::FreesEarly) {
                 self.give_back(&mut next.txn);
             }
@@ -180,7 +198,7 @@ impl Cluster {
             }
         }
         Err(format!(
-            "the leader still plans changes after {PLANS_MAX} plans in a row"
+            "the leader still plans changes after {plans} plans in a row"
         ))
     }
 

@@ -120,6 +120,8 @@ impl Plant {
 const STEPS: u32 = 180;
 /// One of this many seeds is a quiet run: its services are healthy, and only faults happen that must not affect tasks.
 const QUIET_EVERY: u64 = 8;
+/// One of this many seeds has so little room in its log entries that a plan ends after one to four tasks of a service.
+const CUT_EVERY: u64 = 3;
 
 /// Runs the simulation with one seed.
 pub fn run(seed: u64) -> Report {
@@ -131,6 +133,9 @@ pub fn run_with(seed: u64, plant: Option<Plant>) -> Report {
     let mut cluster = cluster::Cluster::new(seed);
     cluster.plant = plant;
     cluster.quiet = seed % QUIET_EVERY == QUIET_EVERY - 1;
+    if seed % CUT_EVERY == 1 {
+        cluster.plan_limits.service = 500 * usize::from(1 + seed.to_le_bytes()[0] % 4);
+    }
     let outcome = (|| {
         cluster.begin()?;
         for _ in 0..STEPS {

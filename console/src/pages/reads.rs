@@ -43,6 +43,7 @@ async fn list(
         filters,
         offset,
         limit,
+        is_compact: false,
     });
     let reply = daemon.reply(daemon.control().list(request).await).await?;
     // An older manager tells no total.

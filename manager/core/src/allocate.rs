@@ -31,6 +31,9 @@ pub(crate) fn allocate(
     // The search through a full network takes long, and no address becomes free during this loop.
     let mut refused: BTreeMap<Vec<NetworkId>, String> = BTreeMap::new();
     for task in open.iter_mut().filter(|t| t.status.state == TaskState::New) {
+        if !scratch.has_room(task.service) {
+            continue;
+        }
         let host_ports = host_ports(scratch, task);
         let networks = networks_of(scratch, task);
         let known = refused.get(&networks).cloned();

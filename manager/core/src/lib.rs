@@ -86,6 +86,8 @@ mod orchestrate_tests;
 #[cfg(test)]
 mod placement_tests;
 #[cfg(test)]
+mod plan_tests;
+#[cfg(test)]
 mod readiness_tests;
 #[cfg(test)]
 mod route_tests;
@@ -95,6 +97,6 @@ mod stack_tests;
 mod volume_tests;
 
 pub use admit::{Admitted, Refusal, RefusalKind};
-pub use plan::{Dirty, Plan, plan};
+pub use plan::{Dirty, Plan, PlanLimits, plan};
 pub use state::{FindError, Kind, State};
 pub use txn::{Action, Answer, Change, Changes, Entry, RequestId, Stale, Txn};

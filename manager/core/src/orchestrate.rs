@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
-use model::spec::{Labels, ServiceMode, TaskSpec};
+use model::spec::{ServiceMode, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
@@ -63,7 +63,7 @@ pub(crate) fn reconcile(
     let wanted = wanted_slots(scratch, &service);
     close_slots(scratch, &service, &wanted);
     // The end of the handover resumes the rollout.
-    if !is_shut_out {
+    if !is_shut_out && scratch.has_room(id) {
         update::drive(scratch, id, &wanted, now, ids, &mut wake);
     }
     // The rollout may have changed the spec back to the earlier one.
@@ -71,6 +71,9 @@ pub(crate) fn reconcile(
     let mut slots = by_slot(scratch, id);
     let leaving = leaving(scratch, id);
     for slot in wanted {
+        if !scratch.has_room(id) {
+            break;
+        }
         let tasks = slots.remove(&slot).unwrap_or_default();
         fill_slot(
             scratch,
@@ -82,7 +85,9 @@ pub(crate) fn reconcile(
             &mut wake,
         );
     }
-    moves::drive(scratch, &service, &handing_over, now, ids, &mut wake);
+    if scratch.has_room(id) {
+        moves::drive(scratch, &service, &handing_over, now, ids, &mut wake);
+    }
     let slots = by_slot(scratch, id);
     start_prepared(scratch, &service, slots, &leaving, now, &mut wake);
     sleep::wake_dependencies(scratch, &service, now);
@@ -162,7 +167,7 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
     let replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
     let wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
     for (slot, tasks) in by_slot(scratch, service.id) {
-        if wanted.contains(&slot) {
+        if wanted.contains(&slot) || !scratch.has_room(service.id) {
             continue;
         }
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
@@ -204,7 +209,7 @@ fn fill_slot(
         }
         Restart::NotBefore(_) => now,
     };
-    let (spec, version) = update::spec_for_slot(service, tasks.last().map(|t| &**t));
+    let (spec, version) = update::spec_for_slot(scratch, service, tasks.last().map(|t| &**t));
     let busy = leaving || tasks.iter().any(|t| may_have_process(scratch, t));
     if run_at > now {
         wake.at(run_at);
@@ -271,6 +276,7 @@ pub(crate) fn make_task(
     let uses_labels = template::uses_labels(container)
         || configs.any(|config| config.spec.is_template)
         || secrets.any(|secret| secret.spec.is_template);
+    let service_labels = uses_labels.then(|| scratch.parts_of(&service.spec).1);
     scratch.put(Object::Task(Arc::new(Task {
         id,
         meta: Meta {
@@ -280,11 +286,7 @@ pub(crate) fn make_task(
         },
         service: service.id,
         service_name: service.spec.name.clone(),
-        service_labels: if uses_labels {
-            service.spec.labels.clone()
-        } else {
-            Labels::new()
-        },
+        service_labels: service_labels.unwrap_or_default(),
         slot,
         spec,
         spec_version,
@@ -324,7 +326,8 @@ fn start_prepared(
             wake.at(waiting.run_at);
             continue;
         }
-        if dependencies::task_is_blocked(scratch, service.id, &waiting.spec) {
+        if dependencies::task_is_blocked(scratch, service.id, &waiting.spec) || !scratch.has_room(service.id)
+        {
             continue;
         }
         scratch.edit_task(waiting.id, |t| t.desired = DesiredState::Running);
@@ -355,7 +358,7 @@ fn remove_all(scratch: &mut Scratch, id: ServiceId) {
         // gets no successor.
         let serves = task.desired == DesiredState::Running && task.status.state == TaskState::Running;
         let stays = needed && serves && !leave::must_leave(scratch, &task);
-        if task.desired != DesiredState::Remove && !stays {
+        if task.desired != DesiredState::Remove && !stays && scratch.has_room(id) {
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Remove);
         }
     }

@@ -17,7 +17,7 @@ use model::{Bytes, Level, NanoCpus, NodeId, ServiceId, Timestamp};
 
 use crate::admit::{self, Admitted, ClusterRequest, Refusal, StackVerdict};
 use crate::node_health::UnregisteredNodes;
-use crate::plan::{Dirty, Plan, plan};
+use crate::plan::{Dirty, Plan, PlanLimits, plan_within};
 use crate::state::State;
 use crate::txn::{Action, Entry, Txn};
 use crate::upkeep::{self, VolumeReports};
@@ -73,6 +73,7 @@ pub(crate) struct Sim {
     pub(crate) upkeep_at: Option<Timestamp>,
     /// Whether a plan looks only at the objects that have changed, and at no time.
     pub(crate) follows_changes: bool,
+    pub(crate) limits: PlanLimits,
     /// Lowest number of running tasks since the test last reset this field.
     pub(crate) fewest: usize,
     pub(crate) most: usize,
@@ -89,6 +90,7 @@ impl Sim {
             reports: VolumeReports::new(START),
             upkeep_at: None,
             follows_changes: false,
+            limits: PlanLimits::default(),
             fewest: usize::MAX,
             most: 0,
         };
@@ -190,18 +192,15 @@ impl Sim {
     }
 
     /// Makes one plan for all objects, as a leader with which all nodes have registered.
-    fn plan(&mut self) -> Plan {
+    pub(crate) fn plan(&mut self) -> Plan {
         let mut dirty = self.dirty.take();
         if !self.follows_changes {
             dirty.add_everything();
         }
-        plan(
-            &self.state,
-            &dirty,
-            &UnregisteredNodes::default(),
-            self.now,
-            &mut self.ids,
-        )
+        let all = UnregisteredNodes::default();
+        let next = plan_within(self.limits, &self.state, &dirty, &all, self.now, &mut self.ids);
+        self.dirty = next.rest.clone();
+        next
     }
 
     /// Makes and applies plans until nothing must change. One more plan must be empty.

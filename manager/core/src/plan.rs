@@ -1,20 +1,21 @@
 //! The planner: the leader calls [`plan`] in a loop. It turns the latest changes of the state into the next
 //! transaction, and returns the time of the next call.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Key, NodeState, Object, Task};
 use model::task_state::DesiredState;
-use model::{NodeId, ServiceId, TaskId, Timestamp};
+use model::{Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
 use crate::node_health::UnregisteredNodes;
 use crate::orchestrate;
 use crate::schedule;
 use crate::stacks;
-use crate::state::{Scratch, State, is_closed, is_stranded};
+use crate::state::{Budget, Scratch, State, is_closed, is_stranded};
 use crate::txn::{Changes, Txn};
 use crate::volumes;
 
@@ -35,6 +36,8 @@ pub struct Dirty {
     /// Whether a revision of a stack, a pruned object or an earlier version may have become unneeded.
     stacks: bool,
     all: bool,
+    /// The first service that got no turn in the last plan. The next plan begins with it.
+    first: Option<ServiceId>,
 }
 
 impl Dirty {
@@ -86,7 +89,16 @@ impl Dirty {
                     self.room = true;
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
-                Key::Network(_) | Key::Cluster => self.room = true,
+                Key::Network(_) => self.room = true,
+                Key::Cluster => {
+                    self.room = true;
+                    // A service that was too large may fit into the entries of the new level.
+                    if let (Some(Object::Cluster(was)), Some(Object::Cluster(is))) =
+                        (&change.before, &change.after)
+                    {
+                        self.all |= was.level != is.level;
+                    }
+                }
                 Key::Volume(_) => {
                     self.room = true;
                     if let Some(Object::Volume(volume)) = &change.after
@@ -205,10 +217,34 @@ pub struct Plan {
     pub report: BTreeMap<TaskId, String>,
     /// The time when a revision of a stack or a removed stack becomes too old; absent: the plan found or sought none.
     pub stacks_expire_at: Option<Timestamp>,
+    /// The work for which the transaction had no room. It replaces the checked objects when the transaction is applied.
+    pub rest: Dirty,
+    /// Services that stay as they are, because one step of them is larger than a log entry, each with the bytes of this step.
+    pub too_large: BTreeMap<ServiceId, usize>,
 }
 
-/// Plans the next transaction for the objects in `dirty`. After the transaction is applied, the next plan is empty.
-/// Nodes in `unregistered` get no new tasks.
+/// The sizes at which a plan is cut, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PlanLimits {
+    /// A service gets no further step when its changes have this size, or those of all services twice this size. Addresses and nodes
+    /// for tasks get as much room again. At least 1.
+    pub service: usize,
+    /// Maximum size of the transaction.
+    pub entry: usize,
+}
+
+impl Default for PlanLimits {
+    fn default() -> Self {
+        Self {
+            service: 4 << 20,
+            // The log takes 31 MiB.
+            entry: 30 << 20,
+        }
+    }
+}
+
+/// Plans the next transaction for the objects in `dirty`. After the transaction is applied, the next plan is empty,
+/// unless [`Plan::rest`] has more work. Nodes in `unregistered` get no new tasks.
 pub fn plan(
     state: &State,
     dirty: &Dirty,
@@ -216,8 +252,125 @@ pub fn plan(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Plan {
+    plan_within(PlanLimits::default(), state, dirty, unregistered, now, ids)
+}
+
+/// The same as [`plan`], with other limits.
+pub fn plan_within(
+    limits: PlanLimits,
+    state: &State,
+    dirty: &Dirty,
+    unregistered: &UnregisteredNodes,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Plan {
+    let mut left_out: BTreeMap<ServiceId, usize> = BTreeMap::new();
+    let mut dirty = Cow::Borrowed(dirty);
+    // Each round leaves out one more service. Nearly always the first round fits.
+    loop {
+        let without = left_out.keys().copied().collect();
+        let (mut plan, budget) = attempt((limits.service, &without), state, &dirty, unregistered, now, ids);
+        match budget.largest().filter(|_| budget.total() > limits.entry) {
+            // Tasks can do without moves to new nodes.
+            Some(_) if dirty.joined => dirty.to_mut().joined = false,
+            Some((id, bytes)) => left_out.extend([(id, bytes)]),
+            None => {
+                plan.too_large = left_out
+                    .extract_if(.., |_, bytes| *bytes > limits.entry)
+                    .collect();
+                plan.rest.services.extend(left_out.keys());
+                return plan;
+            }
+        }
+    }
+}
+
+/// The reason why the planner can do nothing for a service; `None` if its next step fits into a log entry.
+pub fn why_too_large(
+    limits: PlanLimits,
+    state: &State,
+    id: ServiceId,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Option<String> {
+    let mut dirty = Dirty::default();
+    dirty.add_service(id);
+    let plan = plan_within(limits, state, &dirty, &UnregisteredNodes::default(), now, ids);
+    let advice = if state.level() < Level::SHARED_SPECS {
+        "raise the level with rswarm swarm update --level newest, so that its tasks share one spec"
+    } else {
+        "give it fewer replicas, ports or volumes"
+    };
+    Some(format!(
+        "the service cannot be planned, because its next step has {} bytes and a log entry holds {}: {advice}",
+        plan.too_large.get(&id)?,
+        limits.entry
+    ))
+}
+
+/// Makes a plan in which each service has about `share` bytes, and those in `left_out` have none. Also returns the used bytes.
+fn attempt(
+    (share, left_out): (usize, &BTreeSet<ServiceId>),
+    state: &State,
+    dirty: &Dirty,
+    unregistered: &UnregisteredNodes,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> (Plan, Budget) {
     let mut scratch = Scratch::new(state);
     scratch.occasion.is_automatic = true;
+    scratch.budget = Some(Budget::new(share, left_out.clone()));
+    let mut plan = Plan::default();
+    let mut services = check_nodes(&mut scratch, dirty);
+    if dirty.all || services.iter().any(|id| state.service(*id).is_none()) {
+        volumes::forget_unused(&mut scratch);
+    }
+    reconcile(&mut scratch, (&services, dirty.first), now, ids, &mut plan);
+    scratch.budget.iter_mut().for_each(Budget::double);
+    let room = dirty.room || dirty.all;
+    // Only once: a move that is cancelled immediately, because its last successor failed, must not start again in this
+    // plan.
+    let mut joined = dirty.joined;
+    loop {
+        let mut open: Vec<Arc<Task>> = (scratch.unplaced())
+            .filter(|t| room || services.contains(&t.service) || looks_again(t))
+            .filter(|t| t.desired.is_live() && !left_out.contains(&t.service))
+            .cloned()
+            .collect();
+        allocate::allocate(&mut scratch, &mut open, now, &mut plan.report);
+        if unregistered.settles_at.is_some() {
+            break;
+        }
+        // Preempted tasks get successors. Those should record in the same entry why they have no node.
+        services = schedule::schedule(&mut scratch, open, &unregistered.nodes, now, &mut plan.report);
+        // Only when all nodes have registered. Otherwise a task might move although its successor finds no place.
+        if !scratch.is_cut()
+            && std::mem::take(&mut joined)
+            && unregistered.nodes.is_empty()
+            && !scratch.unplaced().any(|t| t.spec.priority > 0)
+        {
+            services.extend(orchestrate::rebalance_on_join::mark_moves(&mut scratch));
+        }
+        if services.is_empty() {
+            break;
+        }
+        reconcile(&mut scratch, (&services, None), now, ids, &mut plan);
+    }
+    let has_stacks = dirty.stacks || dirty.all;
+    plan.stacks_expire_at = (has_stacks.then(|| stacks::forget_unneeded(&mut scratch, now))).flatten();
+    let is_cut = scratch.is_cut();
+    let mut budget = scratch.budget.take().unwrap_or_default();
+    if is_cut {
+        (plan.rest.room, plan.rest.joined) = (true, joined);
+        plan.rest.services.append(&mut budget.unfinished);
+    }
+    plan.txn = scratch.into_txn();
+    (plan, budget)
+}
+
+/// Looks after the tasks of changed nodes. Returns the services that the plan must check.
+fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
+    let state: &State = scratch;
     let mut services = dirty.services.clone();
     let nodes: Vec<NodeId> = if dirty.all {
         services.extend(state.services().map(|s| s.id));
@@ -235,57 +388,35 @@ pub fn plan(
     }
     for node in nodes {
         let touched = scratch.touched();
-        orchestrate::enforce_node(&mut scratch, node, &mut services);
-        require_unchanged_if_touched(&mut scratch, touched, Key::Node(node));
+        orchestrate::enforce_node(scratch, node, &mut services);
+        require_unchanged_if_touched(scratch, touched, Key::Node(node));
     }
-    if dirty.all || services.iter().any(|id| state.service(*id).is_none()) {
-        volumes::forget_unused(&mut scratch);
-    }
-    let mut wake = BTreeMap::new();
-    let mut report = BTreeMap::new();
-    let room = dirty.room || dirty.all;
-    // Only once: a move that is cancelled immediately, because its last successor failed, must not start again in this
-    // plan.
-    let mut joined = dirty.joined;
-    loop {
-        for id in &services {
-            let touched = scratch.touched();
-            // Before the history of the service is cut, because its ended tasks show which volumes have data.
-            volumes::record_use(&mut scratch, *id);
-            if let Some(at) = orchestrate::reconcile(&mut scratch, *id, now, ids) {
-                wake.insert(*id, at);
+    services
+}
+
+/// Brings the tasks of services closer to their specs. The service `first` has the first turn.
+fn reconcile(
+    scratch: &mut Scratch,
+    (services, first): (&BTreeSet<ServiceId>, Option<ServiceId>),
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+    plan: &mut Plan,
+) {
+    let first = first.unwrap_or(ServiceId(0));
+    for id in services.range(first..).chain(services.range(..first)) {
+        if !scratch.has_room(*id) {
+            if scratch.is_cut() {
+                plan.rest.first.get_or_insert(*id);
             }
-            require_unchanged_if_touched(&mut scratch, touched, Key::Service(*id));
+            continue;
         }
-        let mut open: Vec<Arc<Task>> = (scratch.unplaced())
-            .filter(|t| room || services.contains(&t.service) || looks_again(t))
-            .filter(|t| t.desired.is_live())
-            .cloned()
-            .collect();
-        allocate::allocate(&mut scratch, &mut open, now, &mut report);
-        if unregistered.settles_at.is_some() {
-            break;
+        let touched = scratch.touched();
+        // Before the history of the service is cut, because its ended tasks show which volumes have data.
+        volumes::record_use(scratch, *id);
+        if let Some(at) = orchestrate::reconcile(scratch, *id, now, ids) {
+            plan.wake.insert(*id, at);
         }
-        // Preempted tasks get successors. Those should record in the same entry why they have no node.
-        services = schedule::schedule(&mut scratch, open, &unregistered.nodes, now, &mut report);
-        // Only when all nodes have registered. Otherwise a task might move although its successor finds no place.
-        if std::mem::take(&mut joined)
-            && unregistered.nodes.is_empty()
-            && !scratch.unplaced().any(|t| t.spec.priority > 0)
-        {
-            services.extend(orchestrate::rebalance_on_join::mark_moves(&mut scratch));
-        }
-        if services.is_empty() {
-            break;
-        }
-    }
-    let has_stacks = dirty.stacks || dirty.all;
-    let stacks_expire_at = (has_stacks.then(|| stacks::forget_unneeded(&mut scratch, now))).flatten();
-    Plan {
-        stacks_expire_at,
-        txn: scratch.into_txn(),
-        wake,
-        report,
+        require_unchanged_if_touched(scratch, touched, Key::Service(*id));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Rollouts with pauses, canaries and deadlines, and the history of specs.
 
 use super::*;
+use model::fields::EncodedSize;
 use model::object::{REVISIONS_BYTES, REVISIONS_MAX, SlotKey};
 use model::spec::{Autoscale, MONITOR};
 
@@ -457,10 +458,10 @@ fn history_is_bounded_in_number_and_size() {
         sim.update(|s| s.task.container.env = vec![format!("N={n}"), format!("A={large}")]);
         sim.run(1);
     }
-    let weight: usize = sim.web().history.iter().map(|r| r.spec.weight()).sum();
+    let bytes: usize = sim.web().history.iter().map(|r| r.spec.encoded_size()).sum();
     assert!(
-        weight <= REVISIONS_BYTES && sim.web().history.len() == 2,
-        "{weight}"
+        bytes <= REVISIONS_BYTES && sim.web().history.len() == 2,
+        "{bytes}"
     );
 }
 

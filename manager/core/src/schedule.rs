@@ -90,7 +90,7 @@ fn record_reasons(
             || text.clone(),
             |host| format!("{text}; the task waits for tasks of lower priority to stop on {host}"),
         );
-        if task.status.error != why {
+        if task.status.error != why && scratch.has_room(task.service) {
             scratch.change_task(&task, |t| t.status.error.clone_from(&why));
         }
         report.insert(task.id, why);
@@ -143,6 +143,13 @@ fn place(
         let mut load = ServiceLoad::of(scratch, first.service, now);
         let mut like: Option<NodeChoice> = None;
         for task in of_service {
+            if !scratch.has_room(task.service) {
+                // Tasks of a lower priority must not take the place of this one.
+                if task.spec.priority > 0 {
+                    return;
+                }
+                break;
+            }
             let closed = ClosedNodes {
                 unregistered,
                 kept: &room.kept,

@@ -2,6 +2,7 @@
 
 mod access;
 mod apply;
+mod budget;
 mod certificates;
 mod dependencies;
 mod find;
@@ -32,6 +33,7 @@ use crate::calendar::CalendarOffset;
 use crate::txn::Answer;
 
 pub use access::{API_ID, policy_id, provider_id, spent_id};
+pub(crate) use budget::Budget;
 pub use find::FindError;
 pub use model::object::Kind;
 pub use node_loads::NodeReservations;

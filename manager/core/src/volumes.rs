@@ -78,7 +78,7 @@ pub(crate) fn shared_by(service: &Service) -> impl Iterator<Item = (String, Disk
         let task = Task {
             service: service.id,
             service_name: service.spec.name.clone(),
-            service_labels: service.spec.labels.clone(),
+            service_labels: service.spec.labels.clone().into(),
             ..Task::default()
         };
         template::expand_without_node(v.name, &task).ok()

@@ -215,6 +215,7 @@ async fn running(control: &mut ControlClient<Channel>, n: usize) -> (Vec<String>
         service: String::new(),
         services: Vec::new(),
         without_objects: false,
+        shares_specs: false,
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut tasks: BTreeMap<String, types::Task> = BTreeMap::new();
@@ -442,6 +443,7 @@ async fn a_node_with_a_silent_daemon_is_disconnected_and_is_ready_again_when_it_
         service: String::new(),
         services: Vec::new(),
         without_objects: false,
+        shares_specs: false,
     };
     let mut events = control.watch(request).await.unwrap().into_inner();
     let mut states = Vec::new();

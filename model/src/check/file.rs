@@ -33,6 +33,7 @@ pub fn file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<SpecProble
         None if spec.is_template => out.note(SpecPart::Data, template::check_file(&spec.data)),
         None => {}
     }
+    out.check_size(spec);
     out.all
 }
 

@@ -67,6 +67,7 @@ pub fn network(spec: &NetworkSpec) -> Vec<SpecProblem> {
         );
     }
     out.all.extend(added_subnets(spec, &[], &spec.subnets));
+    out.check_size(spec);
     out.all
 }
 

@@ -99,6 +99,7 @@ pub fn service(spec: &ServiceSpec) -> Vec<SpecProblem> {
     route::check(spec, out);
     route::allow_from(spec, out);
     out.note(SpecPart::Log, template::check_log_driver(&spec.task.log));
+    out.check_size(spec);
     problems.all
 }
 

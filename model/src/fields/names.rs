@@ -13,6 +13,7 @@ use crate::spec::{
 use crate::{ConfigId, NetworkId, SecretId};
 
 use super::flatten::{Fields, Flatten, below, one_line};
+use super::size::{EncodedSize, with_length};
 
 /// Adds one field of a table. `field: "name"` gives it another name, `""` that of its struct, and `with function` its
 /// own form.
@@ -45,6 +46,12 @@ macro_rules! structs {
                 })*
             }
         }
+
+        impl EncodedSize for $kind {
+            fn encoded_size(&self) -> usize {
+                with_length([$(self.$field.encoded_size()),*].iter().sum())
+            }
+        }
     )*};
 }
 
@@ -58,6 +65,16 @@ macro_rules! enums {
                         into.set(path, $word);
                         $(field!($one, path, into;;);)?
                         $($(field!($field, path, into;;);)*)?
+                    }
+                )*}
+            }
+        }
+
+        impl EncodedSize for $kind {
+            fn encoded_size(&self) -> usize {
+                match self {$(
+                    Self::$variant $(($one))? $({ $($field),* })? => {
+                        with_length([$word.len() $(, $one.encoded_size())? $($(, $field.encoded_size())*)?].iter().sum())
                     }
                 )*}
             }

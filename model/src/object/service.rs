@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Meta, SlotKey, Task};
+use crate::fields::EncodedSize;
 use crate::job::JobStatus;
 use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
 use crate::task_state::{DesiredState, TaskState};
@@ -87,7 +88,7 @@ pub struct Scaled {
 
 /// Maximum number of earlier specs that are stored for a service.
 pub const REVISIONS_MAX: usize = 20;
-/// Maximum size of all stored earlier specs of a service together, in bytes. The size of a spec is estimated.
+/// Maximum size of all stored earlier specs of a service together, in bytes.
 pub const REVISIONS_BYTES: usize = 256 << 10;
 
 impl Service {
@@ -119,7 +120,7 @@ impl Service {
         let mut bytes = 0;
         let fit = (self.history.iter().rev().take(REVISIONS_MAX))
             .take_while(|r| {
-                bytes += r.spec.weight();
+                bytes += r.spec.encoded_size();
                 bytes <= REVISIONS_BYTES
             })
             .count();

@@ -9,7 +9,7 @@ use crate::{StackId, Timestamp};
 
 /// Maximum number of revisions that are kept of a stack.
 pub const STACK_REVISIONS_MAX: usize = 50;
-/// Maximum size of the history of a stack, in bytes. The history is one record of a snapshot, which holds 16 MiB.
+/// Maximum size of the history of a stack, in bytes. The history is one record of a snapshot.
 pub const STACK_HISTORY_BYTES: u64 = 8 << 20;
 /// Time for which a revision is kept after the next one has replaced it.
 pub const STACK_HISTORY_AGE: Duration = Duration::from_secs(30 * 24 * 3600);

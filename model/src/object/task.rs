@@ -30,7 +30,7 @@ pub struct Task {
     /// Name of the service when the task was created.
     pub service_name: String,
     /// Labels of the service when the task was created, if the templates of the task use them; otherwise empty.
-    pub service_labels: Labels,
+    pub service_labels: Arc<Labels>,
     /// Slot of the task in its service.
     pub slot: SlotKey,
     /// The container that the task runs, with its resources, networks and placement rules.
@@ -92,7 +92,7 @@ impl Default for Task {
             meta: Meta::default(),
             service: ServiceId::NIL,
             service_name: String::new(),
-            service_labels: Labels::new(),
+            service_labels: Arc::default(),
             slot: SlotKey::Replica(1),
             spec: Arc::default(),
             spec_version: 1,
@@ -116,6 +116,16 @@ impl Default for Task {
 }
 
 impl Task {
+    /// Whether both tasks have the same spec and service labels, so that one copy of them is enough.
+    pub fn has_spec_of(&self, other: &Self) -> bool {
+        self.spec == other.spec && self.service_labels == other.service_labels
+    }
+
+    /// Lets this task use the spec and the service labels that another task has in memory.
+    pub fn share_spec_of(&mut self, other: &Self) {
+        (self.spec, self.service_labels) = (other.spec.clone(), other.service_labels.clone());
+    }
+
     /// The wanted state as lists show it, in lower case. The tasks of jobs should complete.
     pub fn desired_word(&self) -> &'static str {
         let is_of_job = self.iteration > 0;

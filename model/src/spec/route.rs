@@ -58,17 +58,6 @@ impl Route {
         self.path.truncate(self.path.trim_end_matches('/').len());
     }
 
-    /// The approximate size of the route in bytes.
-    pub(super) fn weight(&self) -> usize {
-        let login = match &self.auth {
-            Some(RouteAuth::Forward { url, headers }) => {
-                url.len() + headers.iter().map(String::len).sum::<usize>()
-            }
-            Some(RouteAuth::Basic { .. }) | None => 0,
-        };
-        100 + self.host.len() + self.path.len() + self.redirect_to.len() + 20 * self.allow.len() + login
-    }
-
     /// Name of the secret with the certificate and its key.
     pub fn tls_secret(&self) -> Option<&str> {
         match &self.tls {

@@ -61,48 +61,6 @@ impl ServiceSpec {
             || self.update.is_stop_first_explicit
             || task.container.mounts.iter().any(Mount::is_shared_and_writable)
     }
-
-    /// The approximate size of the spec in bytes. Only parts without a small limit are counted exactly.
-    pub fn weight(&self) -> usize {
-        let c = &self.task.container;
-        let words = [
-            &c.command,
-            &c.args,
-            &c.env,
-            &c.groups,
-            &c.cap_add,
-            &c.cap_drop,
-            &self.task.placement.constraints,
-        ];
-        let hooks = [&c.pre_start, &c.post_start, &c.pre_stop].into_iter().flatten();
-        let hooks = hooks
-            .flat_map(|h| h.command.iter().chain(&h.env))
-            .map(|w| w.len() + 16);
-        let checks = [&c.healthcheck, &c.readiness].into_iter().flatten();
-        let checks = checks.flat_map(|h| &h.test).map(|w| w.len() + 16);
-        let words = words
-            .into_iter()
-            .flatten()
-            .chain(&self.task.placement.affinity)
-            .map(String::len);
-        let options = c.options.given().into_iter().map(|(_, value)| value.len());
-        let words = words.chain(hooks).chain(checks).chain(options);
-        let pairs = (self
-            .labels
-            .iter()
-            .chain(&c.labels)
-            .chain(&c.sysctls)
-            .chain(&self.task.log.options))
-        .map(|(k, v)| k.len() + v.len());
-        let entries = c.mounts.len() + c.secrets.len() + c.configs.len() + c.hosts.len() + c.ulimits.len();
-        let entries = entries + self.endpoint.ports.len() + self.task.networks.len();
-        let routes = self.routes.iter().map(super::Route::weight);
-        let words = words
-            .chain(routes)
-            .chain(self.allow_from.iter().flatten().map(String::len));
-        // The small fields, and the average size of a mount or port.
-        512 + words.sum::<usize>() + pairs.sum::<usize>() + 100 * entries
-    }
 }
 
 /// How many tasks a service has, and whether they should end.
@@ -164,8 +122,7 @@ impl ServiceMode {
     }
 }
 
-/// Maximum number of replicas of one service. With this limit, a transaction that creates all of them fits into one
-/// Raft entry.
+/// Maximum number of replicas of one service. The planner reads all tasks of a service for each of its changes.
 pub const REPLICAS_MAX: u32 = 10_000;
 
 impl Default for ServiceMode {

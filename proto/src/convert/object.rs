@@ -49,7 +49,8 @@ checked_messages! {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
         host_ports, fence, iteration, granted, volumes, moving, loss;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, ended_at: ended_at_ms
-    };
+    }
+    write { spec_of: String::new() };
 
     s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready; at: at_ms }
     write {

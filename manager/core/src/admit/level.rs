@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use model::fields::EncodedSize;
 use model::object::{Node, TunnelKey};
 use model::spec::ServiceSpec;
 use model::{Level, NodeId};
@@ -60,6 +61,29 @@ pub fn has(state: &State, level: Level, subject: &str) -> Result<(), Refusal> {
          rswarm swarm update --level newest"
     );
     Err(Refusal::new(RefusalKind::InUse, message))
+}
+
+/// Refuses a number of replicas whose copies of the spec would flood the log and the snapshots.
+///
+/// # Errors
+/// As for [`require`].
+pub(super) fn check_copies(state: &State, spec: &ServiceSpec, replicas: u32) -> Result<(), Refusal> {
+    /// Maximum size of the specs in the tasks of a service, in bytes. A list of its tasks is at most this large.
+    const COPIES_MAX: usize = 200 << 20;
+    let bytes = spec.encoded_size();
+    if bytes.saturating_mul(replicas as usize) <= COPIES_MAX {
+        return Ok(());
+    }
+    let what = format!(
+        "service {}: {replicas} replicas with a spec of {bytes} bytes",
+        spec.name
+    );
+    require(
+        state,
+        Level::SHARED_SPECS,
+        &what,
+        "store the spec again for each task",
+    )
 }
 
 /// Refuses the settings of a service that hosts below [`Level::PROJECTS`] would lose.

@@ -219,6 +219,14 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     }
     check_level_of_nodes(state, spec)?;
     level::check_project_fields(state, spec)?;
+    if let ServiceMode::Replicated { replicas }
+    | ServiceMode::ReplicatedJob {
+        completions: replicas,
+        ..
+    } = spec.mode
+    {
+        level::check_copies(state, spec, replicas)?;
+    }
     route::check_level(state, spec)?;
     if spec.autoscale.is_some() {
         let what = format!("service {}: autoscale", spec.name);
@@ -542,6 +550,7 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
                 service.spec.name
             )));
         }
+        level::check_copies(state, &service.spec, *replicas)?;
         if let Some(rule) = &service.spec.autoscale
             && *replicas != 0
             && !(rule.min..=rule.max).contains(replicas)

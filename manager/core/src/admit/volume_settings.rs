@@ -40,7 +40,7 @@ fn uses_of(service: &Arc<Service>) -> impl Iterator<Item = VolumeUse<'_>> {
                 let task = Task {
                     service: service.id,
                     service_name: service.spec.name.clone(),
-                    service_labels: service.spec.labels.clone(),
+                    service_labels: service.spec.labels.clone().into(),
                     slot: SlotKey::Replica(1),
                     ..Task::default()
                 };

@@ -199,7 +199,7 @@ fn close(scratch: &mut Scratch, service: &Service, open: &[u64], wanted: &BTreeS
             } else {
                 continue;
             };
-            if task.desired < want {
+            if task.desired < want && scratch.has_room(service.id) {
                 scratch.edit_task(task.id, |t| t.desired = want);
             }
         }
@@ -257,6 +257,9 @@ impl<'a> RunSlots<'a> {
     ) {
         let most = (self.service.spec.mode.concurrent()).map_or(usize::MAX, |n| n as usize);
         for slot in wanted {
+            if !scratch.has_room(self.service.id) {
+                return;
+            }
             let tasks = self.tasks.get(slot).map_or(&[][..], Vec::as_slice);
             retire_ended(scratch, tasks);
             if completed_in(tasks) {
@@ -283,10 +286,7 @@ impl<'a> RunSlots<'a> {
             let of_run = tasks.last().or_else(|| self.tasks.values().flatten().next());
             let spec = match of_run.filter(|_| !tasks.is_empty() || self.service.spec.schedule.is_some()) {
                 Some(other) => (other.spec.clone(), other.spec_version),
-                None => (
-                    Arc::new(self.service.spec.task.clone()),
-                    self.service.spec_version,
-                ),
+                None => (scratch.parts_of(&self.service.spec).0, self.service.spec_version),
             };
             let held = dependencies::task_is_blocked(scratch, self.service.id, &spec.0);
             let desired = if run_at > now || busy || held {

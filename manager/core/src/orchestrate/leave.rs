@@ -94,6 +94,9 @@ pub(super) fn enforce(
             handing_over.insert(task.id);
             continue;
         }
+        if !scratch.has_room(service.id) {
+            break;
+        }
         task.node
             .iter()
             .for_each(|id| scratch.require_unchanged(Key::Node(*id)));

@@ -42,7 +42,9 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
     let Some(task) = scratch.task(id).cloned() else {
         return;
     };
-    let Some(node) = task.node else { return };
+    let Some(node) = task.node.filter(|_| scratch.has_room(task.service)) else {
+        return;
+    };
     if !is_lost(scratch, node, &task) {
         if task.loss != TaskLoss::None {
             scratch.require_unchanged(Key::Node(node));

@@ -61,7 +61,11 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
             let well = (tasks.iter().rev().find(|t| grows && ran_well(t))).map(|t| t.id);
             tasks.sort_by_key(|t| ended_by_itself(t) || well == Some(t.id));
         }
-        for task in tasks.iter().take(tasks.len().saturating_sub(more)) {
+        let surplus = tasks.len().saturating_sub(more);
+        if surplus > 0 && !scratch.has_room(id) {
+            return;
+        }
+        for task in tasks.iter().take(surplus) {
             scratch.delete(Key::Task(task.id));
         }
     }

@@ -166,7 +166,11 @@ fn wait_for_promotion(scratch: &mut Scratch, id: ServiceId, status: &UpdateStatu
 
 /// The spec for a new task of a slot. During a rollout or a pause, a slot keeps the spec of its last task, and a new
 /// slot gets the previous spec. So scaling does not spread a bad spec (trap D4).
-pub(super) fn spec_for_slot(service: &Service, last: Option<&Task>) -> (Arc<TaskSpec>, u64) {
+pub(super) fn spec_for_slot(
+    scratch: &mut Scratch,
+    service: &Service,
+    last: Option<&Task>,
+) -> (Arc<TaskSpec>, u64) {
     if service.is_between_specs() {
         if let Some(task) = last {
             return (task.spec.clone(), task.spec_version);
@@ -178,10 +182,10 @@ pub(super) fn spec_for_slot(service: &Service, last: Option<&Task>) -> (Arc<Task
             .as_ref()
             .or_else(|| service.revision(number))
         {
-            return (Arc::new(previous.task.clone()), number);
+            return (scratch.parts_of(previous).0, number);
         }
     }
-    (Arc::new(service.spec.task.clone()), service.spec_version)
+    (scratch.parts_of(&service.spec).0, service.spec_version)
 }
 
 fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateConfig {
@@ -553,7 +557,7 @@ fn hand_over(
             UpdateOrder::StopFirst => fresh.status.state >= TaskState::Ready,
             UpdateOrder::StartFirst => fresh.is_ready() || fresh.is_done(),
         };
-        if !enough {
+        if !enough || !scratch.has_room(service.id) {
             continue;
         }
         for old in tasks.iter().filter(|t| t.is_live() && !service.is_current(t)) {
@@ -581,7 +585,6 @@ fn begin(
     ids: &mut dyn IdSource,
     wake: &mut Wake,
 ) {
-    let spec = || (Arc::new(service.spec.task.clone()), service.spec_version);
     let canaries = (service.update.as_ref()).and_then(|u| canaries(u, config));
     let old = progress.iter().filter(|(_, p)| **p == SlotProgress::Old);
     // A task without a node serves no clients, so its slot changes at once. Otherwise the old spec could take free room
@@ -589,6 +592,9 @@ fn begin(
     let (without, waiting): (Vec<SlotKey>, Vec<SlotKey>) =
         (old.map(|(slot, _)| *slot)).partition(|slot| canaries.is_none() && has_no_place(&slots[slot]));
     for slot in without {
+        if !scratch.has_room(service.id) {
+            return;
+        }
         for task in slots[&slot].iter().filter(|t| t.is_live()) {
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
         }
@@ -600,7 +606,8 @@ fn begin(
             } else {
                 DesiredState::Running
             };
-        make_task(scratch, service, (slot, 0), spec(), desired, now, now, ids);
+        let spec = (scratch.parts_of(&service.spec).0, service.spec_version);
+        make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
     }
     let failed = service
         .update
@@ -629,11 +636,15 @@ fn begin(
     };
     let next: Vec<SlotKey> = waiting.into_iter().filter(may_begin).collect();
     for slot in next.into_iter().take(pace.slots.min(most)) {
+        if !scratch.has_room(service.id) {
+            return;
+        }
         let desired = match config.order {
             UpdateOrder::StopFirst => DesiredState::Ready,
             UpdateOrder::StartFirst => DesiredState::Running,
         };
-        make_task(scratch, service, (slot, 0), spec(), desired, now, now, ids);
+        let spec = (scratch.parts_of(&service.spec).0, service.spec_version);
+        make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
     }
 }
 

@@ -153,6 +153,7 @@ impl Simulation {
             let ends = |id: &ServiceId| self.state.service(*id).is_some_and(|s| s.spec.schedule.is_none());
             self.timers
                 .extend(next.wake.into_iter().filter(|(id, _)| ends(id)));
+            self.dirty = next.rest;
             self.apply(next.txn);
             // The planner orders the tasks of a slot by the times of their creation.
             self.now = Timestamp(self.now.0 + 1);

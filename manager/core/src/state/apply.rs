@@ -123,29 +123,15 @@ impl State {
     /// Lets a task use the same spec in memory as other tasks of its service, so that a thousand replicas store the
     /// spec once.
     fn shared(&self, object: Object) -> Object {
-        let Object::Task(task) = &object else {
+        let Object::Task(mut task) = object else {
             return object;
         };
-        if let Some(old) = self.tasks.get(&task.id) {
-            if !Arc::ptr_eq(&old.spec, &task.spec) && old.spec == task.spec {
-                let spec = old.spec.clone();
-                return Object::Task(Arc::new(Task {
-                    spec,
-                    ..(**task).clone()
-                }));
-            }
-            return object;
+        let sibling = || (self.tasks_of_service(task.service)).find(|t| t.spec_version == task.spec_version);
+        let known = self.tasks.get(&task.id).or_else(sibling);
+        if let Some(known) = known.filter(|known| known.has_spec_of(&task)) {
+            Arc::make_mut(&mut task).share_spec_of(known);
         }
-        let sibling = self
-            .tasks_of_service(task.service)
-            .find(|t| t.spec_version == task.spec_version);
-        match sibling {
-            Some(s) if s.spec == task.spec => Object::Task(Arc::new(Task {
-                spec: s.spec.clone(),
-                ..(**task).clone()
-            })),
-            Some(_) | None => object,
-        }
+        Object::Task(task)
     }
 }
 

@@ -1,14 +1,15 @@
 //! A copy of the state for one decision, and the transaction that results from the decision.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task};
+use model::spec::{Labels, ServiceSpec, TaskSpec};
 use model::{Level, ServiceId, TaskId};
 
 use super::State;
+use super::budget::Budget;
 use super::stack_history::{self, Occasion};
 use crate::txn::{Action, Change, Txn};
 
@@ -25,12 +26,18 @@ pub(crate) struct Scratch {
     unchanged: Vec<Key>,
     /// What the histories of the changed stacks say about the decision.
     pub(crate) occasion: Occasion,
+    /// The room in the log entry of a plan; absent: the decision is written as a whole, or not at all.
+    pub(crate) budget: Option<Budget>,
+    /// The last specs of which tasks were made, each with the parts that these tasks share.
+    copies: Vec<(Arc<ServiceSpec>, Arc<TaskSpec>, Arc<Labels>)>,
 }
 
 /// A changed object, before and after the decision.
 struct Touched {
     was: Option<Object>,
     is: Option<Object>,
+    /// The bytes that the budget has counted for the object.
+    counted: usize,
 }
 
 impl Deref for Scratch {
@@ -48,7 +55,33 @@ impl Scratch {
             touched: BTreeMap::new(),
             unchanged: Vec::new(),
             occasion: Occasion::default(),
+            budget: None,
+            copies: Vec::new(),
         }
+    }
+
+    /// Whether the log entry has room for one more step of a service. If not, the caller must leave the step to the next plan. A
+    /// step changes one slot, so that the state is sound after each step.
+    pub(crate) fn has_room(&mut self, id: ServiceId) -> bool {
+        self.budget.as_mut().is_none_or(|budget| budget.has_room(id))
+    }
+
+    /// Whether a step was left to the next plan.
+    pub(crate) fn is_cut(&self) -> bool {
+        (self.budget.as_ref()).is_some_and(|budget| !budget.unfinished.is_empty())
+    }
+
+    /// The task spec and the labels of a service's spec, copied once for all new tasks.
+    pub(crate) fn parts_of(&mut self, spec: &Arc<ServiceSpec>) -> (Arc<TaskSpec>, Arc<Labels>) {
+        if let Some((_, task, labels)) = self.copies.iter().find(|(of, ..)| Arc::ptr_eq(of, spec)) {
+            return (task.clone(), labels.clone());
+        }
+        let (task, labels) = (Arc::new(spec.task.clone()), Arc::new(spec.labels.clone()));
+        // One service is planned at a time, and it needs its present and its previous spec.
+        self.copies.truncate(1);
+        self.copies
+            .insert(0, (spec.clone(), task.clone(), labels.clone()));
+        (task, labels)
     }
 
     /// Makes the transaction invalid if this object, which the decision only read, changes before the transaction is
@@ -63,23 +96,28 @@ impl Scratch {
     }
 
     pub(crate) fn put(&mut self, object: Object) {
-        self.touch(object.key(), Some(object.clone()));
+        self.touch(object.key(), None, Some(object.clone()));
         self.now.put(object);
     }
 
     pub(crate) fn delete(&mut self, key: Key) {
-        self.touch(key, None);
+        self.touch(key, None, None);
         self.now.delete(key);
     }
 
-    fn touch(&mut self, key: Key, is: Option<Object>) {
-        match self.touched.entry(key) {
-            Entry::Occupied(mut known) => known.get_mut().is = is,
-            Entry::Vacant(new) => {
-                let was = self.now.object(key);
-                new.insert(Touched { was, is });
-            }
+    /// Records that an object becomes `is`. `present` is the object until now, if the caller has it at hand.
+    fn touch(&mut self, key: Key, present: Option<Object>, is: Option<Object>) {
+        let touched = self.touched.entry(key).or_insert_with(|| Touched {
+            was: present.or_else(|| self.now.object(key)),
+            is: None,
+            counted: 0,
+        });
+        if let Some(budget) = &mut self.budget
+            && !is_same(touched.was.as_ref(), is.as_ref())
+        {
+            budget.count(&self.now, is.as_ref(), &mut touched.counted);
         }
+        touched.is = is;
     }
 
     /// Changes the task with this id. Nothing happens if the task was removed.
@@ -94,14 +132,8 @@ impl Scratch {
         debug_assert!(self.now.task(old.id).is_some_and(|now| Arc::ptr_eq(now, old)));
         let mut task = old.clone();
         edit(Arc::make_mut(&mut task));
-        let is = Some(Object::Task(task.clone()));
-        match self.touched.entry(Key::Task(old.id)) {
-            Entry::Occupied(mut known) => known.get_mut().is = is,
-            Entry::Vacant(new) => {
-                let was = Some(Object::Task(old.clone()));
-                new.insert(Touched { was, is });
-            }
-        }
+        let (was, is) = (Object::Task(old.clone()), Object::Task(task.clone()));
+        self.touch(Key::Task(old.id), Some(was), Some(is));
         self.now.put_task(Some(old), task.clone());
         task
     }
@@ -122,7 +154,7 @@ impl Scratch {
         }
         let mut stacks: BTreeMap<String, Vec<Change>> = BTreeMap::new();
         stacks.extend((self.occasion.reading.iter()).map(|(name, _)| (name.clone(), Vec::new())));
-        for (key, Touched { was, is }) in &self.touched {
+        for (key, Touched { was, is, .. }) in &self.touched {
             if let Some(name) = is.as_ref().or(was.as_ref()).and_then(Object::stack)
                 && was != is
             {
@@ -154,7 +186,7 @@ impl Scratch {
             actions: Vec::with_capacity(self.touched.len()),
         };
         let mut deletes = Vec::new();
-        for (key, Touched { was, is }) in self.touched {
+        for (key, Touched { was, is, .. }) in self.touched {
             if is_same(was.as_ref(), is.as_ref()) {
                 continue;
             }

@@ -4,9 +4,9 @@
 //! deploys. The log entry only names the changed objects: [`remembering`] takes their old versions from the state.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
+use model::fields::EncodedSize;
 use model::object::{
     Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, Stack,
     StackRevision,
@@ -180,25 +180,13 @@ fn command(change: &Change) -> String {
     format!("{kind} {verb}")
 }
 
-/// An upper bound of the stored size of an object's spec, in bytes. The debug text has every field, and is longer than
-/// the encoding. An estimate would not do, because a manager cannot read a snapshot with too large a record.
+/// The stored size of an object's spec, in bytes.
 fn size(object: &Object) -> u64 {
-    struct Length(usize);
-    impl fmt::Write for Length {
-        fn write_str(&mut self, text: &str) -> fmt::Result {
-            self.0 += text.len();
-            Ok(())
-        }
-    }
-    let of = |value: &dyn fmt::Debug| {
-        let mut length = Length(0);
-        write!(length, "{value:?}").map_or(usize::MAX, |()| length.0)
-    };
     let bytes = match object {
-        Object::Service(o) => of(&(&o.owner, &o.spec)),
-        Object::Secret(o) => of(&(&o.owner, &o.spec.labels, &o.spec.driver)) + o.spec.data.len(),
-        Object::Config(o) => of(&(&o.owner, &o.spec.labels)) + o.spec.data.len(),
-        Object::Network(o) => of(o),
+        Object::Service(o) => o.spec.encoded_size(),
+        Object::Secret(o) => o.spec.encoded_size(),
+        Object::Config(o) => o.spec.encoded_size(),
+        Object::Network(o) => o.spec.encoded_size() + o.subnets.encoded_size(),
         Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Volume(_) | Object::Stack(_) => 0,
         Object::Certificate(_) | Object::Issuers(_) | Object::Access(_) => 0,
     };

@@ -129,7 +129,7 @@ fn name_in(service: &Service, slot: u32, name: &str) -> Option<String> {
     let task = Task {
         service: service.id,
         service_name: service.spec.name.clone(),
-        service_labels: service.spec.labels.clone(),
+        service_labels: service.spec.labels.clone().into(),
         slot: SlotKey::Replica(slot),
         ..Task::default()
     };

@@ -8,10 +8,11 @@ use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
 use manager_core::challenge_acks::ChallengeAcks;
 use manager_core::connection_drains::ConnectionDrains;
 use model::assignment::AssignmentSet;
-use model::{NodeId, Timestamp};
+use model::{Level, NodeId, Timestamp};
 use parking_lot::Mutex;
 use proto::dispatch::{AssignmentsMessage, AssignmentsRequest};
 use proto::parts::SentLists;
+use proto::shared_specs::SharedSpecs;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -180,7 +181,15 @@ impl Assignments {
         (diff.update.ingress, diff.remove_ingress) =
             self.ingress_diffs.lock().between(&ingress, &plain.ingress);
         sent.set = Some(plain);
-        let mut whole = AssignmentsMessage::from(&diff);
+        let shares_specs = sent.lists.is_some() && state.level() >= Level::SHARED_SPECS;
+        let tasks = shares_specs.then(|| std::mem::take(&mut diff.update.tasks));
+        let (mut whole, mut specs) = (AssignmentsMessage::from(&diff), SharedSpecs::default());
+        (whole.tasks).extend(
+            tasks
+                .iter()
+                .flatten()
+                .map(|(_, task)| specs.write_task(task, || None)),
+        );
         if let Some(lists) = &mut sent.lists {
             let cut = self.lists.lock().of(&wanted);
             lists.update(&cut, full, &mut whole);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager_core::node_health::UnregisteredNodes;
-use manager_core::{Dirty, plan};
+use manager_core::plan::plan_within;
+use manager_core::{Dirty, PlanLimits};
 use model::{ServiceId, Timestamp};
 
 use crate::clock::sleep_until;
@@ -25,6 +26,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Number of tasks from which a plan may take so long that the other work of its thread, such as the heartbeats of Raft,
 /// must move to another thread.
 const LONG_PLANS_FROM: usize = 10_000;
+/// Smallest size of a plan, in bytes, that the leader tries after the log has refused larger ones.
+const PLAN_BYTES_MIN: usize = 64 << 10;
 
 /// Runs the control loop whenever this manager is the leader. Returns when the Raft log has stopped.
 pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
@@ -58,6 +61,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
     let mut timers: BTreeMap<ServiceId, Timestamp> = BTreeMap::new();
     let mut stacks_expire_at: Option<Timestamp> = None;
     let mut registrations = sessions.registrations();
+    let mut limits = PlanLimits::default();
     let mut unregistered = UnregisteredNodes::default();
     let (mut checked, mut check_at) = (Timestamp(0), Some(Timestamp(0)));
     loop {
@@ -105,7 +109,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         drain(&mut subscription, &mut dirty);
         let timer = Timer::start(&PLANS);
         let state = log.with_calendar(log.read());
-        let decide = || plan(&state, &dirty, &unregistered, log.now(), &mut RandomIds);
+        let decide = || plan_within(limits, &state, &dirty, &unregistered, log.now(), &mut RandomIds);
         let next = if state.task_count() < LONG_PLANS_FROM {
             decide()
         } else {
@@ -115,8 +119,12 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         drop(timer);
         timers.extend(next.wake);
         stacks_expire_at = next.stacks_expire_at.or(stacks_expire_at);
+        for (service, bytes) in &next.too_large {
+            tracing::warn!(%service, bytes, "a step of the service is too large for the Raft log: see rswarm service why");
+        }
+        let tried = std::mem::take(&mut limits);
         if next.txn.is_empty() {
-            dirty.take();
+            dirty = next.rest;
             continue;
         }
         crash::point("leader.before_plan_commit");
@@ -124,10 +132,14 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         crash::point("leader.after_plan_commit");
         match written {
             // The subscription returns the loop's own changes too, and the next plan shows whether more must be done.
-            Ok(_) => drop(dirty.take()),
+            Ok(_) => dirty = next.rest,
             // The changes stay in `dirty`, and the next round plans them with the newer state.
             Err(ProposeError::Stale(stale)) => {
                 tracing::debug!(%stale, "the cluster state changed during planning, so the leader plans again")
+            }
+            // The planner does not know the exact size of volumes.
+            Err(ProposeError::TooLarge { .. }) if tried.entry > PLAN_BYTES_MIN => {
+                (limits.service, limits.entry) = (tried.service / 2, tried.entry / 2);
             }
             Err(error @ ProposeError::TooLarge { .. }) => {
                 tracing::error!("the leader cannot write its planned changes to the Raft log: {error}");

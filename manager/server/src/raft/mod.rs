@@ -21,6 +21,7 @@ mod subscription;
 mod transport;
 
 // Files on the disk, and the state.
+mod size_limit;
 mod storage;
 
 // Encryption of the files.
@@ -358,6 +359,11 @@ impl Log {
         };
         tokio::spawn(check.run());
         tokio::spawn(leader_transfer::transfer_when_full(log.raft.clone(), log.disk()));
+        tokio::spawn(size_limit::run(
+            log.raft.clone(),
+            log.store.clone(),
+            log.dir.clone(),
+        ));
         let sync = log.store.sync();
         tokio::spawn(leader_transfer::transfer_when_slow(
             log.raft.clone(),
@@ -393,7 +399,7 @@ impl Log {
     /// all other errors it is not.
     pub(crate) async fn propose(&self, txn: Txn) -> Result<u64, ProposeError> {
         let _timer = Timer::start(&WRITES);
-        let bytes = codec::encode_txn(self.now(), &txn);
+        let bytes = codec::encode_txn(self.now(), &txn, &self.read());
         if bytes.len() > TXN_MAX {
             return Err(ProposeError::TooLarge { bytes: bytes.len() });
         }
@@ -658,6 +664,22 @@ mod tests {
             Log::open(dir.path(), no_connections(), ring(dir.path())).await,
             Err(LogOpenError::Log(LogError::Corrupt { .. }))
         ));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_log_with_few_but_large_entries_is_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::bootstrap(dir.path(), 5, no_connections(), ring(dir.path()), NodeId(1), "");
+        let log = log.await.unwrap();
+        for _ in 0..12 {
+            log.propose(config(1, 3 << 20)).await.unwrap();
+        }
+        let wait = log.raft.wait(Some(COMPACT_LIMIT * 4));
+        wait.metrics(|m| m.purged.is_some(), "a shorter log")
+            .await
+            .unwrap();
+        assert_eq!(log.store.last_beyond(u64::MAX, 16 << 20), None);
+        log.close().await;
     }
 
     #[tokio::test(flavor = "multi_thread")]

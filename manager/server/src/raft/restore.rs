@@ -70,7 +70,7 @@ impl Log {
         let entries = self.store.clone().try_get_log_entries(applied..).await;
         for entry in entries.map_err(|e| e.to_string())? {
             if let EntryPayload::Normal(proposal) = &entry.payload {
-                let (now, txn) = codec::decode_txn(&proposal.0)?;
+                let (now, txn) = codec::decode_txn(&proposal.0, &state)?;
                 let index = entry.log_id.index;
                 // A stale transaction changes nothing, here as in normal operation.
                 let entry = Entry { index, now, txn };

@@ -57,7 +57,11 @@ fn files_with_canary(dir: &Path) -> Vec<PathBuf> {
 async fn i45_no_file_of_the_log_contains_a_secret_in_plain_text() {
     let dir = tempfile::tempdir().unwrap();
     assert!(
-        holds_canary(&codec::encode_txn(Timestamp(1), &secret(1))),
+        holds_canary(&codec::encode_txn(
+            Timestamp(1),
+            &secret(1),
+            &manager_core::State::new()
+        )),
         "the search finds the secret in plain text"
     );
     let log = Log::bootstrap(

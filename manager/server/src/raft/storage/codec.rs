@@ -6,19 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use manager_core::{Action, State, Txn};
-use model::Timestamp;
+use model::object::{Key, Object, Task};
+use model::{Level, TaskId, Timestamp};
 use prost::Message;
+use proto::shared_specs::{self, SharedSpecs};
 use proto::types;
 
 use super::answer::AnswerRecord;
 use super::error::{LogError, io_error};
 use super::key_ring::KeyRing;
 use super::record::SnapshotHeader;
-use super::snapshot::{PLAIN_MAGIC, SnapshotFile, SnapshotWriter};
-
-/// Maximum size of a record in a snapshot, in bytes. Each record contains one object. The largest objects are services
-/// with two specs, and configs of 1 MB.
-const RECORD_MAX: usize = 16 * 1024 * 1024;
+use super::snapshot::{PIECE_BYTES, PLAIN_MAGIC, SnapshotFile, SnapshotWriter};
 
 #[derive(Clone, PartialEq, Message)]
 struct TxnRecord {
@@ -84,15 +82,34 @@ struct NodeSeenRecord {
     status: Option<types::NodeStatus>,
 }
 
-/// Encodes a transaction and the time of its proposal.
-pub(crate) fn encode_txn(now: Timestamp, txn: &Txn) -> Vec<u8> {
-    let expect = |(key, version): &(model::object::Key, u64)| ExpectRecord {
+/// Converts an object for the log. From [`Level::SHARED_SPECS`] on, a task contains its spec only if no task in `state` and no earlier
+/// task of the entry has the same.
+fn for_log(object: &Object, state: &State, specs: &mut SharedSpecs) -> types::Object {
+    let Object::Task(task) = object else {
+        return object.into();
+    };
+    if state.level() < Level::SHARED_SPECS {
+        return object.into();
+    }
+    let is_alike = |other: &&Arc<Task>| other.spec_version == task.spec_version && other.has_spec_of(task);
+    shared_specs::as_object(match state.task(task.id).filter(is_alike) {
+        Some(itself) => shared_specs::naming(task, itself.id),
+        None => specs.write_task(task, || {
+            state.tasks_of_service(task.service).find(is_alike).cloned()
+        }),
+    })
+}
+
+/// Encodes a transaction and the time of its proposal. `state` is one that the log has reached.
+pub(crate) fn encode_txn(now: Timestamp, txn: &Txn, state: &State) -> Vec<u8> {
+    let mut specs = SharedSpecs::default();
+    let expect = |(key, version): &(Key, u64)| ExpectRecord {
         key: Some((*key).into()),
         version: *version,
     };
-    let action = |action: &Action| ActionRecord {
+    let mut action = |action: &Action| ActionRecord {
         kind: Some(match action {
-            Action::Put(object) => ActionKind::Put(object.into()),
+            Action::Put(object) => ActionKind::Put(for_log(object, state, &mut specs)),
             Action::Delete(key) => ActionKind::Delete((*key).into()),
             Action::TaskStatus { node, task, status } => ActionKind::TaskStatus(TaskStatusRecord {
                 node: node.to_string(),
@@ -112,16 +129,25 @@ pub(crate) fn encode_txn(now: Timestamp, txn: &Txn) -> Vec<u8> {
             }),
         }),
     };
-    TxnRecord {
+    let mut record = TxnRecord {
         now_ms: now.0,
         expect: txn.expect.iter().map(expect).collect(),
-        actions: txn.actions.iter().map(action).collect(),
+        actions: Vec::new(),
+    };
+    let mut bytes = record.encode_to_vec();
+    // Messages that follow each other are read as one. An action takes kilobytes until it is encoded, so only one exists at a time.
+    (record.now_ms, record.expect) = (0, Vec::new());
+    for one in &txn.actions {
+        record.actions.clear();
+        record.actions.push(action(one));
+        record.encode(&mut bytes).expect("a vector grows as needed");
     }
-    .encode_to_vec()
+    bytes
 }
 
-/// Decodes a transaction and the time of its proposal. This fails only for log entries of a newer version.
-pub(crate) fn decode_txn(bytes: &[u8]) -> Result<(Timestamp, Txn), String> {
+/// Decodes a transaction and the time of its proposal. `state` has all earlier entries. This fails only for log entries of a newer
+/// version.
+pub(crate) fn decode_txn(bytes: &[u8], state: &State) -> Result<(Timestamp, Txn), String> {
     let record = TxnRecord::decode(bytes).map_err(|e| e.to_string())?;
     let expect = |e: ExpectRecord| {
         let key = e.key.ok_or("an expected version has no key")?;
@@ -131,24 +157,34 @@ pub(crate) fn decode_txn(bytes: &[u8]) -> Result<(Timestamp, Txn), String> {
             e.version,
         ))
     };
-    let txn = Txn {
-        expect: record.expect.into_iter().map(expect).collect::<Result<_, _>>()?,
-        actions: record
-            .actions
-            .into_iter()
-            .map(decode_action)
-            .collect::<Result<_, _>>()?,
+    let mut expect: Vec<(Key, u64)> = record.expect.into_iter().map(expect).collect::<Result<_, _>>()?;
+    let mut specs = SharedSpecs::default();
+    let mut known = |id: TaskId| {
+        let task = state.task(id).cloned();
+        // The task whose spec is named was deleted after the proposal. No object has this version, so the entry is stale.
+        expect.extend(task.is_none().then_some((Key::Task(id), u64::MAX)));
+        Some(task.unwrap_or_default())
     };
-    Ok((Timestamp(record.now_ms), txn))
+    let mut read_task = |task: types::Task| specs.read_task(task, &mut known);
+    let actions = (record.actions.into_iter())
+        .map(|action| decode_action(action, &mut read_task))
+        .collect::<Result<_, _>>()?;
+    Ok((Timestamp(record.now_ms), Txn { expect, actions }))
 }
 
-fn decode_action(record: ActionRecord) -> Result<Action, String> {
+fn decode_action(
+    record: ActionRecord,
+    read_task: &mut impl FnMut(types::Task) -> Result<Arc<Task>, proto::convert::WireError>,
+) -> Result<Action, String> {
     let wire = |e: proto::convert::WireError| e.to_string();
     Ok(
         match record
             .kind
             .ok_or("an action has an unknown kind, perhaps from a newer version")?
         {
+            ActionKind::Put(types::Object {
+                object: Some(types::object::Object::Task(task)),
+            }) => Action::Put(Object::Task(read_task(task).map_err(wire)?)),
             ActionKind::Put(object) => Action::Put(object.try_into().map_err(wire)?),
             ActionKind::Delete(key) => Action::Delete(key.try_into().map_err(wire)?),
             ActionKind::TaskStatus(r) => Action::TaskStatus {
@@ -187,8 +223,10 @@ pub(crate) fn write_snapshot(
     };
     write(&PLAIN_MAGIC)?;
     write(&header.encode_length_delimited_to_vec())?;
+    let mut specs = (state.level() >= Level::SHARED_SPECS).then(SharedSpecs::default);
     for object in state.objects() {
-        write(&types::Object::from(&object).encode_length_delimited_to_vec())?;
+        let wire = (specs.as_mut()).map_or_else(|| (&object).into(), |specs| specs.write(&object));
+        write(&wire.encode_length_delimited_to_vec())?;
     }
     for (index, answer) in state.answers() {
         write(&AnswerRecord::new(index, &answer).encode_length_delimited_to_vec())?;
@@ -267,21 +305,10 @@ fn decode_snapshot(
 ) -> Result<(SnapshotHeader, State), SnapshotDecodeError> {
     let header = decode_header(input)?;
     let mut objects = Vec::new();
-    let mut specs = std::collections::BTreeMap::new();
+    let mut specs = SharedSpecs::default();
     for _ in 0..header.objects {
         let wire = types::Object::decode(input.record()?.as_slice()).map_err(|e| e.to_string())?;
-        let mut object: model::object::Object = wire
-            .try_into()
-            .map_err(|e: proto::convert::WireError| e.to_string())?;
-        // The replicas of a service share their spec in memory, as they do when they come from the log.
-        if let model::object::Object::Task(task) = &mut object {
-            let known = specs.entry((task.service, task.spec_version));
-            let known = known.or_insert_with(|| task.spec.clone());
-            if *known == task.spec {
-                Arc::make_mut(task).spec = known.clone();
-            }
-        }
-        objects.push(object);
+        objects.push(specs.read(wire).map_err(|e| e.to_string())?);
     }
     let mut answers = Vec::new();
     for _ in 0..header.answers {
@@ -326,9 +353,10 @@ impl<R: Read> ChecksumReader<R> {
         Ok(())
     }
 
+    /// Reads a record of any size, because no release has limited what it writes.
     fn record(&mut self) -> Result<Vec<u8>, SnapshotDecodeError> {
         let mut len: usize = 0;
-        for shift in (0..35).step_by(7) {
+        for shift in (0..usize::BITS).step_by(7) {
             let mut byte = [0];
             self.fill(&mut byte)?;
             len |= usize::from(byte[0] & 0x7f) << shift;
@@ -336,14 +364,13 @@ impl<R: Read> ChecksumReader<R> {
                 break;
             }
         }
-        if len > RECORD_MAX {
-            return Err(format!(
-                "a record seems to have {len} bytes, but rswarm writes at most {RECORD_MAX}"
-            )
-            .into());
+        // The memory grows with the bytes that the file really has, so a damaged length takes none.
+        let mut bytes = Vec::new();
+        while bytes.len() < len {
+            let start = bytes.len();
+            bytes.resize(len.min(start + PIECE_BYTES), 0);
+            self.fill(&mut bytes[start..])?;
         }
-        let mut bytes = vec![0; len];
-        self.fill(&mut bytes)?;
         Ok(bytes)
     }
 }
@@ -357,3 +384,7 @@ pub(crate) fn count(state: &State) -> u64 {
 pub(crate) fn share(bytes: Vec<u8>) -> Arc<[u8]> {
     Arc::from(bytes)
 }
+
+#[cfg(test)]
+#[path = "codec_tests.rs"]
+mod tests;

@@ -181,6 +181,16 @@ impl LogStore {
         self.shared.memory().kept.purged
     }
 
+    /// Returns the index of the newest entry that has more than `bytes` together with the later entries up to the index `end`.
+    pub(crate) fn last_beyond(&self, end: u64, bytes: usize) -> Option<u64> {
+        let (memory, mut sum) = (self.shared.memory(), 0);
+        let found = memory.entries.range(..=end).rfind(|(_, stored)| {
+            sum += stored.bytes;
+            sum > bytes
+        });
+        found.map(|(index, _)| *index)
+    }
+
     async fn durable(&self, kind: RecordKind) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         self.shared.send(WriteJob::Durable {

@@ -133,7 +133,7 @@ impl StateMachine {
     }
 
     fn apply_one(&mut self, index: u64, bytes: &[u8]) -> io::Result<EntryOutcome> {
-        let (now, txn) = codec::decode_txn(bytes).map_err(|why| {
+        let (now, txn) = codec::decode_txn(bytes, &self.state).map_err(|why| {
             io::Error::other(format!("entry {index} of the raft log is not readable: {why}"))
         })?;
         self.published.clock.applied(now);

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use manager_core::access::Sight;
 use manager_core::orchestrate::shortfall;
+use manager_core::plan::why_too_large;
 use manager_core::schedule::explain;
-use manager_core::{Kind, State, admit, upkeep};
+use manager_core::{Kind, PlanLimits, State, admit, upkeep};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, Revision, Service, Task};
 use proto::control as wire;
@@ -13,10 +14,11 @@ use proto::secrets::Classified;
 use proto::types;
 use tonic::{Request, Status};
 
-use super::shown::{count_tasks, for_user};
+use super::shown::{count_tasks, for_reply, for_user, too_many};
 use super::{ControlRpc, dependencies, filter, kind_of};
 use crate::membership::NOT_IN_CLUSTER;
 use crate::node::ManagedCluster;
+use crate::random::RandomIds;
 use crate::rpc::status::{not_found, refused};
 use crate::rpc::writes::RequestOrigin;
 use crate::rpc::{RpcResult, volume_rows};
@@ -59,8 +61,12 @@ impl ControlRpc {
         let all = filter::list(sight, kind_of(request.kind)?, &request.filters)
             .map_err(|e| Status::invalid_argument(e.to_string()))?;
         let limit = Some(request.limit as usize).filter(|limit| *limit > 0);
-        let page = (all.iter().skip(request.offset as usize)).take(limit.unwrap_or(usize::MAX));
-        let mut objects: Vec<types::Object> = page.map(|object| for_user(sight, object)).collect();
+        let page = all.get(request.offset as usize..).unwrap_or_default();
+        let page = limit.and_then(|limit| page.get(..limit)).unwrap_or(page);
+        let mut objects = for_reply(sight, page, request.is_compact);
+        if objects.len() < page.len() && !request.is_compact {
+            return Err(too_many(page.len()));
+        }
         match request.kind() {
             types::Kind::Node => self.with_managers(&mut objects, read.is_confirmed()).await,
             types::Kind::Service => objects.iter_mut().for_each(|o| count_tasks(sight.state, o)),
@@ -170,12 +176,20 @@ pub(super) fn service_why(
         reason: n.reason,
     };
     let (said, waiting) = explain::service_why(state, service.id);
-    let held = dependencies::reason(state, service).map(|message| wire::TaskWhy {
+    let too_large = why_too_large(
+        PlanLimits::default(),
+        state,
+        service.id,
+        cluster.log.now(),
+        &mut RandomIds,
+    );
+    let held = too_large.or_else(|| dependencies::reason(state, service));
+    let held = held.map(|message| wire::TaskWhy {
         message,
         name: service.spec.name.clone(),
         ..wire::TaskWhy::default()
     });
-    // A service that waits for another one has no other reason.
+    // A service that cannot be planned, or waits for another one, has no other reason.
     let lacking = held.is_none().then(|| shortfall::reasons(state, service));
     let lacking = lacking.unwrap_or_default();
     // The room for one more task is no answer while tasks are missing.

@@ -6,10 +6,16 @@ use model::access::Role;
 use model::object::{Key, Object, TaskLoss};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
+use prost::Message;
 use proto::secrets::Classified;
+use proto::shared_specs::SharedSpecs;
 use proto::types::{self, object::Object as Wire};
+use tonic::Status;
 
 use super::dependencies;
+
+/// Size of the objects in a reply from which it takes no further one, in bytes. Clients accept 256 MiB.
+const REPLY_BYTES: usize = 224 << 20;
 
 /// Converts an object to a message for clients, without the data of secrets and without keys. Only the nodes whose
 /// tasks use a secret get its data.
@@ -53,7 +59,34 @@ fn hide_keys(security: &mut types::Security) {
 
 /// Converts an object that the user sees, and adds the reason if it waits for another service.
 pub(super) fn for_user(sight: Sight<'_>, object: &Object) -> types::Object {
-    let mut wire = without_secrets(object);
+    completed(sight, object, without_secrets(object))
+}
+
+/// Converts objects with [`for_user`] until the reply is full. With `shares_specs`, equal specs of tasks are sent once.
+pub(super) fn for_reply(sight: Sight<'_>, objects: &[Object], shares_specs: bool) -> Vec<types::Object> {
+    let (mut specs, mut bytes) = (SharedSpecs::default(), 0);
+    let convert = |object: &Object| {
+        if bytes >= REPLY_BYTES {
+            return None;
+        }
+        let wire = match object {
+            Object::Task(_) if shares_specs => completed(sight, object, specs.write(object)),
+            _ => for_user(sight, object),
+        };
+        bytes += wire.encoded_len();
+        Some(wire)
+    };
+    objects.iter().map_while(convert).collect()
+}
+
+/// The error for a client that needs all objects in one reply, which has no room for them.
+pub(super) fn too_many(count: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "the {count} objects have more than {REPLY_BYTES} bytes together, which is the maximum for one answer: select fewer with a filter"
+    ))
+}
+
+fn completed(sight: Sight<'_>, object: &Object, mut wire: types::Object) -> types::Object {
     dependencies::add_reason(sight.state, &mut wire);
     if let (Object::Task(task), Some(Wire::Task(shown))) = (object, &mut wire.object)
         && task.loss == TaskLoss::Unreachable

@@ -270,8 +270,8 @@ mod tests {
 
     /// Applies a decision as a follower does, from its bytes. Returns their number.
     fn commit(state: &mut State, admitted: Result<Admitted, Refusal>) -> usize {
-        let bytes = encode_txn(Timestamp(1), &admitted.unwrap().txn);
-        let ((now, txn), index) = (decode_txn(&bytes).unwrap(), state.index() + 1);
+        let bytes = encode_txn(Timestamp(1), &admitted.unwrap().txn, state);
+        let ((now, txn), index) = (decode_txn(&bytes, state).unwrap(), state.index() + 1);
         state.apply(&Entry { index, now, txn }).unwrap();
         bytes.len()
     }

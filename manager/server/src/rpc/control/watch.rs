@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::reads::service_named;
-use super::shown::for_user;
+use super::shown::{for_reply, too_many};
 use super::{dependencies, filter, kind_of};
 use crate::dispatcher::ResponseStream;
 use crate::raft::{Log, LogEvent, Subscription};
@@ -32,6 +32,8 @@ struct WatchSelection {
     services: BTreeSet<ServiceId>,
     /// Whether an event says only that something has changed.
     is_bare: bool,
+    /// Whether the client reads tasks that name the spec of another task.
+    shares_specs: bool,
     /// The gateway ends the stream when the user loses one of them.
     rights: Rights,
     /// The services of the user that were removed during the stream and still have tasks. The state no longer knows their stack.
@@ -53,7 +55,15 @@ impl WatchSelection {
         of_service && !object.is_earlier() && (of_all || self.kinds.contains(&kind))
     }
 
-    fn snapshot(&self, state: &State) -> WatchEvent {
+    fn shown(&self, sight: Sight<'_>, objects: &[Object]) -> Result<Vec<types::Object>, Status> {
+        let shown = for_reply(sight, objects, self.shares_specs);
+        if shown.len() < objects.len() {
+            return Err(too_many(objects.len()));
+        }
+        Ok(shown)
+    }
+
+    fn snapshot(&self, state: &State) -> Result<WatchEvent, Status> {
         let (sight, mut kinds) = (Sight::new(state, &self.rights), self.kinds.clone());
         if self.is_bare {
             kinds.clear();
@@ -68,12 +78,12 @@ impl WatchSelection {
             .iter()
             .flat_map(|kind| filter::all(sight, *kind))
             .filter(|o| self.takes(o));
-        WatchEvent {
+        Ok(WatchEvent {
             index: state.index(),
             snapshot: true,
-            changed: objects.map(|o| for_user(sight, &o)).collect(),
+            changed: self.shown(sight, &objects.collect::<Vec<_>>())?,
             removed: Vec::new(),
-        }
+        })
     }
 
     /// Updates [`Self::removed`]. `state` may be newer than the changes.
@@ -92,7 +102,7 @@ impl WatchSelection {
         }
     }
 
-    fn changes(&mut self, state: &State, changes: &Changes) -> Option<WatchEvent> {
+    fn changes(&mut self, state: &State, changes: &Changes) -> Option<Result<WatchEvent, Status>> {
         self.note_removed(state, changes);
         let sight = Sight::new(state, &self.rights);
         let takes = |object: &Object| {
@@ -121,12 +131,12 @@ impl WatchSelection {
         if self.is_bare {
             (changed, removed) = (Vec::new(), Vec::new());
         }
-        Some(WatchEvent {
+        Some(self.shown(sight, &changed).map(|changed| WatchEvent {
             index: changes.index,
             snapshot: false,
-            changed: changed.iter().map(|object| for_user(sight, object)).collect(),
+            changed,
             removed,
-        })
+        }))
     }
 }
 
@@ -147,6 +157,7 @@ pub(super) fn start(
         kinds,
         services: named.into_iter().chain(more).collect::<Result<_, _>>()?,
         is_bare: request.without_objects,
+        shares_specs: request.shares_specs,
         rights: sight.rights.clone(),
         removed: BTreeSet::new(),
     };
@@ -166,7 +177,7 @@ async fn follow(
     let mut next = Some(wanted.snapshot(&subscription.state));
     loop {
         if let Some(event) = next
-            && send.send(Ok(event)).await.is_err()
+            && send.send(event).await.is_err()
         {
             return;
         }
