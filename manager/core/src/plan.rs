@@ -268,7 +268,7 @@ pub fn plan_within(
     let mut dirty = Cow::Borrowed(dirty);
     // Each round leaves out one more service. Nearly always the first round fits.
     loop {
-        let without = left_out.keys().copied().collect();
+        let without: BTreeSet<ServiceId> = left_out.keys().copied().collect();
         let (mut plan, budget) = attempt((limits.service, &without), state, &dirty, unregistered, now, ids);
         match budget.largest().filter(|_| budget.total() > limits.entry) {
             // Tasks can do without moves to new nodes.

@@ -154,8 +154,6 @@ impl Manager {
     /// Returns when this node has no log, or no log any more.
     async fn follow_state(&self, tell: &impl Fn(Option<UserPort>)) -> Option<()> {
         let mut subscription = self.cluster()?.log.subscribe();
-        // The first state would stay in memory as long as the subscription.
-        subscription.state = Arc::default();
         loop {
             let state = self.cluster()?.log.read();
             let port = UserPort::of(&state, &self.keychain().addresses().address).unwrap_or_else(|error| {

@@ -121,7 +121,9 @@ pub(super) fn check_project_fields(state: &State, spec: &ServiceSpec) -> Result<
 /// nodes must never have the same key.
 pub fn may_say_key(state: &State, node: NodeId, key: &TunnelKey) -> bool {
     let others = || state.nodes().filter(|n| n.id != node);
-    state.level() >= Level::ENCRYPTED && !others().any(|n| n.description.tunnel_key.as_ref() == Some(key))
+    let has_key = |n: &Arc<Node>| n.description.tunnel_key.as_ref() == Some(key);
+    // After an election each node names its key again, and a search for each would grow with the square of their number.
+    state.level() >= Level::ENCRYPTED && (state.node(node).is_some_and(has_key) || !others().any(has_key))
 }
 
 /// The level that a request for the newest one asks for.

@@ -12,8 +12,16 @@ use crate::raft::LogEvent;
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl Manager {
-    /// Calls `report` for each event of the cluster while this host is a manager. Never returns.
+    /// Calls `report` for each event of the cluster while this host is a manager. Needs a runtime with several threads.
+    /// Never returns.
     pub async fn report_events(&self, report: impl Fn(ClusterEvent)) {
+        // `report` writes to a file. Handing the other tasks of this thread over once for each event would cost more than the
+        // write of an operator itself.
+        let report_all = |events: Vec<ClusterEvent>| {
+            if !events.is_empty() {
+                tokio::task::block_in_place(|| events.into_iter().for_each(&report));
+            }
+        };
         let mut membership = self.membership();
         loop {
             let Some(log) = self.cluster().map(|cluster| cluster.log.clone()) else {
@@ -22,8 +30,7 @@ impl Manager {
                 }
                 continue;
             };
-            let mut subscription = log.subscribe();
-            let mut known = subscription.state.clone();
+            let (mut known, mut subscription) = log.read_and_subscribe();
             drop(log);
             while let Some(event) = subscription.next().await {
                 let Some(log) = self.cluster().map(|cluster| cluster.log.clone()) else {
@@ -32,11 +39,11 @@ impl Manager {
                 match event {
                     LogEvent::Applied(changes) => {
                         crate::restart_counts::count(&changes);
-                        events(&changes).into_iter().for_each(&report);
+                        report_all(events(&changes));
                     }
                     LogEvent::Replaced => {
                         let changes = changes_between(&known, &log.read());
-                        events(&changes).into_iter().for_each(&report);
+                        report_all(events(&changes));
                     }
                 }
                 known = log.read();

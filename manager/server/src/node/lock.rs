@@ -219,6 +219,7 @@ pub(crate) async fn follow_unlock_key(manager: Manager, log: Arc<Log>) {
                 ),
             }
         }
+        drop(state);
         loop {
             match subscription.next().await {
                 Some(LogEvent::Replaced) => break,

@@ -8,31 +8,31 @@ use tokio::sync::broadcast;
 use super::Log;
 use super::storage::state_machine::LogEvent;
 
-/// A cluster state, and a subscription to all changes after it.
+/// A subscription to all changes after a cluster state. It does not hold that state, whose old objects would stay in memory.
 pub(crate) struct Subscription {
-    /// The cluster state before the first change.
-    pub state: Arc<State>,
     events: broadcast::Receiver<LogEvent>,
     seen: u64,
 }
 
 impl Log {
-    /// Returns the newest cluster state, and a subscription to all changes after it.
+    /// Returns a subscription to all changes after the newest cluster state.
     pub(crate) fn subscribe(&self) -> Subscription {
+        self.read_and_subscribe().1
+    }
+
+    /// Returns the newest cluster state, and a subscription to all changes after it.
+    pub(crate) fn read_and_subscribe(&self) -> (Arc<State>, Subscription) {
         // The subscription comes first. A change between the two lines is then seen twice, and its index shows that. In
         // the other order it would be missed.
         let events = self.published.events.subscribe();
         let state = self.read();
-        Subscription {
-            seen: state.index(),
-            state,
-            events,
-        }
+        let seen = state.index();
+        (state, Subscription { events, seen })
     }
 }
 
 impl Subscription {
-    /// Waits for the next change. Changes that [`Subscription::state`] already contains are skipped.
+    /// Waits for the next change. Changes that the first state already contains are skipped.
     ///
     /// Returns none when the Raft log is closed.
     pub(crate) async fn next(&mut self) -> Option<LogEvent> {

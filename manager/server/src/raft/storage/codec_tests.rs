@@ -415,7 +415,7 @@ fn full_objects(t: &mut Texts) -> [Object; 4] {
     let network = NetworkSpec {
         name: t.one("n"),
         labels: t.labels(),
-        reserved: [(t.one("r"), [10, 9, 0, 9].into())].into(),
+        reserved: [(t.one("r"), std::net::IpAddr::from([10_u8, 9, 0, 9]))].into(),
         ..NetworkSpec::default()
     };
     let secret = SecretSpec {

@@ -162,19 +162,21 @@ pub(super) fn start(
         removed: BTreeSet::new(),
     };
     let (send, stream) = mpsc::channel(EVENTS_QUEUED);
-    let subscription = log.subscribe();
+    let (state, subscription) = log.read_and_subscribe();
     // A weak reference, because a watching client must not keep a closed log in memory.
-    tokio::spawn(follow(Arc::downgrade(log), subscription, wanted, send));
+    tokio::spawn(follow(Arc::downgrade(log), state, subscription, wanted, send));
     Ok(ReceiverStream::new(stream))
 }
 
 async fn follow(
     log: Weak<Log>,
+    first: Arc<State>,
     mut subscription: Subscription,
     mut wanted: WatchSelection,
     send: mpsc::Sender<Result<WatchEvent, Status>>,
 ) {
-    let mut next = Some(wanted.snapshot(&subscription.state));
+    let mut next = Some(wanted.snapshot(&first));
+    drop(first);
     loop {
         if let Some(event) = next
             && send.send(event).await.is_err()
