@@ -4,7 +4,8 @@ services:
     command: [serve, site_web]
     environment: [VERSION]
     secrets: [key]
-    ports: ["8001:8080"]
+    # With two published ports, the route takes the port that the image exposes.
+    ports: ["8001:8080", "8009:8081"]
     routes: [{host: web.test, tls: "off"}]
     healthcheck: {http: 8080/, interval: 5s, start_period: 1m, start_interval: 300ms, timeout: 20s}
     deploy:

@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use hosts::{CommandOutput, Host};
+use parking_lot::Mutex;
 
+use crate::cluster::INTERRUPTED;
 use crate::schedule::Event;
-use crate::violation::Outcome;
+use crate::violation::{Check, Outcome, Violation};
 use crate::workloads::{Keeps, Service, Workload};
 use crate::world::{Fact, World, deployed};
 
@@ -85,6 +87,8 @@ pub(crate) struct Round<'a> {
     pub(crate) world: &'a World,
     pub(crate) events: Vec<Planned<'a>>,
     pub(crate) began: Instant,
+    /// Violations after which their step goes on.
+    pub(crate) noticed: Mutex<Vec<Violation>>,
 }
 
 impl Round<'_> {
@@ -175,7 +179,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Types a command on a manager. It may fail, and the schedule may interrupt it.
+    /// Types a command on a manager. It may fail, and the schedule may interrupt it. Without troubles, it must end by itself.
     pub(crate) fn attempt(&self, line: &str) -> Outcome<CommandOutput> {
         let output = match self.time {
             Duration::ZERO => self.world.attempt(self.desk(), line)?,
@@ -183,6 +187,11 @@ impl Turn<'_> {
         };
         if !output.ok() {
             self.world.expected.lock().failed.extend(self.workload);
+        }
+        if output.code == Some(INTERRUPTED) && self.time.is_zero() && self.round.troubles() == 0 {
+            let subject = self.workload.map_or("cluster", Workload::name);
+            let violation = Check::ItHeals.broken("command-does-not-end", subject, line);
+            self.round.noticed.lock().push(violation);
         }
         Ok(output)
     }

@@ -17,7 +17,7 @@ use crate::workloads::Workload;
 /// Checks a round after the cluster has come to rest. `before` are the processes at its start.
 pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
     let world = round.world;
-    let mut outcomes = vec![leftovers::no_panic(world), rows::jobs_ran_once(round)];
+    let mut outcomes = vec![rows::jobs_ran_once(round)];
     for service in world.services() {
         outcomes.push(bystanders::keep_their_processes(round, service, before));
         outcomes.push(bystanders::keep_their_clients(round, service));

@@ -21,6 +21,8 @@ use crate::workloads::FILES;
 
 /// Time limit of a command that only reads.
 const READ_LIMIT: Duration = Duration::from_secs(20);
+/// The exit code of a command that was interrupted at its time limit.
+pub(crate) const INTERRUPTED: i32 = 124;
 /// Characters of a command's last line that the transcript shows.
 const SHOWN_MAX: usize = 300;
 

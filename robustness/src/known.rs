@@ -7,49 +7,151 @@ use crate::violation::Violation;
 
 struct Known {
     name: &'static str,
-    /// The violation has one of these symptoms, and this subject.
+    /// The violation has one of these symptoms, and one of these subjects.
     symptoms: &'static [&'static str],
-    subject: &'static str,
-    /// One of these actions is in the round of the violation. An action may be followed by its variant.
+    subjects: &'static [&'static str],
+    /// If there are any, one of these actions is in the round of the violation. An action may be followed by its variant.
     during: &'static [&'static str],
     /// If there are any, one of these actions is in that round or in an earlier one.
     after: &'static [&'static str],
 }
 
 const KNOWN: &[Known] = &[
+    // Volumes.
+    Known {
+        name: "a disk that is mounted at a volume is unmounted",
+        symptoms: &["rows-are-gone"],
+        subjects: &["bank_db"],
+        during: &[],
+        after: &["ledger-own-disk volume"],
+    },
+    Known {
+        name: "copies leave out a disk that is mounted in a volume",
+        symptoms: &["backup-lacks-rows", "rows-are-gone", "loss-is-understated"],
+        subjects: &["bank_db"],
+        during: &[],
+        after: &["ledger-own-disk log"],
+    },
+    Known {
+        name: "a damaged standby blocks the whole one",
+        symptoms: &["not-replaced", "port-is-dead"],
+        subjects: &["bank_db"],
+        during: &["power-cut", "network-cut", "daemon-away"],
+        after: &["copy-damaged file"],
+    },
     Known {
         name: "a move ends on a node that cannot start the task",
         symptoms: &["port-is-dead"],
-        subject: "bank_db",
+        subjects: &["bank_db"],
         during: &["ledger-move path-is-missing"],
+        after: &[],
+    },
+    Known {
+        name: "a drill deletes the backups of the cluster",
+        symptoms: &["backup-does-not-restore"],
+        subjects: &["bank_db"],
+        during: &["ledger-drill"],
+        after: &[],
+    },
+    Known {
+        name: "a share that is not mounted seems to have no backups",
+        symptoms: &["history-hides-a-backup"],
+        subjects: &["bank_db"],
+        during: &["share-unmounted"],
+        after: &[],
+    },
+    Known {
+        name: "a database cannot leave a full disk",
+        symptoms: &["cannot-leave-a-full-disk"],
+        subjects: &["bank_db"],
+        during: &["disk-full"],
         after: &[],
     },
     Known {
         name: "a rollback ends the backups without a word",
         symptoms: &["backups-end-silently"],
-        subject: "bank_db",
+        subjects: &["bank_db"],
         during: &["ledger-redeploy rollback"],
         after: &[],
     },
+    // Routes.
+    Known {
+        name: "a canary that hangs is promoted",
+        symptoms: &["bad-canary-is-promoted"],
+        subjects: &["site_web"],
+        during: &["web-slow-canary"],
+        after: &[],
+    },
+    Known {
+        name: "a second exposed port takes a route down",
+        symptoms: &["route-is-dead"],
+        subjects: &["site_web"],
+        during: &["web-mistake second-port"],
+        after: &[],
+    },
+    Known {
+        name: "an open stream stops a single replica during its update",
+        symptoms: &["turned-away"],
+        subjects: &["site_feed"],
+        during: &["client-stalls"],
+        after: &[],
+    },
+    // Projects.
     Known {
         name: "down removes a stack that has the name of the folder",
         symptoms: &["port-is-dead"],
-        subject: "site_web",
+        subjects: &["site_web"],
         during: &["project-namesake"],
+        after: &[],
+    },
+    Known {
+        name: "up on another manager leaves the data behind",
+        symptoms: &["command-does-not-end", "rollout-does-not-end", "rows-are-gone"],
+        subjects: &["project", "notes_app", "notes_db"],
+        during: &["project-up-elsewhere"],
+        after: &[],
+    },
+    Known {
+        name: "up accepts a folder on one host with a volume on another",
+        symptoms: &["command-does-not-end"],
+        subjects: &["project"],
+        during: &["project-up new-folder"],
+        after: &[],
+    },
+    Known {
+        name: "up leaves a server ended",
+        symptoms: &["port-is-dead"],
+        subjects: &["notes_app"],
+        during: &["project-up-again"],
         after: &[],
     },
     Known {
         name: "up does not run a new migration",
         symptoms: &["/file/db/schema"],
-        subject: "notes_app",
+        subjects: &["notes_app"],
         during: &["project-up migration"],
         after: &[],
     },
     Known {
         name: "a service runs on a host that lacks the files of its absolute folder",
         symptoms: &["/file/photos/cat"],
-        subject: "notes_front",
+        subjects: &["notes_front"],
         during: &["project-up absolute-folder"],
+        after: &[],
+    },
+    Known {
+        name: "an unused volume of an image ties a replica to its host",
+        symptoms: &["not-replaced"],
+        subjects: &["notes_front"],
+        during: &["power-cut", "network-cut"],
+        after: &[],
+    },
+    // Access.
+    Known {
+        name: "a token owns each volume whose name begins like its stack",
+        symptoms: &["token-reaches-outside"],
+        subjects: &["shop"],
+        during: &["tenant-strays volumes"],
         after: &[],
     },
 ];
@@ -60,8 +162,8 @@ pub(crate) fn name_of(violation: &Violation, rounds: &[Vec<Event>]) -> Option<&'
         |events: &[Event], names: &[&str]| events.iter().any(|event| names.iter().any(|name| event.is(name)));
     let matches = |known: &&Known| {
         known.symptoms.contains(&violation.symptom)
-            && known.subject == violation.subject
-            && rounds.last().is_some_and(|round| has(round, known.during))
+            && known.subjects.contains(&violation.subject.as_str())
+            && (known.during.is_empty() || rounds.last().is_some_and(|round| has(round, known.during)))
             && (known.after.is_empty() || rounds.iter().any(|round| has(round, known.after)))
     };
     KNOWN.iter().find(matches).map(|known| known.name)
@@ -96,13 +198,13 @@ mod tests {
         };
         let event = format!("0s {}", known.during[0].replace(' ', " as="));
         for (symptom, subject, rounds, is_known) in [
-            (known.symptoms[0], known.subject, event.clone(), true),
-            ("other", known.subject, event.clone(), false),
+            (known.symptoms[0], known.subjects[0], event.clone(), true),
+            ("other", known.subjects[0], event.clone(), false),
             (known.symptoms[0], "other", event.clone(), false),
-            (known.symptoms[0], known.subject, "0s other".to_owned(), false),
+            (known.symptoms[0], known.subjects[0], "0s other".to_owned(), false),
             (
                 known.symptoms[0],
-                known.subject,
+                known.subjects[0],
                 format!("{event}\nround\n0s other"),
                 false,
             ),

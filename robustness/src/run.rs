@@ -71,19 +71,6 @@ impl Report {
             });
         }
     }
-
-    /// Whether a failure has left the cluster in a state about which the checks know nothing.
-    fn is_spoiled(&self) -> bool {
-        let passing = [
-            Check::BystandersAreSpared,
-            Check::ItTellsTheTruth,
-            Check::OneWriter,
-            Check::StrangersStayOutside,
-        ];
-        self.failures
-            .iter()
-            .any(|failure| !passing.contains(&failure.violation.check))
-    }
 }
 
 /// Runs a schedule on new hosts, and removes them. `patience` is the time that the cluster may take for anything. This needs root.
@@ -129,9 +116,11 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
         }
         for (index, events) in schedule.rounds.iter().enumerate() {
             world.cluster.note(&format!("round {}", index + 1));
-            let outcomes = play_round(world, events, report).unwrap_or_else(|violation| vec![Err(violation)]);
-            report.add(outcomes, &schedule.rounds[..=index]);
-            if report.is_spoiled() {
+            let mut outcomes = Vec::new();
+            let rest = play_round(world, events, &mut outcomes, report);
+            let is_spoiled = rest.is_err();
+            report.add(outcomes.into_iter().chain([rest]), &schedule.rounds[..=index]);
+            if is_spoiled {
                 return Ok(());
             }
         }
@@ -204,7 +193,8 @@ fn visit(world: &World, service: &'static Service, is_running: &AtomicBool) {
     }
 }
 
-fn play_round(world: &World, events: &[Event], report: &mut Report) -> Outcome<Vec<Outcome>> {
+/// Adds the results of the events and the checks to `outcomes`. Fails if the cluster does not come to rest: no round can follow then.
+fn play_round(world: &World, events: &[Event], outcomes: &mut Vec<Outcome>, report: &mut Report) -> Outcome {
     let events = events
         .iter()
         .map(|event| plan(world, event))
@@ -216,6 +206,7 @@ fn play_round(world: &World, events: &[Event], report: &mut Report) -> Outcome<V
             world,
             events,
             began: Instant::now(),
+            noticed: Mutex::default(),
         },
     );
 
@@ -226,7 +217,7 @@ fn play_round(world: &World, events: &[Event], report: &mut Report) -> Outcome<V
         .map(|planned| (queue_of(planned), Mutex::new(())))
         .collect();
     let spans = Mutex::new(Vec::new());
-    let mut outcomes = side_by_side(&round.events, |planned| {
+    *outcomes = side_by_side(&round.events, |planned| {
         thread::sleep(Duration::from_secs(planned.event.at.into()));
         let queue = queue_of(planned);
         let _held = queue.is_some().then(|| queues[&queue].lock());
@@ -235,6 +226,7 @@ fn play_round(world: &World, events: &[Event], report: &mut Report) -> Outcome<V
         spans.lock().push((planned.action, began, Instant::now()));
         outcome
     });
+    outcomes.extend(round.noticed.lock().drain(..).map(Err));
     let spans = spans.into_inner();
     for (step, begin, end) in spans.iter().filter(|(action, ..)| !action.is_fault()) {
         let faults = spans
@@ -245,16 +237,16 @@ fn play_round(world: &World, events: &[Event], report: &mut Report) -> Outcome<V
             .extend(faults.map(|(fault, ..)| (step.name, fault.name)));
     }
 
-    match rest::comes(world) {
-        Ok(()) => outcomes.extend(checks::after(&round, &before)),
-        Err(violation) => outcomes.extend([Err(violation), leftovers::no_panic(world)]),
-    }
+    let rest = rest::comes(world);
     report.stalled_rounds += usize::from(world.patience.has_stalled_since(round.began));
+    outcomes.push(leftovers::no_panic(world));
+    rest?;
+    outcomes.extend(checks::after(&round, &before));
     let afterwards = std::mem::take(&mut world.expected.lock().afterwards);
     for line in afterwards {
         world.attempt(world.manager(), &line)?;
     }
-    Ok(outcomes)
+    Ok(())
 }
 
 fn is_trouble(planned: &Planned) -> bool {

@@ -16,7 +16,8 @@ fn unreadable(symptom: &'static str, subject: &'static str) -> impl Fn(Violation
 
 /// The newest backup of the ledger has each write that was acknowledged before it began.
 pub(crate) fn of_volume(world: &World) -> Outcome {
-    let Some((id, began)) = world.expected.lock().backup.clone() else {
+    // A bad backup is reported once.
+    let Some((id, began)) = world.expected.lock().backup.take() else {
         return Ok(());
     };
     let (host, name) = (world.cluster.first(), format!("check{}", world.fresh()));
@@ -31,6 +32,7 @@ pub(crate) fn of_volume(world: &World) -> Outcome {
     let missing = rows::missing(world, "bank_db", &rows.unwrap_or_default(), began).len();
     world.attempt(host, &format!("rswarm volume rm --cluster {name}"))?;
     if missing == 0 {
+        world.expected.lock().backup = Some((id, began));
         return Ok(());
     }
     let detail = format!("the backup {id} lacks {missing} writes that were acknowledged before it");

@@ -65,7 +65,10 @@ pub(crate) fn are_there(round: &Round, service: &Service) -> Outcome {
         let span = writes[writes.len() - 1]
             .began
             .saturating_duration_since(writes[0].ended);
-        let detail = format!("{} acknowledged writes of {span:.1?} are gone", writes.len());
+        let detail = format!(
+            "{} acknowledged writes are gone, those of one server for {span:.1?}",
+            lost.len()
+        );
         match reported.filter(|_| round.troubles() > 0) {
             Some(reported) if span <= reported + LOSS_SLACK => {}
             Some(reported) => {

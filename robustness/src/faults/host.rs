@@ -36,8 +36,8 @@ pub(crate) fn stay_lost(turn: &Turn) -> Outcome {
     if turn.time.as_secs() < LOST_AFTER {
         return Ok(());
     }
-    absence::of_a_host(turn)?;
-    absence::of_a_daemon(turn)
+    let replaced = absence::of_a_host(turn);
+    absence::of_a_daemon(turn).and(replaced)
 }
 
 fn power_cut(turn: &Turn) -> Outcome {
