@@ -152,14 +152,14 @@ fn mistake(turn: &Turn) -> Outcome {
     };
     turn.attempt(&format!("rswarm service update -q {change} site_web"))?;
     let world = turn.world;
-    for service in Workload::Web.services() {
-        turn.despite_troubles(|| {
-            world
-                .patience
-                .until(|| rest::serves(world, service, world.cluster.nodes()))
-        })?;
-    }
-    turn.deploy_again(Workload::Web)
+    let serves = |service| {
+        world
+            .patience
+            .until(|| rest::serves(world, service, world.cluster.nodes()))
+    };
+    let checked = turn.despite_troubles(|| Workload::Web.services().try_for_each(serves));
+    turn.deploy_again(Workload::Web)?;
+    checked
 }
 
 /// The judge does not promote a version that never answers one page, while its clients give up early.
