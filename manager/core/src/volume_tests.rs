@@ -53,7 +53,7 @@ impl Sim {
         let all = self
             .state
             .tasks()
-            .filter(|t| t.service_name == service && t.is_live());
+            .filter(|t| t.service_name == service && t.fills_slot());
         all.map(|t| &**t).collect()
     }
 

@@ -41,7 +41,8 @@ pub struct Task {
     pub node: Option<NodeId>,
     /// The state that the managers want for the task.
     pub desired: DesiredState,
-    /// Earliest time at which the process of the task may start. A restart delay sets it.
+    /// Earliest time at which the process of the task may start. A restart delay sets it. For a task that was lost and has returned
+    /// with its node, it is the time of the return.
     pub run_at: Timestamp,
     /// The actual state of the task, as its agent reports it.
     pub status: TaskStatus,

@@ -25,6 +25,14 @@ pub(super) fn must_not_repeat(service: &Service, spec: &TaskSpec) -> bool {
         && spec.on_disconnect == OnDisconnect::Keep
 }
 
+/// Whether a task went on with its returning node, but its program had not survived there. [`resume`] sets `run_at` to the time of
+/// the return.
+pub(super) fn has_died_with_its_host(task: &Task) -> bool {
+    task.status.state == TaskState::Failed
+        && task.running_at.is_some_and(|at| at < task.run_at)
+        && (task.status.container.as_ref()).is_none_or(|container| container.exit_code.is_none())
+}
+
 /// Calls [`review`] for the tasks of a service.
 pub(super) fn review_service(scratch: &mut Scratch, id: ServiceId) {
     let is_concerned = |t: &&Arc<Task>| {
@@ -118,8 +126,9 @@ fn has_run(task: &Task) -> bool {
 fn resume(scratch: &mut Scratch, task: &Task) {
     let successors: Vec<Arc<Task>> = others(scratch, task).filter(|t| t.is_live()).cloned().collect();
     let is_replaced = successors.iter().any(|t| t.status.state >= TaskState::Starting);
+    let now = scratch.time();
     scratch.edit_task(task.id, |t| {
-        t.loss = TaskLoss::None;
+        (t.loss, t.run_at) = (TaskLoss::None, t.run_at.max(now));
         if is_replaced {
             t.desired = t.desired.max(DesiredState::Shutdown);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::job::RunState;
-use model::object::{NodeState, NodeStatus};
+use model::object::{NodeState, NodeStatus, TaskStatus};
 use model::spec::{ServiceMode, ServiceSpec};
 
 use super::*;
@@ -145,6 +145,32 @@ fn a_task_goes_on_if_its_node_returns_before_a_replacement_has_started() {
         sim.run(5);
         assert!(has_clients(&sim, first), "{name}");
         assert_eq!(sim.tasks("web").len(), tasks, "{name}");
+    }
+}
+
+#[test]
+fn a_task_that_died_with_its_host_is_replaced_at_once_whatever_its_restart_policy() {
+    for (is_job, replacements) in [(false, 1), (true, 0)] {
+        let (mut sim, task) = cluster(|spec| {
+            pin(spec);
+            spec.task.restart.condition = RestartCondition::None;
+            if is_job {
+                as_job(spec, RestartCondition::None);
+            }
+        });
+        set_status(&mut sim, silent(NodeState::Down, 5, false));
+        set_status(&mut sim, NodeStatus::ready());
+        let status = TaskStatus {
+            state: TaskState::Failed,
+            ..TaskStatus::new(sim.now)
+        };
+        let node = NodeId(1);
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::TaskStatus { node, task, status }],
+        });
+        sim.run(2);
+        assert_eq!(sim.running().len(), replacements, "a job: {is_job}");
     }
 }
 

@@ -10,6 +10,8 @@ use model::object::{Service, Task, UpdateState};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
 
+use super::lost::{has_died_with_its_host, must_not_repeat};
+
 /// Whether and when a slot without a live task gets its next task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
@@ -33,7 +35,9 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
     let Some(last) = tasks.last() else {
         return Restart::Now;
     };
-    if !ended_by_itself(last) {
+    // The loss of a host is no failure of the task, so the restart policy does not apply.
+    let is_interrupted = has_died_with_its_host(last) && !must_not_repeat(service, &last.spec);
+    if !ended_by_itself(last) || is_interrupted {
         return Restart::Now;
     }
     let back = service

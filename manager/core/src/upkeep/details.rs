@@ -122,14 +122,22 @@ impl Group<'_> {
         let (lost, name) = (self.lost_words(self.loss_of_home()?), self.name());
         let way_out = match self.best_copy(None) {
             Ok(copy) => format!(
-                "The {} on {} lacks up to {} of writes. To use it: rswarm volume promote {name} --accept-loss",
+                "The {} on {} lacks up to {} of writes{}. To use it: rswarm volume promote {name} --accept-loss",
                 if self.first().upkeep.standbys.contains(&copy.node) {
                     "standby"
                 } else {
                     "copy"
                 },
                 self.host(copy.node),
-                in_seconds(copy.loss)
+                in_seconds(copy.loss),
+                if copy.lag < copy.loss {
+                    format!(
+                        ", or {} if the home has been off since its last heartbeat",
+                        in_seconds(copy.lag)
+                    )
+                } else {
+                    String::new()
+                }
             ),
             Err(_) => format!("No node that is up has a whole copy: {}", self.last_resort()),
         };

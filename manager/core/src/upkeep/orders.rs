@@ -102,7 +102,7 @@ impl Group<'_> {
         };
         if self.is_away(node) {
             return Some(format!(
-                "volume {name} needs {}, which is disconnected, down or removed: try again when it is back",
+                "volume {name} needs {}, which is down, disconnected or removed: try again when it is back",
                 self.host(node)
             ));
         }

@@ -273,6 +273,7 @@ impl Group<'_> {
             // A node that has started another task since then has stopped this one first.
             let was_left =
                 state == TaskState::Orphaned && last_start.is_none_or(|at| at <= task.meta.updated_at);
+            let was_left = was_left || (task.is_live() && !task.fills_slot());
             if loss == HomeLoss::Down && was_left && task.spec.on_disconnect == OnDisconnect::Keep {
                 return Err(unfenced(&format!("task {}", task.name())));
             }

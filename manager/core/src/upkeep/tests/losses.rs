@@ -32,11 +32,12 @@ fn an_operator_promotes_the_newest_copy_and_is_told_what_it_lacks() {
     hosts.lose(1, 9);
     hosts.skip(100);
     hosts.node_spec(1, |spec| spec.labels.extend([("is".into(), "broken".into())]));
-    let told = "volume data is on n1, which is down. The standby on n3 lacks up to 41s of writes. To use it: rswarm volume promote data --accept-loss";
+    let told = "volume data is on n1, which is down. The standby on n3 lacks up to 2m34s of writes, or 41s if the home has been off since its last heartbeat. To use it: rswarm volume promote data --accept-loss";
     assert_eq!(hosts.why(), told);
     assert_has(hosts.waits("web"), "rswarm volume promote data --accept-loss");
     assert_has(&hosts.remove_node(1, false).unwrap_err(), "promote");
     let moment = hosts.disks[&3]["data"].copy.clone().unwrap().moment;
+    let loss = hosts.now.since(moment.at);
     hosts.promote(None).unwrap();
     hosts.silent = [1].into();
     hosts.steps(8);
@@ -46,8 +47,8 @@ fn an_operator_promotes_the_newest_copy_and_is_told_what_it_lacks() {
         (vec![2], vec![1], &vec![moment])
     );
     assert_eq!(
-        (hosts.outcome().kind, hosts.outcome().time.as_secs()),
-        (WorkKind::Promotion, 41)
+        (hosts.outcome().kind, hosts.outcome().time),
+        (WorkKind::Promotion, loss)
     );
     hosts.remove_node(1, false).unwrap();
 }
