@@ -599,13 +599,12 @@ fn begin(
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
         }
         // An earlier task of the slot may still be stopping on a drained node.
-        let mut writers = slots[&slot].iter().filter(|t| service.spec.leaves_first(&t.spec));
-        let desired =
-            if config.order == UpdateOrder::StopFirst && writers.any(|t| may_have_process(scratch, t)) {
-                DesiredState::Ready
-            } else {
-                DesiredState::Running
-            };
+        let is_busy = slots[&slot].iter().any(|t| may_have_process(scratch, t));
+        let desired = if config.order == UpdateOrder::StopFirst && is_busy {
+            DesiredState::Ready
+        } else {
+            DesiredState::Running
+        };
         let spec = (scratch.parts_of(&service.spec).0, service.spec_version);
         make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
     }
