@@ -641,6 +641,7 @@ fn a_host_that_was_installed_again_is_told_from_its_earlier_node() {
         expect: Vec::new(),
         actions: vec![Action::Put(model::object::Object::Node(new.into()))],
     });
+    sim.reports(2, "data", VolumeContent::Files);
     sim.run(30);
     let (old, new, why) = (NodeId(1).short(), NodeId(2).short(), sim.waits("web"));
     assert!(

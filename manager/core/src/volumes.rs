@@ -112,6 +112,13 @@ pub fn host_name(state: &State, node: NodeId) -> String {
     )
 }
 
+/// The word for a node in a command: its host name, or its ID if another node has the same name.
+pub(crate) fn node_argument(state: &State, node: NodeId) -> String {
+    let name = state.node(node).map(|n| &n.description.hostname);
+    let is_shared = |name: &String| (state.nodes()).any(|n| n.id != node && n.description.hostname == *name);
+    (name.filter(|name| !is_shared(name))).map_or_else(|| node.short(), String::clone)
+}
+
 /// The ready node with the host name of a node that is down. A host that was installed again has joined as such a node.
 pub(crate) fn successor(state: &State, node: &Node) -> Option<NodeId> {
     if node.status.state != NodeState::Down {

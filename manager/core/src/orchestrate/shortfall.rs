@@ -12,7 +12,7 @@ use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{by_slot, lost, node};
 use crate::schedule::explain::TASKS_MAX;
 use crate::state::State;
-use crate::volumes::host_name;
+use crate::volumes::{host_name, node_argument};
 
 /// The reasons for the first [`TASKS_MAX`] slots without a ready task, each with the name of the slot. Tasks that wait
 /// for a node are left out, because the scheduler explains them.
@@ -92,7 +92,8 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
     let node_state = state.node(live.node?).map(|n| n.status.state);
     let now = if is_down(live) && lost::must_not_repeat(service, &live.spec) {
         format!(
-            "the task is on {host}, which is down, and may have done its work: the job waits for that node, or repeats the task after `rswarm node rm {host}`"
+            "the task is on {host}, which is down, and may have done its work: the job waits for that node, or repeats the task after `rswarm node rm {}`",
+            node_argument(state, live.node?)
         )
     } else if is_down(live) {
         format!("the task is on {host}, which is down")

@@ -75,7 +75,7 @@ pub(super) fn waits_for_volume(
     let host = &node.description.hostname;
     if let Some(new) = successor(state, node) {
         return Some(format!(
-            "{waits}, which is down: the ready host {host} has joined as the new node {0}. If it has the files, run `rswarm volume adopt {name} {0}`; {reset}",
+            "{waits}, which is down: the ready host {host} has joined as the new node {}; {reset}",
             new.short()
         ));
     }

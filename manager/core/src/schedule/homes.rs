@@ -180,9 +180,9 @@ pub(super) fn way_out(state: &State, name: &str) -> String {
     } else if upkeep.is_some_and(|upkeep| upkeep.protection.backup.is_some()) {
         format!("`rswarm volume restore {name} latest` uses the last backup instead")
     } else if let Some(node) = state.nodes_with_files(name).find(|id| is_up(&id)) {
-        let host = host_name(state, node);
+        let (host, argument) = (host_name(state, node), volumes::node_argument(state, node));
         format!(
-            "`rswarm volume adopt {name} {host}` uses the files on {host} instead, and `rswarm volume reset {name}` an empty volume"
+            "`rswarm volume adopt {name} {argument}` uses the files on {host} instead, and `rswarm volume reset {name}` an empty volume"
         )
     } else {
         format!("`rswarm volume reset {name}` starts with an empty volume instead")
