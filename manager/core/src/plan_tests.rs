@@ -72,6 +72,7 @@ fn each_change_of_a_large_service_is_made_in_several_entries() {
     assert_eq!(sim.state.task_count(), 0);
 
     let mut job = large("web", 0);
+    job.update = Default::default();
     job.task.container.image = "exit".into();
     job.task.restart.condition = model::spec::RestartCondition::OnFailure;
     job.mode = ServiceMode::ReplicatedJob {

@@ -166,6 +166,32 @@ mod tests {
     }
 
     #[test]
+    fn a_node_finds_the_spec_of_a_task_in_an_earlier_frame() {
+        let mut first = model::object::Task::default();
+        Arc::make_mut(&mut first.spec).container.env = vec![format!("A={}", "x".repeat(40_000))];
+        let task = |id| {
+            Arc::new(model::object::Task {
+                id: TaskId(id),
+                ..first.clone()
+            })
+        };
+        let (tasks, mut specs) = (
+            Vec::from_iter((1..=500).map(task)),
+            proto::shared_specs::SharedSpecs::default(),
+        );
+        let whole = AssignmentsMessage {
+            tasks: tasks.iter().map(|task| specs.write_task(task, || None)).collect(),
+            ..AssignmentsMessage::default()
+        };
+        assert!(whole.encoded_len() < 200_000);
+        let (mut node, mut read) = (proto::parts::HeldParts::default(), Vec::new());
+        for frame in split(whole, true, 7, 0) {
+            read.extend(node.read(frame).unwrap().update.tasks.into_values());
+        }
+        assert!(read == tasks);
+    }
+
+    #[test]
     fn an_empty_difference_is_one_frame_and_a_large_one_is_several() {
         let frames = split(AssignmentsMessage::default(), true, 7, 5);
         assert_eq!(

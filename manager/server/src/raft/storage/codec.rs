@@ -84,6 +84,10 @@ struct NodeSeenRecord {
 
 /// Converts an object for the log. From [`Level::SHARED_SPECS`] on, a task contains its spec only if no task in `state` and no earlier
 /// task of the entry has the same.
+///
+/// The named task needs no expected version. Only the planner creates tasks, with IDs that are never used again, and no entry changes
+/// the spec or the service labels of a task (`tests/invariants/task_is_fixed.rs`). So it has the same ones when the entry is applied,
+/// or it is deleted, which [`decode_txn`] notices.
 fn for_log(object: &Object, state: &State, specs: &mut SharedSpecs) -> types::Object {
     let Object::Task(task) = object else {
         return object.into();

@@ -164,3 +164,33 @@ pub(super) fn with_hidden_values(
         stack.or(Some("*")),
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::TaskId;
+    use model::access::Rights;
+    use model::object::Task;
+
+    use super::*;
+
+    #[test]
+    fn a_reply_has_a_bound_and_room_for_all_tasks_that_share_their_spec() {
+        let mut first = Task::default();
+        Arc::make_mut(&mut first.spec).container.env = vec![format!("A={}", "x".repeat(1 << 20))];
+        let task = |id| {
+            Object::Task(Arc::new(Task {
+                id: TaskId(id),
+                ..first.clone()
+            }))
+        };
+        let tasks: Vec<Object> = (1..=300).map(task).collect();
+        let (state, rights) = (State::new(), Rights::everywhere(Role::Admin));
+        let sight = Sight::new(&state, &rights);
+        assert_eq!(for_reply(sight, &tasks, false).len(), REPLY_BYTES >> 20);
+        let shared = for_reply(sight, &tasks, true);
+        assert!(shared.iter().map(Message::encoded_len).sum::<usize>() < 2 << 20);
+        assert!(SharedSpecs::read_all(shared).unwrap() == tasks);
+    }
+}
