@@ -53,11 +53,13 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
     let Some(node) = task.node.filter(|_| scratch.has_room(task.service)) else {
         return;
     };
-    if !is_lost(scratch, node, &task) {
-        if task.loss != TaskLoss::None {
-            scratch.require_unchanged(Key::Node(node));
-            resume(scratch, &task);
-        }
+    let is_lost = is_lost(scratch, node, &task);
+    if (!is_lost && task.loss == TaskLoss::None) || !scratch.has_room(task.service) {
+        return;
+    }
+    if !is_lost {
+        scratch.require_unchanged(Key::Node(node));
+        resume(scratch, &task);
         return;
     }
     let is_reached = task.spec.on_disconnect == OnDisconnect::Keep
