@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketFlags, SocketType,
+    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, sockopt,
 };
 
 use crate::logs::LogStream;
@@ -313,10 +313,13 @@ impl Clients {
     /// them.
     fn store(&mut self) {
         self.outputs.retain_mut(|output| {
-            let size = output.waiting.len().saturating_mul(2);
-            // If this fails, the client has some time to read the output.
-            let _ = size == 0
-                || rustix::net::sockopt::set_socket_send_buffer_size_force(&output.fd, size).is_ok();
+            if !output.waiting.is_empty() {
+                // Earlier output may have filled the buffer, so it grows by the rest.
+                let present = sockopt::socket_send_buffer_size(&output.fd).unwrap_or(0);
+                let size = present.saturating_add(output.waiting.len().saturating_mul(2));
+                // If this fails, the client has some time to read the output.
+                let _ = sockopt::set_socket_send_buffer_size_force(&output.fd, size);
+            }
             output.flush()
         });
     }
@@ -423,4 +426,34 @@ pub(crate) fn announce(door: &OwnedFd, ends: &ClientEnds<'_>) -> rustix::io::Res
     control.push(SendAncillaryMessage::ScmRights(&descriptors));
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
     rustix::net::sendmsg(door.as_fd(), &[IoSlice::new(&kinds)], &mut control, flags).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn a_client_that_reads_after_the_end_gets_all_short_lines() {
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
+        let (mut client, end) = UnixStream::pair().unwrap();
+        let mut clients = Clients::new(None, false, false, false).unwrap();
+        clients.outputs.push(ClientOutput {
+            fd: end.into(),
+            stream: LogStream::Stdout,
+            waiting: VecDeque::new(),
+        });
+        let mut lines = 0;
+        while clients.outputs[0].waiting.len() < 1000 {
+            clients.write(LogStream::Stdout, b"row\n");
+            lines += 1;
+        }
+        clients.finish();
+        drop(clients);
+        let mut text = String::new();
+        client.read_to_string(&mut text).unwrap();
+        assert_eq!(text.lines().count(), lines);
+    }
 }
