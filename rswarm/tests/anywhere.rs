@@ -798,7 +798,8 @@ fn follow(c: &mut Cluster) -> Result<(), Failed> {
     for part in ["WARNING", "node h3", &lost, "until it is back"] {
         contains(&warning, part)?;
     }
-    // The other goes on, and so does what takes the lost one's place.
+    // The other goes on, and so does what takes the lost one's place. A host that answers would keep its task.
+    ip("-n anywhere link set v3 down")?;
     followed.more("h2", 20)?;
     until("its task is replaced", || {
         Ok(c.places()?.len() == 2 && c.places()?.values().all(|n| n == "h2"))
@@ -815,6 +816,7 @@ fn follow(c: &mut Cluster) -> Result<(), Failed> {
         }))
     })?;
     // Its container went on without a daemon: what it said meanwhile comes, and nothing twice.
+    ip("-n anywhere link set v3 up")?;
     c.boot(3)?;
     followed.more("h3", 10)?;
     let seen = followed.check()?;
