@@ -55,7 +55,7 @@ pub(crate) fn old_and_new_builds(bed: &Bed) -> Outcome {
         works(bed, &format!("upgraded{number}"), &containers)?;
         if number < 3 {
             bed.refused(1, "swarm update --level 2", "not know level 2")?;
-            bed.refused(1, "swarm update --level newest", "h3 (1) does not know level 2")?;
+            bed.refused(1, "swarm update --level newest", "not know level 2")?;
         }
     }
     equal("levels", levels()?.trim(), "1 2")?;

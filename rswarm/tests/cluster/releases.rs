@@ -44,19 +44,19 @@ pub(crate) fn lacks_program(scenario: &str) -> bool {
 const SHOP: &str = r#"
 services:
   web:
-    image: web:v1
+    image: shop:v1
     ports: ["8080:8080"]
     secrets: [word]
     deploy: {replicas: 3, update_config: {monitor: 0s, parallelism: 0}}
   db:
-    image: web:v1
+    image: shop:v1
     command: [sh, -c, "[ -f /data/rows ] || echo fresh >/data/rows; exec sleep 1000000"]
     volumes: ["data:/data"]
 volumes: {data: {}}
 secrets:
   word: {file: word}
 "#;
-const JOB: &str = "--mode replicated-job --schedule @yearly web:v1 sleep 0";
+const JOB: &str = "--mode replicated-job --schedule @yearly shop:v1 sleep 0";
 const NEW: &str = env!("CARGO_BIN_EXE_rswarm");
 
 /// A cluster of the managers h1 and h2 and the worker h3.
@@ -135,7 +135,7 @@ impl Upgrade<'_> {
         }
         bed.ok(
             1,
-            &format!("service create -d --name {step} --network shop_default web:v1"),
+            &format!("service create -d --name {step} --network shop_default shop:v1"),
         )?;
         bed.runs(1, step, 1)?;
         // Two name servers in one container would each answer a part of the queries.
@@ -250,17 +250,20 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
         host.start()?;
     }
     bed.form(2, 1)?;
-    // Services are pinned to the image that the old release has built, and a backup has no images.
+    // Services are pinned to one image, and a backup has no images. The builds of `web:v1` may differ from host to host.
+    bed.ok(1, "image tag web:v1 shop:v1")?;
     let image = bed.hosts.dir().join("web.tar").display().to_string();
-    bed.ok(1, &format!("image save -o {image} web:v1"))?;
-    bed.ok(4, &format!("image load -i {image}"))?;
+    bed.ok(1, &format!("image save -o {image} shop:v1"))?;
+    for number in 2..=4 {
+        bed.ok(number, &format!("image load -i {image}"))?;
+    }
     // An old leader replaces the tasks of a daemon that misses three heartbeats, which a restart on a busy machine may do.
     bed.ok(1, "swarm update --dispatcher-heartbeat 5s")?;
     fs::write(bed.host(1).dir().join("shop.yml"), SHOP)?;
     fs::write(bed.host(1).dir().join("word"), "sesame")?;
     bed.ok(1, "stack deploy -d -c shop.yml shop")?;
     bed.ok(1, &format!("service create -d --name nightly {JOB}"))?;
-    bed.ok(3, "run -d --name shop-single web:v1")?;
+    bed.ok(3, "run -d --name shop-single shop:v1")?;
     if release.level >= 5 {
         bed.ok(
             1,
