@@ -763,6 +763,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     // It waits for eight elections.
     "one certificate is issued wherever the leader of three managers dies",
     "a daemon dies anywhere while a cluster forms",
+    // It waits for a lease. Fixed schedules of the robustness test cover the same faults.
+    "tasks outlive silent daemons, unless their leases end",
     // Its images take minutes to build.
     "entries of the guestbook outlive updates and hosts",
     // It starts PostgreSQL three times, and waits for five rollouts.
