@@ -161,7 +161,11 @@ async fn in_time<T>(
 
 async fn ask(log: &Log, node: NodeId, request: ListSavedRequest) -> Result<ListSavedReply, String> {
     let connections = log.connections();
-    let (channel, _open) = connections.separate(node, &connections.address(node, ""));
+    let address = match connections.keychain().node() == Some(node) {
+        true => connections.keychain().local_address(),
+        false => connections.address(node, ""),
+    };
+    let (channel, _open) = connections.separate(node, &address);
     let reply = CopiesClient::new(channel).list_saved(request).await;
     reply
         .map(tonic::Response::into_inner)
