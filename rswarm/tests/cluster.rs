@@ -758,6 +758,8 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
 
 /// Scenarios that take more than a minute. Only `.ci/all` runs them.
 const BEFORE_A_RELEASE: &[&str] = &[
+    // A table covers its decisions.
+    "copies of hosts are refused",
     // It copies the program seven times, and waits for a daemon that does not come.
     "four hosts are upgraded over ssh, after failures",
     // It waits for eight elections.
