@@ -23,6 +23,7 @@ fn holds(file: &Path) -> Result<(), Failed> {
     let schedule = fs::read_to_string(file)?.parse()?;
     let report = robustness::run(&Programs::find(&rswarm(), workload())?, &schedule, PATIENCE);
     println!("{}", report.transcript.join("\n"));
+    println!("rounds with stalls of the machine: {}", report.stalled_rounds);
     let Some(failure) = report.new_failure() else {
         return Ok(());
     };
@@ -50,7 +51,10 @@ fn main() -> std::io::Result<ExitCode> {
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("schedules"))? {
         let file = entry?.path();
         let name = format!("schedule {}", file.file_stem().unwrap_or_default().display());
-        trials.push(Trial::test(name, move || holds(&file)).with_ignored_flag(!is_built || !is_root));
+        let is_long = name.ends_with("-long");
+        trials.push(
+            Trial::test(name, move || holds(&file)).with_ignored_flag(!is_built || !is_root || is_long),
+        );
     }
     Ok(libtest_mimic::run(&Arguments::from_args(), trials).exit_code())
 }
