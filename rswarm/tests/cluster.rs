@@ -765,6 +765,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     // It waits for eight elections.
     "one certificate is issued wherever the leader of three managers dies",
     "a daemon dies anywhere while a cluster forms",
+    // It keeps two CPUs busy for half a minute.
+    "no stream ends because its reader stalls",
     // It waits for a lease. Fixed schedules of the robustness test cover the same faults.
     "tasks outlive silent daemons, unless their leases end",
     // Its images take minutes to build.
