@@ -760,6 +760,9 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
 const BEFORE_A_RELEASE: &[&str] = &[
     // A table covers its decisions.
     "copies of hosts are refused",
+    // Each takes about a minute. The upgrade from the last release runs with every change.
+    releases::LEVEL_4.scenario,
+    "two hosts are upgraded over ssh",
     // It copies the program seven times, and waits for a daemon that does not come.
     "four hosts are upgraded over ssh, after failures",
     // It waits for eight elections.
