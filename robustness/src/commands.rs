@@ -32,7 +32,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
         "volume adopt", "volume reset", "volume rm",
     ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
-        "create", "rename", "update", "attach", "exec", "cp", "commit", "network connect", "network disconnect", "volume create",
+        "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect", "volume create",
         "rmi", "tag", "load", "import", "image load", "image import", "image tag", "image rm",
     ]),
     ("No workload has what it changes: a lock, a schedule, people, a full network or a volume without settings.", &[

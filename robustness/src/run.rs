@@ -118,7 +118,13 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
             world.cluster.note(&format!("round {}", index + 1));
             let mut outcomes = Vec::new();
             let rest = play_round(world, events, &mut outcomes, report);
-            let is_spoiled = rest.is_err();
+            // After a loss, a known fault would hide each further one.
+            let has_lost = |outcome: &Outcome| {
+                outcome
+                    .as_ref()
+                    .is_err_and(|violation| violation.check == Check::NothingIsLost)
+            };
+            let is_spoiled = rest.is_err() || outcomes.iter().any(has_lost);
             report.add(outcomes.into_iter().chain([rest]), &schedule.rounds[..=index]);
             if is_spoiled {
                 return Ok(());

@@ -42,6 +42,8 @@ pub(crate) struct Expected {
     pub(crate) restored_to: Option<Instant>,
     /// ID and start of the newest backup of the ledger.
     pub(crate) backup: Option<(String, Instant)>,
+    /// The times of the losses that the managers have reported in earlier rounds.
+    pub(crate) seen_losses: BTreeSet<String>,
     /// The jobs of this round, and whether their creation succeeded.
     pub(crate) jobs: Vec<(String, bool)>,
     /// Commands that tidy up after the checks of this round.

@@ -23,7 +23,10 @@ fn holds(file: &Path) -> Result<(), Failed> {
     let schedule = fs::read_to_string(file)?.parse()?;
     let report = robustness::run(&Programs::find(&rswarm(), workload())?, &schedule, PATIENCE);
     println!("{}", report.transcript.join("\n"));
-    println!("rounds with stalls of the machine: {}", report.stalled_rounds);
+    println!(
+        "stalls of the machine have weakened the checks of {} rounds",
+        report.stalled_rounds
+    );
     let Some(failure) = report.new_failure() else {
         return Ok(());
     };

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `serve NAME [FOLDER]` | answers at port 8080, and keeps rows in the folder; `NAME` is for those who list processes |
 //! | `copy FROM TO` | copies a file |
+//! | `count LAST` | prints the numbers up to `LAST`, each by a write of its own |
 //! | `work FILE SECONDS` | adds a line to the file, and ends after that time |
 
 use std::fs::{self, File};
@@ -24,12 +25,16 @@ fn main() -> io::Result<()> {
             serve(Path::new(folder))
         }
         ["copy", from, to] => fs::copy(from, to).map(drop),
+        ["count", last] => {
+            let last: u32 = last.parse().map_err(io::Error::other)?;
+            (1..=last).try_for_each(|number| writeln!(io::stdout(), "{number}"))
+        }
         ["work", file, seconds] => {
             append(Path::new(file), "begun\n")?;
             std::thread::sleep(Duration::from_secs(seconds.parse().map_err(io::Error::other)?));
             Ok(())
         }
-        _ => Err(io::Error::other("expected serve, copy or work")),
+        _ => Err(io::Error::other("expected serve, copy, count or work")),
     }
 }
 

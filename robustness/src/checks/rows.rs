@@ -12,6 +12,8 @@ use crate::world::World;
 
 /// A reported loss may be so much too short, because the two sides measure at different moments.
 const LOSS_SLACK: Duration = Duration::from_secs(1);
+/// A fence is a timer, so it may be so much too late on a machine that has stalled.
+const LATE_FENCE: Duration = Duration::from_secs(5);
 
 /// The acknowledged writes before `moment` that the file `rows` lacks, and that no earlier check has excused.
 pub(crate) fn missing(world: &World, service: &'static str, rows: &str, moment: Instant) -> Vec<Request> {
@@ -81,13 +83,15 @@ pub(crate) fn are_there(round: &Round, service: &Service) -> Outcome {
     Ok(())
 }
 
-/// The greatest loss that the managers report for a failover or a promotion.
+/// The greatest loss that the managers report for a failover or a promotion since the last call.
 fn reported_loss(world: &World) -> Outcome<Option<Duration>> {
-    let volume = world.volume()?;
+    let volume = world.patience.until(|| world.volume())?;
+    let seen = &mut world.expected.lock().seen_losses;
     let outcomes = volume["Outcomes"].as_array().into_iter().flatten();
     let losses =
         outcomes.filter(|outcome| ["failover", "promote", "promotion"].contains(&text(outcome, "Kind")));
-    Ok(losses
+    let new = losses.filter(|outcome| seen.insert(text(outcome, "At").to_owned()));
+    Ok(new
         .filter_map(|outcome| outcome["TimeMs"].as_u64())
         .max()
         .map(Duration::from_millis))
@@ -101,18 +105,32 @@ pub(crate) fn have_one_writer(round: &Round, service: &Service) -> Outcome {
         .into_iter()
         .flatten()
         .filter(|write| write.began > round.began);
-    let mut turns: Vec<&str> = writes.filter_map(Request::server).collect();
-    turns.dedup();
-    let servers = turns.iter().collect::<BTreeSet<_>>().len();
-    // A fence is a timer, so it is late on a machine that stands still.
-    if turns.len() == servers || round.world.patience.has_stalled_since(round.began) {
-        return Ok(());
+    let allowed = if round.world.patience.has_stalled_since(round.began) {
+        LATE_FENCE
+    } else {
+        Duration::ZERO
+    };
+    match longest_overlap(writes) {
+        Some(overlap) if overlap >= allowed => {
+            let detail = format!(
+                "a server has acknowledged writes for {overlap:.1?} after the first one of its successor"
+            );
+            Err(Check::OneWriter.broken("two-writers", service.name, detail))
+        }
+        Some(_) | None => Ok(()),
     }
-    let detail = format!(
-        "{servers} servers have acknowledged writes in {} turns",
-        turns.len()
-    );
-    Err(Check::OneWriter.broken("two-writers", service.name, detail))
+}
+
+/// The longest time from the first write of a server to a write of an earlier server.
+fn longest_overlap<'a>(writes: impl Iterator<Item = &'a Request>) -> Option<Duration> {
+    let (mut firsts, mut longest) = (Vec::<&Request>::new(), None);
+    for write in writes.filter(|write| write.server().is_some()) {
+        match firsts.iter().position(|first| first.server() == write.server()) {
+            Some(index) => longest = longest.max(firsts.get(index + 1).map(|next| write.began - next.ended)),
+            None => firsts.push(write),
+        }
+    }
+    longest
 }
 
 /// Each job of the round has begun once. It may begin again if its host was lost, and never if its creation has failed.
@@ -154,4 +172,43 @@ pub(crate) fn jobs_ran_once(round: &Round) -> Outcome {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_overlap_only_if_an_earlier_one_writes_again() {
+        // One request a second. A letter is the server that has acknowledged it.
+        for (servers, seconds) in [
+            ("", None),
+            ("aa.bb.c", None),
+            ("aba", Some(1)),
+            ("ab.ba.a", Some(5)),
+            ("abcb", Some(1)),
+        ] {
+            let start = Instant::now();
+            let request = |(number, server): (usize, char)| {
+                let at = start + Duration::from_secs(number as u64);
+                let answer = if server == '.' {
+                    Answer::Silence
+                } else {
+                    Answer::Body(server.into())
+                };
+                Request {
+                    number,
+                    began: at,
+                    ended: at,
+                    answer,
+                }
+            };
+            let writes: Vec<_> = servers.chars().enumerate().map(request).collect();
+            assert_eq!(
+                longest_overlap(writes.iter()),
+                seconds.map(Duration::from_secs),
+                "{servers}"
+            );
+        }
+    }
 }

@@ -62,6 +62,13 @@ pub(crate) const STEPS: &[Action] = &[
         ..WEB
     },
     Action {
+        name: "web-exec-into-a-pager",
+        harm: Harm::None,
+        commands: &["exec"],
+        run: page,
+        ..WEB
+    },
+    Action {
         name: "web-slow-canary",
         harm: Harm::Outage,
         run: slow_canary,
@@ -178,6 +185,22 @@ fn slow_canary(turn: &Turn) -> Outcome {
     turn.deploy_again(Workload::Web)?;
     if output.ok() && turn.round.troubles() == 0 {
         return Err(Check::ItTellsTheTruth.broken("bad-canary-is-promoted", "site_web", last_words(&output)));
+    }
+    Ok(())
+}
+
+/// A command in a task prints many short lines, which its reader takes only after a long time. It gets all of them.
+fn page(turn: &Turn) -> Outcome {
+    const LAST: &str = "200000";
+    let output = turn.attempt(&format!(
+        "rswarm exec site_web.1 /app count {LAST} | (sleep 15; tail -1)"
+    ))?;
+    let is_undisturbed = turn.round.troubles() == 0
+        && Workload::Web
+            .services()
+            .all(|service| turn.round.leaves_alone(service));
+    if is_undisturbed && output.ok() && !output.out.is_empty() && output.out.trim() != LAST {
+        return Err(Check::NothingIsLost.broken("output-is-cut", "site_web", output.all()));
     }
     Ok(())
 }
