@@ -23,6 +23,10 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
                 after.id.0
             ));
         }
+        // An earlier leader may have counted the missed heartbeats.
+        if before.status.state == NodeState::Disconnected {
+            continue;
+        }
         let last = seen.cluster.heard.get(&after.id).copied().unwrap_or(lead.since);
         let silent = seen.cluster.now.since(last);
         if silent < seen.cluster.period() * MISSES {
