@@ -220,7 +220,8 @@ classify! {
     types::Slot { slot }
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
-        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes, loss, spec_of
+        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes, loss, spec_of,
+        was_lost
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }

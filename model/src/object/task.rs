@@ -41,8 +41,7 @@ pub struct Task {
     pub node: Option<NodeId>,
     /// The state that the managers want for the task.
     pub desired: DesiredState,
-    /// Earliest time at which the process of the task may start. A restart delay sets it. For a task that was lost and has returned
-    /// with its node, it is the time of the return.
+    /// Earliest time at which the process of the task may start. A restart delay sets it.
     pub run_at: Timestamp,
     /// The actual state of the task, as its agent reports it.
     pub status: TaskStatus,
@@ -71,6 +70,8 @@ pub struct Task {
     /// Whether the task is lost with its node. It then stays until another task has started in its slot, and goes on if the
     /// node returns before that.
     pub loss: TaskLoss,
+    /// Whether the task was lost, and went on when its node returned. Only from [`crate::Level::SILENT_DAEMONS`] on.
+    pub was_lost: bool,
 }
 
 /// How a task is lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
@@ -112,6 +113,7 @@ impl Default for Task {
             moving: 0,
             volumes: Vec::new(),
             loss: TaskLoss::None,
+            was_lost: false,
         }
     }
 }

@@ -47,7 +47,7 @@ checked_messages! {
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, moving, loss;
+        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, ended_at: ended_at_ms
     }
     write { spec_of: String::new() };
