@@ -90,9 +90,10 @@ impl BackendAttempt {
                 (was_idle, poll_fn(self.head_poller(answer, terms, started)).await)
             }
             (Some(BackendLink::Http2(link)), Some(request)) => {
-                let link = link.clone();
+                // A second reference to the link would count as a second request.
+                let client = link.client.clone();
                 // The box keeps this large state out of the requests to other backends.
-                let mut answer = Box::pin(link.client.send(request));
+                let mut answer = Box::pin(client.send(request));
                 let answer = answer.as_mut();
                 (false, poll_fn(self.head_poller(answer, terms, started)).await)
             }

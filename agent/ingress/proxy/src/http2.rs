@@ -16,9 +16,9 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::spawn_local;
 
-use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns};
+use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns, UploadTask};
 use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
 
 /// h2's own limit for unread small frames is off. [`Arrivals`] bounds their memory.
@@ -58,7 +58,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
         self.arrivals.next_turn();
         while let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) {
             let wants_body = request.method() != Method::HEAD;
-            let response = answer(request.map(|stream| self.arrivals.body(stream)));
+            let response = answer(request.map(|stream| self.arrivals.body(stream, UploadTask::default())));
             spawn_local(send_answer(response, respond, wants_body));
         }
         Poll::Ready(())
@@ -85,9 +85,7 @@ where
     })
     .await?;
     drop(response);
-    head.headers.entry(DATE).or_insert_with(|| {
-        HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())).expect("a date is visible text")
-    });
+    head.headers.entry(DATE).or_insert_with(date);
     if !body.is_end_stream() {
         add_length(&mut head.headers, &body);
     }
@@ -100,6 +98,23 @@ where
             None
         }
     }
+}
+
+/// Returns the present value of the header `Date`. Each thread formats it once a second.
+fn date() -> HeaderValue {
+    thread_local! {
+        static LATEST: RefCell<Option<(u64, HeaderValue)>> = const { RefCell::new(None) };
+    }
+    let now = SystemTime::now();
+    let second = (now.duration_since(SystemTime::UNIX_EPOCH)).map_or(0, |since| since.as_secs());
+    LATEST.with_borrow_mut(|latest| {
+        latest.take_if(|(known, _)| *known != second);
+        let (_, date) = latest.get_or_insert_with(|| {
+            let date = HeaderValue::try_from(httpdate::fmt_http_date(now));
+            (second, date.expect("a date is visible text"))
+        });
+        date.clone()
+    })
 }
 
 fn add_length(headers: &mut HeaderMap, body: &impl Body) {
@@ -124,6 +139,8 @@ where
             Some(Ok(Err(trailers))) => return stream.send_trailers(trailers.into_trailers().ok()?).ok(),
             Some(Err(error)) => {
                 let reason = error.downcast_ref().and_then(h2::Error::reason);
+                // Some peers take NO_ERROR for the regular end of a body.
+                let reason = reason.filter(|reason| *reason != Reason::NO_ERROR);
                 stream.send_reset(reason.unwrap_or(Reason::INTERNAL_ERROR));
                 return None;
             }
@@ -207,7 +224,7 @@ impl Http2Client {
         let mut sender = self.sender.borrow().clone();
         let sent = sender.send_request(Request::from_parts(head, ()), is_whole);
         let (answer, stream) = sent.map_err(|_| None)?;
-        let mut upload = UploadTask(None);
+        let mut upload = UploadTask::default();
         if !is_whole {
             // A body that has arrived leaves in one write with its head, and needs no task.
             let mut rest = Box::pin(send_body(body, stream));
@@ -216,19 +233,6 @@ impl Http2Client {
             }
         }
         let answer = answer.await.map_err(|_| None)?;
-        // The upload goes on beside the answer.
-        upload.0.take();
-        Ok(answer.map(|stream| self.arrivals.body(stream)))
-    }
-}
-
-/// The task that sends the body of a request. It ends with this value, so that the backend learns that nobody waits any more.
-struct UploadTask(Option<JoinHandle<Option<()>>>);
-
-impl Drop for UploadTask {
-    fn drop(&mut self) {
-        if let Some(task) = &self.0 {
-            task.abort();
-        }
+        Ok(answer.map(|stream| self.arrivals.body(stream, upload)))
     }
 }

@@ -110,7 +110,7 @@ impl Http1Link {
 
 /// A connection with HTTP/2. Each request on it holds a reference.
 pub(crate) struct Http2Link {
-    pub(crate) client: Http2Client,
+    pub(crate) client: Rc<Http2Client>,
     pub(crate) latest_use: Cell<Duration>,
 }
 
@@ -136,7 +136,7 @@ impl BackendLink {
             return Ok(Self::Http1(Box::new(link)));
         }
         Ok(Self::Http2(Rc::new(Http2Link {
-            client: Http2Client::handshake(socket).await?,
+            client: Rc::new(Http2Client::handshake(socket).await?),
             latest_use: Cell::new(clock::now()),
         })))
     }

@@ -14,10 +14,11 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use h2::{Reason, RecvStream};
+use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinHandle;
 
 /// The bytes that a connection reads in one turn. They are at most 6,600 frames, which take 1.7 MB in h2.
 const TURN: usize = 64 * 1024;
@@ -71,6 +72,18 @@ pub(crate) struct StreamData {
     /// The bytes in `pieces` and `small`.
     gathered: usize,
     stream: RecvStream,
+    /// The upload of the request that this stream answers.
+    upload: UploadTask,
+}
+
+impl Drop for StreamData {
+    fn drop(&mut self) {
+        if self.is_at_end() {
+            self.upload.detach();
+        }
+        // h2 would keep these bytes in the window of the connection while the other direction of the stream is open.
+        let _ = self.stream.flow_control().release_capacity(self.gathered);
+    }
 }
 
 impl StreamData {
@@ -124,11 +137,28 @@ impl StreamData {
             }),
             None => ready!(self.stream.poll_trailers(cx)).map(|trailers| trailers.map(Frame::trailers)),
         };
-        Poll::Ready(match frame {
-            // A server that has answered may refuse the rest of the request in this way (RFC 9113, 8.1).
-            Err(error) if error.reason() == Some(Reason::NO_ERROR) => None,
-            frame => frame.map_err(Into::into).transpose(),
-        })
+        // h2 reports a reset only if it came before the end of the body. So even NO_ERROR means that a part is missing.
+        Poll::Ready(frame.map_err(Into::into).transpose())
+    }
+}
+
+/// The task that sends the body of a request. It ends with this value, so that the backend learns that nobody waits any more.
+/// The task cannot notice that itself while it waits for a backend that does not read.
+#[derive(Default)]
+pub(crate) struct UploadTask(pub(crate) Option<JoinHandle<Option<()>>>);
+
+impl UploadTask {
+    /// Lets the upload go on after a complete answer.
+    fn detach(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for UploadTask {
+    fn drop(&mut self) {
+        if let Some(task) = &self.0 {
+            task.abort();
+        }
     }
 }
 
@@ -141,9 +171,10 @@ pub(crate) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Returns the body of a stream of this connection.
-    pub(crate) fn body(&self, stream: RecvStream) -> ReceivedBody {
+    /// Returns the body of a stream of this connection. The upload ends if the body is dropped before its end.
+    pub(crate) fn body(&self, stream: RecvStream, mut upload: UploadTask) -> ReceivedBody {
         if stream.is_end_stream() {
+            upload.detach();
             return ReceivedBody::Empty;
         }
         let data = Rc::new(RefCell::new(StreamData {
@@ -151,6 +182,7 @@ impl Arrivals {
             small: Vec::new(),
             gathered: 0,
             stream,
+            upload,
         }));
         let mut streams = self.streams.borrow_mut();
         if streams.len() == streams.capacity() {
@@ -244,7 +276,7 @@ mod tests {
             .handshake::<_, Bytes>(SocketInTurns(near, arrivals.clone()));
         let mut server = handshake.await.unwrap();
         let (request, _respond) = server.accept().await.unwrap().unwrap();
-        let ReceivedBody::Http2(data) = arrivals.body(request.into_body()) else {
+        let ReceivedBody::Http2(data) = arrivals.body(request.into_body(), UploadTask::default()) else {
             panic!("the request has a body");
         };
         let mut drive = |cx: &mut Context<'_>| {

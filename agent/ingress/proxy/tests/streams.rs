@@ -1,5 +1,6 @@
 //! HTTP/2 streams whose reader stalls, and the ends of streams and connections.
 
+use std::future::poll_fn;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Channel};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::setup::*;
 
@@ -121,27 +123,110 @@ async fn small_messages_wait_for_a_slow_client_and_other_clients_of_the_backend_
     assert!(read_all(soon(answer).await.unwrap().into_body()).await == body);
 }
 
-#[tokio::test]
-async fn a_cancelled_call_is_cancelled_at_the_other_end_with_its_reason() {
+type BackendCall = (Request<h2::RecvStream>, h2::server::SendResponse<Bytes>);
+
+/// Returns a proxy, a client of it, and the calls that arrive on the first connection to its backend.
+async fn both_ends() -> (
+    TestProxy,
+    h2::client::SendRequest<Bytes>,
+    UnboundedReceiver<BackendCall>,
+) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = proxy_before(&listener).await;
-    let (mut client, connection) = h2::client::handshake(proxy.connect().await.0).await.unwrap();
+    let (client, connection) = h2::client::handshake(proxy.connect().await.0).await.unwrap();
     tokio::spawn(connection);
-    let (accepted, mut calls) = tokio::sync::mpsc::channel(1);
+    let (accepted, calls) = unbounded_channel();
     tokio::spawn(async move {
         let mut backend = h2::server::handshake(listener.accept().await.unwrap().0)
             .await
             .unwrap();
         while let Some(Ok(call)) = backend.accept().await {
-            accepted.send(call).await.unwrap();
+            accepted.send(call).unwrap();
         }
     });
-    let post = || Request::post("http://a.test/").body(()).unwrap();
+    (proxy, client, calls)
+}
+
+fn post() -> Request<()> {
+    Request::post("http://a.test/").body(()).unwrap()
+}
+
+#[tokio::test]
+async fn a_reset_without_an_error_breaks_a_body_unless_the_body_has_ended() {
+    let (_proxy, mut client, mut calls) = both_ends().await;
+    for is_upload in [false, true] {
+        let (answer, upload) = client.send_request(post(), false).unwrap();
+        let (request, mut respond) = soon(calls.recv()).await.unwrap();
+        let download = respond.send_response(Response::new(()), false).unwrap();
+        let answer = soon(answer).await.unwrap();
+        let (mut sender, mut body) = if is_upload {
+            (upload, request.into_body())
+        } else {
+            (download, answer.into_body())
+        };
+        sender.send_data("part".into(), false).unwrap();
+        assert_eq!(soon(body.data()).await.unwrap().unwrap(), "part");
+        sender.send_reset(h2::Reason::NO_ERROR);
+        let error = soon(body.data()).await.expect("no regular end").unwrap_err();
+        assert_ne!(error.reason(), Some(h2::Reason::NO_ERROR), "upload: {is_upload}");
+    }
+    let (answer, _upload) = client.send_request(post(), false).unwrap();
+    let (request, mut respond) = soon(calls.recv()).await.unwrap();
+    let mut download = respond.send_response(Response::new(()), false).unwrap();
+    download.send_data("whole".into(), true).unwrap();
+    // h2 refuses the rest of the request with NO_ERROR, after the answer.
+    drop((request, respond, download));
+    assert_eq!(read_all(soon(answer).await.unwrap().into_body()).await, b"whole");
+}
+
+#[tokio::test]
+async fn a_cancelled_call_is_freed_although_its_backend_reads_nothing() {
+    const STREAM_WINDOW: usize = 512 * 1024;
+    let (_proxy, mut client, mut calls) = both_ends().await;
+    // Two calls fill the window of the client's connection.
+    for _ in 0..3 {
+        let (answer, mut upload) = client.send_request(post(), false).unwrap();
+        let (_request, mut respond) = soon(calls.recv()).await.unwrap();
+        let mut download = respond.send_response(Response::new(()), false).unwrap();
+        let _answer = soon(answer).await.unwrap();
+        let mut rest = STREAM_WINDOW;
+        while rest > 0 {
+            upload.reserve_capacity(rest);
+            while upload.capacity() == 0 {
+                soon(poll_fn(|cx| upload.poll_capacity(cx)))
+                    .await
+                    .unwrap()
+                    .unwrap();
+            }
+            let length = upload.capacity().min(rest);
+            upload.send_data(vec![0; length].into(), false).unwrap();
+            rest -= length;
+        }
+        upload.send_reset(h2::Reason::CANCEL);
+        let reason = soon(poll_fn(|cx| download.poll_reset(cx))).await;
+        assert_eq!(reason.unwrap(), h2::Reason::CANCEL);
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_waits_for_its_answer_takes_one_stream_of_the_connection_to_the_backend() {
+    let (_proxy, mut client, mut calls) = both_ends().await;
+    let mut open = Vec::new();
+    // This is more than half of the streams.
+    for _ in 0..60 {
+        let call = client.send_request(post(), true).unwrap();
+        open.push((call, soon(calls.recv()).await.unwrap()));
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_call_is_cancelled_at_the_other_end_with_its_reason() {
+    let (_proxy, mut client, mut calls) = both_ends().await;
     for is_whole in [false, true] {
         let (_answer, mut upload) = client.send_request(post(), is_whole).unwrap();
         let (_request, mut respond) = soon(calls.recv()).await.unwrap();
         upload.send_reset(h2::Reason::CANCEL);
-        let reason = soon(std::future::poll_fn(|cx| respond.poll_reset(cx))).await;
+        let reason = soon(poll_fn(|cx| respond.poll_reset(cx))).await;
         assert_eq!(reason.unwrap(), h2::Reason::CANCEL);
     }
     let (answer, _upload) = client.send_request(post(), true).unwrap();
