@@ -1,7 +1,10 @@
 //! Tells whether the file systems behind paths of this host answer, without hanging with them.
 //!
 //! A call into NFS, FUSE or the like has no time limit, and cannot be cancelled. So a thread of its own asks first, and the caller waits
-//! for that thread only as long as it likes. Each file system has at most one such thread. Paths on local disks need none.
+//! for that thread only as long as it likes. Paths on local disks need none.
+//!
+//! The first question goes to the mount point, so a silent file system takes one thread. Only after its answer, a second question
+//! follows the whole path, whose links may lead to another server. The silence of that server counts only for this path.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -42,8 +45,18 @@ enum Question {
     AnsweredAt(Instant),
 }
 
-/// The questions of this process, by the number of the device. A file system that replaces a silent one has another number.
-static QUESTIONS: Mutex<BTreeMap<String, Question>> = Mutex::new(BTreeMap::new());
+impl Question {
+    fn is_recent_answer(&self) -> bool {
+        matches!(self, Self::AnsweredAt(time) if time.elapsed() <= ANSWER_COUNTS)
+    }
+}
+
+/// The number of a device, and the path of a question; no path for the file system as a whole. A file system that replaces a silent one
+/// has another number.
+type QuestionKey = (String, Option<PathBuf>);
+
+/// The questions of this process.
+static QUESTIONS: Mutex<BTreeMap<QuestionKey, Question>> = Mutex::new(BTreeMap::new());
 static ANSWERED: Condvar = Condvar::new();
 
 /// The mounts of this host that depend on a server or a process: mount point → number of the device, and type.
@@ -86,7 +99,19 @@ impl FileServers {
     /// Checks that the file systems of these paths answer. Blocks until the question to each is `patience` old, so a file system that
     /// is known to be silent costs no time. An error such as a missing file is an answer.
     pub(crate) fn check(&self, paths: &[PathBuf], patience: Duration) -> Result<(), SilentFileSystem> {
-        self.ask(paths.iter().filter_map(|path| self.server_of(path)), patience)
+        let mut wanted: Vec<_> = paths.iter().filter_map(|path| self.server_of(path)).collect();
+        // The two answers of a slow server may never count at the same time.
+        wanted.retain(|(at, path)| {
+            let key = self.key(at, path);
+            !QUESTIONS.lock().get(&key).is_some_and(Question::is_recent_answer)
+        });
+        let mount_points = wanted.iter().map(|(at, path)| {
+            // Each name in the folder of an automounter may have a server of its own.
+            let depth = at.iter().count() + usize::from(self.0[*at].1 == "autofs");
+            (*at, path.iter().take(depth).collect::<PathBuf>())
+        });
+        self.ask(mount_points, patience)?;
+        self.ask(wanted.into_iter(), patience)
     }
 
     /// Like [`Self::check`], for work that reads all of a folder: the mounts inside it must answer too.
@@ -100,22 +125,25 @@ impl FileServers {
         self.ask(inside.map(|at| (at.as_path(), at.clone())), patience)
     }
 
+    fn key(&self, at: &Path, path: &Path) -> QuestionKey {
+        (self.0[at].0.clone(), (path != at).then(|| path.to_owned()))
+    }
+
     fn ask<'a>(
         &self,
         wanted: impl Iterator<Item = (&'a Path, PathBuf)>,
         patience: Duration,
     ) -> Result<(), SilentFileSystem> {
         // All questions are under way before the first wait.
-        let wanted: Vec<_> = wanted.collect();
-        let asked: Vec<_> = (wanted.into_iter())
-            .map(|(at, path)| (at, begin_question(&self.0[at].0, at.to_owned(), path)))
+        let asked: Vec<_> = wanted
+            .map(|(at, path)| (at, begin_question(self.key(at, &path), path.clone()), path))
             .collect();
         let mut questions = QUESTIONS.lock();
-        for (at, question) in asked {
-            let (device, kind) = &self.0[at];
+        for (at, question, path) in asked {
+            let key = self.key(at, &path);
             let is_answered = match question {
                 Some(Question::OpenSince(since)) => {
-                    let is_open = |all: &mut BTreeMap<String, Question>| matches!(all.get(device), Some(Question::OpenSince(open)) if *open == since);
+                    let is_open = |all: &mut BTreeMap<QuestionKey, Question>| matches!(all.get(&key), Some(Question::OpenSince(open)) if *open == since);
                     ANSWERED.wait_while_until(&mut questions, is_open, since + patience);
                     !is_open(&mut questions)
                 }
@@ -123,8 +151,8 @@ impl FileServers {
                 None => false,
             };
             if !is_answered {
-                let (at, kind) = (at.to_owned(), kind.clone());
-                return Err(SilentFileSystem { at, kind });
+                let kind = self.0[at].1.clone();
+                return Err(SilentFileSystem { at: path, kind });
             }
         }
         Ok(())
@@ -132,29 +160,30 @@ impl FileServers {
 }
 
 /// Asks a file system, unless it is being asked or has just answered. Returns `None` if no thread is left for that.
-fn begin_question(device: &str, at: PathBuf, path: PathBuf) -> Option<Question> {
+fn begin_question(key: QuestionKey, path: PathBuf) -> Option<Question> {
     let mut questions = QUESTIONS.lock();
-    questions
-        .retain(|_, known| !matches!(known, Question::AnsweredAt(time) if time.elapsed() > ANSWER_COUNTS));
-    if let Some(known) = questions.get(device) {
+    questions.retain(|_, known| matches!(known, Question::OpenSince(_)) || known.is_recent_answer());
+    if let Some(known) = questions.get(&key) {
         return Some(*known);
     }
     let open = (questions.values()).filter(|known| matches!(known, Question::OpenSince(_)));
     if open.count() >= QUESTIONS_MAX {
         return None;
     }
-    let key = device.to_owned();
+    let answered = key.clone();
     // The async runtime would wait for a thread of its own pool when the daemon stops.
     let thread = std::thread::Builder::new()
         .name("file-server".into())
         .spawn(move || {
             // No cache answers this call, and it makes an automounter mount the path.
-            let _ = rustix::fs::statfs(path).or_else(|_| rustix::fs::statfs(at));
-            QUESTIONS.lock().insert(key, Question::AnsweredAt(Instant::now()));
+            let _ = rustix::fs::statfs(path);
+            QUESTIONS
+                .lock()
+                .insert(answered, Question::AnsweredAt(Instant::now()));
             ANSWERED.notify_all();
         });
     let question = thread.ok().map(|_| Question::OpenSince(Instant::now()))?;
-    questions.insert(device.to_owned(), question);
+    questions.insert(key, question);
     Some(question)
 }
 
@@ -241,11 +270,30 @@ pub(crate) mod tests {
         assert_eq!(servers.check_tree(&at("mnt"), patience), Err(silent));
         assert_eq!(servers.check_tree(&at("missing"), patience), Ok(()));
         let device = &servers.0[&at("mnt/share")].0;
-        let since = || match begin_question(device, at("mnt/share"), at("mnt/share")) {
+        let since = || match begin_question((device.clone(), None), at("mnt/share")) {
             Some(Question::OpenSince(since)) => since,
             _ => panic!("the question is open"),
         };
         assert_eq!(since(), since(), "no second question is asked");
+    }
+
+    #[test]
+    fn a_silent_server_behind_a_link_or_an_automounter_counts_only_for_its_own_paths() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        let _mount = SilentMount::at(&at("auto/dead"));
+        fs::create_dir(at("share")).unwrap();
+        symlink(at("auto/dead"), at("share/link")).unwrap();
+        let mounts = [("share", "nfs"), ("auto", "autofs")];
+        let servers = FileServers(BTreeMap::from(
+            mounts.map(|(name, kind)| (at(name), (name.to_owned(), kind.to_owned()))),
+        ));
+        for (silent, healthy) in [("share/link/x", "share/x"), ("auto/dead/x", "auto/alive/x")] {
+            assert_eq!(servers.check(&[at("share")], LONG_PATIENCE), Ok(()));
+            let patience = Duration::from_millis(50);
+            assert!(servers.check(&[at(silent)], patience).is_err(), "{silent}");
+            assert_eq!(servers.check(&[at(healthy)], LONG_PATIENCE), Ok(()));
+        }
     }
 
     #[test]
