@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use model::TaskId;
 use model::spec::LOCAL_DRIVER;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::container_config;
 use super::context::TaskContext;
@@ -13,13 +15,13 @@ use super::described::Described;
 use super::host_paths::StartProgress;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
-use crate::file_servers::{self, LONG_PATIENCE};
+use crate::file_servers::{self, FileServers, LONG_PATIENCE, SHORT_PATIENCE};
 use crate::mount_table::{MountLocation, contains, mounts_of};
 use crate::volume_gates::WriterGate;
-use crate::volumes::VolumeUse;
+use crate::volumes::{VolumeUse, Volumes};
 use causes::chain;
 
-/// Longest wait of an ended container for the unmounts of its volumes. They go on without it.
+/// Longest wait of an ended container for its turn at a volume, and for an unmount from a silent file server.
 const RELEASE_LIMIT: Duration = Duration::from_secs(10);
 
 impl TaskContext {
@@ -129,21 +131,83 @@ impl TaskContext {
         let release = |name: String| {
             let (context, user, container) = (self.clone(), of.number(), container.to_owned());
             let claim = claims.iter().find(|claim| claim.name == name).cloned();
-            async move {
-                let turn = context.volumes.turn(&name).await;
-                let done = blocking(move || {
-                    let _turn = turn;
-                    claim.iter().for_each(|claim| context.volumes.claim_late(claim));
-                    let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
-                    context.volumes.release(&name, user, &is_used);
-                });
-                if let Err(error) = done.await {
-                    tracing::warn!(%error, task = %user, "cannot unmount a volume of a task");
-                }
-            }
+            unmount_in_turn(self.volumes.clone(), name.clone(), RELEASE_LIMIT, move || {
+                claim.iter().for_each(|claim| context.volumes.claim_late(claim));
+                let is_used = |volume: &MountLocation| context.is_mounted_elsewhere(&container, volume);
+                context.volumes.release(&name, user, &is_used);
+            })
         };
         // All take their places in the queues at once, so each comes before the mount for a later start of this container.
-        let releases = tokio::spawn(futures::future::join_all(names.into_iter().map(release)));
-        let _ = tokio::time::timeout(RELEASE_LIMIT, releases).await;
+        futures::future::join_all(names.into_iter().map(release)).await;
+    }
+}
+
+/// Runs `unmount` on a thread in its turn at a volume, and waits for its end: after that, another node may mount the same device.
+/// Stops waiting after `limit` only if the turn has not come, or if the file server is silent. The unmount still takes place then.
+async fn unmount_in_turn(
+    volumes: Arc<Volumes>,
+    name: String,
+    limit: Duration,
+    unmount: impl FnOnce() + Send + 'static,
+) {
+    let (volume, (begun, has_begun)) = (name.clone(), oneshot::channel());
+    let mut job = tokio::spawn(async move {
+        let turn = volumes.turn(&volume).await;
+        let folder = [volumes.path(&volume)];
+        let done = blocking(move || {
+            let _turn = turn;
+            // The unmount hides the file server at once, so the question must come first. A silent server leaves it open.
+            let servers = FileServers::of_host();
+            let check = Arc::new(move || servers.check(&folder, SHORT_PATIENCE));
+            let _ = begun.send(check.clone());
+            let _ = check();
+            unmount();
+        });
+        if let Err(error) = done.await {
+            tracing::warn!(%error, volume, "cannot unmount a volume");
+        }
+    });
+    let Ok(Ok(check)) = timeout(limit, has_begun).await else {
+        tracing::warn!(
+            volume = name,
+            "a container ends before its volume is unmounted, because other work keeps the volume busy"
+        );
+        return;
+    };
+    if timeout(limit, &mut job).await.is_ok() {
+        return;
+    }
+    if let Ok(Err(silent)) = blocking(move || check()).await {
+        tracing::warn!(
+            volume = name,
+            "a container ends before its volume is unmounted, because {silent}"
+        );
+        return;
+    }
+    let _ = job.await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::file_servers::tests::SilentMount;
+
+    #[tokio::test]
+    async fn an_end_waits_for_its_own_unmount_but_not_for_other_work_or_a_silent_server() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Arc::new(Volumes::new(dir.path().to_owned()));
+        let _turn = volumes.turn("busy").await;
+        let _mount = SilentMount::at(&volumes.path("silent"));
+        let limit = Duration::from_millis(300);
+        for (name, waits) in [("slow", true), ("busy", false), ("silent", false)] {
+            let (_finish, finished) = mpsc::channel::<()>();
+            let end = unmount_in_turn(volumes.clone(), name.into(), limit, move || {
+                let _ = finished.recv();
+            });
+            let patience = if waits { 3 * limit } else { 100 * limit };
+            assert_eq!(timeout(patience, end).await.is_err(), waits, "{name}");
+        }
     }
 }
