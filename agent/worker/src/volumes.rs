@@ -304,7 +304,6 @@ impl Volumes {
             }
             asked => asked.map_err(io::Error::other),
         };
-        self.note_removal(name)?;
         while mount_table::is_mounted(&path) {
             mount::unmount(&path)?;
             if !driver.is_empty() {
@@ -314,14 +313,16 @@ impl Volumes {
                 )?;
             }
         }
+        // A refusal must come before the first step that cannot be undone.
+        (FileServers::of_host().check_tree(&self.root.join(name), LONG_PATIENCE))
+            .map_err(io::Error::other)?;
+        self.note_removal(name)?;
         if !driver.is_empty() {
             judge(
                 self.drivers
                     .ask(&driver, async |plugin| plugin.remove(name).await),
             )?;
         }
-        (FileServers::of_host().check_tree(&self.root.join(name), LONG_PATIENCE))
-            .map_err(io::Error::other)?;
         let is_needed = self.needed.lock().contains_key(name);
         if is_needed || self.has_copies(name) && self.is_stray(name) {
             volume_copies::remove_folder(&path).map_err(io::Error::other)?;
