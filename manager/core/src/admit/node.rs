@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::{Availability, Drain, Key, Node, NodeRole, NodeSpec, Object};
-use model::spec::UpdateOrder;
+use model::spec::{OnDisconnect, UpdateOrder};
 use model::units::format_duration;
 use model::{Level, NodeId, Timestamp};
 
@@ -161,11 +161,34 @@ fn may_demote(
     Ok(())
 }
 
+/// Checks that the tasks with `stop_after` have ended on a silent node. The removal would start their replacements at once.
+fn check_leases(state: &State, node: &Node, reference: &str) -> Result<(), Refusal> {
+    let status = &node.status;
+    let leased = state.tasks_of_node(node.id).filter(|task| {
+        let rule = task.spec.on_disconnect;
+        !task.status.state.is_terminal() && rule != OnDisconnect::Keep && !status.has_lost(rule)
+    });
+    let Some(task) = leased.max_by_key(|task| status.replace_after(task.spec.on_disconnect)) else {
+        return Ok(());
+    };
+    let end = status.replace_after(task.spec.on_disconnect);
+    let left = end.saturating_sub(status.silent);
+    Err(Refusal::new(
+        RefusalKind::InUse,
+        format!(
+            "node {reference} is not removed: task {} has stop-after, and may run there for up to {} s more: wait, or use --force \
+             if the host is off",
+            task.name(),
+            left.as_millis().div_ceil(1_000)
+        ),
+    ))
+}
+
 /// Removes nodes, and marks their unfinished tasks as Orphaned. If one of the nodes cannot be removed, none is.
 ///
 /// # Errors
-/// [`Refusal`] if one of the nodes is missing or is a manager, or without `force` if it is not down or has
-/// the only copy of a volume.
+/// [`Refusal`] if one of the nodes is missing or is a manager, or without `force` if it is not down, has
+/// the only copy of a volume, or has a task whose lease lasts.
 pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
     let mut keys = Vec::new();
@@ -191,6 +214,7 @@ pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result
         }
         if !force {
             super::volume_home::check_node_removal(&scratch, id)?;
+            check_leases(&scratch, &node, reference)?;
         }
         super::join::orphan(&mut scratch, id, "its node was removed");
         scratch.delete(key);
