@@ -396,8 +396,8 @@ impl Agent {
     /// [`Agent::say_farewell`], while other nodes can still reach this node.
     pub async fn stop_containers(&self) {
         self.parts.tasks.cache.flush().await;
-        stop_containers(&self.parts.tasks, self.parts.containers.running()).await;
-        self.parts.session.keeper.send_last_round().await;
+        let stops = stop_containers(&self.parts.tasks, self.parts.containers.running());
+        self.parts.session.keeper.send_last_rounds(stops).await;
     }
 
     /// Ends the ingress proxy, because the host shuts down. Call this after [`Agent::run`] has returned.

@@ -381,7 +381,8 @@ impl HeartbeatMonitor {
             if !known.is_silent() && !self.heard.contains_key(&node.id) {
                 self.declared.insert(node.id);
             }
-            let status = silent_daemons::after_silence(state, node, silent, host_answers);
+            let limit = patience(state, node, self.heard.contains_key(&node.id));
+            let status = silent_daemons::after_silence(node, silent, host_answers, limit);
             review.declare.push((node.id, status));
         }
         review
@@ -416,7 +417,7 @@ impl HeartbeatMonitor {
         }
         let of_node = (known.state == NodeState::Disconnected).then(|| {
             if known.is_away() && known.host_answers {
-                patience(state, node)
+                patience(state, node, self.heard.contains_key(&node.id))
             } else {
                 down_after(period)
             }

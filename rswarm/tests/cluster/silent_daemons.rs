@@ -139,7 +139,8 @@ pub(crate) fn a_locked_manager_serves(bed: &Bed) -> Outcome {
     equal("containers", bed.containers(1, "")?, before)
 }
 
-/// The standby gets even the write that the task makes at its stop signal, and the managers do not wait for the daemon.
+/// The standby gets even the write that the task makes at its stop signal, while another container still stops. The managers do not
+/// wait for the daemon.
 pub(crate) fn a_host_that_shuts_down_sends_a_last_round(bed: &Bed) -> Outcome {
     let (home, programs) = (bed.host(2), bed.hosts.dir().join("programs"));
     std::fs::create_dir(&programs)?;
@@ -163,7 +164,16 @@ pub(crate) fn a_host_that_shuts_down_sends_a_last_round(bed: &Bed) -> Outcome {
         let said = bed.ok(1, "volume ls --cluster --format {{.Standby}}")?;
         Ok(is(said.contains("behind"), true).map_err(|_| said))
     })?;
+    let mounts = format!(
+        "--mount type=bind,src={},dst=/copies,readonly --mount type=bind,src={},dst=/out",
+        bed.host(1).data().join("volumes").display(),
+        programs.display()
+    );
+    let slow = "--name slow --constraint node.hostname==h2 --stop-signal TERM --stop-grace-period 10s";
+    let work = r#"sh -c 'trap : TERM; until busybox grep -rqsx last /copies; do sleep 0.1; done; echo >/out/seen; sleep 1'"#;
+    bed.ok(1, &format!("{CREATE} {slow} {mounts} web:v1 {work}"))?;
     equal("exit code", home.stop(), Some(0))?;
+    equal("the round came first", programs.join("seen").exists(), true)?;
     until("h2 is Down", PATIENCE, || {
         Ok(is(bed.nodes(1)?["h2"].status.as_str(), "Down"))
     })?;

@@ -14,6 +14,8 @@ use crate::state::State;
 pub const DAEMON_PATIENCE: Duration = Duration::from_secs(120);
 /// The same for a manager that needs its unlock key after each start, and so waits for a person.
 const UNLOCK_PATIENCE: Duration = Duration::from_secs(3600);
+/// Longest extension of the leases on a host that shuts down. It stops its tasks in this time, and sends the standbys a last round.
+const SHUTDOWN_EXTENSION_MAX: Duration = Duration::from_secs(30);
 /// Longest wait for the answer to a probe.
 const PROBE_LIMIT_MAX: Duration = Duration::from_secs(2);
 /// Number of failed probes in a row that show a silent host. One may fail because the leader itself stood still.
@@ -54,20 +56,27 @@ impl HostProbes {
     }
 }
 
-/// The silence after which a node is down, although its host answers.
-pub(super) fn patience(state: &State, node: &Node) -> Duration {
+/// The silence after which a node is down, although its host answers. `was_heard` tells whether this leader has had a heartbeat of it.
+pub(super) fn patience(state: &State, node: &Node, was_heard: bool) -> Duration {
+    // Otherwise the host may have restarted unseen, as after a power cut of all managers, and its tasks with secrets are dead.
+    let has_its_tasks = was_heard || !node.status.lease_extension.is_zero();
     let may_be_locked = node.spec.role == NodeRole::Manager
         && state.cluster().is_some_and(|c| !c.security.unlock_key.is_empty());
-    if may_be_locked && node.spec.availability != Availability::Drain {
+    if may_be_locked && has_its_tasks && node.spec.availability != Availability::Drain {
         UNLOCK_PATIENCE
     } else {
         DAEMON_PATIENCE
     }
 }
 
-/// The status of a node whose heartbeats are missing.
-pub(super) fn after_silence(state: &State, node: &Node, silent: Duration, host_answers: bool) -> NodeStatus {
-    let waits = host_answers && node.status.state != NodeState::Down && silent < patience(state, node);
+/// The status of a node whose heartbeats are missing. `limit` is the result of [`patience`].
+pub(super) fn after_silence(
+    node: &Node,
+    silent: Duration,
+    host_answers: bool,
+    limit: Duration,
+) -> NodeStatus {
+    let waits = host_answers && node.status.state != NodeState::Down && silent < limit;
     let seconds = silent.as_secs_f64();
     NodeStatus {
         state: if waits {
@@ -90,10 +99,13 @@ pub(super) fn after_silence(state: &State, node: &Node, silent: Duration, host_a
 /// The status of a node whose daemon says that it stops. If its host shuts down too, the node is down as soon as three heartbeats are
 /// missing.
 pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> NodeStatus {
+    let limit = extension_limit(state, node);
     let (message, lease_extension) = if host_shuts_down {
-        ("the host shuts down", Duration::ZERO)
+        let extension = limit.unwrap_or_default().min(SHUTDOWN_EXTENSION_MAX);
+        ("the host shuts down", extension)
     } else {
-        ("the daemon was stopped", lease_extension(state, node))
+        let extension = limit.unwrap_or(DAEMON_PATIENCE).min(DAEMON_PATIENCE);
+        ("the daemon was stopped", extension)
     };
     NodeStatus {
         state: NodeState::Disconnected,
@@ -104,12 +116,12 @@ pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> Node
     }
 }
 
-/// The time by which the leases of a node's tasks are extended. Standbys get no rounds without the daemon, so a failover after this
-/// time must still be within `max_loss`, also if the last round was missed.
-fn lease_extension(state: &State, node: &Node) -> Duration {
+/// The longest extension of leases that the volumes of a node allow; `None` if none of them fails over. Standbys get no rounds without
+/// the daemon, so a failover after this time must still be within `max_loss`, also if the last round was missed.
+fn extension_limit(state: &State, node: &Node) -> Option<Duration> {
     let at_home = (state.volumes_kept_by(node.id))
         .filter(|volume| volume.home == Some(node.id) && volume.upkeep.protection.fails_over());
     let standbys = at_home.filter_map(|volume| volume.upkeep.protection.standby);
     let limits = standbys.map(|standby| standby.max_loss.saturating_sub(standby.interval * 2));
-    limits.fold(DAEMON_PATIENCE, Duration::min)
+    limits.min()
 }

@@ -136,16 +136,28 @@ fn a_host_that_shuts_down_is_not_waited_for() {
 }
 
 #[test]
-fn a_manager_that_may_be_locked_has_an_hour() {
-    let (mut sim, mut monitor) = cluster();
-    let mut settings = (**sim.state.cluster().expect("there")).clone();
-    settings.security.unlock_key = vec![7; 32];
-    commit(&mut sim, Action::Put(Object::Cluster(Arc::new(settings))));
-    let mut node = (**sim.state.node(NODE).expect("there")).clone();
-    node.spec.role = NodeRole::Manager;
-    commit(&mut sim, Action::Put(Object::Node(Arc::new(node))));
-    let written = watch(&mut sim, &mut monitor, (0, 3_601), |_| true);
-    assert_eq!(written.last(), Some(&(NodeState::Down, true, 3_600)));
+fn a_manager_that_may_be_locked_has_an_hour_unless_its_host_may_have_restarted() {
+    for (name, was_heard, has_stopped, down_at) in [
+        ("this leader has heard it", true, false, 3_600),
+        ("it told an earlier leader that it stops", false, true, 3_600),
+        ("all managers lost their power", false, false, 123),
+    ] {
+        let (mut sim, mut monitor) = cluster();
+        let mut settings = (**sim.state.cluster().expect("there")).clone();
+        settings.security.unlock_key = vec![7; 32];
+        commit(&mut sim, Action::Put(Object::Cluster(Arc::new(settings))));
+        let mut node = (**sim.state.node(NODE).expect("there")).clone();
+        node.spec.role = NodeRole::Manager;
+        if has_stopped {
+            node.status = after_farewell(&sim.state, &node, false);
+        }
+        commit(&mut sim, Action::Put(Object::Node(Arc::new(node))));
+        if !was_heard {
+            monitor = HeartbeatMonitor::new(Timestamp(0));
+        }
+        let written = watch(&mut sim, &mut monitor, (0, down_at + 1), |_| true);
+        assert_eq!(written.last(), Some(&(NodeState::Down, true, down_at)), "{name}");
+    }
 }
 
 #[test]

@@ -101,6 +101,23 @@ fn a_failover_waits_for_the_fence_and_for_the_reports_to_a_new_leader() {
 }
 
 #[test]
+fn a_home_that_shuts_down_gets_time_for_its_last_round_before_a_failover() {
+    for (settings, seconds) in [
+        ("standby.copies=1", 0),
+        (AUTO, 10),
+        (
+            "standby.interval=10s,standby.max_loss=5m,standby.failover=auto",
+            30,
+        ),
+    ] {
+        let hosts = Hosts::with(2, database(settings));
+        let home = hosts.state.node(NodeId(1)).unwrap();
+        let status = crate::node_health::after_farewell(&hosts.state, home, true);
+        assert_eq!(status.lease_extension.as_secs(), seconds, "{settings}");
+    }
+}
+
+#[test]
 fn the_managers_say_why_they_do_not_fail_over() {
     type Row = (&'static str, fn(&mut Hosts));
     let rows: [Row; 5] = [
