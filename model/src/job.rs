@@ -131,13 +131,23 @@ impl JobStatus {
         });
     }
 
+    /// Whether no time of a schedule can have fired yet.
+    fn is_new(&self) -> bool {
+        self.missed == 0
+            && self.runs.len() as u64 == self.iteration
+            && self.runs.iter().all(|run| run.due_at.is_none())
+    }
+
+    /// Begins [`Self::fired`] again for a new schedule. If the job has had scheduled runs, the times up to `last` count as fired.
+    pub fn reset_fired(&mut self, last: Timestamp) {
+        let first = Timestamp(0);
+        self.fired = Vec::from_iter((!self.is_new()).then_some(FiredSpan { first, last }));
+    }
+
     /// The spans of [`Self::fired`]. If the job has had scheduled runs without recording them, all times before the next one.
     fn spans(&self) -> Vec<FiredSpan> {
-        let is_new = self.missed == 0
-            && self.runs.len() as u64 == self.iteration
-            && self.runs.iter().all(|run| run.due_at.is_none());
         match self.next_at {
-            Some(next) if self.fired.is_empty() && !is_new => vec![FiredSpan {
+            Some(next) if self.fired.is_empty() && !self.is_new() => vec![FiredSpan {
                 first: Timestamp(0),
                 last: Timestamp(next.0.saturating_sub(1)),
             }],

@@ -91,3 +91,22 @@ fn without_the_record_a_schedule_waits_for_its_next_time() {
     assert_eq!(fired_from(&mut sim, 1, 4), [5]);
     assert!(sim.web().job.as_ref().unwrap().fired.is_empty());
 }
+
+#[test]
+fn a_clock_that_was_a_year_ahead_for_a_moment_stops_no_schedule() {
+    for (level, gets_new_schedule) in [(Level::COPIES, false), (Level::COPIES, true), (Level::OURS, true)] {
+        let mut sim = with_job(level);
+        assert_eq!(fired_from(&mut sim, 480, 0), [480]);
+        let ahead = sim.now.0 + 365 * 24 * 60 * MINUTE;
+        set_calendar(&mut sim, ahead);
+        if gets_new_schedule {
+            sim.update(|spec| spec.schedule.as_mut().unwrap().cron = "0 * * * * *".into());
+        }
+        sim.run(6);
+        let (right, before) = (sim.now.0, sim.web().job.as_ref().unwrap().iteration);
+        set_calendar(&mut sim, right);
+        sim.run(120);
+        let runs = sim.web().job.as_ref().unwrap().iteration - before;
+        assert_eq!(runs, 2, "{level:?}, a new schedule: {gets_new_schedule}");
+    }
+}

@@ -171,10 +171,11 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
             continue;
         }
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
-        let keep = !replicated && node::keeps(scratch, service, slot);
-        for task in tasks.iter().filter(|_| !keep) {
+        for task in &tasks {
             let want = if replicated {
                 DesiredState::Remove
+            } else if node::keeps(scratch, task) {
+                continue;
             } else {
                 DesiredState::Shutdown
             };

@@ -70,7 +70,7 @@ pub struct Task {
     /// Whether the task is lost with its node. It then stays until another task has started in its slot, and goes on if the
     /// node returns before that.
     pub loss: TaskLoss,
-    /// Whether the task was lost, and went on when its node returned. Only from [`crate::Level::SILENT_DAEMONS`] on.
+    /// Whether the task has ever been lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
     pub was_lost: bool,
 }
 

@@ -19,6 +19,7 @@ use super::{
     Restart, SlotTasks, Wake, by_slot, dependencies, lost, make_task, may_have_process, node, restart_after,
     retire_ended, start_prepared,
 };
+use crate::calendar::CalendarOffset;
 use crate::state::{Scratch, State};
 
 /// The first status of a new job. Without a schedule, a run starts at once; otherwise the status contains the time of
@@ -53,8 +54,17 @@ pub(crate) fn next_of(
     let Some(schedule) = &spec.schedule else {
         return Ok(None);
     };
-    let calendar = state.calendar_offset().calendar(now);
+    let calendar = calendar_offset(state).calendar(now);
     cron::next_run(&schedule.cron, &schedule.timezone, calendar).map(Some)
+}
+
+/// The offset of the calendar that jobs follow. Without the record of fired times, a job could not come back from a leap ahead.
+fn calendar_offset(state: &State) -> CalendarOffset {
+    if state.level() < Level::FIRED_TIMES {
+        state.calendar_offset().never_ahead()
+    } else {
+        state.calendar_offset()
+    }
 }
 
 /// The number of slots of a run that have completed.
@@ -140,7 +150,7 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
     let (Some(first), Some(schedule)) = (next, &service.spec.schedule) else {
         return;
     };
-    let offset = scratch.calendar_offset();
+    let offset = calendar_offset(scratch);
     let calendar = offset.calendar(now);
     let mut job = service.job.clone().unwrap_or_default();
     match CronSchedule::new(&schedule.cron, &schedule.timezone) {
@@ -190,8 +200,8 @@ fn wanted(state: &State, service: &Service) -> BTreeSet<SlotKey> {
 fn close(scratch: &mut Scratch, service: &Service, open: &[u64], wanted: &BTreeSet<SlotKey>) {
     let global = service.spec.mode.is_global();
     for (slot, tasks) in by_slot(scratch, service.id) {
-        let stays = wanted.contains(&slot) || (global && node::keeps(scratch, service, slot));
         for task in &tasks {
+            let stays = wanted.contains(&slot) || (global && node::keeps(scratch, task));
             let want = if !stays && !global {
                 DesiredState::Remove
             } else if !stays || !open.contains(&task.iteration) {
@@ -303,7 +313,7 @@ impl<'a> RunSlots<'a> {
 /// Decides what a slot of a run needs next. `tasks` contains the tasks of this slot and run, and none of them
 /// completed.
 fn next(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> SlotAction {
-    if (tasks.iter()).any(|t| t.fills_slot() || (t.is_live() && lost::must_not_repeat(service, &t.spec))) {
+    if tasks.iter().any(|t| is_awaited(t)) {
         return SlotAction::Nothing;
     }
     match restart_after(service, tasks) {
@@ -312,6 +322,11 @@ fn next(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> SlotAction {
         Restart::Now | Restart::NotBefore(_) => SlotAction::Task(now),
         Restart::At(at) => SlotAction::Task(at.max(now)),
     }
+}
+
+/// Whether the run waits for the end of this task.
+fn is_awaited(task: &Task) -> bool {
+    task.fills_slot() || (task.is_live() && lost::must_not_repeat(task))
 }
 
 fn completed_in(tasks: &[Arc<Task>]) -> bool {
@@ -354,7 +369,7 @@ fn settle(scratch: &mut Scratch, service: &Service, run: u64, wanted: &BTreeSet<
         failed += u32::from(for_good);
         over &= for_good;
     }
-    over &= !slots.values().flatten().any(|t| t.is_live());
+    over &= !slots.values().flatten().any(|t| is_awaited(t));
     // A node that was lost or drained before its task completed counts as failed. A run for which no node fits at all
     // stays active.
     if service.spec.mode.is_global() {

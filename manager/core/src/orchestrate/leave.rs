@@ -10,6 +10,7 @@ use model::spec::{ServiceMode, UpdateOrder};
 use model::task_state::DesiredState;
 use model::{Level, NodeId, TaskId, Timestamp};
 
+use super::node::waits_for_daemon;
 use super::{Wake, make_task};
 use crate::schedule::constraint;
 use crate::state::{Scratch, State};
@@ -92,6 +93,10 @@ pub(super) fn enforce(
         if may_stay && serves(scratch, service, &task) {
             rule.deadline_at.iter().for_each(|at| wake.at(*at));
             handing_over.insert(task.id);
+            continue;
+        }
+        if !over && task.is_running() && waits_for_daemon(scratch, &task) {
+            rule.deadline_at.iter().for_each(|at| wake.at(*at));
             continue;
         }
         if !scratch.has_room(service.id) {

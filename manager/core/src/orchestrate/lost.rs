@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use model::object::{Key, Service, Task, TaskLoss};
-use model::spec::{OnDisconnect, RestartCondition, TaskSpec};
+use model::object::{Key, Task, TaskLoss};
+use model::spec::{OnDisconnect, RestartCondition};
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, TaskId};
 
@@ -18,18 +18,35 @@ pub(super) fn is_lost(state: &State, id: NodeId, task: &Task) -> bool {
     (state.node(id)).is_none_or(|n| n.status.has_lost(task.spec.on_disconnect))
 }
 
-/// Whether a lost task gets no replacement, because it may have done its work.
-pub(super) fn must_not_repeat(service: &Service, spec: &TaskSpec) -> bool {
-    service.spec.mode.is_job()
-        && spec.restart.condition == RestartCondition::None
-        && spec.on_disconnect == OnDisconnect::Keep
+fn is_of_job(task: &Task) -> bool {
+    task.iteration > 0
 }
 
-/// Whether a task went on with its returning node, but its program had not survived there. [`resume`] sets `run_at` to the time of
-/// the return.
+/// Whether a lost task still serves clients, so that only a ready task replaces it.
+fn still_serves(task: &Task) -> bool {
+    task.loss == TaskLoss::Unsupervised && !is_of_job(task)
+}
+
+/// Whether a live task is far enough to replace a lost one.
+fn replaces(other: &Task, lost: &Task) -> bool {
+    if still_serves(lost) {
+        other.is_ready()
+    } else {
+        other.status.state >= TaskState::Starting
+    }
+}
+
+/// Whether a lost task gets no replacement, because it may have done its work.
+pub(super) fn must_not_repeat(task: &Task) -> bool {
+    is_of_job(task)
+        && task.spec.restart.condition == RestartCondition::None
+        && task.spec.on_disconnect == OnDisconnect::Keep
+}
+
+/// Whether a task was lost with its node, and its program has not survived there.
 pub(super) fn has_died_with_its_host(task: &Task) -> bool {
     task.status.state == TaskState::Failed
-        && task.running_at.is_some_and(|at| at < task.run_at)
+        && task.was_lost
         && (task.status.container.as_ref()).is_none_or(|container| container.exit_code.is_none())
 }
 
@@ -54,7 +71,7 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
         return;
     };
     let is_lost = is_lost(scratch, node, &task);
-    if (!is_lost && task.loss == TaskLoss::None) || !scratch.has_room(task.service) {
+    if !is_lost && task.loss == TaskLoss::None {
         return;
     }
     if !is_lost {
@@ -78,7 +95,7 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
         });
     } else if task.loss != loss {
         scratch.require_unchanged(Key::Node(node));
-        scratch.edit_task(id, |t| (t.loss, t.moving) = (loss, 0));
+        scratch.edit_task(id, |t| (t.loss, t.was_lost, t.moving) = (loss, true, 0));
     }
 }
 
@@ -110,8 +127,9 @@ fn may_go_on(state: &State, task: &Task) -> bool {
         }
         // The replacement may need the address of the lost task.
         let lacks_address = other.status.state == TaskState::New && !other.status.error.is_empty();
-        other.is_live() && (other.status.state >= TaskState::Starting || lacks_address)
-            || (other.fence > task.fence && other.spec_version == task.spec_version && has_run(other))
+        let is_successor = other.fence > task.fence && other.spec_version == task.spec_version;
+        other.is_live() && (replaces(other, task) || lacks_address)
+            || (is_successor && has_run(other) && !still_serves(task))
     };
     state.level() >= Level::SILENT_DAEMONS
         && task.desired == DesiredState::Running
@@ -124,13 +142,12 @@ fn has_run(task: &Task) -> bool {
     task.running_at.is_some() || matches!(task.status.state, TaskState::Complete | TaskState::Failed)
 }
 
-/// Lets a task go on whose node has returned, unless its replacement has started meanwhile.
+/// Lets a task go on whose node has returned, unless another task has replaced it meanwhile.
 fn resume(scratch: &mut Scratch, task: &Task) {
     let successors: Vec<Arc<Task>> = others(scratch, task).filter(|t| t.is_live()).cloned().collect();
-    let is_replaced = successors.iter().any(|t| t.status.state >= TaskState::Starting);
-    let now = scratch.time();
+    let is_replaced = successors.iter().any(|t| replaces(t, task));
     scratch.edit_task(task.id, |t| {
-        (t.loss, t.run_at) = (TaskLoss::None, t.run_at.max(now));
+        t.loss = TaskLoss::None;
         if is_replaced {
             t.desired = t.desired.max(DesiredState::Shutdown);
         }

@@ -148,30 +148,135 @@ fn a_task_goes_on_if_its_node_returns_before_a_replacement_has_started() {
     }
 }
 
+fn report(sim: &mut Sim, task: TaskId, state: TaskState) {
+    let status = TaskStatus {
+        state,
+        ..TaskStatus::new(sim.now)
+    };
+    let node = NodeId(1);
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::TaskStatus { node, task, status }],
+    });
+}
+
+/// Lets node 1 go down, and return without the program of this task.
+fn reboot(sim: &mut Sim, task: TaskId) {
+    set_status(sim, silent(NodeState::Down, 5, false));
+    set_status(sim, NodeStatus::ready());
+    report(sim, task, TaskState::Failed);
+}
+
 #[test]
 fn a_task_that_died_with_its_host_is_replaced_at_once_whatever_its_restart_policy() {
-    for (is_job, replacements) in [(false, 1), (true, 0)] {
-        let (mut sim, task) = cluster(|spec| {
+    for (name, image, is_job, replacements) in [
+        ("it ran", "a", false, 1),
+        ("it was starting", "unready", false, 1),
+        ("a job that must not repeat", "exit", true, 0),
+    ] {
+        let (mut sim, mut task) = cluster(|spec| {
             pin(spec);
             spec.task.restart.condition = RestartCondition::None;
             if is_job {
                 as_job(spec, RestartCondition::None);
             }
         });
-        set_status(&mut sim, silent(NodeState::Down, 5, false));
-        set_status(&mut sim, NodeStatus::ready());
-        let status = TaskStatus {
-            state: TaskState::Failed,
-            ..TaskStatus::new(sim.now)
-        };
-        let node = NodeId(1);
-        sim.commit(Txn {
-            expect: Vec::new(),
-            actions: vec![Action::TaskStatus { node, task, status }],
-        });
+        if image == "unready" {
+            sim.scale(0);
+            sim.run(2);
+            sim.update(|spec| spec.task.container.image = image.into());
+            sim.run(2);
+            sim.scale(1);
+            sim.run(5);
+            let tasks = sim.tasks("web");
+            task = tasks.iter().find(|t| t.is_live()).expect("a new task").id;
+            assert_eq!(state_of(&sim, task), TaskState::Starting);
+        }
+        reboot(&mut sim, task);
         sim.run(2);
-        assert_eq!(sim.running().len(), replacements, "a job: {is_job}");
+        let live = sim.tasks("web").iter().filter(|t| t.is_live()).count();
+        assert_eq!(live, replacements, "{name}");
     }
+}
+
+#[test]
+fn the_loss_of_a_host_uses_up_no_restart_attempt() {
+    let (mut sim, first) = cluster(|spec| {
+        pin(spec);
+        spec.task.restart.max_attempts = 1;
+    });
+    reboot(&mut sim, first);
+    sim.run(2);
+    let second = sim.running()[0].id;
+    report(&mut sim, second, TaskState::Failed);
+    sim.run(30);
+    assert_eq!(sim.running().len(), 1);
+}
+
+#[test]
+fn a_task_without_its_daemon_serves_until_its_replacement_is_ready() {
+    let (mut sim, first) = cluster(|_| {});
+    set_status(&mut sim, silent(NodeState::Down, 120, true));
+    for _ in 0..4 {
+        sim.step_agents();
+        sim.settle();
+    }
+    let is_starting = |t: &&Task| t.status.state == TaskState::Starting;
+    assert!(sim.tasks("web").iter().any(is_starting) && has_clients(&sim, first));
+    sim.run(1);
+    assert_eq!(state_of(&sim, first), TaskState::Orphaned);
+}
+
+#[test]
+fn a_node_is_removed_without_force_only_after_its_leases_have_ended() {
+    let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = LEASE);
+    let remove = |sim: &Sim, force| admit::remove_nodes(&sim.state, &["n1".into()], force);
+    set_status(&mut sim, silent(NodeState::Disconnected, 5, true));
+    let refusal = remove(&sim, false).expect_err("the lease lasts").to_string();
+    assert!(refusal.contains("up to 8 s more"), "{refusal}");
+    assert!(remove(&sim, true).is_ok());
+    set_status(&mut sim, silent(NodeState::Disconnected, 13, true));
+    assert!(remove(&sim, false).is_ok());
+}
+
+#[test]
+fn a_drain_lets_a_task_serve_until_its_daemon_is_back() {
+    let (mut sim, first) = cluster(|spec| spec.task.on_disconnect = LEASE);
+    sim.follows_changes = true;
+    set_status(&mut sim, silent(NodeState::Disconnected, 5, true));
+    sim.node_spec(1, |spec| spec.availability = model::object::Availability::Drain);
+    sim.run(5);
+    assert!(has_clients(&sim, first));
+    set_status(&mut sim, NodeStatus::ready());
+    sim.run(5);
+    assert_eq!(sim.running()[0].node, Some(NodeId(2)));
+}
+
+#[test]
+fn the_rollout_of_a_global_service_goes_on_when_a_disconnected_node_is_down() {
+    let (mut sim, _) = cluster(|spec| spec.mode = ServiceMode::Global);
+    set_status(&mut sim, silent(NodeState::Disconnected, 5, true));
+    sim.update(|spec| spec.task.container.image = "b".into());
+    sim.run(30);
+    set_status(&mut sim, silent(NodeState::Down, 120, true));
+    sim.run(60);
+    assert_eq!(sim.rollout(), Some(model::object::UpdateState::Completed));
+}
+
+#[test]
+fn a_run_of_a_global_job_waits_for_a_daemon_that_restarts() {
+    let mut sim = Sim::new(2);
+    sim.write_at(Level::OURS);
+    set_status(&mut sim, silent(NodeState::Disconnected, 0, true));
+    let mut job = spec("exit", 1);
+    as_job(&mut job, RestartCondition::OnFailure);
+    job.mode = ServiceMode::GlobalJob;
+    sim.create(job);
+    let last_run = |sim: &Sim| Some(sim.web().job.as_ref()?.runs.last()?.state);
+    assert_eq!(last_run(&sim), Some(RunState::Active));
+    set_status(&mut sim, NodeStatus::ready());
+    sim.run(5);
+    assert_eq!(last_run(&sim), Some(RunState::Completed));
 }
 
 #[test]
@@ -215,8 +320,13 @@ fn a_rollout_lets_a_task_serve_until_its_daemon_is_back() {
 #[test]
 fn the_late_result_of_a_job_counts() {
     type Change = fn(&mut ServiceSpec);
-    let rows: [(&str, Change); 3] = [
+    let rows: [(&str, Change); 4] = [
         ("it must not repeat", |spec| as_job(spec, RestartCondition::None)),
+        ("a global job", |spec| {
+            as_job(spec, RestartCondition::OnFailure);
+            pin(spec);
+            spec.mode = ServiceMode::GlobalJob;
+        }),
         ("no other node suits", |spec| {
             as_job(spec, RestartCondition::OnFailure);
             pin(spec);

@@ -11,8 +11,17 @@ use super::lost;
 use crate::schedule::filter;
 use crate::state::{Scratch, State};
 
-/// The nodes on which a global service should have a task: they are ready, take tasks, and satisfy the constraints.
+/// The nodes on which a global service should have a task: they are ready, take tasks, and satisfy the constraints. A job also waits
+/// for a disconnected node, because a short run would end without it.
 pub(crate) fn eligible(state: &State, service: &Service) -> Vec<NodeId> {
+    let takes = |node: &Node| {
+        node.spec.availability == Availability::Active
+            && match node.status.state {
+                NodeState::Ready => true,
+                NodeState::Disconnected => service.spec.mode.is_job(),
+                NodeState::Unknown | NodeState::Down => false,
+            }
+    };
     state
         .nodes()
         .filter(|n| takes(n) && filter::suits(n, &service.spec.task))
@@ -20,23 +29,27 @@ pub(crate) fn eligible(state: &State, service: &Service) -> Vec<NodeId> {
         .collect()
 }
 
-/// Whether a global service keeps its task in this slot, although the node takes no new tasks.
-pub(crate) fn keeps(state: &State, service: &Service, slot: SlotKey) -> bool {
-    let SlotKey::Node(id) = slot else { return false };
-    // The run of a job ends without a node that is down, unless that could repeat the work of the node.
-    let waits = !service.spec.mode.is_job() || lost::must_not_repeat(service, &service.spec.task);
+/// Whether a global service keeps this task, although the node of its slot takes no new tasks.
+pub(crate) fn keeps(state: &State, task: &Task) -> bool {
+    let SlotKey::Node(id) = task.slot else {
+        return false;
+    };
     state.node(id).is_some_and(|n| {
-        n.spec.availability == Availability::Pause
-            || match n.status.state {
-                NodeState::Unknown | NodeState::Disconnected => true,
-                NodeState::Down => waits && state.level() >= Level::SILENT_DAEMONS,
-                NodeState::Ready => false,
-            }
+        let is_paused = n.spec.availability == Availability::Pause;
+        match n.status.state {
+            NodeState::Unknown | NodeState::Disconnected => true,
+            // A task that has not reached the node would hold up a rollout or a run.
+            NodeState::Down => task.node.is_some() && (is_paused || state.level() >= Level::SILENT_DAEMONS),
+            NodeState::Ready => is_paused,
+        }
     })
 }
 
-fn takes(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+/// Whether the order to stop a task must wait for the daemon of its node. The task would lose its clients at once, but its successor
+/// could start only when the daemon is back.
+pub(super) fn waits_for_daemon(state: &State, task: &Task) -> bool {
+    let node = task.node.and_then(|id| state.node(id));
+    task.fills_slot() && node.is_some_and(|n| n.status.state == NodeState::Disconnected)
 }
 
 /// Handles the tasks that are lost with a node, or have returned with it. Adds the services that must be checked again to `services`,

@@ -35,9 +35,7 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
     let Some(last) = tasks.last() else {
         return Restart::Now;
     };
-    // The loss of a host is no failure of the task, so the restart policy does not apply.
-    let is_interrupted = has_died_with_its_host(last) && !must_not_repeat(service, &last.spec);
-    if !ended_by_itself(last) || is_interrupted {
+    if !ended_by_itself(last) {
         return Restart::Now;
     }
     let back = service
@@ -121,12 +119,14 @@ impl CreatedAfter for Task {
     }
 }
 
-/// Whether a task ended by itself. A task that the manager stopped does not count as a restart attempt.
+/// Whether a task ended by itself. A task that the manager stopped does not count as a restart attempt. Neither does one that
+/// died with its host, unless it must not be repeated.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
-    matches!(
+    let has_ended = matches!(
         task.status.state,
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
-    )
+    );
+    has_ended && (!has_died_with_its_host(task) || must_not_repeat(task))
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
         .iter()
         .any(|t| t.id != live.id && !t.status.state.is_terminal());
     let node_state = state.node(live.node?).map(|n| n.status.state);
-    let now = if is_down(live) && lost::must_not_repeat(service, &live.spec) {
+    let now = if is_down(live) && lost::must_not_repeat(live) {
         format!(
             "the task is on {host}, which is down, and may have done its work: the job waits for that node, or repeats the task after `rswarm node rm {}`",
             node_argument(state, live.node?)

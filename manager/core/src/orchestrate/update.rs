@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{Key, NodeState, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{FailureAction, PortSpec, TaskSpec, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
 use super::begun::{begun, of_rollout};
+use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
@@ -561,11 +562,7 @@ fn hand_over(
             continue;
         }
         for old in tasks.iter().filter(|t| t.is_live() && !service.is_current(t)) {
-            // The task would lose its clients at once, but its successor could start only when the daemon is back.
-            let node = old.node.and_then(|id| scratch.node(id));
-            if config.order == UpdateOrder::StopFirst
-                && node.is_some_and(|n| n.status.state == NodeState::Disconnected)
-            {
+            if config.order == UpdateOrder::StopFirst && waits_for_daemon(scratch, old) {
                 continue;
             }
             scratch.edit_task(old.id, |t| t.desired = DesiredState::Shutdown);
