@@ -95,7 +95,7 @@ struct Site<'a> {
 
 impl<'a> Site<'a> {
     /// The hosts run the real release of level 5 where it is at hand, and otherwise this program with a byte more.
-    fn new(bed: &'a Bed) -> Result<Self, Failed> {
+    fn new(bed: &'a Bed, init_options: &str) -> Result<Self, Failed> {
         let (folder, hosts) = (bed.hosts.dir().join("ssh"), bed.hosts.all());
         fs::create_dir_all(&folder)?;
         make_keys(&folder)?;
@@ -113,8 +113,7 @@ impl<'a> Site<'a> {
             .map(|host| start_host(bed, host.number, &folder, &old));
         let servers = servers.collect::<Result<Vec<_>, _>>()?;
 
-        // An old leader replaces the tasks of a daemon that misses three heartbeats, which a restart on a busy machine may do.
-        bed.ok(1, "swarm init --autolock --dispatcher-heartbeat 10s")?;
+        bed.ok(1, &format!("swarm init {init_options}"))?;
         for host in &hosts[1..] {
             let is_last = usize::from(host.number) == hosts.len();
             let role = if is_last { "worker" } else { "manager" };
@@ -178,9 +177,14 @@ impl<'a> Site<'a> {
 
 /// The only manager is the host of the command, and locks itself at its restart.
 pub(crate) fn two_hosts_are_upgraded(bed: &Bed) -> Outcome {
-    let site = Site::new(bed)?;
+    let site = Site::new(bed, "--autolock")?;
     let said = site.upgrade("", true, "[2/2] h1 is well")?;
     contains(&said, "fewer than three managers")?;
+    contains(&said, "The hosts get rswarm 0.")?;
+    if LEVEL_5.program().is_some() {
+        contains(&said, "Setting the heartbeat to 10s")?;
+        contains(&said, "The heartbeat is 1.5s again")?;
+    }
     for files in programs(bed)? {
         equal("size of the program", files["rswarm"], site.new_size)?;
     }
@@ -189,7 +193,8 @@ pub(crate) fn two_hosts_are_upgraded(bed: &Bed) -> Outcome {
 
 /// Wrong logins and a broken program change nothing. The upgrade then goes on in parts, and a host goes back.
 pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
-    let site = Site::new(bed)?;
+    // With this heartbeat, no run waits until the nodes have got a slower one.
+    let site = Site::new(bed, "--autolock --dispatcher-heartbeat 10s")?;
     let (installed, at) = (programs(bed)?, site.folder.display());
     let upgrade = |more: &str, succeeds: bool, part: &str| site.upgrade(more, succeeds, part);
     let wrong = format!(
@@ -228,11 +233,9 @@ pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
     equal("programs after the upgrade", programs(bed)?, vec![sizes; 4])?;
     upgrade("", true, "No daemon needs a restart")?;
 
-    upgrade(
-        "--program /usr/local/bin/rswarm.previous h1",
-        true,
-        "[1/1] h1 is well",
-    )?;
+    let previous = "--program /usr/local/bin/rswarm.previous h1";
+    upgrade(previous, false, "copy that file first")?;
+    upgrade(&format!("--program {at}/old h1"), true, "[1/1] h1 is well")?;
     equal(
         "program after the way back",
         programs(bed)?[0]["rswarm"],

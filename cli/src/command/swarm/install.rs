@@ -95,3 +95,26 @@ pub(super) async fn copy(login: &Login, program: Option<&Path>, target: &str) ->
     progress.finish_and_clear();
     require_success("the copy", &sent?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_way_back_touches_nothing_if_the_switch_has_not() {
+        for left in [&["new", "previous.new"][..], &["new"], &["previous.new"]] {
+            let folder = tempfile::tempdir().unwrap();
+            let data = folder.path().to_str().unwrap();
+            let program = format!("{data}/rswarm");
+            std::fs::write(&program, "running").unwrap();
+            for ending in left.iter().chain(&["previous"]) {
+                std::fs::write(format!("{program}.{ending}"), ending).unwrap();
+            }
+            let words = step(&["switch-back", &program, data]);
+            let output = std::process::Command::new(words[0]).args(&words[1..]).output();
+            let text = said(&output.unwrap());
+            assert_eq!(fact(&text, "untouched"), Some("yes"), "{left:?}: {text}");
+            assert_eq!(std::fs::read_to_string(&program).unwrap(), "running");
+        }
+    }
+}

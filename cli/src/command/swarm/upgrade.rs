@@ -1,6 +1,8 @@
 //! `swarm upgrade`: installs this program on the hosts of the cluster, and restarts their daemons one by one.
 
+mod heartbeat;
 mod host;
+mod interrupts;
 mod order;
 mod recovery;
 
@@ -14,12 +16,15 @@ use model::units::parse_duration;
 use proto::control::UnlockKeyRequest;
 use proto::types::Kind;
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::install::{Login, PAUSE, SshArgs, destination, open};
 use crate::client::{Client, Fail};
 use crate::render;
+use crate::terminal_text::escape;
+use heartbeat::Heartbeat;
 use host::Host;
+use interrupts::Interrupts;
 use order::Member;
 use recovery::Recovery;
 
@@ -85,17 +90,44 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     let mut hosts = outdated_hosts(client, args, (&members, &chosen), &digest)
         .await
         .map_err(unchanged)?;
-    announce(client, &members, &hosts).await.map_err(unchanged)?;
+    let version = version(args.program.as_deref()).await;
+    if let Some(version) = &version {
+        order::check_level(version, level).map_err(|why| unchanged(Fail::new(why)))?;
+    }
+    let target = version.map_or_else(
+        || format!("the file with the SHA-256 digest {digest}"),
+        |version| format!("rswarm {version}"),
+    );
+    announce(client, &members, &hosts, &target)
+        .await
+        .map_err(unchanged)?;
+    let heartbeat = if hosts.is_empty() {
+        None
+    } else {
+        Heartbeat::plan(client).await.map_err(unchanged)?
+    };
     if args.dry_run {
         return Ok(());
     }
+    let mut interrupts = Interrupts::catch()?;
     let work = async {
         for host in hosts.values() {
             render::progress(&format!("Preparing {}", host.name()));
-            let prepared = host.prepare(args.program.as_deref(), &digest, level).await;
+            let prepare = host.prepare(args.program.as_deref(), &digest, level);
+            let prepared = interrupts.allow(prepare).await;
             prepared.map_err(|error| unchanged(Fail::new(format!("{}: {}", host.name(), error.message))))?;
         }
-        restart_all(client, args, (&mut hosts, &chosen), &digest).await
+        let mut outcome = match &heartbeat {
+            Some(heartbeat) => (interrupts.allow(heartbeat.slow_down(client)).await).map_err(unchanged),
+            None => Ok(()),
+        };
+        if outcome.is_ok() {
+            outcome = restart_all(client, args, (&mut hosts, &chosen), &digest, &mut interrupts).await;
+        }
+        if let Some(heartbeat) = &heartbeat {
+            heartbeat.restore(client).await;
+        }
+        outcome
     };
     let outcome = work.await;
     for host in hosts.values() {
@@ -124,6 +156,16 @@ async fn digest(program: Option<&Path>) -> Result<String, Fail> {
     }
 }
 
+/// The version of the program that the hosts get; absent if it does not run on this host.
+async fn version(program: Option<&Path>) -> Option<String> {
+    let path = std::path::absolute(program.unwrap_or(Path::new("/proc/self/exe"))).ok()?;
+    let mut command = tokio::process::Command::new(path);
+    command.arg0("rswarm").arg("--version").kill_on_drop(true);
+    let output = timeout(FIRST_WAIT, command.output()).await.ok()?.ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    Some(text.lines().next()?.strip_prefix("rswarm ")?.to_owned())
+}
+
 async fn node_id(client: &Client, reference: &str) -> Result<NodeId, Fail> {
     match client.get(Kind::Node, reference).await? {
         Object::Node(node) => Ok(node.id),
@@ -144,7 +186,7 @@ async fn well_cluster(
             Ok(members) => return Ok(members),
             Err(why) if Instant::now() >= deadline => {
                 return Err(Fail::new(format!(
-                    "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade"
+                    "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade. If a daemon does not start after an upgrade, replace its program by the file with the ending .previous beside it"
                 )));
             }
             Err(_) => sleep(PAUSE).await,
@@ -193,7 +235,7 @@ async fn outdated_hosts(
             if host.runs(digest).await? {
                 return Ok(None);
             }
-            host.check_owner(digest).await?;
+            host.check(args.program.as_deref()).await?;
             Ok::<_, Fail>(Some(host))
         };
         match examine.await {
@@ -212,8 +254,13 @@ async fn outdated_hosts(
     }
 }
 
-/// Shows the order of the restarts, and warns about their effects. Proves that this user gets the unlock key.
-async fn announce(client: &Client, members: &[Member], hosts: &BTreeMap<NodeId, Host>) -> Result<(), Fail> {
+/// Shows the `target` program and the order of the restarts, and warns about their effects. Proves that this user gets the unlock key.
+async fn announce(
+    client: &Client,
+    members: &[Member],
+    hosts: &BTreeMap<NodeId, Host>,
+    target: &str,
+) -> Result<(), Fail> {
     let open = BTreeSet::from_iter(hosts.keys().copied());
     let names = order::in_order(members, &open).into_iter();
     let names = Vec::from_iter(names.map(|node| node.description.hostname.as_str()));
@@ -227,6 +274,7 @@ async fn announce(client: &Client, members: &[Member], hosts: &BTreeMap<NodeId, 
         .await?
         .into_inner()
         .key;
+    render::line(format!("The hosts get {target}"));
     render::line(format!("Order of the restarts: {}", names.join(", ")));
     if order::pauses(members, &open) {
         render::warn(
@@ -251,6 +299,7 @@ async fn restart_all(
     args: &UpgradeArgs,
     (hosts, chosen): (&mut BTreeMap<NodeId, Host>, &BTreeSet<NodeId>),
     digest: &str,
+    interrupts: &mut Interrupts,
 ) -> Result<(), Fail> {
     let all = hosts.len();
     for done in 0..all {
@@ -261,9 +310,8 @@ async fn restart_all(
             ))
         };
         // The leader may have changed, and a host may have failed, since the last look.
-        let members = well_cluster(client, chosen, args.timeout)
-            .await
-            .map_err(stopped)?;
+        let members = interrupts.allow(well_cluster(client, chosen, args.timeout)).await;
+        let members = members.map_err(stopped)?;
         let open = BTreeSet::from_iter(hosts.keys().copied());
         let next = order::in_order(&members, &open)
             .first()
@@ -271,23 +319,32 @@ async fn restart_all(
         let host = next.ok_or_else(|| stopped(Fail::new("the other nodes have left the cluster")))?;
         let heading = format!("[{}/{all}] {}", done + 1, host.name());
         render::progress(&format!("{heading} restarts"));
-        let summary = upgrade(client, args, &host, digest).await;
+        let summary = upgrade(client, args, &host, digest, interrupts).await;
         if summary.is_err() {
             host.discard().await;
         }
-        render::line(format!("{heading} {}", summary.map_err(stopped)?));
+        // `render::line` would end the command here if nobody reads its output any more.
+        render::text(&escape(&format!("{heading} {}\n", summary.map_err(stopped)?)));
     }
     Ok(())
 }
 
-/// Restarts one daemon with the new program, and with the previous one if the host does not become well.
-async fn upgrade(client: &Client, args: &UpgradeArgs, host: &Host, digest: &str) -> Result<String, Fail> {
+/// Restarts one daemon with the new program, and with the previous one if the host does not become well or a signal arrives.
+async fn upgrade(
+    client: &Client,
+    args: &UpgradeArgs,
+    host: &Host,
+    digest: &str,
+    interrupts: &mut Interrupts,
+) -> Result<String, Fail> {
     let (name, program) = (host.name(), &host.program);
-    let recovery = Recovery::expect(client, host).await?;
-    let old = host.process().await?;
+    let recovery = interrupts.allow(Recovery::expect(client, host)).await?;
+    let old = interrupts.allow(host.process()).await?;
     let attempt = async {
+        // A signal must not end this step between the stop of the daemon and its start.
         host.switch().await?;
-        let summary = recovery.wait(old.as_deref(), args.timeout, args.monitor).await?;
+        let wait = recovery.wait(old.as_deref(), args.timeout, args.monitor);
+        let summary = interrupts.allow(wait).await?;
         let is_new = host.runs(digest).await?;
         is_new
             .then_some(summary)
@@ -298,23 +355,27 @@ async fn upgrade(client: &Client, args: &UpgradeArgs, host: &Host, digest: &str)
         Err(error) => error.message,
     };
     let log = host.log().await;
-    render::progress(&format!("{name} is not well, and gets its previous program back"));
+    render::progress(&format!("{name} gets its previous program back: {why}"));
     let back = async {
         let failed = host.process().await?;
-        host.switch_back().await?;
-        recovery
-            .wait(failed.as_deref(), args.timeout, Duration::ZERO)
-            .await
+        if !host.switch_back().await? {
+            return Ok(format!(
+                "{name} keeps its program, and its daemon was not restarted."
+            ));
+        }
+        let wait = recovery.wait(failed.as_deref(), args.timeout, Duration::ZERO);
+        let summary = wait.await?;
+        Ok::<_, Fail>(format!("{name} has its previous program again, and {summary}."))
     };
     let now = match back.await {
-        Ok(summary) => format!("{name} has its previous program again, and {summary}."),
+        Ok(sentence) => sentence,
         Err(error) => format!(
             "The way back failed as well: {}. On {name}, move {program}.previous to {program} if it still exists, and restart the daemon.",
             error.message
         ),
     };
     Err(Fail::new(format!(
-        "{name} is not well with the new program: {why}. Its log ended with:\n{log}\n{now}"
+        "{name} was not upgraded: {why}. Its log ended with:\n{log}\n{now}"
     )))
 }
 

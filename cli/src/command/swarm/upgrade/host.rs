@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::Level;
 use model::object::Node;
 
-use super::order::level_of;
+use super::order::check_level;
 use crate::client::{Client, Fail};
 use crate::command::swarm::install::{HostFacts, Login, ask, copy, fact, require_success, said, step};
 use crate::remote::Remote;
@@ -23,6 +23,8 @@ pub(super) struct Host {
     /// The way to the daemon; absent on the host of this command.
     remote: Option<Remote>,
     data_dir: String,
+    /// The processor, as `uname` names it.
+    machine: String,
     /// Path of the program that the daemon runs.
     pub(super) program: String,
 }
@@ -35,9 +37,12 @@ impl Host {
             login,
             remote: None,
             data_dir: String::new(),
+            machine: String::new(),
             program: String::new(),
         };
-        let facts = HostFacts::read(&host.step("the login", &["facts"]).await?, None)?;
+        let found = host.step("the login", &["facts"]).await?;
+        let facts = HostFacts::read(&found, None)?;
+        host.machine = fact(&found, "machine").unwrap_or_default().to_owned();
         host.login.needs_sudo = facts.needs_sudo;
         if !host.login.is_local() {
             let program = facts
@@ -107,14 +112,28 @@ impl Host {
         }
     }
 
-    /// Refuses a program that belongs to a package, unless the package has the new one already.
-    pub(super) async fn check_owner(&self, digest: &str) -> Result<(), Fail> {
+    /// Refuses to install `program`, or else this program, if the host cannot take it.
+    pub(super) async fn check(&self, program: Option<&Path>) -> Result<(), Fail> {
+        let (ours, theirs) = (std::env::consts::ARCH, self.machine.as_str());
+        if program.is_none() && theirs != ours {
+            return Err(Fail::new(format!(
+                "its processor is {theirs}, and this program is for {ours}: upgrade the nodes of each processor by name, with a build for it in --program"
+            )));
+        }
+        // The same command would install the other version at its next run. A login may also lead to the host of this command.
+        let previous = format!("{}.previous", self.program);
+        let source = tokio::fs::canonicalize(program.unwrap_or(Path::new("/proc/self/exe"))).await;
+        if source.is_ok_and(|source| source == Path::new(&previous)) {
+            return Err(Fail::new(format!(
+                "the upgrade replaces {previous}: copy that file first, and name the copy with --program"
+            )));
+        }
         let found = self
             .step("the search for a package", &["package", &self.program])
             .await?;
-        if fact(&found, "package").is_some() && !self.has_digest(&self.program, digest).await? {
+        if fact(&found, "package").is_some() {
             return Err(Fail::new(format!(
-                "{} belongs to a package: upgrade this host with apt, or name only the other nodes",
+                "{} belongs to a package: upgrade this host with apt and restart its daemon, or name only the other nodes",
                 self.program
             )));
         }
@@ -144,11 +163,7 @@ impl Host {
                 "the new program does not run there: {text}: for another processor, name its nodes and a build for it with --program"
             )));
         };
-        if level_of(version).is_some_and(|known| known < level) {
-            return Err(Fail::new(format!(
-                "rswarm {version} does not know level {level}, which the cluster uses: a raised level cannot go back"
-            )));
-        }
+        check_level(version, level)?;
         let doctor = ["doctor", "--data-dir", self.data_dir.as_str()];
         let found = self.run(&[&[new.as_str()][..], &doctor[..]].concat()).await?;
         // A fault that the host has today is no reason to keep it on an old version.
@@ -186,10 +201,11 @@ impl Host {
         self.step("the restart", &arguments).await.map(drop)
     }
 
-    /// Installs the previous program again, and begins the restart of the daemon.
-    pub(super) async fn switch_back(&self) -> Result<(), Fail> {
+    /// Installs the previous program again, and begins the restart of the daemon. Returns false if the switch has changed nothing.
+    pub(super) async fn switch_back(&self) -> Result<bool, Fail> {
         let arguments = ["switch-back", self.program.as_str(), self.data_dir.as_str()];
-        self.step("the restart", &arguments).await.map(drop)
+        let found = self.step("the restart", &arguments).await?;
+        Ok(fact(&found, "untouched").is_none())
     }
 
     /// The last lines of the daemon's log, or the reason why there are none.

@@ -80,9 +80,19 @@ pub(super) fn in_order<'a>(members: &'a [Member], open: &BTreeSet<NodeId>) -> Ve
 }
 
 /// The highest level that a version such as `0.6.0+24afbdeb` knows; absent: the text is no version of 0.x.
-pub(super) fn level_of(version: &str) -> Option<Level> {
+fn level_of(version: &str) -> Option<Level> {
     let (minor, _) = version.strip_prefix("0.")?.split_once('.')?;
     Some(Level::new(minor.parse::<u32>().ok()?.max(FIRST_RELEASE)))
+}
+
+/// Checks that a program of this version can work in a cluster at `level`.
+pub(super) fn check_level(version: &str, level: Level) -> Result<(), String> {
+    if level_of(version).is_some_and(|known| known < level) {
+        return Err(format!(
+            "rswarm {version} does not know level {level}, which the cluster uses: a raised level cannot go back"
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

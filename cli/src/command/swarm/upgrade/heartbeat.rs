@@ -1,0 +1,124 @@
+//! Slows the heartbeats during an upgrade. Below level 6, the leader replaces the tasks of a daemon that misses three of them.
+
+use std::time::Duration;
+
+use model::Level;
+use model::spec::OnDisconnect;
+use model::units::format_duration;
+use proto::control::UpdateClusterRequest;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Client, Fail};
+use crate::command::swarm::install::PAUSE;
+use crate::command::swarm::update::nanos;
+use crate::render;
+
+/// Time between two heartbeats during an upgrade. A restart may then take 20 s.
+const SLOW: Duration = Duration::from_secs(10);
+/// Heartbeats renew the leases of tasks with `stop_after`. A lease must last for so many of them, to outlive a change of the leader.
+const BEATS_IN_A_LEASE: u32 = 6;
+/// In a large cluster, each node adds this time to the period, whatever the setting is.
+const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
+/// Longest wait for a leader that takes the usual value back.
+const RESTORE_MAX: Duration = Duration::from_secs(20);
+
+/// The time between two heartbeats, outside the upgrade and during it.
+pub(super) struct Heartbeat {
+    usual: Duration,
+    slow: Duration,
+}
+
+/// The slowest heartbeat that ends no lease. `lease` is the shortest one.
+fn slowed(usual: Duration, lease: Option<Duration>) -> Duration {
+    let bearable = lease.map_or(SLOW, |lease| lease / BEATS_IN_A_LEASE);
+    Duration::from_secs(bearable.min(SLOW).as_secs()).max(usual)
+}
+
+async fn set(client: &Client, period: Duration) -> Result<(), Fail> {
+    let request = UpdateClusterRequest {
+        heartbeat_ns: Some(nanos(period)),
+        ..UpdateClusterRequest::default()
+    };
+    client.control().update_cluster(request).await?;
+    Ok(())
+}
+
+impl Heartbeat {
+    /// Chooses the value, and warns if it is too short for a slow restart. Absent if the setting stays as it is.
+    pub(super) async fn plan(client: &Client) -> Result<Option<Self>, Fail> {
+        let cluster = client.cluster().await?;
+        if cluster.level >= Level::SILENT_DAEMONS {
+            return Ok(None);
+        }
+        let mut leases = Vec::new();
+        for (service, ..) in client.services(&[]).await? {
+            if let OnDisconnect::StopAfter(after) = service.spec.task.on_disconnect {
+                leases.push((after, service.spec.name.clone()));
+            }
+        }
+        let (lease, name) = leases.into_iter().min().unzip();
+        let (usual, slow) = (cluster.heartbeat, slowed(cluster.heartbeat, lease));
+        if let Some(name) = name.filter(|_| slow < SLOW) {
+            render::warn(&format!(
+                "the stop-after of service {name} allows no heartbeat slower than {}. If the restart of a daemon takes longer than {}, the tasks of its host may be replaced",
+                format_duration(slow),
+                format_duration(slow * 2)
+            ));
+        }
+        Ok((slow > usual).then_some(Self { usual, slow }))
+    }
+
+    fn by_hand(&self) -> String {
+        let usual = format_duration(self.usual);
+        format!("rswarm swarm update --dispatcher-heartbeat {usual}")
+    }
+
+    /// Sets the slow value, and waits until each node has got it with the answer to a heartbeat.
+    pub(super) async fn slow_down(&self, client: &Client) -> Result<(), Fail> {
+        render::progress(&format!(
+            "Setting the heartbeat to {} during the restarts, so that tasks stay on their hosts. If this command is killed, run `{}`",
+            format_duration(self.slow),
+            self.by_hand()
+        ));
+        set(client, self.slow).await?;
+        let nodes = u32::try_from(client.nodes(&[]).await?.len()).unwrap_or(u32::MAX);
+        sleep(self.usual.max(PERIOD_PER_NODE * nodes) * 2).await;
+        Ok(())
+    }
+
+    /// Sets the usual value again, or tells the user how to do that.
+    pub(super) async fn restore(&self, client: &Client) {
+        let deadline = Instant::now() + RESTORE_MAX;
+        while let Err(error) = set(client, self.usual).await {
+            if Instant::now() >= deadline {
+                render::warn(&format!(
+                    "the heartbeat may still be slow: {}: run `{}`",
+                    error.message,
+                    self.by_hand()
+                ));
+                return;
+            }
+            sleep(PAUSE).await;
+        }
+        render::progress(&format!("The heartbeat is {} again", format_duration(self.usual)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_heartbeat_is_slowed_as_far_as_the_leases_allow() {
+        for (usual, lease, wanted) in [
+            (1_500, None, 10_000),
+            (20_000, None, 20_000),
+            (1_500, Some(600), 10_000),
+            (1_500, Some(30), 5_000),
+            (1_500, Some(10), 1_500),
+        ] {
+            let found = slowed(Duration::from_millis(usual), lease.map(Duration::from_secs));
+            assert_eq!(found, Duration::from_millis(wanted), "{usual} {lease:?}");
+        }
+    }
+}
