@@ -10,20 +10,20 @@ use libtest_mimic::Failed;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until};
 
-/// An earlier release. `.ci/releases` and `tests/run` have the same list.
+/// The level and the commit of each release.
+const RELEASES: &str = include_str!("../../../tests/releases.txt");
+
+/// An earlier release.
 pub(crate) struct Release {
-    commit: &'static str,
     level: u32,
     pub(crate) scenario: &'static str,
 }
 
 pub(crate) const LEVEL_4: Release = Release {
-    commit: "a49175c6",
     level: 4,
     scenario: "a cluster of the real release of level 4 is upgraded",
 };
 pub(crate) const LEVEL_5: Release = Release {
-    commit: "88a3591f",
     level: 5,
     scenario: "a cluster of the real release of level 5 is upgraded",
 };
@@ -32,7 +32,9 @@ impl Release {
     /// Its program, if the folder in `RSWARM_RELEASES` has it.
     pub(crate) fn program(&self) -> Option<PathBuf> {
         let folder = PathBuf::from(std::env::var_os("RSWARM_RELEASES")?);
-        folder.join(format!("rswarm-{}", self.commit)).canonicalize().ok()
+        let level = format!("{} ", self.level);
+        let commit = RELEASES.lines().find_map(|line| line.strip_prefix(&level))?;
+        folder.join(format!("rswarm-{commit}")).canonicalize().ok()
     }
 }
 
