@@ -167,9 +167,24 @@ pub(crate) struct Turn<'a> {
     /// How long a fault lasts, or when a step is interrupted. Zero: never.
     pub(crate) time: Duration,
     pub(crate) workload: Option<Workload>,
+    /// The event as it really happens; absent if it does nothing. Only this counts for known faults and for overlaps.
+    pub(crate) happened: Mutex<Option<Event>>,
 }
 
 impl Turn<'_> {
+    /// Records that the event does nothing.
+    pub(crate) fn skip(&self) {
+        *self.happened.lock() = None;
+    }
+
+    /// Records that the event does the work of another action or variant.
+    pub(crate) fn count_as(&self, action: &str, variant: &str) {
+        if let Some(event) = self.happened.lock().as_mut() {
+            action.clone_into(&mut event.action);
+            variant.clone_into(&mut event.variant);
+        }
+    }
+
     /// The host of the event if it is a manager, or else a manager that is well.
     fn desk(&self) -> &Host {
         if self.world.cluster.is_manager(self.host) {

@@ -27,7 +27,12 @@ const KNOWN: &[Known] = &[
     },
     Known {
         name: "copies leave out a disk that is mounted in a volume",
-        symptoms: &["backup-lacks-rows", "rows-are-gone", "loss-is-understated"],
+        symptoms: &[
+            "backup-lacks-rows",
+            "rows-are-gone",
+            "loss-is-understated",
+            "restore-has-no-effect",
+        ],
         subjects: &["bank_db"],
         during: &[],
         after: &["ledger-own-disk log"],
@@ -150,13 +155,14 @@ const KNOWN: &[Known] = &[
     Known {
         name: "a token owns each volume whose name begins like its stack",
         symptoms: &["token-reaches-outside"],
-        subjects: &["shop"],
+        subjects: &["shop_ledger"],
         during: &["tenant-strays volumes"],
         after: &[],
     },
 ];
 
-/// The name of the known fault that a violation in the last of these rounds shows.
+/// The name of the known fault that a violation in the last of these rounds shows. The rounds have the events as they
+/// really happened.
 pub(crate) fn name_of(violation: &Violation, rounds: &[Vec<Event>]) -> Option<&'static str> {
     let has =
         |events: &[Event], names: &[&str]| events.iter().any(|event| names.iter().any(|name| event.is(name)));

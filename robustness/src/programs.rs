@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The level of the first release, whose version does not name it.
+const FIRST_LEVEL: u32 = 4;
 /// The first level whose releases can run all workloads.
 const WORKLOAD_LEVEL: u32 = 5;
 
@@ -53,7 +55,7 @@ impl Programs {
     }
 }
 
-/// The middle number of the version of a program.
+/// The level of a program, which is the middle number of its version.
 fn level(program: &Path) -> io::Result<u32> {
     let failed =
         |cause: String| io::Error::other(format!("ask {} for its version: {cause}", program.display()));
@@ -61,5 +63,6 @@ fn level(program: &Path) -> io::Result<u32> {
     let text =
         String::from_utf8_lossy(&output.map_err(|error| failed(error.to_string()))?.stdout).into_owned();
     let level = text.split('.').nth(1).and_then(|number| number.parse().ok());
+    let level = level.map(|number: u32| number.max(FIRST_LEVEL));
     level.ok_or_else(|| failed(format!("it prints {text:?}")))
 }

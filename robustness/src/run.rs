@@ -114,10 +114,12 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
         for service in world.services() {
             scope.spawn(move || visit(world, service, is_running));
         }
+        let mut happened = Vec::new();
         for (index, events) in schedule.rounds.iter().enumerate() {
             world.cluster.note(&format!("round {}", index + 1));
-            let mut outcomes = Vec::new();
-            let rest = play_round(world, events, &mut outcomes, report);
+            let (mut outcomes, mut done) = (Vec::new(), Vec::new());
+            let rest = play_round(world, events, &mut outcomes, &mut done, report);
+            happened.push(done);
             // After a loss, a known fault would hide each further one.
             let has_lost = |outcome: &Outcome| {
                 outcome
@@ -125,7 +127,7 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
                     .is_err_and(|violation| violation.check == Check::NothingIsLost)
             };
             let is_spoiled = rest.is_err() || outcomes.iter().any(has_lost);
-            report.add(outcomes.into_iter().chain([rest]), &schedule.rounds[..=index]);
+            report.add(outcomes.into_iter().chain([rest]), &happened);
             if is_spoiled {
                 return Ok(());
             }
@@ -133,7 +135,7 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
         drop(running);
         world.cluster.note("the end");
         let end = backups::of_cluster(world, |_| Ok(())).and_then(|()| leftovers::after_removal(world));
-        report.add([end], &schedule.rounds);
+        report.add([end], &happened);
         Ok(())
     })
 }
@@ -199,8 +201,15 @@ fn visit(world: &World, service: &'static Service, is_running: &AtomicBool) {
     }
 }
 
-/// Adds the results of the events and the checks to `outcomes`. Fails if the cluster does not come to rest: no round can follow then.
-fn play_round(world: &World, events: &[Event], outcomes: &mut Vec<Outcome>, report: &mut Report) -> Outcome {
+/// Adds the results of the events and the checks to `outcomes`, and the events as they really happened to `done`. Fails if the cluster
+/// does not come to rest: no round can follow then.
+fn play_round(
+    world: &World,
+    events: &[Event],
+    outcomes: &mut Vec<Outcome>,
+    done: &mut Vec<Event>,
+    report: &mut Report,
+) -> Outcome {
     let events = events
         .iter()
         .map(|event| plan(world, event))
@@ -228,20 +237,15 @@ fn play_round(world: &World, events: &[Event], outcomes: &mut Vec<Outcome>, repo
         let queue = queue_of(planned);
         let _held = queue.is_some().then(|| queues[&queue].lock());
         let began = Instant::now();
-        let outcome = take_turn(&round, planned);
-        spans.lock().push((planned.action, began, Instant::now()));
+        let (outcome, event) = take_turn(&round, planned);
+        let span = event.map(|event| (event, began, Instant::now()));
+        spans.lock().extend(span);
         outcome
     });
     outcomes.extend(round.noticed.lock().drain(..).map(Err));
     let spans = spans.into_inner();
-    for (step, begin, end) in spans.iter().filter(|(action, ..)| !action.is_fault()) {
-        let faults = spans
-            .iter()
-            .filter(|(fault, from, to)| fault.is_fault() && from < end && begin < to);
-        report
-            .overlaps
-            .extend(faults.map(|(fault, ..)| (step.name, fault.name)));
-    }
+    report.overlaps.extend(overlaps(&spans));
+    done.extend(spans.into_iter().map(|(event, ..)| event));
 
     let rest = rest::comes(world);
     report.stalled_rounds += usize::from(world.patience.has_stalled_since(round.began));
@@ -253,6 +257,20 @@ fn play_round(world: &World, events: &[Event], outcomes: &mut Vec<Outcome>, repo
         world.attempt(world.manager(), &line)?;
     }
     Ok(())
+}
+
+/// The names of each step and each fault that were under way at the same time.
+fn overlaps(spans: &[(Event, Instant, Instant)]) -> Vec<(&'static str, &'static str)> {
+    let (faults, steps): (Vec<_>, Vec<_>) = spans
+        .iter()
+        .filter_map(|(event, from, to)| Some((catalogue::action_of(event)?, *from, *to)))
+        .partition(|(action, ..)| action.is_fault());
+    let mut pairs = Vec::new();
+    for (step, begin, end) in steps {
+        let met = faults.iter().filter(|(_, from, to)| *from < end && begin < *to);
+        pairs.extend(met.map(|(fault, ..)| (step.name, fault.name)));
+    }
+    pairs
 }
 
 fn is_trouble(planned: &Planned) -> bool {
@@ -267,7 +285,8 @@ fn queue_of(planned: &Planned) -> Option<String> {
     }
 }
 
-fn take_turn(round: &Round, planned: &Planned) -> Outcome {
+/// Runs an event, and also returns it as it really happened.
+fn take_turn(round: &Round, planned: &Planned) -> (Outcome, Option<Event>) {
     let Planned { event, action, host } = *planned;
     let time = Duration::from_secs(event.seconds.into());
     let turn = Turn {
@@ -277,14 +296,16 @@ fn take_turn(round: &Round, planned: &Planned) -> Outcome {
         variant: &event.variant,
         time,
         workload: action.workload,
+        happened: Mutex::new(Some(event.clone())),
     };
-    if !is_trouble(planned) {
-        return (action.run)(&turn);
+    if is_trouble(planned) {
+        round.world.troubled.lock().insert(host.number);
     }
-    round.world.troubled.lock().insert(host.number);
     let outcome = (action.run)(&turn);
-    round.world.troubled.lock().remove(&host.number);
-    outcome
+    if is_trouble(planned) {
+        round.world.troubled.lock().remove(&host.number);
+    }
+    (outcome, turn.happened.into_inner())
 }
 
 /// Finds the action and the host of an event.

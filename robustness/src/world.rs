@@ -1,6 +1,7 @@
 //! One run while it lasts: the cluster, the record of its clients, and what the steps so far let the checks expect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -32,14 +33,35 @@ pub(crate) struct Answers {
     is_doubtful: bool,
 }
 
+/// A snapshot of the ledger, and the return to it.
+#[derive(Debug, Clone)]
+pub(crate) struct Restore {
+    /// The start of the command for the snapshot.
+    pub(crate) began: Instant,
+    /// A time after the snapshot and before the restore.
+    pub(crate) between: Range<Instant>,
+    /// The end of the restore. Absent if its command has failed: it may have its effect at any later time.
+    pub(crate) ended: Option<Instant>,
+}
+
+impl Restore {
+    pub(crate) fn may_undo(&self, write: &Request) -> bool {
+        write.ended >= self.began && self.ended.is_none_or(|ended| write.began <= ended)
+    }
+
+    pub(crate) fn must_undo(&self, write: &Request) -> bool {
+        self.ended.is_some() && self.between.contains(&write.began) && self.between.contains(&write.ended)
+    }
+}
+
 /// What the checks expect when the cluster is at rest.
 #[derive(Debug, Default)]
 pub(crate) struct Expected {
     pub(crate) facts: BTreeMap<(&'static str, &'static str), Answers>,
     /// The workloads for which a command has failed in this round.
     pub(crate) failed: BTreeSet<Workload>,
-    /// Since then, a restore in this round may have undone the writes to the ledger.
-    pub(crate) restored_to: Option<Instant>,
+    /// The restores of the ledger in this round.
+    pub(crate) restores: Vec<Restore>,
     /// ID and start of the newest backup of the ledger.
     pub(crate) backup: Option<(String, Instant)>,
     /// The times of the losses that the managers have reported in earlier rounds.
@@ -73,7 +95,7 @@ impl Expected {
             .values_mut()
             .for_each(|answers| answers.is_doubtful = false);
         self.failed.clear();
-        self.restored_to = None;
+        self.restores.clear();
     }
 }
 
@@ -221,6 +243,36 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restore_undoes_only_the_writes_of_its_own_time() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        // The end of the restore, the start of a write of one second, and whether the write may and must be gone.
+        for (ended, began, wanted) in [
+            (Some(9), 0, (false, false)),
+            (Some(9), 2, (true, false)),
+            (Some(9), 4, (true, true)),
+            (Some(9), 8, (true, false)),
+            (Some(9), 10, (false, false)),
+            (None, 4, (true, false)),
+            (None, 10, (true, false)),
+        ] {
+            let restore = Restore {
+                began: at(2),
+                between: at(3)..at(6),
+                ended: ended.map(at),
+            };
+            let write = Request {
+                number: 0,
+                began: at(began),
+                ended: at(began + 1),
+                answer: crate::clients::Answer::Silence,
+            };
+            let found = (restore.may_undo(&write), restore.must_undo(&write));
+            assert_eq!(found, wanted, "{ended:?} {began}");
+        }
+    }
 
     #[test]
     fn a_failed_command_may_have_had_its_effect() {

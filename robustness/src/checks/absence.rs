@@ -49,6 +49,24 @@ pub(crate) fn of_a_daemon(turn: &Turn) -> Outcome {
     }
 }
 
+/// Each service answers through each host while a daemon is away. The check of the clients sees only refusals, and no silence.
+pub(crate) fn spares_the_services(turn: &Turn) -> Outcome {
+    let (world, events) = (turn.world, &turn.round.events);
+    for service in world.services() {
+        let is_busy = (events.iter()).any(|planned| planned.action.workload == Some(service.workload));
+        if is_busy || service.keeps == Keeps::FencedRows {
+            continue;
+        }
+        world.patience.until(|| {
+            if !is_alone(turn) {
+                return Ok(());
+            }
+            rest::serves(world, service, world.cluster.nodes())
+        })?;
+    }
+    Ok(())
+}
+
 /// Other hosts take over the services that keep nothing, and the database that has standbys.
 pub(crate) fn of_a_host(turn: &Turn) -> Outcome {
     let world = turn.world;

@@ -56,10 +56,14 @@ pub(crate) fn are_there(round: &Round, service: &Service) -> Outcome {
         .excused_rows
         .lock()
         .extend(lost.iter().map(|write| (service.name, write.number)));
-    let mut reported = None;
+    let (mut reported, mut kept) = (None, 0);
     if service.keeps == Keeps::FencedRows {
-        let restored_to = world.expected.lock().restored_to;
-        lost.retain(|write| restored_to.is_none_or(|moment| write.ended < moment));
+        let restores = world.expected.lock().restores.clone();
+        // The lost writes are excused by now, so an empty file lacks exactly the writes that are there.
+        let present = missing(world, service.name, "", now);
+        let must_be_gone = |write: &&Request| restores.iter().any(|restore| restore.must_undo(write));
+        kept = present.iter().filter(must_be_gone).count();
+        lost.retain(|write| !restores.iter().any(|restore| restore.may_undo(write)));
         reported = reported_loss(world)?;
     }
     // Each failover loses the last writes of one server.
@@ -79,6 +83,11 @@ pub(crate) fn are_there(round: &Round, service: &Service) -> Outcome {
             }
             None => return Err(Check::NothingIsLost.broken("rows-are-gone", service.name, detail)),
         }
+    }
+    // A failover may bring back a copy from before the restore.
+    if kept > 0 && round.troubles() == 0 {
+        let detail = format!("{kept} writes from after the snapshot are still there");
+        return Err(Check::SuccessHasItsEffect.broken("restore-has-no-effect", service.name, detail));
     }
     Ok(())
 }

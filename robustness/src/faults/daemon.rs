@@ -42,7 +42,7 @@ fn away(turn: &Turn) -> Outcome {
         _ => stop(turn),
     }
     sleep(turn.time);
-    let checked = absence::of_a_daemon(turn);
+    let checked = absence::of_a_daemon(turn).and_then(|()| absence::spares_the_services(turn));
     if turn.variant == "frozen" {
         turn.note("# systemctl kill --kill-whom=main -s CONT rswarm");
         turn.host.resume();
@@ -61,6 +61,7 @@ fn stop(turn: &Turn) {
 fn older_copy(turn: &Turn) -> Outcome {
     let world = turn.world;
     if turn.round.troubles() > 1 || !turn.round.keeps_quorum() {
+        turn.skip();
         return Ok(());
     }
     stop(turn);

@@ -73,12 +73,11 @@ fn damage(turn: &Turn) -> Outcome {
             "touch -r table $SRV/time && printf A | dd of=table conv=notrunc status=none && touch -r $SRV/time table"
         }
     };
-    turn.world
-        .attempt(
-            turn.host,
-            &format!("cd $DATA/volumes/{VOLUME}/copy/files && {change}"),
-        )
-        .map(drop)
+    let line = format!("cd $DATA/volumes/{VOLUME}/copy/files && {change}");
+    if !turn.world.attempt(turn.host, &line)?.ok() {
+        turn.skip();
+    }
+    Ok(())
 }
 
 /// The folder of the backups is empty, as a mount point without its file server is.

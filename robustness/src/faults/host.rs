@@ -84,6 +84,7 @@ fn clone(turn: &Turn) -> Outcome {
     let (world, spare) = (turn.world, turn.world.cluster.spare());
     // While the worker is away, its clone is as good as the worker at a new address.
     if turn.round.troubles() > 0 {
+        turn.skip();
         return Ok(());
     }
     let _held = world.spare.lock();

@@ -115,6 +115,7 @@ fn rejoin(turn: &Turn) -> Outcome {
     let (world, name) = (turn.world, &turn.host.name);
     // Other work may put data on the node, which the operator would have to look after.
     if turn.round.events.len() > 1 {
+        turn.count_as("node-drain", "");
         return drain(turn);
     }
     let is_drained = turn
@@ -137,12 +138,15 @@ fn demote(turn: &Turn) -> Outcome {
         .iter()
         .find(|host| host.number != turn.host.number)
     else {
+        turn.skip();
         return Ok(());
     };
     // With a second trouble, the operator would give up the quorum.
     if turn.round.troubles() == 1 {
         world.attempt(other, &format!("rswarm node demote {name}"))?;
         world.insist(other, &format!("sleep 2; rswarm node promote {name}"))?;
+    } else {
+        turn.skip();
     }
     Ok(())
 }

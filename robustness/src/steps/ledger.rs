@@ -1,13 +1,13 @@
 //! Steps on the database and its volume: updates, moves, snapshots, backups, and disks of its own.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::{backups, rest};
 use crate::cluster::{last_words, text};
 use crate::violation::{Check, Outcome};
 use crate::workloads::{VOLUME, Workload};
-use crate::world::VERSION;
+use crate::world::{Restore, VERSION};
 
 const LEDGER: Action = Action {
     workload: Some(Workload::Ledger),
@@ -96,7 +96,10 @@ fn move_volume(turn: &Turn) -> Outcome {
             world.insist(turn.host, "touch bank.conf")?;
             outcome
         }
-        _ => turn.attempt(&line).map(drop),
+        _ => {
+            turn.count_as("ledger-move", "plain");
+            turn.attempt(&line).map(drop)
+        }
     }
 }
 
@@ -116,8 +119,14 @@ fn restore(turn: &Turn) -> Outcome {
         .attempt(&format!("rswarm volume snapshot {VOLUME} {id}"))?
         .ok()
     {
-        turn.world.expected.lock().restored_to.get_or_insert(began);
-        turn.attempt(&format!("sleep 1; rswarm volume restore {VOLUME} {id}"))?;
+        let taken = Instant::now();
+        let output = turn.attempt(&format!("sleep 1; rswarm volume restore {VOLUME} {id}"))?;
+        let restore = Restore {
+            began,
+            between: taken..taken + Duration::from_secs(1),
+            ended: output.ok().then(Instant::now),
+        };
+        turn.world.expected.lock().restores.push(restore);
     }
     Ok(())
 }
@@ -145,6 +154,7 @@ fn redeploy(turn: &Turn) -> Outcome {
 /// Stops the database, puts its files or only its log on a new disk, and starts it again.
 fn own_disk(turn: &Turn) -> Outcome {
     if turn.round.troubles() > 0 {
+        turn.skip();
         return Ok(());
     }
     let world = turn.world;

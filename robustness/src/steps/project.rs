@@ -109,6 +109,9 @@ fn up_again(turn: &Turn) -> Outcome {
 
 /// Runs `up` in the clone of the project on any manager. It may be refused.
 fn up_elsewhere(turn: &Turn) -> Outcome {
+    if turn.host.number == turn.world.cluster.first().number {
+        turn.count_as("project-up", "release");
+    }
     let version = turn.world.fresh();
     forget_edits(turn);
     turn.change(

@@ -37,31 +37,46 @@ fn deploy(turn: &Turn) -> Outcome {
 
 /// The token names objects of other stacks. Each command must fail.
 fn stray(turn: &Turn) -> Outcome {
-    let mut lines = Vec::new();
+    // A token that can do nothing would pass. A trouble may close its port.
+    let permitted = format!("{WITH_TOKEN} rswarm service inspect shop_web");
+    if turn.round.troubles() == 0 {
+        turn.insist(&permitted)?;
+    } else if !turn.attempt(&permitted)?.ok() {
+        turn.skip();
+        return Ok(());
+    }
     if turn.variant == "volumes" {
         for volume in [VOLUME, "notes_store"] {
             let verbs = ["inspect --cluster", "history", "snapshot", "move"];
-            lines.extend(verbs.map(|verb| format!("volume {verb} {volume}")));
+            try_all(turn, volume, &verbs.map(|verb| format!("volume {verb} {volume}")))?;
         }
-    } else {
-        for service in ["site_web", "bank_db", "notes_db"] {
-            let verbs = [
-                "inspect",
-                "logs",
-                "history",
-                "update -d --force",
-                "rollback -d",
-                "rm",
-            ];
-            lines.extend(verbs.map(|verb| format!("service {verb} {service}")));
-            lines.push(format!("exec {service}.1 /app copy /app /copy"));
-        }
+        return Ok(());
     }
+    for service in ["site_web", "bank_db", "notes_db"] {
+        let verbs = [
+            "inspect",
+            "logs",
+            "history",
+            "update -d --force",
+            "rollback -d",
+            "rm",
+        ];
+        let mut lines = Vec::from(verbs.map(|verb| format!("service {verb} {service}")));
+        lines.push(format!("exec {service}.1 /app copy /app /copy"));
+        try_all(turn, service, &lines)?;
+    }
+    Ok(())
+}
+
+/// Notes the first command that succeeds on a foreign object. The later ones would change the object, which no check excuses.
+fn try_all(turn: &Turn, object: &str, lines: &[String]) -> Outcome {
     for line in lines {
         let output = turn.attempt(&format!("{WITH_TOKEN} rswarm {line}"))?;
         if output.ok() {
             let detail = format!("{line}: {}", last_words(&output));
-            return Err(Check::StrangersStayOutside.broken("token-reaches-outside", "shop", detail));
+            let violation = Check::StrangersStayOutside.broken("token-reaches-outside", object, detail);
+            turn.round.noticed.lock().push(violation);
+            break;
         }
     }
     Ok(())
