@@ -22,6 +22,9 @@ pub struct DataplaneConfig {
 }
 
 impl DataplaneConfig {
+    /// The name of a dataplane that only tries out the kernel. It has no overlay, so it can exist beside the dataplane of a daemon.
+    pub const TRIAL_NAME: &str = "doctor";
+
     /// The file of the dataplane's namespace.
     pub(crate) fn dataplane_namespace(&self) -> PathBuf {
         self.state_dir.join("dataplane")

@@ -91,7 +91,7 @@ fn make_table(
 /// Creates the nftables table in the host's namespace for one address family.
 pub(crate) fn make_host_table(tables: &mut Socket, uplink: &Uplink, family: Family) -> Result<(), NetError> {
     let dataplane = uplink.addresses(family).1;
-    let rules = || tables::host_rules(&uplink.table, &uplink.host_end, dataplane);
+    let rules = || tables::host_rules(&uplink.table, &uplink.host_end, dataplane, uplink.has_overlay);
     make_table(
         tables,
         (family, &uplink.table),

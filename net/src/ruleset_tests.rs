@@ -47,12 +47,24 @@ fn opening(uplink: &Uplink, family: i32, (table, name): (&str, &str), hook: Hook
     nft::accept_interface(&chain, &uplink.host_end, &firewall::comment(uplink))
 }
 
+fn host_table(uplink: &Uplink, family: Family) -> Batch {
+    let dataplane = uplink.addresses(family).1;
+    host_rules(&uplink.table, &uplink.host_end, dataplane, uplink.has_overlay)
+}
+
+#[test]
+fn a_trial_dataplane_leaves_the_packets_between_hosts_alone() {
+    let table = host_table(&Uplink::of(crate::DataplaneConfig::TRIAL_NAME), Family::V4);
+    let rules = table.listing();
+    assert!(!rules.contains("4789") && !rules.contains("4790"), "{rules}");
+}
+
 #[test]
 fn the_rulesets_are_as_reviewed() {
     // The addresses of the link follow from this name.
     let uplink = Uplink::of("example");
     let dataplane = |family| dataplane_rules(&uplink.dataplane_end, uplink.dataplane_addresses(family));
-    let host = |family| host_rules(&uplink.table, &uplink.host_end, uplink.addresses(family).1);
+    let host = |family| host_table(&uplink, family);
     let files = [
         ("dataplane-ipv4", DATAPLANE, vec![dataplane(Family::V4)]),
         ("dataplane-ipv6", DATAPLANE, vec![dataplane(Family::V6)]),

@@ -18,7 +18,7 @@ use runtime::{ContainerConfig, Runtime, RuntimeConfig};
 use super::checks::{DaemonFacts, Facts};
 use super::daemon_facts;
 
-/// Name of the test container, its cgroup and its dataplane.
+/// Name of the test container and its cgroup.
 const NAME: &str = "doctor";
 /// Data folder of a daemon that was given no other.
 const DATA_DIR: &str = "/var/lib/rswarm";
@@ -170,7 +170,7 @@ async fn container() -> Result<Duration, String> {
 async fn network() -> Result<Vec<String>, String> {
     let folder = tempfile::tempdir().map_err(|e| format!("cannot create a temporary folder: {e}"))?;
     let config = DataplaneConfig {
-        name: NAME.into(),
+        name: DataplaneConfig::TRIAL_NAME.into(),
         state_dir: folder.path().to_owned(),
         upstream: Vec::new(),
         encryption: Encryption::Auto,

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::config::DataplaneConfig;
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
 use crate::stable_hash::stable_hash;
@@ -36,6 +37,8 @@ pub(crate) struct Uplink {
     pub(crate) dataplane_end: String,
     /// The nftables tables in the host's namespace.
     pub(crate) table: String,
+    /// Whether packets of other hosts may use this link.
+    pub(crate) has_overlay: bool,
     hash: u32,
 }
 
@@ -50,6 +53,7 @@ impl Uplink {
             host_end: format!("rs-{name}"),
             dataplane_end: "uplink".into(),
             table: format!("rswarm-{name}"),
+            has_overlay: name != DataplaneConfig::TRIAL_NAME,
             hash,
         }
     }

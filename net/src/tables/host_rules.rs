@@ -31,13 +31,14 @@ const SOURCE: &str = "post";
 
 /// Creates the host's nftables table for the address family of `dataplane`.
 ///
-/// `uplink` is the host's interface to the dataplane, and `dataplane` is the address of the dataplane on this link.
-pub(crate) fn host_rules(table: &str, uplink: &str, dataplane: IpAddr) -> Batch {
+/// `uplink` is the host's interface to the dataplane, and `dataplane` is the address of the dataplane on this link. Without
+/// `has_overlay`, the table leaves the packets between hosts alone: they belong to another dataplane.
+pub(crate) fn host_rules(table: &str, uplink: &str, dataplane: IpAddr, has_overlay: bool) -> Batch {
     let family = Family::of(dataplane);
     let mut b = Batch::new(family, table);
     b.create_table();
     sets::declare(&mut b, &sets::host_shapes(family));
-    filter_early(&mut b, uplink, dataplane);
+    filter_early(&mut b, uplink, dataplane, has_overlay);
     let name_bytes = u32::try_from(libc::IFNAMSIZ).unwrap_or(16);
     b.set(NOT_ROUTED, name_bytes, None);
     b.base_chain(FORWARDED, &filter_hook(libc::NF_INET_FORWARD, 0));
@@ -127,12 +128,12 @@ fn rewrite_sources(b: &mut Batch, uplink: &str, dataplane: IpAddr) {
 ///
 /// VXLAN and WireGuard packets are accepted only from hosts of the cluster. They are not tracked, because the packets inside
 /// them are tracked already.
-fn filter_early(b: &mut Batch, uplink: &str, dataplane: IpAddr) {
+fn filter_early(b: &mut Batch, uplink: &str, dataplane: IpAddr, has_overlay: bool) {
     let family = Family::of(dataplane);
     b.base_chain(RECEIVED, &filter_hook(libc::NF_INET_PRE_ROUTING, BEFORE_TRACKING));
     b.base_chain(SENT, &filter_hook(libc::NF_INET_LOCAL_OUT, BEFORE_TRACKING));
     // Hosts reach each other over IPv4.
-    if family == Family::V4 {
+    if has_overlay && family == Family::V4 {
         let from_strangers = [source(family, W0), is_not_in(HOST_PEERS, W0), Expression::Drop];
         for is_for_port in [is_for_udp_port(VXLAN_PORT), is_for_udp_port_in(CHOSEN_PORT)] {
             b.rule(
@@ -157,7 +158,7 @@ fn filter_early(b: &mut Batch, uplink: &str, dataplane: IpAddr) {
     if family == Family::V4 {
         for chain in [RECEIVED, SENT] {
             let untracked = [Expression::NotTracked, Expression::Accept];
-            for port in [VXLAN_PORT, WIREGUARD_PORT] {
+            for port in [VXLAN_PORT, WIREGUARD_PORT].into_iter().filter(|_| has_overlay) {
                 b.rule(chain, &[&is_for_udp_port(port)[..], &untracked].concat());
             }
             // The kernel may also give a chosen port to outgoing connections, whose answers must be tracked.
