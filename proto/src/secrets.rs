@@ -202,7 +202,7 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
-        repeated_version, owner, job, tally, is_asleep
+        repeated_version, owner, job, tally, is_asleep, oldest_revision
     }
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }

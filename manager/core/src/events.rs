@@ -277,6 +277,7 @@ mod tests {
             repeated_version: 0,
             origin: None,
             history: Vec::new(),
+            oldest_revision: 0,
             update: None,
             scaled: None,
             is_asleep: false,

@@ -466,6 +466,27 @@ fn history_is_bounded_in_number_and_size() {
 }
 
 #[test]
+fn the_leader_names_the_revisions_that_stay() {
+    let mut sim = Sim::new(1);
+    sim.create(spec("a", 0));
+    sim.update(image("b"));
+    sim.update(image("c"));
+    assert_eq!(sim.web().oldest_revision, 1);
+    // A leader of another release finds that fewer revisions fit.
+    let mut txn = admit::update_service(&sim.state, "web", None, spec("d", 0), sim.now)
+        .expect("admitted")
+        .txn;
+    for action in &mut txn.actions {
+        if let Action::Put(Object::Service(service)) = action {
+            std::sync::Arc::make_mut(service).oldest_revision = 3;
+        }
+    }
+    sim.commit(txn);
+    let numbers: Vec<u64> = sim.web().history.iter().map(|r| r.number).collect();
+    assert_eq!(numbers, [3]);
+}
+
+#[test]
 fn after_two_bad_changes_a_rollback_returns_to_the_working_spec() {
     let mut sim = Sim::new(2);
     let mut web = spec("a", 2);

@@ -38,6 +38,9 @@ pub struct Service {
     /// Earlier specs of the service, oldest first; see [`Service::push_revision`]. The managers add them when they
     /// apply a log entry, so transactions leave this field empty.
     pub history: Vec<Arc<Revision>>,
+    /// The history has no revision below this number. The leader names it, because sizes differ between releases. 0: the spec was
+    /// written below [`Level::SHARED_SPECS`](crate::Level::SHARED_SPECS).
+    pub oldest_revision: u64,
     /// Progress of the last rollout; absent: the service had no rollout.
     pub update: Option<UpdateStatus>,
     /// The last change of the number of replicas by autoscaling; absent: there was none.
@@ -105,6 +108,7 @@ impl Service {
             repeated_version: 0,
             origin: None,
             history: Vec::new(),
+            oldest_revision: 0,
             update: None,
             job: None,
             scaled: None,
@@ -113,10 +117,14 @@ impl Service {
         }
     }
 
-    /// Adds a replaced spec to the history of the service. The oldest specs are removed if there are more than
-    /// [`REVISIONS_MAX`] specs or [`REVISIONS_BYTES`] bytes.
+    /// Adds a replaced spec to the history of the service, and removes the specs before [`Service::oldest_revision`]. Without
+    /// that number, the oldest specs are removed if there are more than [`REVISIONS_MAX`] specs or [`REVISIONS_BYTES`] bytes.
     pub fn push_revision(&mut self, revision: Revision) {
         self.history.push(Arc::new(revision));
+        if self.oldest_revision > 0 {
+            self.history.retain(|r| r.number >= self.oldest_revision);
+            return;
+        }
         let mut bytes = 0;
         let fit = (self.history.iter().rev().take(REVISIONS_MAX))
             .take_while(|r| {

@@ -28,7 +28,7 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep;
+        is_asleep, oldest_revision;
         origin: made
     }
     write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }

@@ -183,6 +183,22 @@ fn remembering(object: Object, was: Option<&Object>) -> Object {
     Object::Service(Arc::new(service))
 }
 
+/// Lets a service with a new spec name the oldest revision that stays in its history. Only the leader calls this, so that all
+/// managers keep the same revisions, whatever sizes their releases compute.
+pub(super) fn naming_oldest_revision(mut object: Object, was: Option<&Object>) -> Object {
+    if let (Object::Service(new), Some(Object::Service(old))) = (&mut object, was)
+        && new.spec_version != old.spec_version
+    {
+        let new = Arc::make_mut(new);
+        new.oldest_revision = 0;
+        let trial = remembering(Object::Service(Arc::new(new.clone())), was);
+        if let Object::Service(trial) = trial {
+            new.oldest_revision = trial.history.first().map_or(new.spec_version, |r| r.number);
+        }
+    }
+    object
+}
+
 /// Sets [`Task::fence`] of a new task to the index of the log entry that creates it. Later versions of the task keep
 /// this value.
 fn fenced(object: Object, was: Option<&Object>, index: u64) -> Object {

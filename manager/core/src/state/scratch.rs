@@ -9,6 +9,7 @@ use model::spec::{Labels, ServiceSpec, TaskSpec};
 use model::{Level, ServiceId, TaskId};
 
 use super::State;
+use super::apply::naming_oldest_revision;
 use super::budget::Budget;
 use super::stack_history::{self, Occasion};
 use crate::txn::{Action, Change, Txn};
@@ -186,6 +187,7 @@ impl Scratch {
             actions: Vec::with_capacity(self.touched.len()),
         };
         let mut deletes = Vec::new();
+        let names_revisions = self.origin.level() >= Level::SHARED_SPECS;
         for (key, Touched { was, is, .. }) in self.touched {
             if is_same(was.as_ref(), is.as_ref()) {
                 continue;
@@ -198,7 +200,12 @@ impl Scratch {
                     txn.actions
                         .insert(0, Action::Put(Object::Stack(Arc::new(logged))));
                 }
-                Some(object) => txn.actions.push(Action::Put(without_history(object))),
+                Some(mut object) => {
+                    if names_revisions {
+                        object = naming_oldest_revision(object, was.as_ref());
+                    }
+                    txn.actions.push(Action::Put(without_history(object)));
+                }
                 None => deletes.push(Action::Delete(key)),
             }
         }
