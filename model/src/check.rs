@@ -27,7 +27,7 @@ pub use network::{added_subnets, network, overlap, predefined_network};
 pub use placement::is_label;
 pub use route::{cannot_answer, host as route_host, routes};
 pub use route_claims::RouteClaims;
-pub use service::{reserved_label, service};
+pub use service::{GROWTH_BYTES_MAX, changed_service, reserved_label, service};
 pub use stack::{StackObject, stack};
 
 /// Maximum number of problems that one check returns.
@@ -169,10 +169,14 @@ impl<'a> Problems<'a> {
 
     /// Bounds the sum of all fields, also of those without a limit of their own.
     fn check_size(&mut self, spec: &impl EncodedSize) {
+        self.check_size_within(spec, SPEC_BYTES_MAX);
+    }
+
+    fn check_size_within(&mut self, spec: &impl EncodedSize, bytes_max: usize) {
         let bytes = spec.encoded_size();
-        if bytes > SPEC_BYTES_MAX {
+        if bytes > bytes_max {
             self.add(SpecPart::Name, format!(
-                "its settings have {bytes} bytes together, but at most {SPEC_BYTES_MAX} are allowed: use fewer or shorter labels, options and variables"
+                "its settings have {bytes} bytes together, but at most {bytes_max} are allowed: use fewer or shorter labels, options and variables"
             ));
         }
     }

@@ -138,3 +138,31 @@ fn very_many_copies_of_a_spec_need_the_level_at_which_tasks_share_it() {
     sim.write_at(Level::SHARED_SPECS);
     assert!(scale(&sim).is_ok());
 }
+
+#[test]
+fn a_stored_service_above_the_limits_may_change_but_not_grow() {
+    let sized = |replicas: u32, more: usize| {
+        let mut web = large("web", replicas);
+        let variable = |n: usize| format!("MORE{n}={}", "x".repeat(100_000));
+        web.task.container.env.extend((0..more).map(variable));
+        web
+    };
+    let mut sim = with_small_entries();
+    add(&mut sim, large("web", 0));
+    // An earlier release has admitted this spec.
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    let mut stored = sized(100, 1);
+    let label = |n: usize| (format!("label{n}"), "x".repeat(16_000));
+    stored.labels.extend((0..300).map(label));
+    scratch.edit_service(sim.web().id, |s| s.spec = Arc::new(stored.clone()));
+    let txn = scratch.into_txn();
+    sim.commit(txn);
+    for (replicas, more, is_admitted) in [(100, 1, true), (99, 1, true), (101, 1, false), (1, 2, false)] {
+        let mut web = sized(replicas, more);
+        web.labels.clone_from(&stored.labels);
+        web.task.container.image = "a-longer-name".into();
+        let made = admit::update_service(&sim.state, "web", None, web, sim.now);
+        assert_eq!(made.is_ok(), is_admitted, "{replicas} {more}: {:?}", made.err());
+    }
+    assert!(admit::scale_services(&sim.state, &[("web".into(), 99)]).is_ok());
+}

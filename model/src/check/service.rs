@@ -7,6 +7,7 @@ use super::{
     PROBLEMS_MAX, Problems, SpecPart, SpecProblem, container, duration, endpoint, health, job, placement,
     route,
 };
+use crate::fields::{EncodedSize, SPEC_BYTES_MAX};
 use crate::object::Cluster;
 use crate::spec::{
     ATTACHMENT_LABEL, Autoscale, CPU_MIN, FailureAction, GenericResources, Hook, KINDS_MAX, MEMORY_MIN,
@@ -26,6 +27,8 @@ const RESTARTS_MAX: u64 = Cluster::HISTORY_MAX as u64 - 1;
 const REQUESTS_MAX: u32 = 1_000_000;
 /// Shortest idle time before a service falls asleep. The leader needs several reports of all nodes to see that it is idle.
 const IDLE_AFTER_MIN: Duration = Duration::from_secs(5);
+/// Maximum growth in one change of a stored spec that is above a limit already, in bytes. It is room for a new image or variable.
+pub const GROWTH_BYTES_MAX: usize = 64 << 10;
 
 /// Refuses the label by which nodes recognize the connection of a single container to a network. A task with this label
 /// would start no container.
@@ -46,6 +49,19 @@ pub fn reserved_label(spec: &ServiceSpec) -> Vec<SpecProblem> {
 
 /// Checks the parts of a service spec that do not depend on the state.
 pub fn service(spec: &ServiceSpec) -> Vec<SpecProblem> {
+    service_within(spec, SPEC_BYTES_MAX)
+}
+
+/// The same as [`service()`] for a spec that replaces `stored`. An earlier release may have admitted a larger spec, which must stay
+/// changeable.
+pub fn changed_service(spec: &ServiceSpec, stored: &ServiceSpec) -> Vec<SpecProblem> {
+    match stored.encoded_size() {
+        bytes if bytes > SPEC_BYTES_MAX => service_within(spec, bytes + GROWTH_BYTES_MAX),
+        _ => service(spec),
+    }
+}
+
+fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecProblem> {
     let mut problems = Problems::of("service", &spec.name);
     let out = &mut problems;
     out.check_name_and_labels(&spec.labels);
@@ -99,7 +115,7 @@ pub fn service(spec: &ServiceSpec) -> Vec<SpecProblem> {
     route::check(spec, out);
     route::allow_from(spec, out);
     out.note(SpecPart::Log, template::check_log_driver(&spec.task.log));
-    out.check_size(spec);
+    out.check_size_within(spec, bytes_max);
     problems.all
 }
 

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use model::check::GROWTH_BYTES_MAX;
 use model::fields::EncodedSize;
 use model::object::{Node, TunnelKey};
-use model::spec::ServiceSpec;
+use model::spec::{ServiceMode, ServiceSpec};
 use model::{Level, NodeId};
 
 use super::{Refusal, RefusalKind};
@@ -63,15 +64,36 @@ pub fn has(state: &State, level: Level, subject: &str) -> Result<(), Refusal> {
     Err(Refusal::new(RefusalKind::InUse, message))
 }
 
-/// Refuses a number of replicas whose copies of the spec would flood the log and the snapshots.
+/// Refuses a number of replicas whose copies of the spec would flood the log and the snapshots. If those of the `stored` spec do so
+/// already, only growth is refused.
 ///
 /// # Errors
 /// As for [`require`].
-pub(super) fn check_copies(state: &State, spec: &ServiceSpec, replicas: u32) -> Result<(), Refusal> {
+pub(super) fn check_copies(
+    state: &State,
+    spec: &ServiceSpec,
+    stored: Option<&ServiceSpec>,
+) -> Result<(), Refusal> {
     /// Maximum size of the specs in the tasks of a service, in bytes. A list of its tasks is at most this large.
     const COPIES_MAX: usize = 200 << 20;
-    let bytes = spec.encoded_size();
-    if bytes.saturating_mul(replicas as usize) <= COPIES_MAX {
+    let measure = |spec: &ServiceSpec| {
+        let replicas = match spec.mode {
+            ServiceMode::Replicated { replicas } => {
+                replicas.max(spec.autoscale.as_ref().map_or(0, |rule| rule.max)) as usize
+            }
+            ServiceMode::ReplicatedJob { completions, .. } => completions as usize,
+            ServiceMode::Global | ServiceMode::GlobalJob => state.node_count(),
+        };
+        (replicas, spec.encoded_size())
+    };
+    let (replicas, bytes) = measure(spec);
+    let (old_replicas, old_bytes) = stored.map_or((0, 0), measure);
+    let (total, old_total) = (
+        bytes.saturating_mul(replicas),
+        old_bytes.saturating_mul(old_replicas),
+    );
+    let is_small_change = replicas <= old_replicas && bytes <= old_bytes + GROWTH_BYTES_MAX;
+    if total <= COPIES_MAX.max(old_total) || (old_total > COPIES_MAX && is_small_change) {
         return Ok(());
     }
     let what = format!(

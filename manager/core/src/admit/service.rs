@@ -73,6 +73,7 @@ pub(super) fn insert(
 ) -> Result<ServiceId, Refusal> {
     spec.routes.iter_mut().for_each(Route::normalize);
     validate::service(&spec)?;
+    level::check_copies(scratch, &spec, None)?;
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
@@ -219,14 +220,6 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     }
     check_level_of_nodes(state, spec)?;
     level::check_project_fields(state, spec)?;
-    if let ServiceMode::Replicated { replicas }
-    | ServiceMode::ReplicatedJob {
-        completions: replicas,
-        ..
-    } = spec.mode
-    {
-        level::check_copies(state, spec, replicas)?;
-    }
     route::check_level(state, spec)?;
     if spec.autoscale.is_some() {
         let what = format!("service {}: autoscale", spec.name);
@@ -436,7 +429,8 @@ pub(super) fn change(
     let named = (Kind::Service, service.spec.name.as_str());
     owner::keep(scratch, Key::Service(id), named, &mut spec.labels, warnings)?;
     spec.routes.iter_mut().for_each(Route::normalize);
-    validate::service(&spec)?;
+    validate::passes(check::changed_service(&spec, &service.spec))?;
+    level::check_copies(scratch, &spec, Some(&*service.spec))?;
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
@@ -550,7 +544,11 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
                 service.spec.name
             )));
         }
-        level::check_copies(state, &service.spec, *replicas)?;
+        let spec = ServiceSpec {
+            mode,
+            ..(*service.spec).clone()
+        };
+        level::check_copies(state, &spec, Some(&*service.spec))?;
         if let Some(rule) = &service.spec.autoscale
             && *replicas != 0
             && !(rule.min..=rule.max).contains(replicas)
@@ -561,10 +559,7 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
             )));
         }
         scratch.edit_service(id, |s| {
-            s.spec = Arc::new(ServiceSpec {
-                mode,
-                ..(*s.spec).clone()
-            });
+            s.spec = Arc::new(spec);
             s.repeated_version = 0;
             s.is_asleep = false;
         });
