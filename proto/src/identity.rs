@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,6 +45,8 @@ const ADDRESSES: &str = "place";
 /// Name of the file with the address that the operator set. It is a separate file because older versions reject unknown
 /// lines in the file [`ADDRESSES`].
 const ADVERTISED: &str = "advertised";
+/// Name of the file with the refusal of this host as a copy of another host.
+const DUPLICATE: &str = "duplicate";
 /// First line of a certificate in PEM.
 const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 /// Maximum number of managers whose addresses are stored.
@@ -218,6 +221,8 @@ pub struct Identity {
 #[derive(Debug, Default)]
 pub struct ClusterClock {
     last_known: Mutex<Option<(Timestamp, Instant)>>,
+    /// The time in which the certificate of this node is valid.
+    own_validity: Mutex<Range<Timestamp>>,
 }
 
 impl ClusterClock {
@@ -230,15 +235,24 @@ impl ClusterClock {
     pub fn now(&self) -> (Timestamp, bool) {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let wall = Timestamp(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX));
-        let cluster = *self.last_known.lock();
-        judge(wall, cluster.map(|(at, since)| at + since.elapsed()))
+        judge(wall, self.cluster_time(), &self.own_validity.lock())
+    }
+
+    /// Returns the time of the cluster, if a manager has sent it.
+    pub fn cluster_time(&self) -> Option<Timestamp> {
+        let known = *self.last_known.lock();
+        known.map(|(at, since)| at + since.elapsed())
     }
 }
 
 /// Chooses the time at which certificates are checked: the wall clock, or the time of the cluster if that is known and differs by more
 /// than [`SKEW_MAX`]. Also returns whether the wall clock was ignored.
-fn judge(wall: Timestamp, cluster: Option<Timestamp>) -> (Timestamp, bool) {
+///
+/// The time of the cluster stays ahead for long after a manager had a wrong clock, while managers sign by their wall clocks. So it does
+/// not count if it alone lets the certificate of this node expire.
+fn judge(wall: Timestamp, cluster: Option<Timestamp>, own_validity: &Range<Timestamp>) -> (Timestamp, bool) {
     match cluster {
+        Some(at) if own_validity.contains(&wall) && at >= own_validity.end => (wall, false),
         Some(at) if wall.since(at).max(at.since(wall)) > SKEW_MAX => (at, true),
         Some(_) | None => (wall, false),
     }
@@ -409,7 +423,7 @@ impl Keychain {
                 changed: watch::Sender::new(0),
                 clock: Arc::default(),
                 run: u64::from_le_bytes(run).max(1),
-                duplicate: watch::Sender::new(None),
+                duplicate: watch::Sender::new(fs::read_to_string(dir.join(DUPLICATE)).ok()),
             }),
         }
     }
@@ -420,8 +434,10 @@ impl Keychain {
     }
 
     /// Records that another host runs with this identity, and that this host is its copy. `refusal` says so to the operator. The
-    /// mark lasts until the daemon ends or the host leaves its cluster.
+    /// mark is a file, so that the copy does not become the node when it starts first after a power cut.
     pub fn mark_duplicate(&self, refusal: String) {
+        // Without the file, the mark lasts until the daemon ends, and the leader refuses the next daemon again.
+        let _ = self.write(&self.inner.files.lock(), DUPLICATE, &refusal);
         self.inner.duplicate.send_replace(Some(refusal));
     }
 
@@ -505,6 +521,7 @@ impl Keychain {
     /// [`IdentityError::Content`] if the identity is invalid.
     pub fn use_credentials(&self, credentials: Credentials) -> Result<(), IdentityError> {
         let identity = Identity::new(credentials, &self.inner.clock)?;
+        *self.inner.clock.own_validity.lock() = identity.subject.not_before..identity.subject.not_after;
         self.inner.current.store(Some(Arc::new(identity)));
         self.inner.changed.send_modify(|n| *n += 1);
         Ok(())
@@ -525,6 +542,9 @@ impl Keychain {
         addresses: NodeAddresses,
     ) -> Result<(), IdentityError> {
         let files = self.inner.files.lock();
+        // The mark belongs to an earlier identity. Usually the file does not exist.
+        let _ = fs::remove_file(self.inner.dir.join(DUPLICATE));
+        self.inner.duplicate.send_replace(None);
         self.store(&files, credentials, key_file, addresses)
     }
 
@@ -808,6 +828,32 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_copy_stays_refused_until_it_leaves() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("identity");
+        fs::create_dir(&dir).unwrap();
+        let after_restart = || Option::clone(&Keychain::new(&dir).duplicate().borrow());
+        Keychain::new(&dir).mark_duplicate("refused".into());
+        assert_eq!(after_restart().as_deref(), Some("refused"));
+        Keychain::new(&dir).forget().unwrap();
+        assert_eq!(after_restart(), None);
+    }
+
+    #[test]
+    fn the_time_of_the_cluster_alone_lets_no_certificate_expire() {
+        let day = |number: u64| Timestamp(number * 24 * 3600 * 1000);
+        for (name, wall, cluster, wanted) in [
+            ("the cluster is ahead", 110, 500, (110, false)),
+            ("this host is behind", 10, 500, (500, true)),
+            ("this host is ahead", 500, 110, (110, true)),
+            ("both are within the validity", 110, 120, (120, true)),
+        ] {
+            let found = judge(day(wall), Some(day(cluster)), &(day(100)..day(190)));
+            assert_eq!(found, (day(wanted.0), wanted.1), "{name}");
+        }
+    }
+
+    #[test]
     fn a_wall_clock_that_is_a_day_off_is_ignored() {
         let day = 24 * 3600 * 1000;
         let at = Timestamp(100 * day);
@@ -819,7 +865,7 @@ mod tests {
             (Timestamp(0), Some(at), false),
             (Timestamp(at.0 - day), Some(at), true),
         ] {
-            let (now, doubted) = judge(wall, cluster);
+            let (now, doubted) = judge(wall, cluster, &Range::default());
             assert_eq!(doubted, !believed, "{wall:?} {cluster:?}");
             assert_eq!(now, if believed { wall } else { at });
         }

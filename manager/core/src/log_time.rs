@@ -2,7 +2,7 @@
 //!
 //! Delays, monitors and time windows use this clock. While a manager runs, the clock never steps back, jumps or stops:
 //! it starts with the wall clock and continues with the monotonic clock. If the wall clock differs, the log clock runs
-//! up to a tenth slower or faster until both agree.
+//! up to a tenth slower or faster until both agree. Only a manager that does not lead may set its clock.
 
 use std::time::Duration;
 
@@ -42,6 +42,14 @@ impl LogClock {
         if entry >= self.entry.0 {
             self.entry = (entry, mono);
         }
+    }
+
+    /// Sets the clock of a manager that does not lead to `calendar`, so that a wrong time at its start never reaches the log. The
+    /// clock moves forward only as far as the log has come.
+    pub fn rebase(&mut self, calendar: Timestamp, mono: Timestamp) {
+        let logged = self.entry.0 + mono.since(self.entry.1);
+        self.base = (calendar.min(self.latest.max(logged)), mono);
+        self.latest = Timestamp(0);
     }
 
     /// Returns the time for the next log entry.
@@ -99,6 +107,23 @@ mod tests {
             clock.now(Timestamp(11_101), Timestamp(10_101)),
             Timestamp(YEARS + 9_000)
         );
+    }
+
+    #[test]
+    fn a_follower_forgets_a_wrong_start_but_neither_leaves_nor_outruns_the_log() {
+        for (name, start, calendar, want) in [
+            ("ahead at the start", 2 * YEARS, YEARS + 1_000, YEARS + 1_000),
+            ("behind at the start", 0, YEARS + 1_000, YEARS + 1_000),
+            ("set ahead later", YEARS, 2 * YEARS, YEARS + 1_100),
+            ("set back later", YEARS, 0, YEARS + 900),
+        ] {
+            let (calendar, mono) = (Timestamp(calendar), Timestamp(1_000));
+            let mut clock = LogClock::new(Timestamp(start), Timestamp(0));
+            clock.applied(Timestamp(YEARS), Timestamp(0));
+            clock.now(calendar, mono);
+            clock.rebase(calendar, mono);
+            assert_eq!(clock.now(calendar, mono), Timestamp(want), "{name}");
+        }
     }
 
     #[test]

@@ -28,6 +28,8 @@ const SPREAD: Duration = Duration::from_secs(2);
 const SLEEP_MAX: Duration = Duration::from_secs(600);
 /// Time limit of one request for a certificate.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
+/// Time limit of a request for a certificate that this node may not need. The search for a leader waits this long.
+const TRIAL_LIMIT: Duration = Duration::from_secs(1);
 
 /// The properties that the managers want for the certificate of this node.
 #[derive(Debug, Clone, Default)]
@@ -103,9 +105,18 @@ pub(super) async fn replace_expired(keychain: &Keychain, address: &str) -> Resul
     let Some(own) = keychain.identity() else {
         return Ok(());
     };
-    if keychain.clock().now().0 < own.subject.not_after {
-        return Ok(());
+    let (clock, end) = (keychain.clock(), own.subject.not_after);
+    if clock.now().0 >= end {
+        return replace(keychain, &own, address).await;
     }
+    // Either the clock of this host is behind, or the time of the cluster is ahead. In the second case the certificate still works.
+    if clock.cluster_time().is_some_and(|at| at >= end) {
+        let _ = tokio::time::timeout(TRIAL_LIMIT, replace(keychain, &own, address)).await;
+    }
+    Ok(())
+}
+
+async fn replace(keychain: &Keychain, own: &identity::Identity, address: &str) -> Result<(), Status> {
     let text = |e: IdentityError| Status::internal(e.to_string());
     let roots = identity::roots(&own.credentials.authorities).map_err(text)?;
     let channel = channel::connect_without_certificate(address, roots).await;

@@ -293,7 +293,7 @@ impl Manager {
         self.keychain().use_credentials(credentials)?;
         let place = self.keychain().addresses();
         self.set_listener(bind(&place.listen)?);
-        if let Some(ring) = ring {
+        if let Some(ring) = ring.filter(|_| !self.is_duplicate()) {
             match Log::open(&dir, self.shared.connections.clone(), ring).await {
                 Ok(log) => {
                     if let Err(error) = self.check_level_of(&log.read()) {

@@ -26,7 +26,8 @@ impl Log {
         }
     }
 
-    /// Lets the leader plan everything again whenever its calendar was set. Never returns.
+    /// Lets the leader plan everything again whenever its calendar was set. Other managers set their log clock to it. Never
+    /// returns.
     pub(crate) async fn watch_calendar(self: Arc<Self>) {
         let mut known = self.calendar_offset();
         loop {
@@ -38,6 +39,9 @@ impl Log {
                 let _ = self.published.events.send(LogEvent::Replaced);
             }
             known = offset;
+            if offset != CalendarOffset::default() && !self.role.borrow().leader {
+                self.published.clock.follow_calendar();
+            }
         }
     }
 }

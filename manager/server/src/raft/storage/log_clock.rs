@@ -42,6 +42,12 @@ impl SystemLogClock {
         self.calendar.lock().offset(wall_clock(), self.uptime(), log)
     }
 
+    /// Sets this clock to the calendar. The leader must not call this.
+    pub(crate) fn follow_calendar(&self) {
+        let calendar = self.calendar_offset().calendar(self.now());
+        self.log.lock().rebase(calendar, self.uptime());
+    }
+
     fn uptime(&self) -> Timestamp {
         Timestamp::default() + self.began.elapsed()
     }

@@ -125,7 +125,7 @@ impl ControlRpc {
         if keychain.clock().now().1 {
             info.warnings.push(
                 "E_CLOCK_SKEW: the clock of this host differs by more than a day from the clock of the cluster, so \
-                 certificates are checked with the clock of the cluster. Set the clock of this host"
+                 certificates are checked with the clock of the cluster. Check the clocks of this host and of the managers"
                     .into(),
             );
         }
