@@ -11,8 +11,8 @@ use crate::network::{WEB, all_behind_the_port, asked};
 /// The host that becomes a copy of others.
 const COPY: u8 = 4;
 
-/// Starts the daemon of [`COPY`] with the files of another host, and waits until it is refused.
-fn boot_copy_of(bed: &Bed, original: u8) -> Outcome {
+/// Starts the daemon of [`COPY`] with the files of another host.
+fn start_copy_of(bed: &Bed, original: u8) -> Outcome {
     let (from, copy) = (bed.host(original).data(), bed.host(COPY));
     copy.stop();
     copy.wipe()?;
@@ -23,6 +23,12 @@ fn boot_copy_of(bed: &Bed, original: u8) -> Outcome {
         .arg(copy.data());
     equal("the files are copied", cp.status()?.success(), true)?;
     copy.start()?;
+    Ok(())
+}
+
+/// Starts a copy of another host, and waits until it is refused.
+fn boot_copy_of(bed: &Bed, original: u8) -> Outcome {
+    start_copy_of(bed, original)?;
     until("the copy is refused", PATIENCE, || {
         let said = bed.types(COPY, "node ls")?.all();
         Ok(said.contains("E_NODE_DUPLICATE").then_some(()).ok_or(said))
@@ -38,6 +44,15 @@ pub(crate) fn copies_of_hosts_are_refused(bed: &Bed) -> Outcome {
     bed.ok(1, "service create -q --name web --mode global web:v1")?;
     let (tasks, containers) = (bed.runs(1, "web", 3)?, bed.all_containers("web")?);
     let leader = bed.leader()?.number;
+    // A host whose daemon is stopped still runs its containers.
+    bed.host(3).stop();
+    start_copy_of(bed, 3)?;
+    until("the copy must wait", PATIENCE, || {
+        Ok(is(bed.host(COPY).log().contains("may still run as node"), true))
+    })?;
+    bed.ok(COPY, "swarm leave --force")?;
+    bed.host(3).start()?;
+    bed.settled_as(1, &["h1", "h2"], 1)?;
     for original in [3, leader] {
         boot_copy_of(bed, original)?;
         if original == 3 {

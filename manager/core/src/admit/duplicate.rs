@@ -3,12 +3,16 @@
 //! A copy has the key and the certificate of its original, so only the life of the original tells it from a host that has
 //! restarted or moved. The host at the recorded address of the node counts as the original.
 
+use std::time::Duration;
+
 use model::NodeId;
 use model::object::{Node, NodeState};
 
 /// Number of heartbeats in the present session that prove its daemon alive. A single one may have been under way when the
 /// daemon ended.
 pub const PROOF_HEARTBEATS: u64 = 2;
+/// Time limit for the next heartbeat of the connected session. All limits of the check stay below the 10 s that an agent waits.
+pub const HEARTBEAT_LIMIT: Duration = Duration::from_secs(2);
 
 /// One start of a daemon on one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +28,7 @@ pub struct DaemonRun {
 pub enum AddressAnswer {
     /// The address is unreachable, or the host there lacks the key of the node.
     Nobody,
-    /// A host accepts connections, but its daemon does not say who it is: it may hang, or be of an earlier release.
+    /// A host answers, but no daemon says who it is: the daemon may be stopped, hang, or be of an earlier release.
     Mute,
     /// This daemon has the key of the node.
     Daemon(DaemonRun),
@@ -52,16 +56,25 @@ pub fn needs_heartbeats(newcomer: &DaemonRun, open_run: Option<u64>, answer: &Ad
     !matches!(answer, AddressAnswer::Daemon(_)) && open_run.is_some_and(|run| run == 0 || run != newcomer.run)
 }
 
-/// Decides about a suspect `newcomer`. `heartbeats` have arrived in the connected session since the leader began to wait for them.
-pub fn judge(node: &Node, newcomer: &DaemonRun, answer: &AddressAnswer, heartbeats: u64) -> Claim {
+/// Whether a living daemon with this `period` of heartbeats always sends one within [`HEARTBEAT_LIMIT`].
+pub fn silence_is_proof(period: Duration) -> bool {
+    period + period / 10 < HEARTBEAT_LIMIT
+}
+
+/// Decides about a suspect `newcomer`. `heartbeats` have arrived in the connected session since the leader began to wait for them;
+/// `None`: that session is silent, but its silence is no proof.
+pub fn judge(node: &Node, newcomer: &DaemonRun, answer: &AddressAnswer, heartbeats: Option<u64>) -> Claim {
+    let is_up = node.status.state != NodeState::Down;
     // A daemon of an earlier release is mute itself, and may still listen at its former address.
     let may_be_another = newcomer.run != 0 && newcomer.address != node.description.address;
     match answer {
         AddressAnswer::Daemon(found) if found == newcomer => Claim::Granted,
         AddressAnswer::Daemon(_) => Claim::Refused,
-        AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats >= PROOF_HEARTBEATS => Claim::Refused,
-        AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats > 0 => Claim::Doubtful,
-        AddressAnswer::Mute if may_be_another && node.status.state != NodeState::Down => Claim::Doubtful,
+        AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats >= Some(PROOF_HEARTBEATS) => Claim::Refused,
+        AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats.map_or(is_up, |count| count > 0) => {
+            Claim::Doubtful
+        }
+        AddressAnswer::Mute if may_be_another && is_up => Claim::Doubtful,
         AddressAnswer::Nobody | AddressAnswer::Mute => Claim::Granted,
     }
 }
@@ -70,8 +83,8 @@ pub fn judge(node: &Node, newcomer: &DaemonRun, answer: &AddressAnswer, heartbea
 pub fn refusal(node: NodeId, original: &str, copy: &str) -> String {
     format!(
         "E_NODE_DUPLICATE: {copy} is refused, because it is a copy of node {node}, which runs at {original}. To make the copy a new \
-         node, run `rswarm swarm leave --force` on it, and join again. To replace the node with the copy, shut the node down and \
-         restart the daemon of the copy"
+         node, run `rswarm swarm leave --force` on it, and join again. To replace the node with the copy, shut the node down, \
+         remove the file identity/duplicate from the data folder of the copy, and restart its daemon"
     )
 }
 
@@ -152,8 +165,17 @@ mod tests {
             ),
             ("that of an earlier release", ready, at("b", 0), Mute, 0, Granted),
         ] {
-            let found = judge(&node(state), &newcomer, &answer, heartbeats);
+            let found = judge(&node(state), &newcomer, &answer, Some(heartbeats));
             assert_eq!(found, wanted, "{name}");
+        }
+    }
+
+    #[test]
+    fn rare_heartbeats_keep_a_daemon_out_until_the_node_is_down() {
+        assert!(silence_is_proof(Duration::from_secs(1)));
+        assert!(!silence_is_proof(Duration::from_millis(1_900)));
+        for (state, wanted) in [(NodeState::Ready, Doubtful), (NodeState::Down, Granted)] {
+            assert_eq!(judge(&node(state), &at("b", 2), &Nobody, None), wanted);
         }
     }
 

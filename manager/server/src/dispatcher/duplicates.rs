@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use manager_core::admit::duplicate::{self, AddressAnswer, Claim, DaemonRun, PROOF_HEARTBEATS};
+use manager_core::admit::duplicate::{
+    self, AddressAnswer, Claim, DaemonRun, HEARTBEAT_LIMIT, PROOF_HEARTBEATS,
+};
 use model::NodeId;
 use model::object::Node;
 use parking_lot::Mutex;
@@ -12,14 +14,13 @@ use proto::dispatch::IdentifyRequest;
 use proto::dispatch::announcements_client::AnnouncementsClient;
 use tonic::Status;
 
+use super::host_probes::{self, HostAnswer};
 use super::sessions::Sessions;
 
 /// Time limit for the kernel at the recorded address to accept a connection. A host with a new address waits this long.
 const ACCEPT_LIMIT: Duration = Duration::from_millis(500);
 /// Time limit for the daemon there to say who it is.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-/// Time limit for the next heartbeat of the connected session. All limits together stay below the 10 s that an agent waits.
-const HEARTBEAT_LIMIT: Duration = Duration::from_secs(2);
 /// Interval between two looks at the heartbeats.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Time for which `rswarm info` names a refused copy.
@@ -29,9 +30,14 @@ const NAMED_MAX: usize = 8;
 /// Time after a refusal in which the copy may still call. A copy of an earlier release registers more often than this.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
 
-/// The last refused copy of each node, with the time and the text of the refusal.
+/// The daemons that this manager has kept out.
 #[derive(Default)]
-pub(crate) struct Duplicates(Mutex<BTreeMap<NodeId, (Instant, String)>>);
+pub(crate) struct Duplicates {
+    /// The last refused copy of each node, with the time and the text of the refusal.
+    refused: Mutex<BTreeMap<NodeId, (Instant, String)>>,
+    /// The last daemon of each node that had to try again and has not registered since, with the time.
+    doubted: Mutex<BTreeMap<NodeId, (Instant, DaemonRun)>>,
+}
 
 impl Duplicates {
     /// Checks that no other host runs as `node`. `hostname` is the name of the host that registers.
@@ -47,27 +53,36 @@ impl Duplicates {
     ) -> Result<(), Status> {
         let open_run = || sessions.connected(node.id).map(|(run, _)| run);
         if !duplicate::is_suspect(node, newcomer, open_run()) {
+            self.end_doubt(newcomer);
             return Ok(());
         }
-        let answer = ask(sessions, node).await;
+        let period = sessions.heartbeat_period()?;
+        let answer = ask(sessions, node, newcomer).await;
         let heartbeats = match duplicate::needs_heartbeats(newcomer, open_run(), &answer) {
-            true => count_heartbeats(sessions, node.id).await,
-            false => 0,
+            true => count_heartbeats(sessions, node.id, period).await,
+            false => Some(0),
         };
         let original = &node.description.address;
         match duplicate::judge(node, newcomer, &answer, heartbeats) {
-            Claim::Granted => Ok(()),
-            Claim::Doubtful => Err(Status::unavailable(format!(
-                "another host at {original} may still run as node {}: this host registers when that host is gone or counts as down",
-                node.id
-            ))),
+            Claim::Granted => {
+                self.end_doubt(newcomer);
+                Ok(())
+            }
+            Claim::Doubtful => {
+                let doubt = (Instant::now(), newcomer.clone());
+                self.doubted.lock().insert(node.id, doubt);
+                Err(Status::unavailable(format!(
+                    "another host at {original} may still run as node {}: this host registers when that host is gone or counts as down",
+                    node.id
+                )))
+            }
             Claim::Refused => {
                 let copy = format!("the host {hostname:.80} at {:.80}", newcomer.address);
                 let refusal = duplicate::refusal(node.id, original, &copy);
-                if !self.is_active(node.id) {
+                if !self.was_refused(node.id) {
                     tracing::warn!("{refusal}");
                 }
-                let mut refused = self.0.lock();
+                let mut refused = self.refused.lock();
                 refused.retain(|_, (at, _)| at.elapsed() < NAMED_FOR);
                 refused.insert(node.id, (Instant::now(), refusal.clone()));
                 Err(Status::already_exists(refusal))
@@ -75,9 +90,20 @@ impl Duplicates {
         }
     }
 
-    /// Whether a copy of `node` was refused a moment ago, so that a call in the name of the node may come from the copy.
+    /// Forgets the doubt about a daemon that may register, and all old doubts.
+    fn end_doubt(&self, granted: &DaemonRun) {
+        let mut doubted = self.doubted.lock();
+        doubted.retain(|_, (at, daemon)| *daemon != *granted && at.elapsed() < ACTIVE_FOR);
+    }
+
+    /// Whether a possible copy of `node` was kept out a moment ago, so that a call in the name of the node may come from the copy.
     pub(crate) fn is_active(&self, node: NodeId) -> bool {
-        let refused = self.0.lock();
+        let doubted_at = self.doubted.lock().get(&node).map(|(at, _)| *at);
+        doubted_at.is_some_and(|at| at.elapsed() < ACTIVE_FOR) || self.was_refused(node)
+    }
+
+    fn was_refused(&self, node: NodeId) -> bool {
+        let refused = self.refused.lock();
         refused
             .get(&node)
             .is_some_and(|(at, _)| at.elapsed() < ACTIVE_FOR)
@@ -85,7 +111,7 @@ impl Duplicates {
 
     /// Warnings about the copies that this manager has refused lately.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let refused = self.0.lock();
+        let refused = self.refused.lock();
         let recent = refused.values().filter(|(at, _)| at.elapsed() < NAMED_FOR);
         let warning =
             |(at, refusal): &(Instant, String)| format!("{} min ago: {refusal}", at.elapsed().as_secs() / 60);
@@ -94,11 +120,13 @@ impl Duplicates {
 }
 
 /// Asks which daemon runs at the recorded address of `node`.
-async fn ask(sessions: &Sessions, node: &Node) -> AddressAnswer {
+async fn ask(sessions: &Sessions, node: &Node, newcomer: &DaemonRun) -> AddressAnswer {
     let (connections, address) = (sessions.log.connections(), &node.description.address);
-    let accepted = tokio::time::timeout(ACCEPT_LIMIT, connections.probe(address)).await;
-    if !matches!(accepted, Ok(Ok(()))) {
-        return AddressAnswer::Nobody;
+    match host_probes::probe(sessions, address, ACCEPT_LIMIT).await {
+        HostAnswer::Accepted => {}
+        // A daemon that has changed only its port finds its own host there.
+        HostAnswer::Refused if host_of(address) != host_of(&newcomer.address) => return AddressAnswer::Mute,
+        HostAnswer::Refused | HostAnswer::Silence => return AddressAnswer::Nobody,
     }
     let asked = async {
         let connected = channel::connect_node(connections.keychain(), address, Expect::Node(node.id)).await;
@@ -120,21 +148,26 @@ async fn ask(sessions: &Sessions, node: &Node) -> AddressAnswer {
     answer.unwrap_or(AddressAnswer::Mute)
 }
 
+/// The address without its port.
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
 /// Counts the next heartbeats in the connected session of `node`, until they are a proof or one is late. Returns 0 if the session
-/// ends meanwhile.
-async fn count_heartbeats(sessions: &Sessions, node: NodeId) -> u64 {
+/// ends meanwhile, and `None` if no heartbeat arrives but their `period` is too long to miss one.
+async fn count_heartbeats(sessions: &Sessions, node: NodeId, period: Duration) -> Option<u64> {
     let Some((run, before)) = sessions.connected(node) else {
-        return 0;
+        return Some(0);
     };
     let (mut count, mut last) = (0, Instant::now());
     while count < PROOF_HEARTBEATS && last.elapsed() < HEARTBEAT_LIMIT {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some((_, now)) = sessions.connected(node).filter(|(same, _)| *same == run) else {
-            return 0;
+            return Some(0);
         };
         if now > before + count {
             (count, last) = (now - before, Instant::now());
         }
     }
-    count
+    (count > 0 || duplicate::silence_is_proof(period)).then_some(count)
 }

@@ -44,10 +44,24 @@ async fn probe_late_nodes(sessions: &Sessions, data_plane: &DataPlaneReports, pe
 }
 
 async fn answers(sessions: &Sessions, address: &str, period: Duration) -> bool {
+    probe(sessions, address, probe_limit(period)).await != HostAnswer::Silence
+}
+
+/// What a host does with a connection to the port of its daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HostAnswer {
+    Accepted,
+    /// The host lives, but its daemon does not listen. Its containers may still run.
+    Refused,
+    Silence,
+}
+
+/// Opens a connection to `address`, and waits at most for `limit`.
+pub(super) async fn probe(sessions: &Sessions, address: &str, limit: Duration) -> HostAnswer {
     let connections = sessions.log.connections();
-    match tokio::time::timeout(probe_limit(period), connections.probe(address)).await {
-        Ok(Ok(())) => true,
-        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
-        Err(_) => false,
+    match tokio::time::timeout(limit, connections.probe(address)).await {
+        Ok(Ok(())) => HostAnswer::Accepted,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => HostAnswer::Refused,
+        Ok(Err(_)) | Err(_) => HostAnswer::Silence,
     }
 }
