@@ -20,6 +20,8 @@ use super::vote_guard::VoteGuard;
 const FIRST_ANSWERS: Duration = Duration::from_millis(500);
 /// Shortest and longest pause between two questions to the same voter. The pause grows while the voter is silent.
 const ASK_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Pause before a manager tries again to spend its vote.
+const VOTE_PAUSE: Duration = Duration::from_millis(10);
 /// Time for which a manager looks for its original. Later the leader refuses the agent of a copy.
 const ORIGINAL_LIMIT: Duration = Duration::from_secs(30);
 /// A Raft ID that no manager has.
@@ -81,15 +83,26 @@ impl StartCheck {
     /// Takes over the committed entries and the term of another voter.
     async fn learn(&self, reply: &w::StatusReply) {
         self.guard.learn(reply.index);
-        let own = (self.raft)
-            .with_raft_state(|state| (state.vote_ref().leader_id.term, state.log_ids.last().copied()));
-        if let Ok((term, last)) = own.await
-            && term < reply.term
-        {
+        loop {
+            let own = (self.raft)
+                .with_raft_state(|state| (state.vote_ref().leader_id.term, state.log_ids.last().copied()));
+            let Some((_, last)) = own.await.ok().filter(|(term, _)| *term < reply.term) else {
+                return;
+            };
             // This manager may have voted in that term, so it spends the vote. It then follows the leader of the term, but no
-            // earlier leader and no second candidate. An error means that openraft has stopped.
-            let spent = VoteRequest::new(Vote::new(reply.term, NOBODY), last);
-            let _ = self.raft.vote(spent).await;
+            // earlier leader and no second candidate.
+            let mut spent = VoteRequest::new(Vote::new(reply.term, NOBODY), last);
+            // Otherwise openraft refuses the vote while the earlier leader sends heartbeats.
+            spent.leadership_transfer = true;
+            // The vote fails if the log has grown meanwhile. An error means that openraft has stopped.
+            if !self
+                .raft
+                .vote(spent)
+                .await
+                .is_ok_and(|answer| answer.vote_granted)
+            {
+                tokio::time::sleep(VOTE_PAUSE).await;
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 //! Raft relies on each manager to remember the entries that it has acknowledged. A manager that was put back to a copy of its
 //! disk has forgotten some, and cannot know that. The guard replaces its memory with that of the other managers.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
@@ -16,6 +16,8 @@ pub(crate) struct VoteGuard {
     is_open: watch::Sender<bool>,
     /// Index of an entry that is known to be committed.
     committed: AtomicU64,
+    /// Whether a refusal was logged. Elections repeat several times a second.
+    has_warned: AtomicBool,
 }
 
 impl VoteGuard {
@@ -44,6 +46,12 @@ impl VoteGuard {
         self.opened().await;
         let committed = self.committed.load(Ordering::SeqCst);
         if last.map_or(0, |id| id.index) < committed {
+            if !self.has_warned.swap(true, Ordering::SeqCst) {
+                tracing::warn!(
+                    committed,
+                    "this manager blocks the election of a candidate that lacks committed entries: if no leader is elected, start the other managers"
+                );
+            }
             return Err(format!("the candidate lacks the committed entry {committed}"));
         }
         Ok(())
