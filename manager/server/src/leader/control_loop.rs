@@ -28,6 +28,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const LONG_PLANS_FROM: usize = 10_000;
 /// Smallest size of a plan, in bytes, that the leader tries after the log has refused larger ones.
 const PLAN_BYTES_MIN: usize = 64 << 10;
+/// Pause before the leader plans a service again that did not fit into such a smaller plan. At once, it would plan without end.
+const LEFT_OUT_PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs the control loop whenever this manager is the leader. Returns when the Raft log has stopped.
 pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
@@ -121,6 +123,9 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         stacks_expire_at = next.stacks_expire_at.or(stacks_expire_at);
         for (service, bytes) in &next.too_large {
             tracing::warn!(%service, bytes, "a step of the service is too large for the Raft log: see rswarm service why");
+            if limits != PlanLimits::default() {
+                timers.insert(*service, log.now() + LEFT_OUT_PAUSE);
+            }
         }
         let tried = std::mem::take(&mut limits);
         if next.txn.is_empty() {
