@@ -21,6 +21,10 @@ const HEAD: usize = 5;
 const FILLER: u32 = 19_000;
 /// The fewest bytes that this field needs for its number and its length.
 const FILLER_HEAD: usize = 4;
+/// Size with which the buffers of a call begin, in bytes. They grow with its messages. A leader holds some for each node.
+const BUFFER_FIRST: usize = 512;
+/// Size at which a frame takes no further message, in bytes. It is the default of tonic.
+const FRAME_FULL: usize = 32 << 10;
 
 /// Appends to a message of `length` bytes what it lacks to fill a frame.
 pub fn fill_frame(length: usize, message: &mut impl BufMut) {
@@ -56,7 +60,7 @@ where
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(BufferSettings::default())
+        ProstDecoder::new(BufferSettings::new(BUFFER_FIRST, FRAME_FULL))
     }
 }
 
@@ -69,6 +73,8 @@ impl<T: Message> Encoder for FillingEncoder<T> {
 
     fn encode(&mut self, item: T, frame: &mut EncodeBuf<'_>) -> Result<(), Status> {
         let start = length(frame);
+        // A buffer that grows field by field ends up twice as large as the message.
+        frame.reserve(item.encoded_len());
         item.encode(frame)
             .map_err(|error| Status::internal(error.to_string()))?;
         // tonic puts all messages that are ready into one frame. So a busy stream pays nothing.
@@ -76,6 +82,10 @@ impl<T: Message> Encoder for FillingEncoder<T> {
             fill_frame(length(frame) - start, frame);
         }
         Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_FIRST, FRAME_FULL)
     }
 }
 

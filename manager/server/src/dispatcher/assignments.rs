@@ -13,14 +13,14 @@ use parking_lot::Mutex;
 use proto::dispatch::{AssignmentsMessage, AssignmentsRequest};
 use proto::parts::SentLists;
 use proto::shared_specs::SharedSpecs;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::lists::SharedLists;
+use super::node_stream::{self, NodeSender, NodeStream};
 use super::sessions::session_ended;
-use super::{ResponseStream, Sessions, frames};
+use super::{Sessions, frames};
 use crate::clock::sleep_until;
 use crate::raft::{Log, LogEvent, Subscription};
 
@@ -91,15 +91,15 @@ impl Assignments {
         self: &Arc<Self>,
         node: NodeId,
         request: AssignmentsRequest,
-    ) -> Result<ResponseStream<AssignmentsMessage>, Status> {
+    ) -> Result<NodeStream<AssignmentsMessage>, Status> {
         let session = request.session;
         let lists = request.takes_parts.then(|| SentLists::new(request.held));
         let wake = self.sessions.wake_notification(node, &session)?;
-        let (send, stream) = mpsc::channel(FRAMES_QUEUED);
+        let (send, stream) = node_stream::queue(FRAMES_QUEUED);
         let mut streams = self.streams.lock();
         while streams.try_join_next().is_some() {}
         streams.spawn(self.clone().send_changes(node, session, lists, wake, send));
-        Ok(ReceiverStream::new(stream))
+        Ok(stream)
     }
 
     /// Sends the assignments of a node each time they change, until its session or its stream ends.
@@ -109,7 +109,7 @@ impl Assignments {
         session: String,
         lists: Option<SentLists>,
         wake: Arc<Notify>,
-        send: mpsc::Sender<Result<AssignmentsMessage, Status>>,
+        send: NodeSender<AssignmentsMessage>,
     ) {
         self.challenges.lock().open(node);
         let mut sent = SentAssignments {
@@ -125,7 +125,7 @@ impl Assignments {
             let (frames, acknowledge) = self.next_message(&mut sent, is_leaving);
             let turn_ends = tokio::time::Instant::now() + TAKE_LIMIT;
             for frame in frames {
-                let mut taken = std::pin::pin!(send.send(Ok(frame)));
+                let mut taken = std::pin::pin!(send.send(Ok(Box::new(frame))));
                 let in_time = tokio::time::timeout_at(turn_ends, &mut taken).await;
                 let taken = match in_time {
                     Ok(taken) => taken,

@@ -16,6 +16,7 @@ mod images;
 mod leader_change;
 mod lists;
 mod node_status;
+mod node_stream;
 mod node_use;
 mod registration;
 mod sessions;
@@ -45,6 +46,7 @@ use usage::UsageHistory;
 
 pub(crate) use assignments::Assignments;
 pub(crate) use cluster_info::managers;
+pub(crate) use node_stream::NodeStream;
 pub(crate) use sessions::Sessions;
 pub(crate) use traffic::TrafficReports;
 pub(crate) use volumes::ClusterVolumes;

@@ -8,7 +8,7 @@ use model::{Level, NodeId};
 use proto::dispatch as wire;
 use tonic::Status;
 
-use super::{Dispatcher, ResponseStream};
+use super::{Dispatcher, NodeStream};
 use crate::raft::ProposeError;
 
 /// Maximum number of attempts to store the Raft ID of a manager. An attempt fails if another write changes the same
@@ -24,7 +24,7 @@ impl Dispatcher {
         mut description: NodeDescription,
         raft_id: u64,
         run: u64,
-    ) -> Result<ResponseStream<wire::SessionMessage>, Status> {
+    ) -> Result<NodeStream<wire::SessionMessage>, Status> {
         self.sessions.wait_for_leadership().await?;
         let known = self.log.read().node(node).cloned().ok_or_else(|| removed(node))?;
         if description.address.is_empty() {

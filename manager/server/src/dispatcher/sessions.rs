@@ -14,11 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 use proto::dispatch as wire;
 use proto::status;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::ResponseStream;
 use super::cluster_info::{ClusterInfo, NodeInfo, must_register_again, session_message};
+use super::node_stream::{self, NodeSender, NodeStream};
 use crate::membership::NOT_IN_CLUSTER;
 use crate::raft::{Log, RaftRole};
 use crate::random::RandomIds;
@@ -67,7 +66,7 @@ pub(super) struct NodeSession {
     /// Notified when the assignments of the node may have changed, and when the session ends.
     pub(super) wake: Arc<Notify>,
     /// Sends session messages to the agent, and keeps the stream open.
-    pub(super) messages: mpsc::Sender<Result<wire::SessionMessage, Status>>,
+    pub(super) messages: NodeSender<wire::SessionMessage>,
     /// The newest data about the cluster that was sent to the agent.
     pub(super) sent: NodeInfo,
     /// The duties for volumes that were sent to the agent.
@@ -125,7 +124,7 @@ impl Sessions {
             }
             match session
                 .messages
-                .try_send(Ok(session_message(&info, heartbeat, now)))
+                .try_send(Ok(Box::new(session_message(&info, heartbeat, now))))
             {
                 Ok(()) => session.sent = info,
                 Err(_) => *informed = None,
@@ -145,10 +144,10 @@ impl Sessions {
             return true;
         }
         match session.messages.try_reserve() {
-            Ok(room) => room.send(Ok(wire::SessionMessage {
+            Ok(room) => room.send(Ok(Box::new(wire::SessionMessage {
                 volume_duties: Some(all_duties(&duties)),
                 ..session_message(&session.sent, heartbeat, self.log.now())
-            })),
+            }))),
             Err(mpsc::error::TrySendError::Full(())) => return false,
             // The next session begins with all duties.
             Err(mpsc::error::TrySendError::Closed(())) => {}
@@ -262,9 +261,9 @@ impl Sessions {
         heartbeat: Duration,
         tunnel_key: Option<TunnelKey>,
         withheld_until: Option<model::Level>,
-    ) -> ResponseStream<wire::SessionMessage> {
+    ) -> NodeStream<wire::SessionMessage> {
         let id = format!("{:032x}", RandomIds.next_id());
-        let (messages, stream) = mpsc::channel(MESSAGES_QUEUED);
+        let (messages, stream) = node_stream::queue(MESSAGES_QUEUED);
         let info = NodeInfo::new(state, node, &self.current_cluster_info());
         let mut nodes = self.nodes();
         // The state is read under the lock, so that `send_duties` finds this session for each later change.
@@ -275,7 +274,7 @@ impl Sessions {
             ..session_message(&info, heartbeat, self.log.now())
         };
         // The channel is new and has room.
-        let _ = messages.try_send(Ok(first));
+        let _ = messages.try_send(Ok(Box::new(first)));
         nodes.informed = None;
         nodes.watch.register(node, id.clone(), heartbeat, self.uptime());
         let session = NodeSession {
@@ -293,7 +292,7 @@ impl Sessions {
         if let Some(old) = nodes.sessions.insert(node, session) {
             old.wake.notify_one();
         }
-        ReceiverStream::new(stream)
+        stream
     }
 
     /// Tells the health check and the control loop of the leader that a node has registered.

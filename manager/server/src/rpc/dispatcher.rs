@@ -14,7 +14,7 @@ use proto::status;
 use tonic::{Request, Response, Status};
 
 use super::RpcResult;
-use crate::dispatcher::ResponseStream;
+use crate::dispatcher::NodeStream;
 use crate::node::Manager;
 use crate::random::RandomIds;
 
@@ -40,8 +40,8 @@ fn calling_node<T>(request: &Request<T>) -> Result<NodeId, Status> {
 }
 
 impl Dispatcher for DispatcherRpc {
-    type SessionStream = ResponseStream<wire::SessionMessage>;
-    type AssignmentsStream = ResponseStream<wire::AssignmentsMessage>;
+    type SessionStream = NodeStream<wire::SessionMessage>;
+    type AssignmentsStream = NodeStream<wire::AssignmentsMessage>;
 
     async fn session(&self, request: Request<wire::SessionRequest>) -> RpcResult<Self::SessionStream> {
         let node = calling_node(&request)?;
