@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{Availability, Node, NodeRole, NodeState, NodeStatus};
+use model::spec::OnDisconnect;
 
 use crate::state::State;
 
@@ -14,8 +15,8 @@ use crate::state::State;
 pub const DAEMON_PATIENCE: Duration = Duration::from_secs(120);
 /// The same for a manager that needs its unlock key after each start, and so waits for a person.
 const UNLOCK_PATIENCE: Duration = Duration::from_secs(3600);
-/// Longest extension of the leases on a host that shuts down. It stops its tasks in this time, and sends the standbys a last round.
-const SHUTDOWN_EXTENSION_MAX: Duration = Duration::from_secs(30);
+/// Time in which a host that shuts down sends the standbys a last round, after its tasks have stopped.
+const LAST_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Longest wait for the answer to a probe.
 const PROBE_LIMIT_MAX: Duration = Duration::from_secs(2);
 /// Number of failed probes in a row that show a silent host. One may fail because the leader itself stood still.
@@ -100,13 +101,14 @@ pub(super) fn after_silence(
 /// missing.
 pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> NodeStatus {
     let limit = extension_limit(state, node);
-    let (message, lease_extension) = if host_shuts_down {
-        let extension = limit.unwrap_or_default().min(SHUTDOWN_EXTENSION_MAX);
-        ("the host shuts down", extension)
+    let (message, needed) = if host_shuts_down {
+        let last_round = limit.map_or(Duration::ZERO, |_| LAST_ROUND_TIME);
+        let needed = longest_grace(state, node).saturating_add(last_round);
+        ("the host shuts down", needed)
     } else {
-        let extension = limit.unwrap_or(DAEMON_PATIENCE).min(DAEMON_PATIENCE);
-        ("the daemon was stopped", extension)
+        ("the daemon was stopped", DAEMON_PATIENCE)
     };
+    let lease_extension = needed.min(limit.unwrap_or(needed)).min(DAEMON_PATIENCE);
     NodeStatus {
         state: NodeState::Disconnected,
         message: message.into(),
@@ -114,6 +116,14 @@ pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> Node
         lease_extension,
         ..node.status.clone()
     }
+}
+
+/// The longest stop grace period among the unfinished tasks of a node that have a lease.
+fn longest_grace(state: &State, node: &Node) -> Duration {
+    let leased = (state.tasks_of_node(node.id))
+        .filter(|t| !t.status.state.is_terminal() && t.spec.on_disconnect != OnDisconnect::Keep);
+    let periods = leased.map(|t| t.spec.container.stop_grace_or_default());
+    periods.max().unwrap_or_default()
 }
 
 /// The longest extension of leases that the volumes of a node allow; `None` if none of them fails over. Standbys get no rounds without

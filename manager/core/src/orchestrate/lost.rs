@@ -38,16 +38,30 @@ fn replaces(other: &Task, lost: &Task) -> bool {
 
 /// Whether a lost task gets no replacement, because it may have done its work.
 pub(super) fn must_not_repeat(task: &Task) -> bool {
-    is_of_job(task)
-        && task.spec.restart.condition == RestartCondition::None
-        && task.spec.on_disconnect == OnDisconnect::Keep
+    is_of_job(task) && task.spec.restart.condition == RestartCondition::None
 }
 
-/// Whether a task was lost with its node, and its program has not survived there.
+/// Whether the end of its lease has ended a task that must not repeat, so that its slot has failed.
+pub(super) fn has_failed_with_its_lease(task: &Task) -> bool {
+    let (state, error) = (task.status.state, &task.status.error);
+    // The node stops the task a little before the managers count it as lost, and then gives a reason.
+    let is_stopped = state == TaskState::Shutdown && (task.was_lost || !error.is_empty());
+    // Without a volume, only an operator gives such a task up, and then wants it repeated.
+    let is_given_up = state == TaskState::Orphaned && task.was_lost && !task.volumes.is_empty();
+    must_not_repeat(task) && task.spec.on_disconnect != OnDisconnect::Keep && (is_stopped || is_given_up)
+}
+
+/// Whether the program of a task has not survived a crash or a shutdown of its host. The agent reports no exit code then, also if
+/// the host was back before the task was lost. A killed shim looks the same.
 pub(super) fn has_died_with_its_host(task: &Task) -> bool {
-    task.status.state == TaskState::Failed
-        && task.was_lost
-        && (task.status.container.as_ref()).is_none_or(|container| container.exit_code.is_none())
+    let has_vanished = match &task.status.container {
+        Some(container) => {
+            let has_run = task.running_at.is_some() && !container.oom_killed;
+            container.exit_code.is_none() && (task.was_lost || has_run)
+        }
+        None => task.was_lost,
+    };
+    task.status.state == TaskState::Failed && has_vanished
 }
 
 /// Calls [`review`] for the tasks of a service.
@@ -88,7 +102,12 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
     };
     if scratch.node(node).is_none() || !may_go_on(scratch, &task) {
         scratch.require_unchanged(Key::Node(node));
+        // The reports may lag behind, so each task that was allowed to start may have done its work.
+        let may_have_worked = must_not_repeat(&task)
+            && task.desired == DesiredState::Running
+            && scratch.level() >= Level::SILENT_DAEMONS;
         scratch.edit_task(id, |t| {
+            t.was_lost |= may_have_worked;
             t.desired = t.desired.max(DesiredState::Shutdown);
             t.status.state = TaskState::Orphaned;
             t.status.error = "its node is down".into();
@@ -114,7 +133,8 @@ fn may_go_on(state: &State, task: &Task) -> bool {
     let is_of_use = if service.spec.mode.is_job() {
         // The program may have completed before its lease ended, but must not start beside its replacement. The failover of a
         // volume needs a task that has ended.
-        !has_lease || (task.status.state >= TaskState::Starting && task.volumes.is_empty())
+        let cannot_overlap = task.status.state >= TaskState::Starting || must_not_repeat(task);
+        !has_lease || (cannot_overlap && task.volumes.is_empty())
     } else {
         // A rollout must not wait for the node, nor leave an old spec there.
         let is_rolling = service.update.as_ref().is_some_and(|u| u.state.is_active());

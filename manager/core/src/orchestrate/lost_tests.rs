@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::job::RunState;
-use model::object::{NodeState, NodeStatus, TaskStatus};
+use model::object::{ContainerStatus, NodeState, NodeStatus, TaskStatus};
 use model::spec::{ServiceMode, ServiceSpec};
 
 use super::*;
@@ -153,6 +153,10 @@ fn report(sim: &mut Sim, task: TaskId, state: TaskState) {
         state,
         ..TaskStatus::new(sim.now)
     };
+    report_status(sim, task, status);
+}
+
+fn report_status(sim: &mut Sim, task: TaskId, status: TaskStatus) {
     let node = NodeId(1);
     sim.commit(Txn {
         expect: Vec::new(),
@@ -211,6 +215,66 @@ fn the_loss_of_a_host_uses_up_no_restart_attempt() {
     report(&mut sim, second, TaskState::Failed);
     sim.run(30);
     assert_eq!(sim.running().len(), 1);
+}
+
+#[test]
+fn a_quick_reboot_is_no_failure_but_keeps_the_restart_delay() {
+    for (exit_code, replacements) in [(None, 1), (Some(1), 0)] {
+        let (mut sim, first) = cluster(|spec| {
+            spec.task.restart.condition = RestartCondition::None;
+            spec.task.restart.delay = Duration::from_secs(5);
+        });
+        let status = TaskStatus {
+            state: TaskState::Failed,
+            container: Some(ContainerStatus {
+                exit_code,
+                ..ContainerStatus::default()
+            }),
+            ..TaskStatus::new(sim.now)
+        };
+        report_status(&mut sim, first, status);
+        sim.run(3);
+        assert!(sim.running().is_empty(), "{exit_code:?}");
+        sim.run(7);
+        assert_eq!(sim.running().len(), replacements, "{exit_code:?}");
+    }
+}
+
+#[test]
+fn a_job_that_must_not_repeat_fails_when_its_lease_has_ended_it() {
+    for has_volume in [false, true] {
+        let (mut sim, first) = cluster(|spec| {
+            as_job(spec, RestartCondition::None);
+            spec.task.on_disconnect = LEASE;
+            if has_volume {
+                spec.task.container.mounts = vec![crate::volume_tests::volume("data", None)];
+            }
+        });
+        set_status(&mut sim, silent(NodeState::Down, 20, false));
+        sim.run(30);
+        set_status(&mut sim, NodeStatus::ready());
+        report(&mut sim, first, TaskState::Shutdown);
+        sim.run(10);
+        let run = sim.web().job.as_ref().and_then(|job| job.runs.last());
+        assert_eq!(
+            (run.map(|run| run.state), sim.tasks("web").len()),
+            (Some(RunState::Failed), 1),
+            "{has_volume}"
+        );
+    }
+}
+
+#[test]
+fn a_host_that_shuts_down_gets_the_grace_period_of_its_tasks_with_a_lease() {
+    for (rule, grace, seconds) in [(OnDisconnect::Keep, 60, 0), (LEASE, 60, 60), (LEASE, 600, 120)] {
+        let (sim, _) = cluster(|spec| {
+            spec.task.on_disconnect = rule;
+            spec.task.container.stop_grace = Some(Duration::from_secs(grace));
+        });
+        let node = sim.state.node(NodeId(1)).expect("the node exists");
+        let status = crate::node_health::after_farewell(&sim.state, node, true);
+        assert_eq!(status.lease_extension.as_secs(), seconds);
+    }
 }
 
 #[test]
@@ -333,7 +397,6 @@ fn the_late_result_of_a_job_counts() {
         }),
         ("it has a lease", |spec| {
             as_job(spec, RestartCondition::None);
-            pin(spec);
             spec.task.on_disconnect = LEASE;
         }),
     ];

@@ -10,7 +10,7 @@ use model::object::{Service, Task, UpdateState};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
 
-use super::lost::{has_died_with_its_host, must_not_repeat};
+use super::lost::{has_died_with_its_host, has_failed_with_its_lease, must_not_repeat};
 
 /// Whether and when a slot without a live task gets its next task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,10 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
         return Restart::Now;
     };
     if !ended_by_itself(last) {
+        if has_died_with_its_host(last) && !last.was_lost {
+            // The cause may be a killed shim, which can happen again at once.
+            return Restart::At(last.over_at() + last.spec.restart.delay.max(PREPARE_PAUSE));
+        }
         return Restart::Now;
     }
     let back = service
@@ -120,13 +124,13 @@ impl CreatedAfter for Task {
 }
 
 /// Whether a task ended by itself. A task that the manager stopped does not count as a restart attempt. Neither does one that
-/// died with its host, unless it must not be repeated.
+/// died with its host or its lease, unless it must not be repeated.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
     let has_ended = matches!(
         task.status.state,
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
     );
-    has_ended && (!has_died_with_its_host(task) || must_not_repeat(task))
+    (has_ended && (!has_died_with_its_host(task) || must_not_repeat(task))) || has_failed_with_its_lease(task)
 }
 
 #[cfg(test)]

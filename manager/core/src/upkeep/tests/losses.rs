@@ -107,7 +107,7 @@ fn a_home_that_shuts_down_gets_time_for_its_last_round_before_a_failover() {
         (AUTO, 10),
         (
             "standby.interval=10s,standby.max_loss=5m,standby.failover=auto",
-            30,
+            40,
         ),
     ] {
         let hosts = Hosts::with(2, database(settings));
