@@ -149,6 +149,12 @@ impl Group<'_> {
     fn problems(&self, volume: &Volume, has_reports: bool) -> Vec<String> {
         let (upkeep, name) = (&volume.upkeep, &volume.name);
         let mut all = Vec::from_iter(self.advice().filter(|_| has_reports && upkeep.handover.is_none()));
+        all.extend(self.awaited_home().map(|home| {
+            format!(
+                "volume {name} waits for the daemon on {}, and its tasks run on: start the daemon, or run `rswarm volume move --cancel {name}`",
+                self.host(home)
+            )
+        }));
         if self.must_leave() && self.handover().is_none() && self.loss_of_home().is_none() {
             let failed = upkeep
                 .outcomes
@@ -220,7 +226,7 @@ impl Group<'_> {
             lag: self
                 .copy_on(node)
                 .filter(|_| !self.is_away(node))
-                .map(|copy| copy.lag),
+                .map(|copy| copy.loss),
             until,
         };
         let standbys = upkeep.standbys.iter().map(|node| copy(*node, None));

@@ -231,6 +231,12 @@ impl<'a> Group<'a> {
         (self.state.node(node)).is_none_or(|n| n.status.is_away())
     }
 
+    /// The home, if it is not lost but its daemon does not answer. Its tasks probably still serve.
+    pub(super) fn silent_home(&self) -> Option<NodeId> {
+        let home = self.state.node(self.home()?)?;
+        (home.status.state != NodeState::Ready && self.loss_of_home().is_none()).then_some(home.id)
+    }
+
     pub(super) fn report(&self, node: NodeId, volume: &Volume) -> Option<&'a VolumeReport> {
         self.reports.get(node, &volume.name)
     }

@@ -318,6 +318,7 @@ impl Group<'_> {
         let (target, now) = (handover.target, self.now);
         let phase = match (handover.phase, self.blocking_task()) {
             (HandoverPhase::Copying, _) if !self.is_prepared(handover) => return Ok(()),
+            (HandoverPhase::Copying, _) if self.awaited_home().is_some() => return Ok(()),
             (HandoverPhase::Copying, _) => {
                 if self.home() != Some(target) {
                     if let Some(other) = &self.outsider {
@@ -343,6 +344,13 @@ impl Group<'_> {
             }
         });
         Ok(())
+    }
+
+    /// The home, if a handover waits for its daemon. The tasks would lose their clients at once, but only the daemon can stop them.
+    pub(super) fn awaited_home(&self) -> Option<NodeId> {
+        let handover = self.handover().filter(|h| h.phase == HandoverPhase::Copying)?;
+        let needs_daemon = handover.kind != WorkKind::Restore || self.blocking_task().is_some();
+        self.silent_home().filter(|_| needs_daemon)
     }
 
     /// The name of a task that may still use one of the volumes in the handover.

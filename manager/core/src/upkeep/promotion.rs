@@ -126,7 +126,7 @@ impl Group<'_> {
         let name = self.name();
         if self.loss_of_home().is_none() {
             return Err(match self.home() {
-                Some(home) if self.is_away(home) => format!(
+                Some(home) if self.silent_home().is_some() => format!(
                     "volume {name} is on {}, which is disconnected, and its tasks probably still serve: start the daemon there, or wait until the node is down",
                     self.host(home)
                 ),

@@ -45,6 +45,14 @@ pub fn list(state: &State) -> Vec<VolumeRow> {
             users.entry(name).or_default().insert(&task.service_name);
         }
     }
+    // A task that must stop runs on until the daemon of its node is back.
+    let disconnected = state
+        .nodes()
+        .filter(|n| n.status.state == NodeState::Disconnected);
+    let tasks = disconnected.flat_map(|n| state.tasks_of_node(n.id));
+    for task in tasks.filter(|t| t.is_running()) {
+        in_use.extend(of_task(task).map(|(name, _)| name));
+    }
     let reported = state.nodes().flat_map(|n| n.description.volumes.keys());
     let names: BTreeSet<&String> = state.volumes().map(|v| &v.name).chain(reported).collect();
     let row = |name: &String| {

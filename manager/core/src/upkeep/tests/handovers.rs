@@ -500,3 +500,28 @@ fn the_ancestry_has_a_bound() {
     let ancestry = &hosts.upkeep().ancestry;
     assert_eq!((ancestry.len(), ancestry[0].epoch), (ANCESTRY_MAX, 2));
 }
+
+#[test]
+fn a_move_stops_no_task_while_the_daemon_of_the_home_is_away() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.node_seen(1, NodeState::Disconnected);
+    let refusal = hosts.command(|group| group.best_copy(None)).unwrap_err();
+    assert_has(&refusal, "which is disconnected");
+    hosts.move_to(2).unwrap();
+    hosts.steps(8);
+    assert_eq!(hosts.phase(), Some(HandoverPhase::Copying));
+    assert_has(&hosts.described().1.problems[0], "waits for the daemon on n1");
+    hosts.node_seen(1, NodeState::Ready);
+    hosts.steps(16);
+    hosts.assert_at(2, 2);
+}
+
+#[test]
+fn a_volume_is_in_use_while_no_daemon_can_stop_its_task() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.dead.insert(NodeId(1));
+    hosts.node_seen(1, NodeState::Disconnected);
+    hosts.update(|spec| spec.mode = service("web", 0, &[]).mode);
+    hosts.steps(2);
+    assert_eq!(hosts.described().0, "in use");
+}

@@ -34,6 +34,9 @@ fn an_operator_promotes_the_newest_copy_and_is_told_what_it_lacks() {
     hosts.node_spec(1, |spec| spec.labels.extend([("is".into(), "broken".into())]));
     let told = "volume data is on n1, which is down. The standby on n3 lacks up to 2m34s of writes, or 41s if the home has been off since its last heartbeat. To use it: rswarm volume promote data --accept-loss";
     assert_eq!(hosts.why(), told);
+    let copies = hosts.described().1.copies;
+    let lag = copies.iter().find(|copy| copy.node == NodeId(3)).unwrap().lag;
+    assert!(lag > Some(Duration::from_secs(153)), "{lag:?}");
     assert_has(hosts.waits("web"), "rswarm volume promote data --accept-loss");
     assert_has(&hosts.remove_node(1, false).unwrap_err(), "promote");
     let moment = hosts.disks[&3]["data"].copy.clone().unwrap().moment;
