@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use model::ServiceId;
 use model::object::{Key, Object};
-use proto::control::WatchRequest;
+use proto::control::{WatchEvent, WatchRequest};
 use proto::shared_specs::SharedSpecs;
 use proto::types::Kind;
+use tonic::Streaming;
 
 pub(crate) use display::ProgressOutput;
 pub(crate) use exit_code::{INTERRUPTED, ROLLED_BACK, TIMED_OUT};
@@ -22,6 +23,7 @@ pub(crate) use followed::{Target, last_rollout};
 pub(crate) use waiting::{OnCrashes, Waited};
 
 use crate::client::{Client, Fail};
+use followed::must_stop;
 use waiting::Waiting;
 
 /// Waits until a service has converged, and returns the exit code of the command.
@@ -70,6 +72,8 @@ pub(crate) async fn wait_for_all(
     };
     let mut events = client.control().watch(request).await?.into_inner();
     let mut waiting = Waiting::new(by_id, output, on_crashes);
+    // The nodes matter only after a task has been told to stop.
+    let (mut nodes, mut has_asked) = (None, false);
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
     loop {
@@ -78,8 +82,14 @@ pub(crate) async fn wait_for_all(
                 let event = event?.ok_or_else(|| Fail::new("the daemon ended the watch: is it still running?"))?;
                 let changed = SharedSpecs::read_all(event.changed)?;
                 let removed = event.removed.into_iter().map(Key::try_from).collect::<Result<Vec<_>, _>>()?;
+                if !has_asked && changed.iter().any(|o| matches!(o, Object::Task(task) if must_stop(task))) {
+                    has_asked = true;
+                    nodes = watch_nodes(client).await;
+                    waiting.apply_nodes(&next_nodes(&mut nodes).await);
+                }
                 waiting.apply(event.snapshot, changed, &removed)?;
             }
+            changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
             () = sleep_until(waiting.next_stable_at()) => waiting.pass_time(Instant::now()),
             () = sleep_until(deadline) => {
                 return Ok(waiting.stop(TIMED_OUT, |service| {
@@ -97,6 +107,26 @@ pub(crate) async fn wait_for_all(
             return Ok(waited);
         }
     }
+}
+
+/// Watches all nodes; `None` if the daemon refuses that.
+async fn watch_nodes(client: &Client) -> Option<Streaming<WatchEvent>> {
+    let request = WatchRequest {
+        kinds: vec![Kind::Node.into()],
+        ..WatchRequest::default()
+    };
+    Some(client.control().watch(request).await.ok()?.into_inner())
+}
+
+/// The nodes of the next event. A watch that has ended is dropped.
+async fn next_nodes(watch: &mut Option<Streaming<WatchEvent>>) -> Vec<Object> {
+    if let Some(events) = watch.as_mut()
+        && let Ok(Some(event)) = events.message().await
+    {
+        return SharedSpecs::read_all(event.changed).unwrap_or_default();
+    }
+    *watch = None;
+    Vec::new()
 }
 
 /// The ID of a service. The many services of a stack come with their IDs, and need no call each.

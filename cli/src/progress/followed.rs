@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::object::{Activity, Service, SlotKey, Task, UpdateState};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
-use model::{TaskId, Timestamp};
+use model::{NodeId, TaskId, Timestamp};
 
 use super::exit_code::{FAILED, PAUSED, ROLLED_BACK, TIMED_OUT};
 use super::job::{self, Outcome};
@@ -52,6 +52,8 @@ pub(super) struct Followed {
     pub(super) tasks: BTreeMap<TaskId, Task>,
     /// The reason of the rollback, once one has begun.
     pub(super) rollback: Option<String>,
+    /// Why the service has not converged, although it has all wanted tasks: see [`Self::find_stranded`].
+    pub(super) stranded: Option<String>,
     /// Whether to report the result of the rollout: this command started it, or it was still active at the beginning.
     follows: bool,
     /// Whether a rollout of an earlier command waits after its canaries. Tasks of both specs count then.
@@ -67,6 +69,7 @@ impl Followed {
             service: service.clone(),
             tasks: BTreeMap::new(),
             rollback: None,
+            stranded: None,
             follows: false,
             any_spec: false,
             by_hand: target.by_hand,
@@ -143,7 +146,18 @@ impl Followed {
 
     /// The reason why the service has not converged, in brackets and after a space; empty if none is known.
     pub(super) fn reason(&self) -> String {
-        reason(self.service.update.as_ref(), &self.tasks)
+        match &self.stranded {
+            Some(text) => format!(" ({text})"),
+            None => reason(self.service.update.as_ref(), &self.tasks),
+        }
+    }
+
+    /// Names a task that must stop, but runs on one of the `disconnected` nodes.
+    pub(super) fn find_stranded(&self, disconnected: &BTreeMap<NodeId, String>) -> Option<String> {
+        self.tasks.values().filter(|t| must_stop(t)).find_map(|task| {
+            let (host, name) = (disconnected.get(&task.node?)?, task.name());
+            Some(format!("{name} still runs on {host}, which is disconnected"))
+        })
     }
 
     /// The counts of the trial of the canaries, or the verdict that promoted them.
@@ -287,6 +301,11 @@ impl Followed {
         let live = self.tasks.values().filter(|t| t.desired.is_live());
         now.since(live.map(|t| t.status.at).max().unwrap_or(now))
     }
+}
+
+/// Whether a task still runs, although it is not wanted any more.
+pub(super) fn must_stop(task: &Task) -> bool {
+    !task.desired.is_live() && task.status.state == TaskState::Running
 }
 
 fn has_failed(task: &Task) -> bool {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use client::time;
-use model::object::{Key, Object};
+use model::object::{Key, NodeState, Object};
 use model::spec::DependencyCondition;
 use model::units::format_duration;
-use model::{ServiceId, TaskId};
+use model::{NodeId, ServiceId, TaskId};
 
 use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
 use super::exit_code::{FAILED, ROLLED_BACK};
@@ -57,6 +57,8 @@ pub(super) struct Waiting<'a> {
     entries: BTreeMap<ServiceId, Entry<'a>>,
     /// The service of each known task.
     owners: BTreeMap<TaskId, ServiceId>,
+    /// The host names of the nodes whose daemons are away.
+    disconnected: BTreeMap<NodeId, String>,
     output: &'a ProgressOutput,
     summary: Summary,
     on_crashes: OnCrashes,
@@ -73,6 +75,7 @@ impl<'a> Waiting<'a> {
             targets,
             entries: BTreeMap::new(),
             owners: BTreeMap::new(),
+            disconnected: BTreeMap::new(),
             output,
             on_crashes,
         }
@@ -116,6 +119,25 @@ impl<'a> Waiting<'a> {
         touched.into_iter().for_each(|id| self.review(id));
         self.show_summary();
         Ok(())
+    }
+
+    /// Applies one event of the watch of the nodes.
+    pub(super) fn apply_nodes(&mut self, changed: &[Object]) {
+        let before = self.disconnected.clone();
+        for object in changed {
+            let Object::Node(node) = object else { continue };
+            if node.status.state == NodeState::Disconnected {
+                (self.disconnected).insert(node.id, node.description.hostname.clone());
+            } else {
+                self.disconnected.remove(&node.id);
+            }
+        }
+        if self.disconnected != before {
+            for id in Vec::from_iter(self.entries.keys().copied()) {
+                self.review(id);
+            }
+            self.show_summary();
+        }
     }
 
     /// Stores an object, and returns its service if the command waits for it.
@@ -169,6 +191,22 @@ impl<'a> Waiting<'a> {
         if let Some(text) = followed.trial() {
             entry.display.trial(text);
         }
+        let succeeds = matches!(
+            standing,
+            Standing::Running | Standing::Ended(Outcome { code: 0, .. })
+        );
+        let stranded = (succeeds && !followed.service.spec.mode.is_job())
+            .then(|| followed.find_stranded(&self.disconnected))
+            .flatten();
+        if let Some(text) = stranded {
+            if followed.stranded.as_ref() != Some(&text) {
+                (self.output).warn(&format!("{text}: start the daemon there, so that the task stops"));
+            }
+            (entry.followed.stranded, entry.stable_at) = (Some(text), None);
+            return;
+        }
+        entry.followed.stranded = None;
+        let followed = &entry.followed;
         match standing {
             Standing::Busy => entry.stable_at = None,
             Standing::Running if entry.stable_at.is_some() => {}

@@ -222,3 +222,46 @@ fn the_wait_for_judged_canaries_ends_with_their_verdict() {
         assert_eq!(waiting.result().map(|waited| waited.code), want, "{state:?}");
     }
 }
+
+#[test]
+fn a_task_that_must_stop_holds_the_wait_only_while_its_node_is_disconnected() {
+    use model::object::{Node, NodeDescription, NodeIdentity, NodeSpec, NodeStatus};
+    let node = |state| {
+        Object::Node(Arc::new(Node {
+            id: NodeId(2),
+            meta: Meta::default(),
+            spec: NodeSpec::default(),
+            description: NodeDescription::default(),
+            status: NodeStatus {
+                state,
+                ..NodeStatus::default()
+            },
+            identity: NodeIdentity::default(),
+        }))
+    };
+    for later in [NodeState::Ready, NodeState::Down] {
+        let service = services((Any, 0), None).remove(0);
+        let target = Target {
+            service: "db",
+            label: "",
+            known: None,
+            by_hand: false,
+        };
+        let output = ProgressOutput::Quiet;
+        let mut waiting = Waiting::new([(service.id, &target)].into(), &output, OnCrashes::KeepWaiting);
+        let mut old = task(&service, 1, Running, 0);
+        if let Object::Task(old) = &mut old {
+            let old = Arc::make_mut(old);
+            (old.node, old.desired) = (Some(NodeId(2)), DesiredState::Remove);
+        }
+        let new = task(&service, 2, Running, 0);
+        waiting.apply_nodes(&[node(NodeState::Disconnected)]);
+        let objects = vec![old, new, Object::Service(Arc::new(service))];
+        assert!(waiting.apply(true, objects, &[]).is_ok());
+        waiting.pass_time(Instant::now());
+        assert_eq!(waiting.result(), None);
+        waiting.apply_nodes(&[node(later)]);
+        waiting.pass_time(Instant::now());
+        assert_eq!(waiting.result().map(|waited| waited.code), Some(0), "{later:?}");
+    }
+}
