@@ -20,6 +20,8 @@ pub enum AttemptFailure {
     Unsent,
     /// The backend closed a connection that had been idle, probably before it saw the request.
     ClosedWhileIdle,
+    /// The backend said with GOAWAY or REFUSED_STREAM that it did not process the request.
+    Refused,
     /// The backend closed the connection, or sent something that is not HTTP.
     NoAnswer,
     /// The machine of the backend is silent or down.
@@ -39,6 +41,7 @@ impl AttemptFailure {
             Self::NoAnswer | Self::BackendTimeout => true,
             Self::Unsent
             | Self::ClosedWhileIdle
+            | Self::Refused
             | Self::MachineLost
             | Self::ClientTimeout
             | Self::ClientBody => false,
@@ -74,7 +77,9 @@ pub fn after_failure(
         AttemptFailure::ClientTimeout => return AfterFailure::Answer(StatusCode::REQUEST_TIMEOUT),
         AttemptFailure::ClientBody => return AfterFailure::Answer(StatusCode::BAD_REQUEST),
         AttemptFailure::Unsent => has_attempts,
-        AttemptFailure::ClosedWhileIdle | AttemptFailure::MachineLost => has_attempts && is_repeatable,
+        AttemptFailure::ClosedWhileIdle | AttemptFailure::Refused | AttemptFailure::MachineLost => {
+            has_attempts && is_repeatable
+        }
         AttemptFailure::NoAnswer => has_attempts && is_repeatable && budget.spend(now),
     };
     if retries {
@@ -138,6 +143,8 @@ mod tests {
             (NoAnswer, Method::GET, true, 1, Some(502)),
             (NoAnswer, Method::DELETE, false, 1, Some(502)),
             (ClosedWhileIdle, Method::GET, false, 1, None),
+            (Refused, Method::GET, false, 1, None),
+            (Refused, Method::POST, true, 1, Some(502)),
             (MachineLost, Method::GET, false, 1, None),
             (MachineLost, Method::POST, false, 1, Some(502)),
             (BackendTimeout, Method::GET, false, 1, Some(504)),

@@ -16,13 +16,14 @@ use tokio::net::TcpStream;
 
 use crate::backend::{BackendLease, SURELY_OPEN};
 use crate::clock::{self, Alarm};
+use crate::http2::SendFailure;
 use crate::link::{BackendLink, RequestBody, UploadProgress};
 use crate::pool::LivePool;
 use crate::received::{BodyError, ReceivedBody};
 use crate::worker::ProxyWorker;
 
-/// The head of an answer. The error has the request if none of it was sent.
-type Sent = Result<Response<ReceivedBody>, Option<Box<Request<RequestBody>>>>;
+/// The head of an answer.
+type Sent = Result<Response<ReceivedBody>, SendFailure<RequestBody>>;
 
 /// What all attempts of one request have in common.
 pub(crate) struct AttemptTerms {
@@ -84,7 +85,10 @@ impl BackendAttempt {
                 let answer = pin!(async {
                     match answer.await {
                         Ok(answer) => Ok(answer.map(ReceivedBody::Http1)),
-                        Err(mut error) => Err(error.take_message().map(Box::new)),
+                        Err(mut error) => Err(match error.take_message() {
+                            Some(unsent) => SendFailure::Unsent(Box::new(unsent)),
+                            None => SendFailure::Lost,
+                        }),
                     }
                 });
                 (was_idle, poll_fn(self.head_poller(answer, terms, started)).await)
@@ -100,14 +104,15 @@ impl BackendAttempt {
             _ => return Err(AttemptFailure::NoAnswer),
         };
         let result = sent.and_then(|sent| {
-            sent.map_err(|unsent| {
-                *request = unsent.map(|unsent| *unsent);
-                match request {
-                    Some(_) => AttemptFailure::Unsent,
-                    None if terms.is_upload_broken() => AttemptFailure::ClientBody,
-                    None if was_idle => AttemptFailure::ClosedWhileIdle,
-                    None => AttemptFailure::NoAnswer,
+            sent.map_err(|failure| match failure {
+                SendFailure::Unsent(unsent) => {
+                    *request = Some(*unsent);
+                    AttemptFailure::Unsent
                 }
+                SendFailure::Refused => AttemptFailure::Refused,
+                SendFailure::Lost if terms.is_upload_broken() => AttemptFailure::ClientBody,
+                SendFailure::Lost if was_idle => AttemptFailure::ClosedWhileIdle,
+                SendFailure::Lost => AttemptFailure::NoAnswer,
             })
         });
         self.count_head(&result, terms, started);

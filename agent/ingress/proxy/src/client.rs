@@ -14,10 +14,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::admission::ConnectionPermit;
 use crate::clock::{self, Alarm};
+use crate::settings::MAX_CLIENT_STREAMS;
 use crate::worker::ProxyWorker;
 
-/// A connection that cancels more requests within one second is a flood: each of them has cost a backend work.
-const MAX_CANCELS: u32 = 200;
+/// A connection that cancels more requests within one second is a flood: each of them has cost a backend work. A client may cancel
+/// all of its streams at once.
+const MAX_CANCELS: u32 = MAX_CLIENT_STREAMS;
 /// A shorter write of HTTP/2 is only the reply to a ping, and does not show that the client takes an answer.
 const MIN_PROGRESS: usize = 64;
 
@@ -89,6 +91,15 @@ impl ClientState {
         self.untaken
             .update(|count| if is_untaken { count + 1 } else { count - 1 });
         self.latest_progress.set(clock::roughly_now());
+    }
+
+    /// Gives a stalled connection new time if its socket still takes data, and returns whether it did.
+    pub(crate) fn outlives_stall(&self) -> bool {
+        let is_writable = !self.is_write_blocked.get();
+        if is_writable {
+            self.latest_progress.set(clock::roughly_now());
+        }
+        is_writable
     }
 
     /// Returns the last time at which data moved in either direction.

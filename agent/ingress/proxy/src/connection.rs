@@ -150,7 +150,10 @@ async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientSt
             }
             let is_overdue =
                 last_chance.map_or_else(|| client.is_overdue(cx), |deadline| client.is_past(cx, deadline));
-            if is_overdue && (has_said_goodbye || client.has_requests()) {
+            if is_overdue && client.has_requests() && client.outlives_stall() {
+                server.reset_stalled();
+                continue;
+            } else if is_overdue && (has_said_goodbye || client.has_requests()) {
                 return Poll::Ready(());
             } else if is_overdue {
                 // A request that crosses the GOAWAY is still answered.

@@ -35,6 +35,8 @@ pub(crate) struct Delivery {
     tried: Vec<Rc<LiveBackend>>,
     pub(crate) latest_backend: Option<Rc<LiveBackend>>,
     pub(crate) attempts: u32,
+    /// Whether a backend has refused the request and none has processed it, so that the client may send it again.
+    pub(crate) is_refused: bool,
 }
 
 /// Where and how a request is sent.
@@ -108,6 +110,7 @@ impl Delivery {
                 AttemptFailure::BackendTimeout if is_http2 => attempt.backend.forget_links(),
                 _ => self.tried.push(attempt.backend.clone()),
             }
+            self.is_refused = failure == AttemptFailure::Refused && !terms.is_repeatable;
             now = clock::now();
             let budget = &mut *terms.pool.budget.borrow_mut();
             match after_failure(failure, terms.is_repeatable, self.attempts as usize, budget, now) {

@@ -3,23 +3,24 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
-use std::rc::Rc;
+use std::pin::{Pin, pin};
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
-use http::header::{CONTENT_LENGTH, DATE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response};
+use http::header::{CONTENT_LENGTH, DATE, EXPECT};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
-use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns, UploadTask};
-use crate::settings::{MAX_BUFFER, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
+use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns, StreamData, UploadTask};
+use crate::settings::{MAX_BUFFER, MAX_CLIENT_STREAMS, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
 
 /// h2's own limit for unread small frames is off. [`Arrivals`] bounds their memory.
 const FRAME_BUDGET: usize = usize::MAX;
@@ -28,13 +29,14 @@ const FRAME_BUDGET: usize = usize::MAX;
 pub(crate) struct Http2Server<S> {
     connection: h2::server::Connection<SocketInTurns<S>, Bytes>,
     arrivals: Rc<Arrivals>,
+    stall: Rc<Notify>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
     pub(crate) async fn handshake(socket: S) -> Result<Self, h2::Error> {
         let arrivals = Rc::new(Arrivals::default());
         let handshake = h2::server::Builder::new()
-            .max_concurrent_streams(MAX_STREAMS)
+            .max_concurrent_streams(MAX_CLIENT_STREAMS)
             .max_header_list_size(MAX_HEAD)
             .max_send_buffer_size(MAX_BUFFER)
             .initial_window_size(STREAM_WINDOW)
@@ -42,7 +44,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
             .data_frame_budget(FRAME_BUDGET)
             .handshake(SocketInTurns(socket, arrivals.clone()));
         let connection = handshake.await?;
-        Ok(Self { connection, arrivals })
+        Ok(Self {
+            connection,
+            arrivals,
+            stall: Rc::new(Notify::new()),
+        })
     }
 
     /// Reads and writes, and answers each new request in a task of its own. Returns when the connection has ended.
@@ -58,10 +64,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
         self.arrivals.next_turn();
         while let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) {
             let wants_body = request.method() != Method::HEAD;
-            let response = answer(request.map(|stream| self.arrivals.body(stream, UploadTask::default())));
-            spawn_local(send_answer(response, respond, wants_body));
+            let request = request.map(|stream| self.arrivals.body(stream, UploadTask::default()));
+            let (held, stall) = (held_body(&request), self.stall.clone());
+            spawn_local(send_answer(answer(request), respond, wants_body, held, stall));
         }
         Poll::Ready(())
+    }
+
+    /// Resets the streams whose answers wait for room.
+    pub(crate) fn reset_stalled(&self) {
+        self.stall.notify_waiters();
     }
 
     /// Sends a GOAWAY. The connection ends after the requests that the client has begun.
@@ -70,21 +82,47 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
     }
 }
 
+/// Returns the body of a request whose client holds it back until it gets the status 100.
+fn held_body(request: &Request<ReceivedBody>) -> Option<Weak<RefCell<StreamData>>> {
+    let ReceivedBody::Http2(data) = request.body() else {
+        return None;
+    };
+    let expected = request.headers().get(EXPECT)?.as_bytes();
+    (expected.eq_ignore_ascii_case(b"100-continue")).then(|| Rc::downgrade(data))
+}
+
 /// Waits for an answer and sends it. Gives up, with `None`, as soon as the client does.
+/// An answer that has a [`Reason`] among its extensions becomes a reset.
 async fn send_answer<B>(
     mut response: impl Future<Output = Response<B>> + Unpin,
     mut respond: SendResponse<Bytes>,
     wants_body: bool,
+    mut held: Option<Weak<RefCell<StreamData>>>,
+    stall: Rc<Notify>,
 ) -> Option<()>
 where
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
     let (mut head, body) = poll_fn(|cx| match Pin::new(&mut response).poll(cx) {
         Poll::Ready(response) => Poll::Ready(Some(response.into_parts())),
-        Poll::Pending => respond.poll_reset(cx).map(|_| None),
+        Poll::Pending => {
+            // Only an admitted request reads its body, and it begins to do so in this task.
+            let wanted = held.take_if(|data| data.upgrade().is_some_and(|data| data.borrow().is_wanted));
+            if wanted.is_some() {
+                let mut go_on = Response::new(());
+                *go_on.status_mut() = StatusCode::CONTINUE;
+                // The next line notices a stream that has ended.
+                let _ = respond.send_informational(go_on);
+            }
+            respond.poll_reset(cx).map(|_| None)
+        }
     })
     .await?;
     drop(response);
+    if let Some(reason) = head.extensions.get::<Reason>() {
+        respond.send_reset(*reason);
+        return None;
+    }
     head.headers.entry(DATE).or_insert_with(date);
     if !body.is_end_stream() {
         add_length(&mut head.headers, &body);
@@ -92,7 +130,7 @@ where
     let is_whole = body.is_end_stream() || !wants_body;
     match respond.send_response(Response::from_parts(head, ()), is_whole) {
         Ok(_) if is_whole => Some(()),
-        Ok(stream) => send_body(body, stream).await,
+        Ok(stream) => send_body(body, stream, Some(stall)).await,
         Err(_) => {
             respond.send_reset(Reason::INTERNAL_ERROR);
             None
@@ -123,8 +161,8 @@ fn add_length(headers: &mut HeaderMap, body: &impl Body) {
     }
 }
 
-/// Sends a body as fast as the peer takes it. Returns `None` if either end breaks off.
-async fn send_body<B>(mut body: B, mut stream: SendStream<Bytes>) -> Option<()>
+/// Sends a body as fast as the peer takes it. Returns `None` if either end breaks off, or if `stall` ends a wait for room.
+async fn send_body<B>(mut body: B, mut stream: SendStream<Bytes>, stall: Option<Rc<Notify>>) -> Option<()>
 where
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
@@ -149,13 +187,41 @@ where
             // Room that a stream reserves is lost to the others, so it asks for the least, and only with data in hand.
             stream.reserve_capacity(1);
             while stream.capacity() == 0 {
-                poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
+                let mut stalled = pin!(stall.as_deref().map(Notify::notified));
+                let room = poll_fn(|cx| {
+                    if (stalled.as_mut().as_pin_mut()).is_some_and(|stalled| stalled.poll(cx).is_ready()) {
+                        stream.send_reset(Reason::CANCEL);
+                        return Poll::Ready(None);
+                    }
+                    stream.poll_capacity(cx)
+                });
+                room.await?.ok()?;
             }
         }
         if body.is_end_stream() {
             return stream.send_data(data, true).ok();
         }
         stream.send_data(data, false).ok()?;
+    }
+}
+
+/// The reason why a connection to a backend brought no answer.
+pub(crate) enum SendFailure<B> {
+    /// None of the request was sent.
+    Unsent(Box<Request<B>>),
+    /// The backend has said that it did not process the request.
+    Refused,
+    Lost,
+}
+
+impl<B> SendFailure<B> {
+    fn of(error: &h2::Error) -> Self {
+        // h2 gives the peer's GOAWAY only to the streams after the last one that the peer processes.
+        if error.is_remote() && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM)) {
+            Self::Refused
+        } else {
+            Self::Lost
+        }
     }
 }
 
@@ -204,16 +270,13 @@ impl Http2Client {
         announced.min(MAX_STREAMS as usize)
     }
 
-    /// Sends a request and waits for the head of the answer. The error has the request if none of it was sent.
-    pub(crate) async fn send<B>(
-        &self,
-        request: Request<B>,
-    ) -> Result<Response<ReceivedBody>, Option<Box<Request<B>>>>
+    /// Sends a request and waits for the head of the answer.
+    pub(crate) async fn send<B>(&self, request: Request<B>) -> Result<Response<ReceivedBody>, SendFailure<B>>
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin + 'static,
     {
         if self.is_closed() {
-            return Err(Some(Box::new(request)));
+            return Err(SendFailure::Unsent(Box::new(request)));
         }
         let (mut head, body) = request.into_parts();
         let is_whole = body.is_end_stream();
@@ -223,16 +286,16 @@ impl Http2Client {
         // A sender refuses further requests while its last one waits for a place. So each request has a sender of its own.
         let mut sender = self.sender.borrow().clone();
         let sent = sender.send_request(Request::from_parts(head, ()), is_whole);
-        let (answer, stream) = sent.map_err(|_| None)?;
+        let (answer, stream) = sent.map_err(|_| SendFailure::<B>::Lost)?;
         let mut upload = UploadTask::default();
         if !is_whole {
             // A body that has arrived leaves in one write with its head, and needs no task.
-            let mut rest = Box::pin(send_body(body, stream));
+            let mut rest = Box::pin(send_body(body, stream, None));
             if (rest.as_mut().poll(&mut Context::from_waker(Waker::noop()))).is_pending() {
                 upload.0 = Some(spawn_local(rest));
             }
         }
-        let answer = answer.await.map_err(|_| None)?;
+        let answer = answer.await.map_err(|error| SendFailure::<B>::of(&error))?;
         Ok(answer.map(|stream| self.arrivals.body(stream, upload)))
     }
 }

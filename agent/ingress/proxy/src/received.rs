@@ -74,6 +74,8 @@ pub(crate) struct StreamData {
     stream: RecvStream,
     /// The upload of the request that this stream answers.
     upload: UploadTask,
+    /// Whether the reader has asked for data.
+    pub(crate) is_wanted: bool,
 }
 
 impl Drop for StreamData {
@@ -119,6 +121,7 @@ impl StreamData {
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Polled {
+        self.is_wanted = true;
         if self.pieces.is_empty() {
             self.end_piece();
         }
@@ -183,6 +186,7 @@ impl Arrivals {
             gathered: 0,
             stream,
             upload,
+            is_wanted: false,
         }));
         let mut streams = self.streams.borrow_mut();
         if streams.len() == streams.capacity() {

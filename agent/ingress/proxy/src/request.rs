@@ -38,6 +38,10 @@ pub(crate) async fn answer(
     let response = route(request, &mut record).await.unwrap_or_else(status_page);
     let (mut head, content) = response.into_parts();
     (head.version, record.status) = (Version::HTTP_11, Some(head.status));
+    if record.delivery.is_refused {
+        // Only HTTP/2 can tell this to the client.
+        head.extensions.insert(h2::Reason::REFUSED_STREAM);
+    }
     let body = match content {
         ReplyContent::Backend(body) if head.status == StatusCode::SWITCHING_PROTOCOLS => {
             record.switched_at = Some(clock::now());

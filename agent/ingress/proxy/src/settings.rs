@@ -8,7 +8,9 @@ const MAX_WORKERS: usize = 8;
 pub(crate) const MAX_HEAD: u32 = 64 * 1024;
 /// The most bytes of a body that wait in one buffer. The proxy never holds a whole body.
 pub(crate) const MAX_BUFFER: usize = 128 * 1024;
-/// The most requests at a time on one HTTP/2 connection.
+/// The most requests at a time on the HTTP/2 connection of a client. A gRPC client opens no second one, so its further calls wait.
+pub(crate) const MAX_CLIENT_STREAMS: u32 = 250;
+/// The most requests at a time on one HTTP/2 connection to a backend.
 pub(crate) const MAX_STREAMS: u32 = 100;
 /// The bytes that the sender of one HTTP/2 stream may be ahead of its reader.
 pub(crate) const STREAM_WINDOW: u32 = 512 * 1024;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Channel};
+use ingress_proxy::ProxyLimits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -15,6 +16,7 @@ use crate::setup::*;
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -261,4 +263,69 @@ async fn the_connection_to_a_removed_backend_closes_after_its_last_stream() {
     let page = soon(client.send_request(head)).await.unwrap();
     assert!(page.status() == 503 && page.headers().contains_key("content-length"));
     assert_eq!(text(page).await, "");
+}
+
+#[tokio::test]
+async fn a_paused_download_is_reset_and_the_upload_beside_it_goes_on() {
+    let backend = RawBackend::start("a").await;
+    let limits = ProxyLimits {
+        stall: SHORT,
+        ..Default::default()
+    };
+    let proxy = TestProxy::with(1, limits, std::slice::from_ref(&backend.1)).await;
+    let (mut client, connection) = h2::client::handshake(proxy.connect().await.0).await.unwrap();
+    tokio::spawn(connection);
+    let (answer, mut upload) = client.send_request(post(), false).unwrap();
+    let (mut receiver, _) = backend.next().await;
+    let _paused = client.send_request(post(), true).unwrap();
+    let (mut sender, _) = backend.next().await;
+    sender.send("HTTP/1.1 200 OK\r\n\r\n").await;
+    soon(async { while sender.0.write_all(&[b'x'; 4096]).await.is_ok() {} }).await;
+    upload.send_data("late".into(), true).unwrap();
+    receiver.read_until("late").await;
+    receiver.send("HTTP/1.1 204 No Content\r\n\r\n").await;
+    assert_eq!(soon(answer).await.unwrap().status(), 204);
+}
+
+#[tokio::test]
+async fn a_call_that_crosses_a_goaway_is_refused_and_counts_no_error() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = proxy_before(&listener).await;
+    let (mut client, connection) = h2::client::handshake(proxy.connect().await.0).await.unwrap();
+    tokio::spawn(connection);
+    let (answer, _upload) = client.send_request(post(), false).unwrap();
+    let mut backend = soon(listener.accept()).await.unwrap().0;
+    backend.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+    next_request(&mut backend).await;
+    let goodbye = [settings(), frame(GOAWAY, 0, 0, &[0; 8])].concat();
+    backend.write_all(&goodbye).await.unwrap();
+    let error = soon(answer).await.unwrap_err();
+    assert_eq!(error.reason(), Some(h2::Reason::REFUSED_STREAM));
+    assert_eq!(proxy.pool().await.old.errors, 0);
+}
+
+#[tokio::test]
+async fn a_refused_get_is_repeated_and_a_client_may_have_250_calls() {
+    let (proxy, mut client, mut calls) = both_ends().await;
+    let get = Request::get("http://a.test/").body(()).unwrap();
+    let (answer, _) = client.send_request(get, true).unwrap();
+    let (_request, mut respond) = soon(calls.recv()).await.unwrap();
+    respond.send_reset(h2::Reason::REFUSED_STREAM);
+    let (_request, mut respond) = soon(calls.recv()).await.unwrap();
+    respond.send_response(Response::new(()), true).unwrap();
+    assert_eq!(soon(answer).await.unwrap().status(), 200);
+    assert_eq!(proxy.pool().await.old.errors, 0);
+    assert_eq!(client.current_max_send_streams(), 250);
+}
+
+#[tokio::test]
+async fn only_an_admitted_call_is_asked_for_its_body() {
+    let (_proxy, mut client, _calls) = both_ends().await;
+    for (url, wanted) in [("http://a.test/", Some(100)), ("http://other.test/", None)] {
+        let request = Request::post(url).header("expect", "100-continue");
+        let (mut answer, _upload) = client.send_request(request.body(()).unwrap(), false).unwrap();
+        let interim = soon(poll_fn(|cx| answer.poll_informational(cx))).await;
+        let status = interim.and_then(Result::ok).map(|head| head.status().as_u16());
+        assert_eq!(status, wanted, "{url}");
+    }
 }
