@@ -1,0 +1,60 @@
+//! An index of the services by the nodes that may need them, so that the assignments of a node need no look at every service.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::object::Service;
+use model::spec::PublishMode;
+use model::{NetworkId, ServiceId};
+
+use super::Routing;
+use crate::state::State;
+
+/// Each service with each of its networks, in order. Without a network: any node may need the service.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Audiences(Arc<Vec<(Option<NetworkId>, ServiceId)>>);
+
+impl Audiences {
+    pub(super) fn of(state: &State, routing: &Routing) -> Self {
+        let mut index = Vec::with_capacity(state.service_count());
+        for service in state.services() {
+            if is_published(service) || routing.is_behind_proxy(service) {
+                index.push((None, service.id));
+            } else {
+                index.extend(networks(service).map(|network| (Some(network), service.id)));
+            }
+        }
+        index.sort_unstable();
+        Self(Arc::new(index))
+    }
+
+    /// The services that a node with the networks `near` may need, apart from those of its own tasks. A service may come twice.
+    pub(super) fn candidates(&self, near: &BTreeSet<NetworkId>) -> impl Iterator<Item = ServiceId> {
+        let keys = near.iter().copied().map(Some).chain([None]);
+        keys.flat_map(move |key| {
+            let rest = &self.0[self.0.partition_point(|(network, _)| *network < key)..];
+            let found = rest.iter().take_while(move |(network, _)| *network == key);
+            found.map(|(_, service)| *service)
+        })
+    }
+}
+
+/// Whether the tasks of a node can reach a service: it has a port on all nodes, or is in one of the networks `near`.
+pub(super) fn reaches(service: &Service, near: &BTreeSet<NetworkId>) -> bool {
+    is_published(service) || networks(service).any(|network| near.contains(&network))
+}
+
+fn is_published(service: &Service) -> bool {
+    let mut ports = service.endpoint.ports.iter();
+    ports.any(|port| port.mode == PublishMode::Ingress)
+}
+
+/// Networks of earlier specs count during a rollout, because some tasks are still in them.
+fn networks(service: &Service) -> impl Iterator<Item = NetworkId> {
+    let earlier = service.is_between_specs().then(|| {
+        let kept = service.history.iter().map(|revision| &revision.spec);
+        kept.chain(&service.previous_spec)
+    });
+    let specs = earlier.into_iter().flatten().chain([&service.spec]);
+    specs.flat_map(|spec| &spec.task.networks).map(|n| n.network)
+}
