@@ -100,6 +100,12 @@ fn count(
     if task.is_some_and(|t| !t.status.state.is_terminal() && (t.loss != TaskLoss::None || is_withdrawn(t))) {
         return Ok(());
     }
+    // A lost task that returns after its replacement has started must learn that first.
+    let is_replaced = |t: &Task| t.was_lost && !t.desired.is_live() && slot.kept;
+    if task.is_some_and(|t| !t.status.state.is_terminal() && is_replaced(t)) {
+        *slot.extra.entry(node).or_default() += u32::from(!local.is_ending());
+        return Ok(());
+    }
     let over = |t: &Task| t.status.state.is_terminal();
     if let Some(task) = task.filter(|t| !over(t)) {
         // After several start-first rollouts in a row, more than one task may still be stopping.

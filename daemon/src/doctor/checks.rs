@@ -398,7 +398,11 @@ fn disk(facts: &Facts) -> Finding {
 fn node_problem(node: &NodeFacts) -> Option<(String, &'static str)> {
     let name = &node.name;
     if let Some(state) = node.state.filter(|state| *state != NodeState::Ready) {
-        let advice = "check the power and the network of the host, and run `rswarm doctor` there";
+        let advice = if state == NodeState::Disconnected {
+            "start or unlock the daemon of that host"
+        } else {
+            "check the power and the network of the host, and run `rswarm doctor` there"
+        };
         Some((format!("{name} is {}", state.as_str()), advice))
     } else if node.is_closed {
         let advice = "check whether the host and its daemon run, and whether a firewall blocks its port (2377/tcp by default)";

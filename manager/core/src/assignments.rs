@@ -1,5 +1,6 @@
 //! Computes the assignments of a node: its tasks, and only those other objects that these tasks need.
 
+mod audiences;
 mod ingress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +11,11 @@ use model::assignment::{
     AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceEndpoints, ServiceNetwork,
 };
 use model::object::{Key, Node, NodeState, Object, Service, Task};
-use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, ServiceSpec};
+use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
+pub use audiences::Audiences;
 pub use ingress::{IngressDiffs, Routing};
 
 use crate::orchestrate::dependencies;
@@ -23,6 +25,8 @@ use crate::txn::Changes;
 
 /// Time by which each node of the cluster increases the result of [`views_age`].
 const VIEWS_AGE_PER_NODE: Duration = Duration::from_millis(2);
+/// Silence of a node after which its tasks get new clients only if their service has no other task. A restart of a daemon takes less.
+const UNWATCHED_AFTER: Duration = Duration::from_secs(20);
 /// Longest result of [`views_age`], for a cluster of any size.
 const VIEWS_AGE_MAX: Duration = Duration::from_secs(2);
 
@@ -70,7 +74,7 @@ pub struct Views {
     peers_of: u64,
     /// Time when `common.leaving` was computed, and the index of the last log entry that it includes.
     leaving_of: (Timestamp, u64),
-    /// Index of the last log entry that `common.routing` includes.
+    /// Index of the last log entry that `common.routing` and `common.audiences` include.
     routing_of: u64,
 }
 
@@ -84,6 +88,8 @@ pub struct Common {
     pub leaving: Arc<Vec<Arc<ServiceEndpoints>>>,
     /// What the nodes that serve routes get.
     pub routing: Routing,
+    /// The nodes that may need each service.
+    pub audiences: Audiences,
 }
 
 impl Common {
@@ -93,10 +99,12 @@ impl Common {
             .removed_services()
             .into_iter()
             .filter_map(|id| leaving(state, id));
+        let routing = Routing::default().renewed(state);
         Self {
             peers: Arc::new(peers(state)),
             leaving: Arc::new(leaving.map(Arc::new).collect()),
-            routing: Routing::default().renewed(state),
+            audiences: Audiences::of(state, &routing),
+            routing,
         }
     }
 }
@@ -183,6 +191,7 @@ impl Views {
         if self.routing_of < state.index() {
             self.routing_of = state.index();
             known.routing = known.routing.renewed(state);
+            known.audiences = Audiences::of(state, &known.routing);
         }
         if self.leaving_of.1 < state.index() {
             let gone = state.removed_services();
@@ -294,7 +303,11 @@ pub fn for_node_by(
         (true, _) => routing.is_behind_proxy(s) || s.spec.allow_from.is_some(),
         (false, has_proxy) => has_proxy && routing.is_behind_proxy(s),
     };
-    for service in state.services().filter(|s| is_needed(s) || reaches(s, &near)) {
+    let candidates: BTreeSet<ServiceId> = (common.audiences.candidates(&near))
+        .chain(own.iter().copied())
+        .collect();
+    let candidates = candidates.into_iter().filter_map(|id| state.service(id));
+    for service in candidates.filter(|s| is_needed(s) || audiences::reaches(s, &near)) {
         set.services.insert(service.id, view(service));
     }
     for service in common.leaving.iter().filter(|s| leaves(s, &near)) {
@@ -309,24 +322,6 @@ pub fn for_node_by(
         set.peers = Arc::new(own.into_iter().collect());
     }
     set
-}
-
-/// Whether the tasks of a node can reach a service. `near` contains the networks of the node. The service is reachable
-/// if it has a port that is published on all nodes, or is in one of these networks. Networks of earlier specs count
-/// during a rollout, because some tasks are still in them.
-fn reaches(service: &Service, near: &BTreeSet<NetworkId>) -> bool {
-    let shares = |spec: &ServiceSpec| spec.task.networks.iter().any(|n| near.contains(&n.network));
-    let before = || {
-        let kept = service.history.iter().map(|r| &r.spec);
-        service.is_between_specs() && kept.chain(&service.previous_spec).any(|spec| shares(spec))
-    };
-    shares(&service.spec)
-        || before()
-        || service
-            .endpoint
-            .ports
-            .iter()
-            .any(|p| p.mode == PublishMode::Ingress)
 }
 
 /// Maximum number of tasks of a removed service whose endpoint information is sent to all nodes. Any node may have
@@ -359,7 +354,10 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
         };
         all.filter(|t| which(t)).map(told).collect()
     };
-    let (backends, others) = (tasks(&serves), tasks(&|t| is_placed(t) && !serves(t)));
+    let is_preferred = |t: &Task| serves(t) && !is_unwatched(state, t);
+    let has_preferred = state.tasks_of_service(service.id).any(|t| is_preferred(t));
+    let gets_clients = |t: &Task| if has_preferred { is_preferred(t) } else { serves(t) };
+    let (backends, others) = (tasks(&gets_clients), tasks(&|t| is_placed(t) && !gets_clients(t)));
     ServiceEndpoints {
         id: service.id,
         encrypted: encrypted(state.tasks_of_service(service.id).filter(|t| is_placed(t))),
@@ -399,6 +397,13 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
 /// Whether a task accepts connections of clients.
 fn serves(task: &Task) -> bool {
     task.is_ready() && task.desired == model::task_state::DesiredState::Running
+}
+
+/// Whether the daemon of a task has been away for [`UNWATCHED_AFTER`]. The task may have ended unseen, so others get new clients first.
+fn is_unwatched(state: &State, task: &Task) -> bool {
+    let node = task.node.and_then(|id| state.node(id));
+    node.and_then(|node| silence(node))
+        .is_some_and(|silent| silent >= UNWATCHED_AFTER)
 }
 
 /// Whether a task is on a node, so that it may send and receive packets.
@@ -672,7 +677,7 @@ mod tests {
             assert_eq!(affected.everyone, everyone, "{name}");
             assert_eq!(affected.nodes, [NodeId(3)].into(), "{name}");
         }
-        let service = Service::new(ServiceId(1), Meta::default(), ServiceSpec::default());
+        let service = Service::new(ServiceId(1), Meta::default(), model::spec::ServiceSpec::default());
         let told = |unready| {
             let task = Object::Task(Arc::new(placed(unready, "")));
             let state = State::from_objects(1, vec![Object::Service(Arc::new(service.clone())), task]);
@@ -758,7 +763,7 @@ mod tests {
 
     #[test]
     fn a_view_of_a_service_is_shared_and_has_a_highest_age() {
-        let plain = Service::new(ServiceId(1), Meta::default(), ServiceSpec::default());
+        let plain = Service::new(ServiceId(1), Meta::default(), model::spec::ServiceSpec::default());
         let task = a_task();
         let mut state = State::default();
         let add = |state: &mut State, object: Object| {

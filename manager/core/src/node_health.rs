@@ -31,6 +31,8 @@ pub const MUTE_BEATS: u32 = MISSES;
 pub const STALE_LEADER_MAX: Duration = Duration::from_secs(3);
 /// Maximum number of heartbeats per second that all nodes send together.
 pub const HEARTBEATS_PER_SECOND: u32 = 100;
+/// Interval in which the log records the silence of a disconnected node. The next leader counts on from there.
+const RECORD_EVERY: Duration = Duration::from_secs(10);
 /// Maximum number of nodes that one log entry declares down. The next entry handles the others.
 pub const DOWN_BATCH_MAX: usize = 256;
 
@@ -405,8 +407,8 @@ impl HeartbeatMonitor {
         Some(found != Some(false) || now.since(since) < down_after(period))
     }
 
-    /// The silence at which the status of the node must be written to the log again: when its heartbeats are missing, when
-    /// the leader stops waiting for its daemon, and when its silence exceeds the waiting time of one of its tasks.
+    /// The silence at which the status of the node must be written to the log again: when its heartbeats are missing, while
+    /// the leader waits for its daemon, and when its silence exceeds the waiting time of one of its tasks.
     fn next_due(&self, state: &State, node: &Node, period: Duration) -> Option<Duration> {
         let known = &node.status;
         if !known.is_silent() {
@@ -417,7 +419,7 @@ impl HeartbeatMonitor {
         }
         let of_node = (known.state == NodeState::Disconnected).then(|| {
             if known.is_away() && known.host_answers {
-                patience(state, node, self.heard.contains_key(&node.id))
+                patience(state, node, self.heard.contains_key(&node.id)).min(known.silent + RECORD_EVERY)
             } else {
                 down_after(period)
             }

@@ -171,10 +171,12 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
             continue;
         }
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
+        // While a slot keeps a live task, a rollout would create the waiting successor again.
+        let is_open = tasks.iter().any(|t| t.is_live() && node::keeps(scratch, t));
         for task in &tasks {
             let want = if replicated {
                 DesiredState::Remove
-            } else if node::keeps(scratch, task) {
+            } else if is_open || node::keeps(scratch, task) {
                 continue;
             } else {
                 DesiredState::Shutdown

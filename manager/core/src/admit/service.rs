@@ -74,6 +74,7 @@ pub(super) fn insert(
     spec.routes.iter_mut().for_each(Route::normalize);
     validate::service(&spec)?;
     level::check_copies(scratch, &spec, None)?;
+    check_namesakes(scratch, &spec.name)?;
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
@@ -572,6 +573,31 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
         warnings,
         ..Admitted::new(scratch, keys)
     })
+}
+
+/// Refuses a new service while a task with `stop_after` of a removed service with this name may run on a silent node.
+fn check_namesakes(state: &State, name: &str) -> Result<(), Refusal> {
+    let removed = state.removed_services().into_iter();
+    let tasks = removed.flat_map(|id| state.tasks_of_service(id));
+    for task in tasks.filter(|t| t.service_name == name && !t.status.state.is_terminal()) {
+        let rule = task.spec.on_disconnect;
+        if let Some(node) = task.node.and_then(|id| state.node(id))
+            && rule != model::spec::OnDisconnect::Keep
+            && node.status.is_silent()
+            && !node.status.has_lost(rule)
+        {
+            let left = node.status.replace_after(rule).saturating_sub(node.status.silent);
+            let message = format!(
+                "service {name} is not created: the removed task {} has stop-after, and may run on {} for up to {} s more: wait, or \
+                 start the daemon there",
+                task.name(),
+                node.description.hostname,
+                left.as_millis().div_ceil(1_000)
+            );
+            return Err(Refusal::new(super::RefusalKind::InUse, message));
+        }
+    }
+    Ok(())
 }
 
 /// Removes services. If one of them cannot be removed, none is.

@@ -50,7 +50,10 @@ fn watch(
         let now = Timestamp(ms);
         let review = monitor.review(&sim.state, PERIOD, &BTreeSet::new(), now);
         for (_, status) in review.declare.into_iter().filter(|(node, _)| *node == NODE) {
-            written.push((status.state, status.host_answers, ms / 1_000));
+            let known = &sim.state.node(NODE).expect("the node exists").status;
+            if !known.is_away() || status.state != NodeState::Disconnected {
+                written.push((status.state, status.host_answers, ms / 1_000));
+            }
             write(sim, status);
         }
         for (node, _) in monitor.hosts_to_probe(&sim.state, PERIOD, now) {
@@ -98,6 +101,15 @@ fn a_leader_that_stood_still_probes_before_it_declares_a_node_down() {
     let (mut sim, mut monitor) = cluster();
     let written = watch(&mut sim, &mut monitor, (60, 62), |_| true);
     assert_eq!(written, [(NodeState::Disconnected, true, 60)]);
+}
+
+#[test]
+fn a_late_change_of_the_leader_does_not_begin_the_wait_again() {
+    let (mut sim, mut monitor) = cluster();
+    watch(&mut sim, &mut monitor, (0, 100), |_| true);
+    let mut next = HeartbeatMonitor::new(Timestamp(100_000));
+    let written = watch(&mut sim, &mut next, (100, 300), |_| true);
+    assert_eq!(written, [(NodeState::Down, true, 125)]);
 }
 
 #[test]

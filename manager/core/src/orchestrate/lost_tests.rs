@@ -435,3 +435,25 @@ fn below_the_level_a_lost_task_is_given_up_at_once() {
         (TaskState::Orphaned, TaskLoss::None)
     );
 }
+
+#[test]
+fn a_task_that_nobody_has_watched_for_long_leaves_new_clients_to_others() {
+    for (seconds, clients) in [(5, true), (25, false)] {
+        let (mut sim, first) = cluster(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
+        set_status(&mut sim, silent(NodeState::Disconnected, seconds, true));
+        assert_eq!(has_clients(&sim, first), clients, "{seconds} s");
+        assert_eq!(state_of(&sim, first), TaskState::Running, "{seconds} s");
+    }
+}
+
+#[test]
+fn a_service_is_created_again_only_after_the_lease_of_its_removed_task() {
+    let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = LEASE);
+    set_status(&mut sim, silent(NodeState::Disconnected, 5, true));
+    sim.admit(admit::remove_services(&sim.state, &["web".into()]));
+    for (seconds, is_created) in [(12, false), (13, true)] {
+        set_status(&mut sim, silent(NodeState::Disconnected, seconds, true));
+        let made = admit::create_service(&sim.state, spec("a", 1), sim.now, &mut sim.ids);
+        assert_eq!(made.is_ok(), is_created, "{seconds} s");
+    }
+}
