@@ -355,7 +355,9 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
         all.filter(|t| which(t)).map(told).collect()
     };
     let is_preferred = |t: &Task| serves(t) && !is_unwatched(state, t);
-    let has_preferred = state.tasks_of_service(service.id).any(|t| is_preferred(t));
+    // Canaries alone must not get all clients.
+    let has_preferred =
+        (state.tasks_of_service(service.id)).any(|t| is_preferred(t) && !service.is_canary(t));
     let gets_clients = |t: &Task| if has_preferred { is_preferred(t) } else { serves(t) };
     let (backends, others) = (tasks(&gets_clients), tasks(&|t| is_placed(t) && !gets_clients(t)));
     ServiceEndpoints {

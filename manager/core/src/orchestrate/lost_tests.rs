@@ -457,3 +457,28 @@ fn a_service_is_created_again_only_after_the_lease_of_its_removed_task() {
         assert_eq!(made.is_ok(), is_created, "{seconds} s");
     }
 }
+
+#[test]
+fn a_silent_daemon_does_not_leave_all_clients_to_a_canary() {
+    let (mut sim, _) = cluster(|spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 2 };
+        spec.update.canary = 1;
+    });
+    sim.update(crate::orchestrate_tests::image("b"));
+    sim.run(60);
+    let running = sim.running();
+    let old = running.iter().find(|t| !sim.web().is_canary(t));
+    let old = old.expect("one task has the old spec");
+    let (task, node) = (old.id, old.node.expect("it runs on a node"));
+    assert!(running.iter().any(|t| t.node != Some(node)));
+    let seen = Action::NodeSeen {
+        node,
+        description: None,
+        status: silent(NodeState::Disconnected, 25, true),
+    };
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![seen],
+    });
+    assert!(has_clients(&sim, task));
+}
