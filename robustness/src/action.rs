@@ -239,12 +239,12 @@ impl Turn<'_> {
     /// Deploys a new version from the files until that succeeds, as an operator does to repair a mistake.
     pub(crate) fn deploy_again(&self, workload: Workload) -> Outcome {
         let version = self.world.fresh();
-        self.insist(&workload.deploy(&version))?;
-        self.world
-            .expected
-            .lock()
-            .learn(&deployed(workload, &version), true);
-        Ok(())
+        let outcome = self.insist(&workload.deploy(&version));
+        (self.world.expected.lock()).learn(&deployed(workload, &version), outcome.is_ok());
+        outcome.map(drop).map_err(|violation| Violation {
+            subject: workload.name().to_owned(),
+            ..violation
+        })
     }
 
     /// Adds a line about the host of the event to the transcript.

@@ -124,6 +124,13 @@ const KNOWN: &[Known] = &[
         after: &[],
     },
     Known {
+        name: "the same up fails for ever after its rollout has paused",
+        symptoms: &["command-fails"],
+        subjects: &["project"],
+        during: &["disk-full"],
+        after: &["project-up"],
+    },
+    Known {
         name: "up leaves a server ended",
         symptoms: &["port-is-dead"],
         subjects: &["notes_app"],
