@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use model::object::{Availability, Drain, Key, Node, NodeRole, NodeSpec, Object};
+use model::object::{Availability, Drain, Key, Node, NodeRole, NodeSpec, Object, Task};
 use model::spec::{OnDisconnect, UpdateOrder};
 use model::units::format_duration;
 use model::{Level, NodeId, Timestamp};
@@ -161,18 +162,20 @@ fn may_demote(
     Ok(())
 }
 
+/// The time for which a task with `stop_after` may still run on its silent node; `None` if it has no such lease, or has ended.
+pub(super) fn lease_left(node: &Node, task: &Task) -> Option<Duration> {
+    let (status, rule) = (&node.status, task.spec.on_disconnect);
+    let has_lease = rule != OnDisconnect::Keep && !task.status.state.is_terminal();
+    (has_lease && status.is_silent() && !status.has_lost(rule))
+        .then(|| status.replace_after(rule).saturating_sub(status.silent))
+}
+
 /// Checks that the tasks with `stop_after` have ended on a silent node. The removal would start their replacements at once.
 fn check_leases(state: &State, node: &Node, reference: &str) -> Result<(), Refusal> {
-    let status = &node.status;
-    let leased = state.tasks_of_node(node.id).filter(|task| {
-        let rule = task.spec.on_disconnect;
-        !task.status.state.is_terminal() && rule != OnDisconnect::Keep && !status.has_lost(rule)
-    });
-    let Some(task) = leased.max_by_key(|task| status.replace_after(task.spec.on_disconnect)) else {
+    let leased = (state.tasks_of_node(node.id)).filter_map(|task| Some((task, lease_left(node, task)?)));
+    let Some((task, left)) = leased.max_by_key(|(_, left)| *left) else {
         return Ok(());
     };
-    let end = status.replace_after(task.spec.on_disconnect);
-    let left = end.saturating_sub(status.silent);
     Err(Refusal::new(
         RefusalKind::InUse,
         format!(

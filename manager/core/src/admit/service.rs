@@ -579,14 +579,10 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
 fn check_namesakes(state: &State, name: &str) -> Result<(), Refusal> {
     let removed = state.removed_services().into_iter();
     let tasks = removed.flat_map(|id| state.tasks_of_service(id));
-    for task in tasks.filter(|t| t.service_name == name && !t.status.state.is_terminal()) {
-        let rule = task.spec.on_disconnect;
+    for task in tasks.filter(|t| t.service_name == name) {
         if let Some(node) = task.node.and_then(|id| state.node(id))
-            && rule != model::spec::OnDisconnect::Keep
-            && node.status.is_silent()
-            && !node.status.has_lost(rule)
+            && let Some(left) = super::node::lease_left(node, task)
         {
-            let left = node.status.replace_after(rule).saturating_sub(node.status.silent);
             let message = format!(
                 "service {name} is not created: the removed task {} has stop-after, and may run on {} for up to {} s more: wait, or \
                  start the daemon there",
