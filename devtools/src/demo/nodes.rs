@@ -388,17 +388,20 @@ impl ClusterDemo<'_> {
             "\n# reconnecting {}: its replaced tasks stop, and its clients reach the tasks on other hosts",
             lost.name
         ));
-        let old: BTreeSet<String> = self.containers_of(lost)?.into_keys().collect();
+        // The volume of shop_store has no standby. So no other host replaces its task, which runs on.
+        let is_replaced = |name: &String| !name.starts_with("shop_store.");
+        let old = self.containers_of(lost)?.into_keys();
+        let old: BTreeSet<String> = old.filter(is_replaced).collect();
         load.enable(address(lost), false);
         let began = Instant::now();
         self.hosts.heal()?;
         let count = old.len();
         self.wait_for("replaced containers have stopped", count, |_| {
             let now = self.containers_of(lost)?;
-            Ok((
-                old.iter().filter(|name| !now.contains_key(*name)).count(),
-                String::new(),
-            ))
+            let running: Vec<&str> = (old.iter().map(String::as_str))
+                .filter(|name| now.contains_key(*name))
+                .collect();
+            Ok((count - running.len(), running.join(", ")))
         })?;
         self.wait_for("reconnected hosts answer every request", 1, |_| {
             Ok((usize::from(self.answers_all_requests(lost)?), String::new()))
