@@ -27,7 +27,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
 pub(crate) use node::enforce_node;
-pub use restart::{Restart, restart_after};
+pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use update::drop_prepared;
 
 use crate::state::{Scratch, State};

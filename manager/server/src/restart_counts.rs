@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use manager_core::Changes;
+use manager_core::orchestrate::ended_by_itself;
 use model::ServiceId;
-use model::object::{Object, SlotKey, Task};
-use model::task_state::TaskState;
+use model::object::{Object, SlotKey};
 use parking_lot::Mutex;
 
 /// The restarts of each existing service, since the start of this daemon.
@@ -16,13 +16,6 @@ struct ServiceRestarts {
     count: u64,
     /// Slots whose task ended by itself and has no successor yet, each with the run of its job.
     ended: BTreeMap<SlotKey, u64>,
-}
-
-fn ended_by_itself(task: &Task) -> bool {
-    matches!(
-        task.status.state,
-        TaskState::Complete | TaskState::Failed | TaskState::Rejected
-    )
 }
 
 /// Counts the restarts in one log entry.
@@ -56,4 +49,35 @@ pub(crate) fn count(changes: &Changes) {
 /// The number of restarts of a service.
 pub(crate) fn of(service: ServiceId) -> u64 {
     SERVICES.lock().get(&service).map_or(0, |restarts| restarts.count)
+}
+
+#[cfg(test)]
+mod tests {
+    use manager_core::Change;
+    use model::object::{Key, Task};
+    use model::task_state::{DesiredState, TaskState};
+
+    use super::*;
+
+    #[test]
+    fn a_task_that_died_with_its_host_is_no_restart() {
+        for (service, was_lost, wanted) in [(ServiceId(901), false, 1), (ServiceId(902), true, 0)] {
+            let live = Task {
+                service,
+                was_lost,
+                desired: DesiredState::Running,
+                ..Task::default()
+            };
+            let mut failed = live.clone();
+            failed.status.state = TaskState::Failed;
+            let change = |before: Option<Task>, after: Task| Change {
+                key: Key::Task(after.id),
+                before: before.map(|task| Object::Task(task.into())),
+                after: Some(Object::Task(after.into())),
+            };
+            let items = vec![change(Some(live.clone()), failed), change(None, live)];
+            count(&Changes { index: 1, items });
+            assert_eq!(of(service), wanted, "lost: {was_lost}");
+        }
+    }
 }

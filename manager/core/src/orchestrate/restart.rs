@@ -125,7 +125,7 @@ impl CreatedAfter for Task {
 
 /// Whether a task ended by itself. A task that the manager stopped does not count as a restart attempt. Neither does one that
 /// died with its host or its lease, unless it must not be repeated.
-pub(crate) fn ended_by_itself(task: &Task) -> bool {
+pub fn ended_by_itself(task: &Task) -> bool {
     let has_ended = matches!(
         task.status.state,
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
