@@ -189,9 +189,11 @@ impl Views {
             }
         }
         if self.routing_of < state.index() {
-            self.routing_of = state.index();
             known.routing = known.routing.renewed(state);
-            known.audiences = Audiences::of(state, &known.routing);
+            if self.routing_of < state.services_changed() {
+                known.audiences = Audiences::of(state, &known.routing);
+            }
+            self.routing_of = state.index();
         }
         if self.leaving_of.1 < state.index() {
             let gone = state.removed_services();
@@ -619,6 +621,38 @@ mod tests {
                 "{name}"
             );
             assert_eq!(state.nodes_changed() == index, name != "a task", "{name}");
+        }
+    }
+
+    #[test]
+    fn the_audiences_are_built_again_only_after_a_change_of_a_service() {
+        let mut service = Service::new(ServiceId(1), Meta::default(), model::spec::ServiceSpec::default());
+        service.endpoint.ports.push(PortSpec {
+            target: 80,
+            published: 80,
+            mode: PublishMode::Ingress,
+            name: String::new(),
+            protocol: Default::default(),
+            host_ip: String::new(),
+            proxy: false,
+        });
+        let (mut state, mut views) = (State::default(), Views::default());
+        for (action, is_built) in [
+            (Action::Put(Object::Service(service.into())), true),
+            (Action::Put(Object::Task(Arc::new(a_task()))), false),
+            (Action::Delete(Key::Service(ServiceId(1))), true),
+        ] {
+            let txn = Txn {
+                expect: Vec::new(),
+                actions: vec![action],
+            };
+            let (index, now) = (state.index() + 1, Timestamp(1));
+            state.apply(&Entry { index, now, txn }).expect("an entry");
+            // Only a new index replaces this empty one.
+            views.common.audiences = Audiences::default();
+            let found = views.common(&state, now, Duration::ZERO).audiences;
+            assert_eq!(found == Common::of(&state).audiences, is_built, "entry {index}");
+            assert_eq!(state.services_changed() == index, is_built, "entry {index}");
         }
     }
 

@@ -51,6 +51,7 @@ pub struct State {
     /// Not replicated: only the copy for one decision has it.
     calendar_offset: CalendarOffset,
     nodes_changed: u64,
+    services_changed: u64,
     certificates_changed: u64,
     cluster: Option<Arc<Cluster>>,
     nodes: OrdMap<NodeId, Arc<Node>>,
@@ -264,6 +265,10 @@ impl State {
     /// Index of a log entry after which no node and no setting of the cluster has changed. It grows with each such change.
     pub fn nodes_changed(&self) -> u64 {
         self.nodes_changed
+    }
+    /// The same as [`Self::nodes_changed`] for the services and the settings of the cluster.
+    pub(crate) fn services_changed(&self) -> u64 {
+        self.services_changed
     }
     /// The number of nodes.
     pub fn node_count(&self) -> usize {
@@ -591,6 +596,9 @@ impl State {
     fn note_change(&mut self, key: Key) {
         if matches!(key, Key::Node(_) | Key::Cluster) {
             self.nodes_changed = self.index;
+        }
+        if matches!(key, Key::Service(_) | Key::Cluster) {
+            self.services_changed = self.index;
         }
     }
 

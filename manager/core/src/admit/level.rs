@@ -76,6 +76,9 @@ pub(super) fn check_copies(
 ) -> Result<(), Refusal> {
     /// Maximum size of the specs in the tasks of a service, in bytes. A list of its tasks is at most this large.
     const COPIES_MAX: usize = 200 << 20;
+    if state.level() >= Level::SHARED_SPECS {
+        return Ok(());
+    }
     let measure = |spec: &ServiceSpec| {
         let replicas = match spec.mode {
             ServiceMode::Replicated { replicas } => {
