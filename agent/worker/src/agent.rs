@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use image::{ImageStore, Registries, RegistrySettings};
 use model::assignment::AssignmentSet;
-use model::object::{NodeDescription, NodeRole};
+use model::object::{LAST_ROUND_LIMIT, NodeDescription, NodeRole};
 use model::{Level, spec};
 use net::{Dataplane, DataplaneConfig, Encryption, Steering};
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
     StatusQueue, TaskContext, stop_containers,
 };
-use crate::volume_keeper::{LAST_ROUND_LIMIT, VolumeKeeper};
+use crate::volume_keeper::VolumeKeeper;
 use crate::volumes::{VolumeDrivers, Volumes};
 
 /// Folder in the data folder in which programs for Docker find the containers.

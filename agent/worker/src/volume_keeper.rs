@@ -21,7 +21,6 @@ use model::volume_duty::VolumeDuty;
 use tokio::sync::{Semaphore, watch};
 
 use self::group::KeptGroup;
-pub(crate) use self::last_round::LAST_ROUND_LIMIT;
 use self::reports::ReportBoard;
 use crate::peers::Peers;
 use crate::tasks::TaskContext;

@@ -67,8 +67,8 @@ pub struct Task {
     pub moving: u32,
     /// The volumes of the task whose home is its node. The scheduler sets them together with the node.
     pub volumes: Vec<VolumeClaim>,
-    /// Whether the task is lost with its node. It then stays until another task has started in its slot, and goes on if the
-    /// node returns before that.
+    /// Whether and how the task is lost with its node. It then stays until another task in its slot has started, or is ready if
+    /// this one still serves clients. It goes on if the node returns before that.
     pub loss: TaskLoss,
     /// Whether the task has ever been lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
     pub was_lost: bool,

@@ -14,6 +14,8 @@ pub const ORDERS_MAX: usize = 8;
 pub const OUTCOMES_MAX: usize = 12;
 /// Time for which a node keeps a copy that the volume does not need any more.
 pub const LEFTOVER_TIME: Duration = Duration::from_secs(24 * 3600);
+/// Longest time in which a host that shuts down sends the standbys a last round, after the users of a volume have stopped.
+pub const LAST_ROUND_LIMIT: Duration = Duration::from_secs(30);
 
 /// One state of the contents of a volume. Within an epoch, a later moment has all writes of an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::Timestamp;
+use model::object::LAST_ROUND_LIMIT;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -11,8 +12,6 @@ use super::VolumeKeeper;
 use super::group::KeptGroup;
 use crate::blocking::blocking;
 
-/// Longest time by which the last round delays the shutdown of the host.
-pub(crate) const LAST_ROUND_LIMIT: Duration = Duration::from_secs(30);
 /// Interval between two looks whether the standbys have the round.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Interval between two looks for the users of a group. Each look reads the mounts of all containers.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{Availability, Node, NodeRole, NodeState, NodeStatus};
+use model::object::{Availability, LAST_ROUND_LIMIT, Node, NodeRole, NodeState, NodeStatus};
 use model::spec::OnDisconnect;
 
 use crate::state::State;
@@ -15,8 +15,6 @@ use crate::state::State;
 pub const DAEMON_PATIENCE: Duration = Duration::from_secs(120);
 /// The same for a manager that needs its unlock key after each start, and so waits for a person.
 const UNLOCK_PATIENCE: Duration = Duration::from_secs(3600);
-/// Time in which a host that shuts down sends the standbys a last round, after its tasks have stopped.
-const LAST_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Longest wait for the answer to a probe.
 const PROBE_LIMIT_MAX: Duration = Duration::from_secs(2);
 /// Number of failed probes in a row that show a silent host. One may fail because the leader itself stood still.
@@ -102,7 +100,7 @@ pub(super) fn after_silence(
 pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> NodeStatus {
     let limit = extension_limit(state, node);
     let (message, needed) = if host_shuts_down {
-        let last_round = limit.map_or(Duration::ZERO, |_| LAST_ROUND_TIME);
+        let last_round = limit.map_or(Duration::ZERO, |_| LAST_ROUND_LIMIT);
         let needed = longest_grace(state, node).saturating_add(last_round);
         ("the host shuts down", needed)
     } else {
