@@ -39,6 +39,16 @@ pub const DOWN_BATCH_MAX: usize = 256;
 /// Longest time in which a new leader places no tasks because few nodes have registered. Otherwise, the first
 /// registered nodes would get all tasks.
 pub const SETTLE_MAX: Duration = Duration::from_secs(3);
+/// Interval in which a new leader counts the nodes that have registered.
+pub const CROWD_LOOK: Duration = Duration::from_millis(500);
+/// Number of registrations in one [`CROWD_LOOK`] that make a crowd. Failed heartbeats alone bring half as many.
+const CROWD_MIN: usize = 100;
+
+/// Whether a new leader waits another [`CROWD_LOOK`] before it calls the nodes. `arrived` is the number of registrations in the last
+/// one, if there was one. Nodes whose connection broke come by themselves, and a call would cost each of them one more TLS handshake.
+pub fn waits_for_crowd(nodes: usize, arrived: Option<usize>) -> bool {
+    nodes > 10 * CROWD_MIN && arrived.is_none_or(|arrived| arrived >= CROWD_MIN)
+}
 
 /// Time between two heartbeats of a node. It is the configured time, or longer in large clusters, so that all nodes
 /// together send at most [`HEARTBEATS_PER_SECOND`].
@@ -104,6 +114,8 @@ pub struct HeartbeatMonitor {
     /// Nodes that were down when this leader began, with the silence that the log contained at that time. The leader
     /// adds its own time to this value, and not to values that it wrote itself.
     before: BTreeMap<NodeId, Duration>,
+    /// Nodes that had never registered with any leader, with the time at which this leader first saw them.
+    joined: BTreeMap<NodeId, Timestamp>,
     /// Whether this monitor began together with the leadership. If so, a node that has not answered since then was
     /// silent before, too.
     first: bool,
@@ -134,6 +146,7 @@ impl HeartbeatMonitor {
             hosts: BTreeMap::new(),
             declared: BTreeSet::new(),
             before: BTreeMap::new(),
+            joined: BTreeMap::new(),
             first: true,
         }
     }
@@ -265,8 +278,18 @@ impl HeartbeatMonitor {
                 let before = *self.before.entry(node).or_insert(known.silent);
                 before.saturating_add(now.since(self.since))
             }
-            None => now.since(self.since + STALE_LEADER_MAX),
+            None => {
+                if known.state == NodeState::Unknown {
+                    self.joined.entry(node).or_insert(now);
+                }
+                now.since(self.awaited_since(node) + STALE_LEADER_MAX)
+            }
         }
+    }
+
+    /// The time since which this leader waits for the registration of a node.
+    fn awaited_since(&self, node: NodeId) -> Timestamp {
+        self.joined.get(&node).copied().unwrap_or(self.since)
     }
 
     /// The managers whose Raft member has not answered after the first `period` of this leadership. An earlier answer does
@@ -348,6 +371,7 @@ impl HeartbeatMonitor {
         self.heard.retain(|id, _| state.node(*id).is_some());
         self.declared.retain(|id| state.node(*id).is_some());
         self.before.retain(|id, _| state.node(*id).is_some());
+        self.joined.retain(|id, _| state.node(*id).is_some());
         let is_open = |n: &Node| !n.status.is_silent() || n.status.host_answers;
         (self.hosts).retain(|id, _| state.node(*id).is_some_and(|n| is_open(n)));
         let period = heartbeat_for(configured, state.node_count());
@@ -361,8 +385,8 @@ impl HeartbeatMonitor {
                 && mute.contains(&node.id)
                 && !self.heard.contains_key(&node.id);
             if lost_with_its_log {
-                // Counted from the start of the leadership, because no other manager received an answer either.
-                let left = (self.since + period * MUTE_BEATS).since(now);
+                // The first seconds count too, because no other manager received an answer either.
+                let left = (self.awaited_since(node.id) + period * MUTE_BEATS).since(now);
                 due = due.map(|due| due.min(silent + left));
             }
             let host_answers = self.host_answers(state, node, period, now);
@@ -620,6 +644,33 @@ mod tests {
         );
         told(&mut state, &second);
         assert_eq!(watch.review(&state, BEAT, &NONE, at(9_999.0)), Review::default());
+    }
+
+    #[test]
+    fn a_node_that_joins_late_in_a_leadership_has_the_full_time_to_register() {
+        let mut joined = node(1, "n1");
+        joined.status = NodeStatus::default();
+        let state = State::from_objects(1, [Object::Node(joined.into())]);
+        for (mute, due) in [(NONE, at(1_033.0)), (BTreeSet::from([NodeId(1)]), at(1_015.0))] {
+            let mut watch = HeartbeatMonitor::new(at(0.0));
+            assert_eq!(watch.review(&state, BEAT, &mute, at(1_000.0)).declare, []);
+            let early = watch.review(&state, BEAT, &mute, at(1_010.0));
+            assert_eq!((early.declare, early.look_at), (vec![], Some(due)));
+            assert_eq!(watch.review(&state, BEAT, &mute, due).declare.len(), 1);
+        }
+    }
+
+    #[test]
+    fn a_new_leader_delays_its_calls_only_while_a_crowd_registers() {
+        for (name, nodes, arrived, waits) in [
+            ("a small cluster", 1_000, None, false),
+            ("a large cluster, before the first count", 1_001, None, true),
+            ("a crowd registers", 1_001, Some(100), true),
+            ("the crowd has passed", 1_001, Some(99), false),
+            ("no node has noticed the change", 10_000, Some(0), false),
+        ] {
+            assert_eq!(waits_for_crowd(nodes, arrived), waits, "{name}");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use manager_core::node_health::{CROWD_LOOK, waits_for_crowd};
 use model::NodeId;
 use model::object::NodeState;
 use proto::dispatch::NewLeaderRequest;
@@ -15,10 +16,6 @@ use super::Sessions;
 const CALLS_MAX: usize = 32;
 /// Time limit for the call to one node. A node that misses the call finds the leader by itself.
 const CALL_LIMIT: Duration = Duration::from_secs(1);
-/// The calls wait while at least this many nodes register in each [`CROWD_LOOK`]. Failed heartbeats alone bring half as many.
-const CROWD_MIN: usize = 100;
-/// Interval in which a new leader counts the nodes that have registered.
-const CROWD_LOOK: Duration = Duration::from_millis(500);
 /// Pause before a new leader that no quorum has confirmed asks again.
 const RETRY: Duration = Duration::from_millis(250);
 
@@ -48,14 +45,12 @@ async fn announce(sessions: &Sessions, term: u64) {
         tokio::time::sleep(RETRY).await;
     }
     sessions.wait_until_ready(term).await;
-    // Nodes whose connection broke come by themselves. A call would cost each of them one more TLS handshake.
-    let mut registered = 0;
-    while log.read().node_count() > 10 * CROWD_MIN {
+    let (mut registered, mut arrived) = (0, None);
+    while waits_for_crowd(log.read().node_count(), arrived) {
         tokio::time::sleep(CROWD_LOOK).await;
         let now = sessions.nodes().sessions.len();
-        if now < std::mem::replace(&mut registered, now) + CROWD_MIN {
-            break;
-        }
+        arrived = Some(now.saturating_sub(registered));
+        registered = now;
     }
     let nodes: Vec<NodeId> = (log.read().nodes())
         .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Disconnected))
