@@ -61,7 +61,7 @@ pub fn changed_service(spec: &ServiceSpec, stored: &ServiceSpec) -> Vec<SpecProb
     }
 }
 
-fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecProblem> {
+pub(super) fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecProblem> {
     let mut problems = Problems::of("service", &spec.name);
     let out = &mut problems;
     out.check_name_and_labels(&spec.labels);

@@ -20,7 +20,8 @@ pub enum StackObject<'a> {
     Config(&'a str),
 }
 
-/// The problems for which every cluster refuses a stack. The name of the stack and the size of one deploy are not checked.
+/// The problems for which every cluster refuses a stack. The name of the stack, and the sizes of its services and of one deploy,
+/// are not checked.
 pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
     let mut all: Vec<(StackObject<'_>, SpecProblem)> = Vec::new();
     let mut add =
@@ -31,7 +32,8 @@ pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
     for spec in &stack.services {
         let object = StackObject::Service(&spec.name);
         add(object, super::reserved_label(spec));
-        add(object, super::service(spec));
+        // The limit of the size depends on the stored spec, which only the manager knows.
+        add(object, super::service::service_within(spec, usize::MAX));
         let found = super::endpoint(spec, |attachment| {
             networks
                 .get(attachment.name.as_str())
@@ -178,6 +180,19 @@ mod tests {
             let wanted = clash.then_some((StackObject::Service("b"), SpecPart::Ports));
             assert_eq!(found, Vec::from_iter(wanted), "{:?}", (first.1, second.1));
         }
+    }
+
+    #[test]
+    fn the_size_of_a_service_is_left_to_the_manager() {
+        let mut large = service("a", ServiceMode::Global, PublishMode::Host);
+        large.labels = (0..500).map(|i| (format!("l{i}"), "x".repeat(10_000))).collect();
+        assert_eq!(super::super::service(&large).len(), 1);
+        assert!(super::super::changed_service(&large, &large).is_empty());
+        let spec = StackSpec {
+            services: vec![large],
+            ..StackSpec::default()
+        };
+        assert!(stack(&spec).is_empty());
     }
 
     #[test]
