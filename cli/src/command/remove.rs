@@ -43,6 +43,7 @@ pub(super) async fn remove_one(
         references: vec![reference.to_owned()],
         force,
     };
-    client.control().remove(request).await?;
+    let reply = client.control().remove(request).await?.into_inner();
+    reply.warnings.iter().for_each(|warning| render::warn(warning));
     Ok(())
 }

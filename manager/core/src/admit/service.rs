@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{Endpoint, Key, Meta, Object, Service};
+use model::object::{Endpoint, Key, Meta, NodeState, Object, Service};
 use model::spec::{
     ContainerOptions, HOST_NETWORK, LogAddress, LogReceiver, Mount, MountKind, OnDisconnect,
     PROGRESS_DEADLINE, PlacementStrategy, PortSpec, PublishMode, REPLICAS_MAX, Rebalance, RestartPolicy,
     Route, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, is_local_driver, volume_mount,
 };
+use model::task_state::TaskState;
 use model::units::format_duration;
 use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check, template};
 
@@ -79,7 +80,7 @@ pub(super) fn insert(
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
     volume::check_settings(scratch, &spec)?;
-    keep_known_order(scratch, &mut spec);
+    write_for_level(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
     if let (Some(rule), ServiceMode::Replicated { replicas }) = (&spec.autoscale, &mut spec.mode) {
@@ -123,9 +124,9 @@ fn ignore_unconfined(state: &State, spec: &mut ServiceSpec, warnings: &mut Vec<S
     }
 }
 
-/// Leaves out that the user wrote stop-first where it has no meaning, or where an older manager would lose it. Writes a job as
-/// that manager accepts it.
-fn keep_known_order(state: &State, spec: &mut ServiceSpec) {
+/// Writes the settings of updates as all managers of the cluster's level accept and keep them: the monitor time of a job, and that
+/// the user wrote stop-first. The latter is also left out where it has no meaning.
+fn write_for_level(state: &State, spec: &mut ServiceSpec) {
     spec.write_job_for(state.level());
     spec.update.is_stop_first_explicit &=
         state.level() >= Level::HOMES && spec.update.order == UpdateOrder::StopFirst;
@@ -436,7 +437,7 @@ pub(super) fn change(
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
     volume::check_settings(scratch, &spec)?;
-    keep_known_order(scratch, &mut spec);
+    write_for_level(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
     let old = &service.spec;
@@ -608,7 +609,23 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
         scratch.delete(key);
         keys.push(key);
     }
-    Ok(Admitted::new(scratch, keys))
+    Ok(Admitted {
+        warnings: keys.iter().filter_map(|key| stranded_task(state, *key)).collect(),
+        ..Admitted::new(scratch, keys)
+    })
+}
+
+/// The warning for the removal of a service with a task that nobody can stop now.
+pub(super) fn stranded_task(state: &State, removed: Key) -> Option<String> {
+    let Key::Service(id) = removed else { return None };
+    state.tasks_of_service(id).find_map(|task| {
+        let node = state.node(task.node?)?;
+        let runs = task.status.state == TaskState::Running;
+        (runs && node.status.state == NodeState::Disconnected).then(|| {
+            let (name, host) = (task.name(), &node.description.hostname);
+            format!("{name} still runs on {host}, which is disconnected: start or unlock its daemon")
+        })
+    })
 }
 
 /// Removes the ports with the mode `host` from a service in the network of its nodes. As in Docker, they have no effect there.

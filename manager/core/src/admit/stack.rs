@@ -170,6 +170,8 @@ impl<'a> StackUpdate<'a> {
     /// Deletes an object. Earlier versions are not reported.
     pub(super) fn remove(&mut self, object: &Object) {
         self.scratch.delete(object.key());
+        let stranded = service::stranded_task(self.state, object.key());
+        self.warnings.extend(stranded);
         if !object.is_earlier() {
             self.note(object.key(), object.name().to_owned(), StackVerdict::Removed);
         }

@@ -447,6 +447,23 @@ fn a_task_that_nobody_has_watched_for_long_leaves_new_clients_to_others() {
 }
 
 #[test]
+fn a_removal_names_a_task_that_runs_on_a_disconnected_node() {
+    let (mut sim, _) = cluster(|spec| {
+        spec.labels.insert(model::spec::STACK_LABEL.into(), "shop".into());
+    });
+    for wanted in [0, 1] {
+        for removed in [
+            admit::remove_services(&sim.state, &["web".into()]),
+            admit::purge_stacks(&sim.state, &["shop".into()]),
+        ] {
+            let warnings = removed.expect("it exists").warnings;
+            assert_eq!(warnings.len(), wanted, "{warnings:?}");
+        }
+        set_status(&mut sim, silent(NodeState::Disconnected, 5, true));
+    }
+}
+
+#[test]
 fn a_service_is_created_again_only_after_the_lease_of_its_removed_task() {
     let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = LEASE);
     set_status(&mut sim, silent(NodeState::Disconnected, 5, true));

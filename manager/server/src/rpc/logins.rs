@@ -67,7 +67,8 @@ impl Applicant {
 
 fn removed((admitted, _): (Admitted, u64)) -> Response<wire::RemoveReply> {
     let ids = admitted.keys.iter().map(|key| key.id_text()).collect();
-    Response::new(wire::RemoveReply { ids })
+    let warnings = admitted.warnings;
+    Response::new(wire::RemoveReply { ids, warnings })
 }
 
 impl LoginsRpc {

@@ -199,6 +199,7 @@ impl Tokens for TokensRpc {
         let (admitted, _) = self.manager.write(origin, decide).await?;
         Ok(Response::new(wire::RemoveReply {
             ids: admitted.keys.iter().map(|key| key.id_text()).collect(),
+            warnings: admitted.warnings,
         }))
     }
 

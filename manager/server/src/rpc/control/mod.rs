@@ -324,6 +324,7 @@ impl Control for ControlRpc {
             .await?;
         Ok(Response::new(wire::RemoveReply {
             ids: admitted.keys.into_iter().map(Key::id_text).collect(),
+            warnings: admitted.warnings,
         }))
     }
 
