@@ -20,6 +20,20 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const SHIM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two checks whether the shim has written the exit status of its ended container.
 const STATUS_PAUSE: Duration = Duration::from_millis(1);
+/// Maximum number of attempts to remove the folder of a container. A late writer adds one file, and renames it.
+const REMOVALS_MAX: usize = 4;
+
+/// Repeats the removal of a folder that got a file meanwhile: another caller of [`Runtime::wait`] that misses the exit status writes
+/// it again.
+fn despite_late_files(mut remove: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    for _ in 1..REMOVALS_MAX {
+        match remove() {
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
+            result => return result,
+        }
+    }
+    remove()
+}
 
 impl Runtime {
     /// Waits for the end of a started container and returns its exit status.
@@ -255,7 +269,8 @@ impl Runtime {
             }
         }
         let path = dir.clone();
-        let removed = tokio::task::spawn_blocking(move || fs::remove_dir_all(&path)).await;
+        let removed = tokio::task::spawn_blocking(move || despite_late_files(|| fs::remove_dir_all(&path)));
+        let removed = removed.await;
         match removed {
             Ok(Err(source)) if source.kind() != io::ErrorKind::NotFound => Err(RemoveError::Folder {
                 id: id.into(),
@@ -271,6 +286,20 @@ impl Runtime {
         let dir = self.dir(id);
         for folder in [state_dir::changes_folder(&dir), dir.join("work")] {
             let _ = fs::remove_dir_all(folder);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_is_repeated_a_few_times_if_the_folder_gets_new_files() {
+        for (failures, is_removed) in [(REMOVALS_MAX - 1, true), (REMOVALS_MAX, false)] {
+            let mut errors = (0..failures).map(|_| io::Error::from_raw_os_error(libc::ENOTEMPTY));
+            let result = despite_late_files(|| errors.next().map_or(Ok(()), Err));
+            assert_eq!(result.is_ok(), is_removed, "{failures} failures");
         }
     }
 }
