@@ -22,6 +22,8 @@ pub(crate) struct Action {
     pub(crate) harm: Harm,
     /// The durations of a fault, in seconds. A step has none.
     pub(crate) lasts: &'static [u32],
+    /// Whether it needs a round of its own, because other events would disturb its steps or its checks.
+    pub(crate) is_solitary: bool,
     /// The commands of rswarm that it types, and that change something.
     pub(crate) commands: &'static [&'static str],
     pub(crate) run: fn(&Turn) -> Outcome,
@@ -36,6 +38,7 @@ impl Action {
         place: Place::Manager,
         harm: Harm::None,
         lasts: &[],
+        is_solitary: false,
         commands: &[],
         run: |_| Ok(()),
     };
@@ -55,6 +58,8 @@ pub(crate) enum Place {
     Node,
     /// A node with a standby of the ledger.
     Standby,
+    /// The node that runs the ledger.
+    Home,
 }
 
 /// What an action may cost. The checks excuse this, and nothing else.

@@ -190,6 +190,12 @@ impl Cluster {
         servers
     }
 
+    /// A process of a service on a host.
+    pub(crate) fn server_on(&self, host: &Host, service: &str) -> Option<Server> {
+        let is_it = |server: &Server| server.host == host.number && server.service == service;
+        self.servers().into_iter().find(is_it)
+    }
+
     /// Switches a host off, and on again with an empty disk. Its daemon does not run then.
     pub(crate) fn erase(&self, host: &Host) -> Outcome {
         self.note(&format!("{} is switched off, and gets an empty disk", host.name));

@@ -9,6 +9,8 @@ use crate::workloads::Workload;
 const ROUNDS: usize = 4;
 /// Managers and workers.
 const SHAPES: &[(u8, u8)] = &[(3, 1), (3, 1), (3, 1), (3, 2), (1, 2)];
+/// After so many seconds, the leader has noticed that a daemon is away.
+const NOTICED_AFTER: u32 = 8;
 
 /// The generator SplitMix64.
 struct Dice(u64);
@@ -77,10 +79,33 @@ pub fn draw(seed: u64) -> Schedule {
                 );
             }
         }
+        let is_solitary = |event: &&Event| catalogue::action_of(event).is_some_and(|a| a.is_solitary);
+        if let Some(event) = round.iter().find(is_solitary).cloned() {
+            round = vec![event];
+        }
+        if dice.one_in(3) {
+            let death = death_of_the_leader(dice, &mut round, managers + workers);
+            round.extend(death);
+        }
         round.sort_by_key(|event| event.at);
         schedule.rounds.push(round);
     }
     schedule
+}
+
+/// Moves a long absence of a daemon to a worker, and returns a fault of the leader within it. Chance alone seldom draws this pair.
+fn death_of_the_leader(dice: &mut Dice, round: &mut [Event], worker: u8) -> Option<Event> {
+    let is_long = |event: &&mut Event| event.is("daemon-away") && event.seconds > NOTICED_AFTER;
+    let absence = round.iter_mut().find(is_long)?;
+    absence.place = format!("h{worker}");
+    let (action, variant) = dice.pick(&[("daemon-away", "killed"), ("power-cut", "plain")])?;
+    Some(Event {
+        at: absence.at + NOTICED_AFTER,
+        action: action.to_owned(),
+        variant: variant.to_owned(),
+        place: "leader".to_owned(),
+        seconds: 8,
+    })
 }
 
 fn event(dice: &mut Dice, action: &Action, schedule: &Schedule, main: Option<Workload>) -> Event {
@@ -93,6 +118,7 @@ fn event(dice: &mut Dice, action: &Action, schedule: &Schedule, main: Option<Wor
         Place::Manager => hosts(1..=schedule.managers),
         Place::Worker => hosts(schedule.managers + 1..=last),
         Place::Standby => vec!["standby".to_owned()],
+        Place::Home => vec!["bank_db".to_owned()],
         Place::Node if dice.one_in(4) => vec!["leader".to_owned()],
         Place::Node if dice.one_in(3) => hosts(1..=last),
         Place::Node => main
@@ -126,6 +152,14 @@ mod tests {
     fn a_schedule_is_read_back_from_its_text() {
         for seed in 0..200 {
             assert_eq!(draw(seed).to_string().parse(), Ok(draw(seed)), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_solitary_action_has_a_round_of_its_own() {
+        for round in (0..200).flat_map(|seed| draw(seed).rounds) {
+            let mut actions = round.iter().filter_map(catalogue::action_of);
+            assert!(round.len() == 1 || !actions.any(|a| a.is_solitary), "{round:?}");
         }
     }
 

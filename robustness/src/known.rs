@@ -41,7 +41,14 @@ const KNOWN: &[Known] = &[
         name: "a damaged standby blocks the whole one",
         symptoms: &["not-replaced", "port-is-dead"],
         subjects: &["bank_db"],
-        during: &["power-cut", "network-cut", "daemon-away"],
+        during: &[
+            "power-cut",
+            "network-cut",
+            "daemon-away",
+            "reboots",
+            "ledger-without-daemon",
+            "removal-without-daemon",
+        ],
         after: &["copy-damaged file"],
     },
     Known {

@@ -1,10 +1,17 @@
 //! Faults of a daemon. Its host and its containers go on.
 
 use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use crate::action::{Action, Harm, Place, Turn};
-use crate::checks::absence;
-use crate::violation::Outcome;
+use crate::checks::{absence, rest};
+use crate::clients::Answer;
+use crate::cluster::{last_words, text};
+use crate::violation::{Check, Outcome};
+use crate::workloads::{VOLUME, Workload};
+
+/// The ledger's process is killed within this time after the end of its lease, which lasts 40 s after an orderly stop.
+const KILL_DELAY: Duration = Duration::from_secs(5);
 
 const DAEMON: Action = Action {
     place: Place::Node,
@@ -27,6 +34,16 @@ pub(crate) const FAULTS: &[Action] = &[
         run: older_copy,
         ..DAEMON
     },
+    Action {
+        name: "ledger-without-daemon",
+        variants: &["scale", "move"],
+        workload: Some(Workload::Ledger),
+        place: Place::Home,
+        lasts: &[8, 8, 25],
+        is_solitary: true,
+        run: work_on_the_ledger,
+        ..DAEMON
+    },
 ];
 
 fn away(turn: &Turn) -> Outcome {
@@ -35,10 +52,7 @@ fn away(turn: &Turn) -> Outcome {
             turn.note("# systemctl kill --kill-whom=main -s STOP rswarm");
             turn.host.pause();
         }
-        "killed" => {
-            turn.note("# systemctl kill --kill-whom=main -s KILL rswarm");
-            turn.host.kill();
-        }
+        "killed" => kill(turn),
         _ => stop(turn),
     }
     sleep(turn.time);
@@ -50,6 +64,11 @@ fn away(turn: &Turn) -> Outcome {
         turn.world.start(turn.host)?;
     }
     checked
+}
+
+pub(super) fn kill(turn: &Turn) {
+    turn.note("# systemctl kill --kill-whom=main -s KILL rswarm");
+    turn.host.kill();
 }
 
 fn stop(turn: &Turn) {
@@ -73,4 +92,73 @@ fn older_copy(turn: &Turn) -> Outcome {
     stop(turn);
     world.insist(turn.host, "rm -r $DATA/raft && cp -a copy $DATA/raft")?;
     world.start(turn.host)
+}
+
+/// The operator works on the database while the daemon of its home is stopped, and then asks `doctor`, also on that host.
+fn work_on_the_ledger(turn: &Turn) -> Outcome {
+    let world = turn.world;
+    if !turn.round.keeps_quorum() {
+        turn.skip();
+        return Ok(());
+    }
+    let volume = world.patience.until(|| world.volume())?;
+    stop(turn);
+    let work = || {
+        world.patience.until(|| match status(turn)?.as_str() {
+            "Disconnected" | "Down" => Ok(()),
+            other => Err(Check::ItTellsTheTruth.broken("absence-is-not-listed", &turn.host.name, other)),
+        })?;
+        match turn.variant {
+            "scale" => scale_down_and_up(turn)?,
+            _ => move_away(turn, rest::standbys(&volume).next().unwrap_or_default())?,
+        }
+        world.attempt(turn.host, "rswarm doctor --data-dir $DATA")?;
+        absence::of_a_daemon(turn).and_then(|()| absence::spares_the_services(turn))
+    };
+    let checked = work();
+    world.start(turn.host)?;
+    checked
+}
+
+/// The status that a manager lists for the host of the event.
+fn status(turn: &Turn) -> Outcome<String> {
+    let world = turn.world;
+    let nodes = world.cluster.read(world.manager(), "node ls --format json")?;
+    let node = nodes.iter().find(|node| text(node, "Hostname") == turn.host.name);
+    Ok(node.map_or("", |node| text(node, "Status")).to_owned())
+}
+
+/// A scale-down succeeds only after the process on a disconnected node has ended.
+fn scale_down_and_up(turn: &Turn) -> Outcome {
+    let (world, line) = (turn.world, "rswarm service scale bank_db=0");
+    let output = world.cluster.type_on(world.manager(), line, turn.time)?;
+    let has_lied = output.ok()
+        && world.cluster.server_on(turn.host, "bank_db").is_some()
+        && status(turn).is_ok_and(|status| status == "Disconnected");
+    world.insist(world.manager(), "rswarm service scale -d bank_db=1")?;
+    sleep(turn.time);
+    if has_lied && turn.round.troubles() == 1 {
+        return Err(Check::SuccessHasItsEffect.broken("still-runs", "bank_db", last_words(&output)));
+    }
+    Ok(())
+}
+
+/// A move can copy nothing without the daemon, so the database keeps its clients while its lease lasts.
+fn move_away(turn: &Turn, target: &str) -> Outcome {
+    let (world, began) = (turn.world, Instant::now());
+    let line = format!("rswarm volume move -d {VOLUME} {target}");
+    world.attempt(world.manager(), &line)?;
+    sleep(turn.time);
+    let refused = (world.requests.lock().get("bank_db").into_iter().flatten())
+        .find(|request| request.began > began && matches!(request.answer, Answer::Refused(_)))
+        .cloned();
+    sleep(KILL_DELAY);
+    let had_its_lease = world.cluster.server_on(turn.host, "bank_db").is_some();
+    match refused {
+        Some(request) if had_its_lease && turn.round.troubles() == 1 => {
+            let detail = format!("the database runs, and a client got {:?}", request.answer);
+            Err(Check::BystandersAreSpared.broken("turned-away-by-a-move", "bank_db", detail))
+        }
+        Some(_) | None => Ok(()),
+    }
 }

@@ -2,13 +2,17 @@
 
 use std::thread::sleep;
 
+use super::daemon;
 use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::absence;
-use crate::violation::Outcome;
-use crate::workloads::VOLUME;
+use crate::cluster::last_words;
+use crate::violation::{Check, Outcome};
+use crate::workloads::{IMAGE, VOLUME, Workload};
 
 /// After so many seconds, a host counts as lost, and stays away until others have its work.
 const LOST_AFTER: u64 = 15;
+/// The beginning of the name of a service that a fault creates on its host, and the subject of violations about it.
+const PINNED: &str = "pinned";
 
 pub(crate) const FAULTS: &[Action] = &[
     Action {
@@ -19,6 +23,24 @@ pub(crate) const FAULTS: &[Action] = &[
         harm: Harm::Host,
         lasts: &[1, 8, 15, 15],
         run: power_cut,
+        ..Action::USUAL
+    },
+    Action {
+        name: "reboots",
+        place: Place::Node,
+        harm: Harm::Host,
+        lasts: &[0, 1],
+        is_solitary: true,
+        run: reboot_often,
+        ..Action::USUAL
+    },
+    Action {
+        name: "removal-without-daemon",
+        place: Place::Worker,
+        harm: Harm::Host,
+        lasts: &[1],
+        is_solitary: true,
+        run: remove_without_daemon,
         ..Action::USUAL
     },
     Action {
@@ -40,16 +62,18 @@ pub(crate) fn stay_lost(turn: &Turn) -> Outcome {
     absence::of_a_daemon(turn).and(replaced)
 }
 
+fn is_replaceable(turn: &Turn) -> bool {
+    let (cluster, host) = (&turn.world.cluster, turn.host);
+    // The project has no copy of its data.
+    let mut project = Workload::Project.services();
+    turn.round.events.len() == 1
+        && !cluster.is_manager(host)
+        && project.all(|service| cluster.server_on(host, service.name).is_none())
+}
+
 fn power_cut(turn: &Turn) -> Outcome {
     let (world, host) = (turn.world, turn.host);
-    // The project has no copy of its data.
-    let is_replaceable = turn.round.events.len() == 1
-        && !world.cluster.is_manager(host)
-        && !world
-            .cluster
-            .servers()
-            .iter()
-            .any(|s| s.host == host.number && s.service.starts_with("notes_"));
+    let is_replaceable = is_replaceable(turn);
     turn.note(" loses its power");
     world.cluster.hosts.cut_power(host)?;
     if turn.variant == "promote" && turn.round.troubles() == 1 {
@@ -73,10 +97,84 @@ fn replace(turn: &Turn) -> Outcome {
     let (world, host) = (turn.world, turn.host);
     absence::of_a_host(turn)?;
     world.insist(world.manager(), &format!("rswarm node rm {}", host.name))?;
+    set_up_anew(turn)
+}
+
+fn set_up_anew(turn: &Turn) -> Outcome {
+    let (world, host) = (turn.world, turn.host);
     world.cluster.erase(host)?;
     world.start(host)?;
     world.build_images(host)?;
     world.join(host, world.manager())
+}
+
+/// Runs a service on the host of the event until the end of the round, and returns its name.
+fn pin_service(turn: &Turn, options: &str) -> Outcome<String> {
+    let (world, host) = (turn.world, &turn.host.name);
+    let name = format!("{PINNED}{}", world.fresh());
+    let create = format!("rswarm service create -d --name {name} --constraint node.hostname=={host}");
+    let line = format!("{create} {options} {IMAGE}:1 serve {name} || rswarm service inspect {name}");
+    world.insist(world.manager(), &line)?;
+    let removal = format!("rswarm service rm {name}");
+    world.expected.lock().afterwards.push(removal);
+    wait_for_pinned(turn, &name)?;
+    Ok(name)
+}
+
+/// Waits until the kernel has a process of the service, and the managers know it. A task that dies earlier has failed to start.
+fn wait_for_pinned(turn: &Turn, name: &str) -> Outcome {
+    let (world, cluster) = (turn.world, &turn.world.cluster);
+    world.patience.until(|| {
+        let tasks = cluster.read(world.manager(), &format!("service ps --format json {name}"))?;
+        let is_known = cluster.server_on(turn.host, name).is_some_and(|server| {
+            let mut statuses = tasks.iter().map(|task| &task["Raw"]["Status"]);
+            statuses.any(|s| s["State"] == "running" && s["ContainerStatus"]["PID"] == server.pid)
+        });
+        if is_known {
+            return Ok(());
+        }
+        let list = cluster.ask(world.manager(), &format!("service ps --no-trunc {name}"))?;
+        Err(Check::ItHeals.broken("stays-down", PINNED, list.out))
+    })
+}
+
+/// The host reboots three times, each time as a rule before its node is down. That uses up no restart attempt.
+fn reboot_often(turn: &Turn) -> Outcome {
+    let (world, host) = (turn.world, turn.host);
+    let name = pin_service(turn, "--restart-max-attempts 1 --restart-delay 1s")?;
+    for _ in 0..3 {
+        turn.note(" loses its power, and boots");
+        world.cluster.hosts.cut_power(host)?;
+        sleep(turn.time);
+        world.cluster.hosts.restore_power(host)?;
+        world.start(host)?;
+        wait_for_pinned(turn, &name)?;
+    }
+    Ok(())
+}
+
+/// The operator removes a node whose daemon has died. That frees the slots of its tasks, so it must wait for their leases.
+fn remove_without_daemon(turn: &Turn) -> Outcome {
+    let (world, host) = (turn.world, turn.host);
+    if !is_replaceable(turn) {
+        turn.skip();
+        return Ok(());
+    }
+    let name = pin_service(turn, "--on-disconnect stop-after=20s")?;
+    daemon::kill(turn);
+    sleep(turn.time);
+    let output = match world.insist(world.manager(), &format!("rswarm node rm {}", host.name)) {
+        Ok(output) => output,
+        // The node may have the only copy of a volume that the project has used.
+        Err(_) if world.has(Workload::Project) => return world.start(host),
+        Err(violation) => return world.start(host).and(Err(violation)),
+    };
+    let is_early = world.cluster.server_on(host, &name).is_some();
+    set_up_anew(turn)?;
+    if is_early && turn.round.troubles() == 1 {
+        return Err(Check::OneWriter.broken("removal-ends-a-lease", PINNED, last_words(&output)));
+    }
+    Ok(())
 }
 
 /// The spare host boots with a copy of the identity and the volumes of a worker. That excuses nothing.
