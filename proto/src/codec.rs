@@ -6,7 +6,7 @@
 
 use std::marker::PhantomData;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tonic::Status;
@@ -21,7 +21,7 @@ const HEAD: usize = 5;
 const FILLER: u32 = 19_000;
 /// The fewest bytes that this field needs for its number and its length.
 const FILLER_HEAD: usize = 4;
-/// Size with which the buffers of a call begin, in bytes. They grow with its messages. A leader holds some for each node.
+/// Size with which the buffers of a call begin, in bytes. They grow with its messages.
 const BUFFER_FIRST: usize = 512;
 /// Size at which a frame takes no further message, in bytes. It is the default of tonic.
 const FRAME_FULL: usize = 32 << 10;
@@ -34,6 +34,21 @@ pub fn fill_frame(length: usize, message: &mut impl BufMut) {
         encode_varint(zeros as u64, message);
         message.put_bytes(0, zeros);
     }
+}
+
+/// Returns a frame with one message, in a buffer of its own.
+pub fn single_frame(message: &impl Message) -> Result<Bytes, Status> {
+    let length = message.encoded_len();
+    let mut frame: Vec<u8> = Vec::with_capacity((HEAD + length).max(FRAME_MIN + FILLER_HEAD));
+    frame.put_bytes(0, HEAD);
+    message
+        .encode(&mut frame)
+        .map_err(|error| Status::internal(error.to_string()))?;
+    fill_frame(length, &mut frame);
+    let filled = u32::try_from(frame.len() - HEAD)
+        .map_err(|_| Status::resource_exhausted("the message has more than 4 GiB"))?;
+    frame[1..HEAD].copy_from_slice(&filled.to_be_bytes());
+    Ok(frame.into())
 }
 
 /// The codec of all generated clients and servers. It writes `T` and reads `U`.

@@ -24,8 +24,7 @@ use super::{Sessions, frames};
 use crate::clock::sleep_until;
 use crate::raft::{Log, LogEvent, Subscription};
 
-/// Maximum number of frames that wait for a slow agent. If there are more, only the stream of this agent waits. The
-/// transport encodes all waiting frames into one buffer, and keeps that buffer.
+/// Maximum number of frames that wait for a slow agent. If there are more, only the stream of this agent waits.
 const FRAMES_QUEUED: usize = 1;
 /// Maximum number of nodes to which assignments are sent at the same time. This limits the used memory: a message about
 /// services with thousands of tasks takes megabytes until it is sent, and one change may concern a thousand nodes.

@@ -4,7 +4,7 @@ use prost::Message;
 use proto::dispatch::{AssignmentsMessage, IngressChange};
 
 /// Maximum size of a frame in bytes. Only a frame with a single large object may be larger. A receiver accepts 4 MiB,
-/// but the transport keeps a buffer of up to twice the largest frame for each node. This size also fits into one frame of
+/// but the transport holds a frame for each node until the node has read it. This size also fits into one frame of
 /// HTTP/2 and one record of TLS.
 const FRAME_BYTES: usize = 16_000;
 

@@ -14,7 +14,7 @@ use proto::status;
 use tonic::{Request, Response, Status};
 
 use super::RpcResult;
-use crate::dispatcher::NodeStream;
+use super::stream_body::{self, Placeholder};
 use crate::node::Manager;
 use crate::random::RandomIds;
 
@@ -40,8 +40,8 @@ fn calling_node<T>(request: &Request<T>) -> Result<NodeId, Status> {
 }
 
 impl Dispatcher for DispatcherRpc {
-    type SessionStream = NodeStream<wire::SessionMessage>;
-    type AssignmentsStream = NodeStream<wire::AssignmentsMessage>;
+    type SessionStream = Placeholder<wire::SessionMessage>;
+    type AssignmentsStream = Placeholder<wire::AssignmentsMessage>;
 
     async fn session(&self, request: Request<wire::SessionRequest>) -> RpcResult<Self::SessionStream> {
         let node = calling_node(&request)?;
@@ -51,7 +51,7 @@ impl Dispatcher for DispatcherRpc {
         let registered = cluster
             .dispatcher
             .register(node, description, request.raft_id, request.run);
-        Ok(Response::new(registered.await?))
+        Ok(stream_body::attach(registered.await?))
     }
 
     async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> RpcResult<wire::HeartbeatReply> {
@@ -151,7 +151,7 @@ impl Dispatcher for DispatcherRpc {
         let node = calling_node(&request)?;
         let request = request.into_inner();
         let assignments = &self.manager.require_cluster()?.dispatcher.assignments;
-        Ok(Response::new(assignments.stream(node, request)?))
+        Ok(stream_body::attach(assignments.stream(node, request)?))
     }
 
     async fn acknowledge(

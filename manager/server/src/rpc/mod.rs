@@ -20,6 +20,7 @@ pub(crate) mod writes;
 mod join_rate_limit;
 mod route_secrets;
 mod status;
+mod stream_body;
 mod volume_rows;
 
 use std::sync::Arc;
@@ -34,8 +35,9 @@ use proto::control::usage_server::UsageServer;
 use proto::control::volumes_server::VolumesServer;
 use proto::dispatch::dispatcher_server::DispatcherServer;
 use proto::raft::raft_server::RaftServer;
-use tonic::service::Routes;
+use tonic::service::{LayerExt, Routes};
 use tonic::{Response, Status};
+use tower::util::MapResponseLayer;
 
 use crate::membership::Membership;
 use crate::node::{ManagedCluster, Manager};
@@ -71,10 +73,11 @@ impl Manager {
             .max_decoding_message_size(MESSAGE_MAX)
             .max_encoding_message_size(MESSAGE_MAX);
         let dispatcher = DispatcherServer::new(DispatcherRpc::new(self.clone()));
+        let dispatcher = dispatcher.max_decoding_message_size(REQUEST_MAX);
         self.socket_services()
             .add_service(CaServer::new(CaRpc::new(self.clone())))
             .add_service(raft)
-            .add_service(dispatcher.max_decoding_message_size(REQUEST_MAX))
+            .add_service(MapResponseLayer::new(stream_body::install).named_layer(dispatcher))
     }
 
     /// Returns the manager's parts. If no manager runs on this node, the error tells the user why.
