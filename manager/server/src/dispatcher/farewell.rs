@@ -25,6 +25,7 @@ impl Dispatcher {
             return Ok(Duration::ZERO);
         };
         let status = after_farewell(&state, known, host_shuts_down);
+        drop(state);
         tracing::info!(%node, "node is disconnected: {}", status.message);
         let extension = status.lease_extension;
         let action = Action::NodeSeen {

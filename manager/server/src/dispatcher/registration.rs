@@ -38,7 +38,7 @@ impl Dispatcher {
         self.sessions.require_leadership()?;
         let state = self.log.read();
         let heartbeat = self.sessions.heartbeat_period()?;
-        let known = state.node(node).ok_or_else(|| removed(node))?;
+        let known = state.node(node).cloned().ok_or_else(|| removed(node))?;
         let written = state.level();
         let knows = admit::level::knows(written, &known.description.hostname, description.level);
         knows.map_err(|e| Status::failed_precondition(e.to_string()))?;
@@ -72,6 +72,7 @@ impl Dispatcher {
         let messages = self
             .sessions
             .open(&state, node, run, heartbeat, tunnel_key, withheld_until);
+        drop(state);
         self.descriptions.forget(node);
         self.volumes.reports().forget(node);
         if let Some(ports) = ports {

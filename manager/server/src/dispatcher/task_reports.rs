@@ -58,10 +58,14 @@ impl TaskReports {
             shorten(&mut status.error);
             changes_state(&state, node, task, &status).then_some(Action::TaskStatus { node, task, status })
         });
-        self.commit(changes.collect()).await
+        let changes: Vec<Action> = changes.collect();
+        drop(state);
+        self.commit(changes).await
     }
 
     /// Writes actions to the Raft log, together with waiting task reports. Returns when the actions are committed.
+    ///
+    /// The caller must drop its [`State`] first: thousands of calls may wait here, and each would keep an old version in memory.
     pub(super) async fn commit(&self, actions: Vec<Action>) -> Result<(), Status> {
         if actions.is_empty() {
             return Ok(());
