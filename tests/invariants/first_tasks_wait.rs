@@ -1,4 +1,5 @@
 //! If no task of a service is running, its first task starts only when all dependencies of the service are satisfied.
+//! A spec that has run before may start again without them, except in a job.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +24,12 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if !let_run
             || (seen.before.tasks_of_service(after.service)).any(|t| t.status.state == TaskState::Running)
         {
+            continue;
+        }
+        let has_run = |t: &Task| {
+            t.running_at.is_some() && t.desired != DesiredState::Remove && t.spec.runs_like(&after.spec)
+        };
+        if after.iteration == 0 && (seen.before.tasks_of_service(after.service)).any(|t| has_run(t)) {
             continue;
         }
         // The run of a job may end in the same entry that starts the waiting tasks.

@@ -13,11 +13,12 @@ use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{Dependency, DependencyCondition, RestartCondition, ServiceMode, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 
-use super::{begun, by_slot, may_have_process};
+use super::restart::{Restart, ended_by_itself, restart_after};
+use super::{begun, by_slot, may_have_process, node};
 use crate::state::{Kind, Scratch, State};
 
 /// Whether a task with this spec must wait for a dependency: no other task of its service runs, and a dependency is not
-/// satisfied. A dependency that fails later stops no task.
+/// satisfied. A dependency that fails later stops no task, and does not keep a spec that has run from starting again.
 ///
 /// A run of a job also waits for the rollouts of its dependencies, because a job has no rollout of its own that would
 /// wait.
@@ -41,8 +42,48 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>
         check_not_changing(state, spec, |s| {
             s.update.as_ref().is_some_and(|u| u.state.is_active())
         })?;
+        return check_all(state, &spec.depends_on);
     }
-    check_all(state, spec)
+    let has_run = (state.tasks_of_service(id))
+        .any(|t| t.running_at.is_some() && t.desired != DesiredState::Remove && t.spec.runs_like(spec));
+    let is_awaited = |dependency: &&Dependency| !has_run || is_on_its_way(state, dependency);
+    check_all(state, spec.depends_on.iter().filter(is_awaited))
+}
+
+/// Whether a dependency is still starting, or still working towards its completion, so that it is worth waiting for.
+fn is_on_its_way(state: &State, dependency: &Dependency) -> bool {
+    let Some(service) = named(state, &dependency.service) else {
+        return false;
+    };
+    let must_complete = dependency.condition == DependencyCondition::Completed;
+    let has_failed =
+        |t: &Arc<Task>| ended_by_itself(t) && t.status.state != TaskState::Complete && service.is_current(t);
+    // A migration that has failed may be repeated for ever.
+    let is_failing = must_complete && state.tasks_of_service(service.id).any(has_failed);
+    if is_failing || dependency.condition.never(&service.spec).is_some() {
+        return false;
+    }
+    let slots = by_slot(state, service.id);
+    match service.spec.mode {
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => {
+            let run = service.job.as_ref().and_then(|job| job.runs.last());
+            run.is_some_and(|run| run.state == RunState::Active)
+        }
+        ServiceMode::Replicated { replicas: 0 } => false,
+        // The service is new or asleep.
+        ServiceMode::Replicated { .. } if slots.is_empty() => true,
+        ServiceMode::Replicated { .. } | ServiceMode::Global => slots.iter().any(|(slot, tasks)| {
+            if let Some(live) = tasks.iter().rfind(|t| t.is_live()) {
+                return must_complete || !live.is_ready();
+            }
+            // A global service keeps the history of nodes on which it runs no more.
+            let is_wanted = match slot {
+                SlotKey::Replica(_) => true,
+                SlotKey::Node(id) => node::eligible(state, service).contains(id),
+            };
+            is_wanted && restart_after(service, tasks) != Restart::Never
+        }),
+    }
 }
 
 /// Whether a rollout must not change slots yet, because a dependency of the new spec is being changed or is not
@@ -133,12 +174,15 @@ fn running(state: &State, id: ServiceId) -> Option<&Arc<Task>> {
     state.tasks_of_service(id).find(runs)
 }
 
-/// Checks all dependencies of a spec. Returns the objects that prove that they are satisfied.
+/// Checks dependencies. Returns the objects that prove that they are satisfied.
 ///
 /// # Errors
 /// The reason why one of the dependencies is not satisfied, as a text for the user.
-fn check_all(state: &State, spec: &TaskSpec) -> Result<Vec<Key>, String> {
-    let each = spec.depends_on.iter().map(|dependency| {
+fn check_all<'a>(
+    state: &State,
+    dependencies: impl IntoIterator<Item = &'a Dependency>,
+) -> Result<Vec<Key>, String> {
+    let each = dependencies.into_iter().map(|dependency| {
         check(state, dependency).map_err(|why| waits_for(dependency, dependency.condition.as_str(), &why))
     });
     Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
@@ -148,7 +192,7 @@ fn check_all(state: &State, spec: &TaskSpec) -> Result<Vec<Key>, String> {
 /// prove it.
 fn check_rollout(state: &State, spec: &TaskSpec) -> Result<Vec<Key>, String> {
     check_not_changing(state, spec, Service::is_between_specs)?;
-    check_all(state, spec)
+    check_all(state, &spec.depends_on)
 }
 
 /// Checks that no dependency of a spec is being changed. `changes` tells whether a service is being changed.

@@ -278,6 +278,57 @@ fn a_later_failure_of_a_dependency_stops_nothing_but_a_new_start_waits() {
     assert_eq!(sim.running().len(), 1);
 }
 
+/// Reports that the programs of all running tasks have vanished, as the agents do after a reboot.
+fn reboot(sim: &mut Sim) {
+    let running = sim.state.tasks().filter(|t| t.is_running());
+    let actions = running.map(|t| Action::TaskStatus {
+        node: t.node.expect("placed"),
+        task: t.id,
+        status: model::object::TaskStatus {
+            state: TaskState::Failed,
+            container: Some(model::object::ContainerStatus::default()),
+            ..model::object::TaskStatus::new(sim.now)
+        },
+    });
+    let txn = Txn {
+        expect: Vec::new(),
+        actions: actions.collect(),
+    };
+    sim.commit(txn);
+}
+
+#[test]
+fn a_spec_that_has_run_waits_only_for_dependencies_that_are_on_their_way() {
+    use RestartCondition::{Any, None as No, OnFailure};
+    for (name, first, restart, condition, next, waits) in [
+        ("it has crashed", "brief", No, Started, None, false),
+        ("it has ended well", "exit", No, Healthy, None, false),
+        ("it now fails", "exit", No, Completed, Some("crash"), false),
+        ("it loops", "exit", OnFailure, Completed, Some("crash"), false),
+        ("it starts too", "a", Any, Healthy, None, true),
+        ("it starts once more", "a", No, Started, None, true),
+    ] {
+        let mut sim = sim();
+        let mut db = named_as("db", spec(first, 1));
+        db.task.restart.condition = restart;
+        db.task.restart.delay = Duration::from_secs(20);
+        add(&mut sim, db);
+        add(&mut sim, needs(&[on("db", condition)], spec("a", 1)));
+        sim.run(10);
+        if let Some(next) = next {
+            change(&mut sim, "db", image(next)).expect("valid");
+            sim.run(10);
+        }
+        assert_eq!(sim.running().len(), 1, "{name}: before");
+        reboot(&mut sim);
+        sim.run(10);
+        assert_eq!(why(&sim, "web").is_some(), waits, "{name}");
+        assert_eq!(sim.running().is_empty(), waits, "{name}");
+        sim.run(20);
+        assert_eq!(sim.running().len(), 1, "{name}: later");
+    }
+}
+
 #[test]
 fn a_rollout_begins_after_the_rollouts_of_its_dependencies() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
