@@ -218,6 +218,40 @@ fn the_loss_of_a_host_uses_up_no_restart_attempt() {
 }
 
 #[test]
+fn a_task_that_died_with_its_host_is_replaced_until_its_program_starts() {
+    for (condition, attempts, failure) in [
+        (RestartCondition::None, 0, TaskState::Rejected),
+        (RestartCondition::None, 0, TaskState::Failed),
+        (RestartCondition::OnFailure, 1, TaskState::Rejected),
+    ] {
+        let (mut sim, first) = cluster(|spec| {
+            pin(spec);
+            spec.task.restart.condition = condition;
+            spec.task.restart.max_attempts = attempts;
+        });
+        reboot(&mut sim, first);
+        sim.dead.insert(NodeId(1));
+        // The history keeps fewer tasks than these.
+        for n in 0..8 {
+            sim.run(6);
+            let next = sim.tasks("web").iter().find(|t| t.is_live()).map(|t| t.id);
+            assert!(next.is_some(), "{condition:?}, {failure:?}: attempt {n}");
+            report(&mut sim, next.expect("checked above"), failure);
+            sim.settle();
+            assert!(sim.tasks("web").iter().all(|t| !t.is_live()), "it pauses");
+        }
+        sim.dead.clear();
+        sim.run(10);
+        assert_eq!(sim.running().len(), 1, "{condition:?}, {failure:?}");
+        // The policy applies to the end of the program, and has all its attempts.
+        let revived = sim.running()[0].id;
+        report(&mut sim, revived, TaskState::Failed);
+        sim.run(10);
+        assert_eq!(sim.running().is_empty(), attempts == 0, "{condition:?}");
+    }
+}
+
+#[test]
 fn a_quick_reboot_is_no_failure_but_keeps_the_restart_delay() {
     for (exit_code, replacements) in [(None, 1), (Some(1), 0)] {
         let (mut sim, first) = cluster(|spec| {

@@ -8,7 +8,7 @@ use model::spec::RestartPolicy;
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId};
 
-use super::restart::{ended_by_itself, ran_well};
+use super::restart::{ended_by_itself, failed_revivals, ran_well};
 use crate::state::Scratch;
 
 /// Number of ended tasks that are kept for each slot while there is no cluster object.
@@ -38,6 +38,7 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
         .map(|s| s.spec_version);
     for ((_, run), mut tasks) in slots {
         tasks.sort_by_key(|t| (t.meta.created_at, t.id));
+        let dead: Vec<TaskId> = failed_revivals(&tasks).map(|(dead, _)| dead).collect();
         let Some(last) = tasks.pop() else { continue };
         let counted = counted(&last.spec.restart);
         let mut more = kept(limit, counted) - 1;
@@ -61,6 +62,8 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
             let well = (tasks.iter().rev().find(|t| grows && ran_well(t))).map(|t| t.id);
             tasks.sort_by_key(|t| ended_by_itself(t) || well == Some(t.id));
         }
+        // A task that died with its host is deleted last, because it shows that the failed starts after it do not count.
+        tasks.sort_by_key(|t| dead.contains(&t.id));
         let surplus = tasks.len().saturating_sub(more);
         if surplus > 0 && !scratch.has_room(id) {
             return;

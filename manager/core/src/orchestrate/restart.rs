@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Timestamp;
 use model::object::{Service, Task, UpdateState};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
+use model::{TaskId, Timestamp};
 
 use super::lost::{has_died_with_its_host, has_failed_with_its_lease, must_not_repeat};
 
@@ -50,6 +50,9 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
         // The failed spec is not tried again. The rollback gives this slot its next task.
         return Restart::Never;
     }
+    if failed_revivals(tasks).any(|(_, task)| task.id == last.id) {
+        return Restart::NotBefore(last.over_at() + wait_after(tasks, last).max(PREPARE_PAUSE));
+    }
     let policy = &last.spec.restart;
     let wanted = match policy.condition {
         RestartCondition::None => false,
@@ -67,6 +70,24 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
         return Restart::NotBefore(last.over_at() + wait.max(PREPARE_PAUSE));
     }
     Restart::At(last.over_at() + wait)
+}
+
+/// The tasks of a slot that should have replaced a task that died with its host, but whose program never started, as on a
+/// full disk. Each comes after the ID of the dead task. The program has not failed, so the restart policy does not count them.
+/// A job counts them, because its run must end.
+pub(super) fn failed_revivals(tasks: &[Arc<Task>]) -> impl Iterator<Item = (TaskId, &Arc<Task>)> {
+    let mut dead: Option<&Arc<Task>> = None;
+    tasks.iter().filter_map(move |task| {
+        if has_died_with_its_host(task) && task.iteration == 0 {
+            dead = Some(task);
+            return None;
+        }
+        let has_started = task.running_at.is_some() || task.status.container.is_some();
+        let state = task.status.state;
+        let could_not_start = state == TaskState::Rejected || (state == TaskState::Failed && !has_started);
+        dead = dead.filter(|dead| could_not_start && dead.spec_version == task.spec_version);
+        dead.map(|dead| (dead.id, task))
+    })
 }
 
 /// The delay between the end of the task `last` and the next task of its slot. If the restart policy has a growing
@@ -102,11 +123,12 @@ fn restarts(tasks: &[Arc<Task>], last: &Task) -> u64 {
     } else {
         last.over_at() - window
     };
+    let excused: Vec<TaskId> = failed_revivals(tasks).map(|(_, task)| task.id).collect();
     let mut count = 0;
     for pair in tasks.windows(2) {
         let [before, after] = pair else { continue };
         let same = before.spec_version == last.spec_version && after.spec_version == last.spec_version;
-        if same && ended_by_itself(before) && after.created_after(from) {
+        if same && ended_by_itself(before) && !excused.contains(&before.id) && after.created_after(from) {
             count += 1;
         }
     }
