@@ -10,12 +10,9 @@ use proto::host::{ResolveImageReply, ResolveImageRequest};
 use tokio::time::timeout;
 
 use super::frontend::Frontend;
-use super::images::LOOKUPS_AT_ONCE;
+use super::images::{HOLDERS_MAX, LOOKUPS_AT_ONCE};
 use super::node_volumes::ANSWER_LIMIT;
 use crate::calls::Client;
-
-/// Maximum number of other nodes that are asked about one image.
-const HOLDERS_MAX: usize = 3;
 
 /// The question about the volumes of one image.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

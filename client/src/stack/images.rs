@@ -5,17 +5,22 @@ use std::sync::Arc;
 
 use deploy::{BuildWhen, PullPolicy, ServiceImage};
 use futures::{StreamExt, TryStreamExt, stream};
-use model::object::Object;
+use model::object::{NodeState, Object};
 use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 use proto::control::stack_point::Point;
 use proto::control::{CompareStackRequest, ResolveImage, StackHistoryRequest, StackPoint};
+use proto::host::{ListImagesRequest, ResolveImageRequest};
+use tokio::time::timeout;
 
 use super::frontend::Frontend;
+use super::node_volumes::ANSWER_LIMIT;
 use crate::calls::{CallError, Client};
 use crate::images::{self, ResolvedImage};
 
 /// Maximum number of images that are looked up at the same time. A silent registry takes 10 s for each.
 pub(super) const LOOKUPS_AT_ONCE: usize = 8;
+/// Maximum number of other nodes that are asked about one image.
+pub(super) const HOLDERS_MAX: usize = 3;
 
 /// What the command says about images.
 #[derive(Debug, Clone, Copy, Default)]
@@ -160,7 +165,80 @@ pub(super) async fn look_up<F: Frontend>(
     Ok(all)
 }
 
+/// Returns the ID of an image and the time of its build, in milliseconds since 1970. Absent: no node that answers knows both.
+async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
+    let request = ResolveImageRequest {
+        reference: image.to_owned(),
+        auth: None,
+        cluster_only: true,
+        // Only the answer to this question has the ID and the holders.
+        volumes_for: Some(String::new()),
+    };
+    let found = client.host().resolve_image(request).await.ok()?.into_inner();
+    let mut nodes = vec![None];
+    nodes.extend(found.holders.iter().take(HOLDERS_MAX).map(|id| id.parse().ok()));
+    for node in nodes {
+        let mut host = client.host_of(node);
+        let listed = timeout(ANSWER_LIMIT, host.list_images(ListImagesRequest::default())).await;
+        if let Ok(Ok(listed)) = listed
+            && let Some(held) = listed.get_ref().images.iter().find(|held| held.id == found.id)
+        {
+            return (held.created_at_ms > 0).then_some((found.id, held.created_at_ms));
+        }
+    }
+    None
+}
+
+/// Returns the ID of the image that `name` means now, if a node is absent and this image is older than the running one. A name means its
+/// newest build on the nodes that answer, so it goes back to an older build while the node with the newest one is off.
+async fn older_build<E: CallError>(client: &Client<E>, name: &str, running: &str) -> Option<String> {
+    let nodes = client.nodes(&[]).await.ok()?;
+    if (nodes.iter()).all(|(node, _)| node.status.state == NodeState::Ready) {
+        return None;
+    }
+    let (id, built_ms) = build_of(client, name).await?;
+    let running_ms = match build_of(client, running).await {
+        Some((_, built_ms)) => built_ms,
+        // Only absent nodes have the running image. It was built before the first service got it.
+        None => {
+            let services = client.services(&[]).await.ok()?;
+            let users = (services.iter()).filter(|(s, ..)| s.spec.task.container.image == running);
+            let since = users.map(|(s, ..)| s.origin.as_ref().map_or(s.meta.updated_at, |o| o.at));
+            since.min()?.0
+        }
+    };
+    goes_back((id.as_str(), built_ms), (running, running_ms)).then_some(id)
+}
+
+/// Whether the image with an ID is another and older one than the running image. Reproducible builds all have the same time.
+fn goes_back((id, built_ms): (&str, u64), (running, running_ms): (&str, u64)) -> bool {
+    ImageRef::parse(running).digest != Some(id) && built_ms < running_ms
+}
+
 async fn answer<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
+    question: &Question<'_>,
+) -> Result<ResolvedImage, F::Error> {
+    let (name, found) = (question.name, find(client, frontend, question).await?);
+    if let Some(running) = question.running
+        && images::is_open(&found.image)
+        && let Some(older) = older_build(client, name, running).await
+    {
+        return Ok(ResolvedImage {
+            image: running.to_owned(),
+            is_found: true,
+            warning: Some(format!(
+                "the image stays, because a node is not ready and the others have only an older build of {name}. To run that build, \
+                 write {name}@{older} in the file"
+            )),
+        });
+    }
+    Ok(found)
+}
+
+/// Finds the image on the nodes that answer now, or in its registry.
+async fn find<F: Frontend>(
     client: &Client<F::Error>,
     frontend: &F,
     question: &Question<'_>,
@@ -190,6 +268,21 @@ mod tests {
     use deploy::{Build, Problem, ServiceBuild};
 
     use super::*;
+
+    #[test]
+    fn only_another_and_older_build_is_a_step_back() {
+        let [a, b] = [1, 2].map(|byte| model::spec::ImageId([byte; 32]).to_string());
+        let running = format!("box:1@{a}");
+        for (name, id, built_ms, wanted) in [
+            ("an older build", &b, 4, true),
+            ("a newer build", &b, 6, false),
+            ("a reproducible build", &b, 5, false),
+            ("the running image", &a, 4, false),
+        ] {
+            let is_back = goes_back((id.as_str(), built_ms), (running.as_str(), 5));
+            assert_eq!(is_back, wanted, "{name}");
+        }
+    }
 
     #[test]
     fn the_command_wins_over_the_file_and_the_file_over_the_reading() {
