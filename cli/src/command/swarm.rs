@@ -334,8 +334,13 @@ async fn join(client: &Client, args: JoinArgs) -> Result<(), Fail> {
         token: args.token,
         ..args.node.join_request()
     };
+    let was_member = client.info().await.is_ok_and(|info| info.active);
     let reply = client.control().join_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));
+    if was_member {
+        render::line("This node is a member already. It stored the new address of its manager.");
+        return Ok(());
+    }
     render::line(format!(
         "This node joined a swarm as a {}.",
         if reply.manager { "manager" } else { "worker" }

@@ -445,7 +445,14 @@ fn nodes(listed: &Result<Vec<NodeFacts>, String>) -> Finding {
             problems.len() - NAMED_MAX
         ));
     }
-    bad("nodes", Verdict::Warning, named.join("; "), *advice)
+    let mut advice = (*advice).to_owned();
+    // Only a worker knows no states, and its list has only the managers.
+    if all.iter().all(|node| node.state.is_none() && node.is_closed) {
+        advice.push_str(
+            "; if a manager has a new address, run `rswarm swarm join --token TOKEN NEW-ADDRESS` here, without `swarm leave`",
+        );
+    }
+    bad("nodes", Verdict::Warning, named.join("; "), advice)
 }
 
 #[cfg(test)]
@@ -573,6 +580,18 @@ mod tests {
             assert_eq!(wrong.len(), 1, "{check}: {wrong:?}");
             assert_eq!((wrong[0].check, wrong[0].status), (*check, *status));
             assert!(!wrong[0].advice.is_empty(), "{check}");
+        }
+    }
+
+    #[test]
+    fn a_worker_that_reaches_no_manager_is_told_how_to_give_a_new_address() {
+        let manager = |is_closed| NodeFacts {
+            is_closed,
+            ..NodeFacts::default()
+        };
+        for is_closed in [true, false] {
+            let finding = nodes(&Ok(vec![manager(true), manager(is_closed)]));
+            assert_eq!(finding.advice.contains("swarm join"), is_closed);
         }
     }
 

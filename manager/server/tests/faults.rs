@@ -18,6 +18,7 @@
 mod audit;
 mod clients;
 mod lines;
+mod moved;
 mod past;
 mod poor;
 mod site;

@@ -5,12 +5,13 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use model::object::{Availability, NodeRole};
 use model::{ClusterId, NodeId};
 use proto::ca::ca_client::CaClient;
 use proto::ca::{GetAuthorityRequest, IssueReply, IssueRequest};
-use proto::channel::{self, RemoteError};
-use proto::identity::{self, Credentials, IdentityError, Keychain, Subject};
+use proto::channel::{self, Expect, RemoteError};
+use proto::identity::{self, Credentials, Identity, IdentityError, Keychain, Subject};
 use proto::status::leader_of;
 use tonic::{Code, Status};
 
@@ -92,11 +93,20 @@ impl From<RemoteError> for JoinError {
 }
 
 impl Manager {
-    /// Joins an existing cluster.
+    /// Joins an existing cluster. A worker of this cluster that reaches no manager only learns the new address of one.
     pub(crate) async fn join(&self, request: JoinOptions) -> Result<Joined, ClusterError> {
         let _change = self.shared.change.lock().await;
-        if self.keychain().identity().is_some() {
-            return Err(ClusterError::Active);
+        if let Some(identity) = self.keychain().identity() {
+            let is_worker = *self.shared.membership.borrow() == Membership::Worker;
+            if !is_worker || !is_own_token(&request.token, &identity) {
+                return Err(ClusterError::Active);
+            }
+            find_moved_manager(self.keychain(), &request.managers).await?;
+            return Ok(Joined {
+                cluster: identity.subject.cluster,
+                role: NodeRole::Worker,
+                autolock: false,
+            });
         }
         let listener = bind(&request.listen)?;
         let joined = join(&self.shared.config, self.keychain(), &request, &listener).await?;
@@ -104,6 +114,49 @@ impl Manager {
         self.shared.membership.send_replace(Membership::Worker);
         Ok(joined)
     }
+}
+
+/// Whether a join token names a certificate authority that this node trusts. Its secret does not matter: the node has a certificate.
+fn is_own_token(token: &str, identity: &Identity) -> bool {
+    let authorities = &identity.credentials.authorities;
+    let mut each = authorities.split_inclusive("-----END CERTIFICATE-----");
+    ParsedToken::parse(token).is_ok_and(|token| each.any(|authority| token.is_of(authority)))
+}
+
+/// Stores the first of `addresses` at which a known manager answers with its certificate, in place of its old address.
+async fn find_moved_manager(keychain: &Keychain, addresses: &[String]) -> Result<(), ClusterError> {
+    let known = keychain.addresses().managers;
+    if first_reachable(keychain, known.clone()).await.is_some() {
+        return Err(ClusterError::Active);
+    }
+    let mut last = JoinError::Nowhere;
+    for address in addresses {
+        let address = with_port(address, PORT)?;
+        let guesses = known.iter().map(|(node, _)| (*node, address.clone())).collect();
+        if let Some(moved) = first_reachable(keychain, guesses).await {
+            let mut place = keychain.addresses();
+            place.managers.retain(|(node, _)| *node != moved);
+            place.managers.insert(0, (moved, address));
+            return Ok(keychain.set_managers(place.managers, place.epoch)?);
+        }
+        last = JoinError::Remote(format!(
+            "this node is a worker of the cluster already, and no manager that it knows answers at {address}: check the address and \
+             the port. Nothing was changed"
+        ));
+    }
+    Err(last.into())
+}
+
+/// Returns the first of the nodes that proves its identity at the given address.
+async fn first_reachable(keychain: &Keychain, nodes: Vec<(NodeId, String)>) -> Option<NodeId> {
+    let mut attempts = Vec::new();
+    for (node, address) in nodes {
+        attempts.push(async move {
+            let connected = channel::connect_node(keychain, &address, Expect::Node(node)).await;
+            connected.is_ok().then_some(node)
+        });
+    }
+    join_all(attempts).await.into_iter().flatten().next()
 }
 
 /// Asks the managers one after another, until one of them accepts or refuses this host.

@@ -121,7 +121,7 @@ impl Drop for Site {
 }
 
 /// Serves the port for other managers as soon as the manager is in a cluster.
-fn serve_port(manager: &Manager) {
+pub(crate) fn serve_port(manager: &Manager) {
     let Some(listener) = manager.take_listener() else {
         return;
     };
