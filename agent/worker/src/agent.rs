@@ -396,6 +396,7 @@ impl Agent {
     /// [`Agent::say_farewell`], while other nodes can still reach this node.
     pub async fn stop_containers(&self) {
         self.parts.tasks.cache.flush().await;
+        self.parts.containers.suspend_restart_policies().await;
         let stops = stop_containers(&self.parts.tasks, self.parts.containers.running());
         self.parts.session.keeper.send_last_rounds(stops).await;
     }

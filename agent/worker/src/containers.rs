@@ -25,20 +25,21 @@ mod worker;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use agent_core::single::{Exit, Found, Input, Record};
+use agent_core::single::{Exit, Found, Record};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::host as w;
 use runtime::{ContainerState, ExitStatus};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::clock::now;
 use crate::container_labels::is_host_container;
 use crate::events::EventLog;
 use crate::records::{self};
-use crate::tasks::{RunningTasks, StopOptions, TaskContext};
+use crate::tasks::{RunningTasks, TaskContext};
 use cluster::ClusterNetworks;
 use entry::{Handled, LiveNetwork, Request, Turn};
 use stored::StoredContainer;
@@ -50,6 +51,8 @@ pub(crate) use networks::{HostNetworks, message as network_message};
 
 /// Maximum number of requests that wait for one container.
 const REQUESTS_MAX: usize = 64;
+/// Longest time by which starts in progress delay the shutdown of the host. A start may wait for a silent file server.
+const LAST_STARTS_LIMIT: Duration = Duration::from_secs(2);
 /// File with the configuration of a container: the message `ContainerConfig`.
 const CONFIG: &str = "config";
 /// File with the record of a container, in JSON.
@@ -65,6 +68,8 @@ pub(crate) struct HostContainers {
     pub(crate) events: Arc<EventLog>,
     folder: PathBuf,
     all: Mutex<BTreeMap<String, Arc<Entry>>>,
+    /// Whether the host shuts down; see [`Self::suspend_restart_policies`].
+    shuts_down: AtomicBool,
 }
 
 impl HostContainers {
@@ -82,6 +87,7 @@ impl HostContainers {
             events,
             folder,
             all: Mutex::default(),
+            shuts_down: AtomicBool::new(false),
         });
         host.disconnect_interrupted_steps().await;
         let folders = std::fs::read_dir(&host.folder).into_iter().flatten().flatten();
@@ -99,12 +105,11 @@ impl HostContainers {
             let created_ms = host.tasks.runtime.inspect(&id).map_or(0, |info| info.created_ms);
             let (entry, requests) = host.new_entry(id, stored, created_ms);
             host.all.lock().insert(entry.id.clone(), entry.clone());
-            tokio::spawn(worker::run(host.clone(), entry.clone(), requests));
             let found = host.found(&entry.id);
-            all.push((entry, found));
+            all.push((entry, found, requests));
         }
-        let running = all.iter().filter(|(_, found)| *found == Found::Running);
-        let running: Vec<&Entry> = running.map(|(entry, _)| &**entry).collect();
+        let running = all.iter().filter(|(_, found, _)| *found == Found::Running);
+        let running: Vec<&Entry> = running.map(|(entry, ..)| &**entry).collect();
         // A container that was joining a network gets its address now, and must not take that of another one.
         let held = running
             .iter()
@@ -127,17 +132,26 @@ impl HostContainers {
         {
             tracing::warn!(%error, "cannot restore the network of the running containers");
         }
-        for (entry, found) in all {
-            let (reply, _) = oneshot::channel();
-            let request = Request {
-                input: Input::DaemonStarted(found),
-                stop: StopOptions::default(),
-                reply,
-            };
-            // The queue of a new worker has room.
-            let _ = entry.requests.try_send(request);
+        for (entry, found, requests) in all {
+            tokio::spawn(worker::run(host.clone(), entry, requests, Some(found)));
         }
         host
+    }
+
+    /// Leaves the ends of programs and all due restarts to the next daemon, because the host shuts down. Waits for starts in
+    /// progress, so that the shutdown finds their programs.
+    pub(crate) async fn suspend_restart_policies(&self) {
+        self.shuts_down.store(true, Ordering::SeqCst);
+        let turns = async {
+            for entry in self.list() {
+                drop(entry.turn.lock().await);
+            }
+        };
+        let _ = tokio::time::timeout(LAST_STARTS_LIMIT, turns).await;
+    }
+
+    fn is_shutting_down(&self) -> bool {
+        self.shuts_down.load(Ordering::SeqCst)
     }
 
     /// Makes the entry of a container, and the queue of requests for its worker.

@@ -169,11 +169,16 @@ pub(crate) fn a_host_that_shuts_down_sends_a_last_round(bed: &Bed) -> Outcome {
         bed.host(1).data().join("volumes").display(),
         programs.display()
     );
+    let single = format!("run -d --restart always --stop-signal TERM {mounts} web:v1");
+    let work = r#"sh -c 'trap exit TERM; echo x >>/out/starts; while :; do sleep 0.1; done'"#;
+    bed.ok(2, &format!("{single} {work}"))?;
     let slow = "--name slow --constraint node.hostname==h2 --stop-signal TERM --stop-grace-period 10s";
     let work = r#"sh -c 'trap : TERM; until busybox grep -rqsx last /copies; do sleep 0.1; done; echo >/out/seen; sleep 1'"#;
     bed.ok(1, &format!("{CREATE} {slow} {mounts} web:v1 {work}"))?;
     equal("exit code", home.stop(), Some(0))?;
     equal("the round came first", programs.join("seen").exists(), true)?;
+    let starts = std::fs::read_to_string(programs.join("starts"))?;
+    equal("starts of the single container", starts.as_str(), "x\n")?;
     until("h2 is Down", PATIENCE, || {
         Ok(is(bed.nodes(1)?["h2"].status.as_str(), "Down"))
     })?;

@@ -285,7 +285,25 @@ pub(super) fn stops_and_waits(host: &mut Host) -> Result<(), Failed> {
     let ended = until("the wait ends", || Ok(waiting.try_wait()?.is_some()));
     host.types("rm -f again")?;
     waiting.wait()?;
-    ended
+    ended?;
+    restart_is_due_without_a_daemon(host)
+}
+
+fn restart_is_due_without_a_daemon(host: &mut Host) -> Result<(), Failed> {
+    let flags = host.path("restart-flags");
+    std::fs::create_dir(&flags)?;
+    // The next daemon needs time to restore the network of this container.
+    host.types("run -d --name steady web:v1")?;
+    let due = format!("run -d --name due --restart always -v {}:/flags", flags.display());
+    host.types(&format!(
+        "{due} web:v1 sh -c 'test -e /flags/go && exec sleep 1d'"
+    ))?;
+    host.types("wait due")?;
+    host.kill_daemon()?;
+    std::fs::write(flags.join("go"), "")?;
+    host.boot()?;
+    until("the container runs", || Ok(host.types("exec due true").is_ok()))?;
+    host.types("rm -f due steady").map(drop)
 }
 
 pub(super) fn cgroup_namespace(host: &mut Host) -> Result<(), Failed> {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::single::Phase;
+use agent_core::single::{Found, Phase};
 use model::object::Task;
 use model::spec::ContainerSpec;
 use runtime::ContainerState;
@@ -66,6 +66,8 @@ impl HostContainers {
     pub(crate) fn running(&self) -> Vec<(String, ContainerSpec)> {
         let mut all = self.list();
         all.retain(|entry| matches!(entry.record().phase, Phase::Running | Phase::Paused));
+        // During a shutdown, the record does not show that a program has ended by itself.
+        all.retain(|entry| self.found(&entry.id) == Found::Running);
         all.iter()
             .map(|entry| (entry.id.clone(), self.spec(&entry.id)))
             .collect()

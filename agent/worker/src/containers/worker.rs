@@ -21,8 +21,14 @@ use causes::chain;
 /// Longest wait of a removal until the container has left the networks of the cluster.
 const DETACH_LIMIT: Duration = Duration::from_secs(5);
 
-/// Supervises a container until it is removed, or until the daemon ends.
-pub(super) async fn run(host: Arc<HostContainers>, entry: Arc<Entry>, mut requests: mpsc::Receiver<Request>) {
+/// Supervises a container until it is removed, or until the daemon ends. `found` is the program of a container that an earlier daemon
+/// created.
+pub(super) async fn run(
+    host: Arc<HostContainers>,
+    entry: Arc<Entry>,
+    mut requests: mpsc::Receiver<Request>,
+    found: Option<Found>,
+) {
     let (ends, mut ended) = mpsc::channel(1);
     let mut worker = Worker {
         host,
@@ -31,11 +37,16 @@ pub(super) async fn run(host: Arc<HostContainers>, entry: Arc<Entry>, mut reques
         health: None,
         stop: StopOptions::default(),
     };
+    // This comes before all timers and requests: after a start, `found` would be out of date.
+    if let Some(found) = found {
+        worker.react(Input::DaemonStarted(found)).await;
+    }
     while worker.entry.record().phase != Phase::Removing || worker.host.get(&worker.entry.id).is_some() {
         let record = worker.entry.record();
+        let may_restart = !worker.host.is_shutting_down();
         let restart = async {
             match record.phase {
-                Phase::Restarting => {
+                Phase::Restarting if may_restart => {
                     tokio::time::sleep(Timestamp(record.restart_at).since(boottime())).await;
                 }
                 _ => std::future::pending().await,
@@ -84,6 +95,9 @@ impl Worker {
         let entry = self.entry.clone();
         let _turn = entry.turn.lock().await;
         let (verb, run) = (verb(&input), entry.record().starts);
+        if self.host.is_shutting_down() && matches!(input, Input::Ended(_) | Input::RestartIsDue) {
+            return Ok(Handled { changed: false, run });
+        }
         let (mut queue, mut changed, mut failure) = (VecDeque::from([input]), None, None);
         while let Some(input) = queue.pop_front() {
             if input == Input::DaemonStarted(Found::Running) {
