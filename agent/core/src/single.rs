@@ -25,7 +25,7 @@ pub enum RestartPolicy {
     No,
     /// After an exit code other than 0.
     OnFailure {
-        /// Maximum number of restarts in a row; 0 means no limit.
+        /// Maximum number of restarts, as [`Record::restarts`] counts; 0 means no limit.
         max_retries: u32,
     },
     /// After each end. A container that a user stopped starts again with the daemon.
@@ -117,8 +117,11 @@ pub struct Record {
     pub reports_stop: bool,
     /// The next step after the end of the running program.
     pub after_end: AfterEnd,
-    /// Number of restarts since the last start by a user.
+    /// Number of restarts since the last start by a user, or since a restart of the host ended the program. As in Docker, a stable run
+    /// does not reset it.
     pub restarts: u32,
+    /// Whether a restart of the host ended the last run. Then the next start does not count as a restart.
+    pub was_interrupted: bool,
     /// Number of all starts.
     pub starts: u64,
     /// Delay before the last restart.
@@ -420,6 +423,7 @@ impl Step {
     fn launch(&mut self) {
         self.record.phase = Phase::Starting;
         self.record.starts += 1;
+        self.record.was_interrupted = false;
         self.record.reports_stop = false;
         self.record.error.clear();
         self.effects.push(Effect::Launch);
@@ -581,7 +585,8 @@ impl Step {
     }
 
     fn launch_failed(mut self, code: i32, error: &str, at_ms: u64) -> Decision {
-        let by_policy = self.record.restarts > 0;
+        // Only a start by a user has no delay.
+        let by_policy = !self.record.delay.is_zero();
         self.record.exit_code = code;
         error.clone_into(&mut self.record.error);
         self.effects.push(Effect::Release);
@@ -669,7 +674,7 @@ impl Step {
     }
 
     fn restart_by_policy(mut self) -> Decision {
-        self.record.restarts += 1;
+        self.record.restarts += u32::from(!self.record.was_interrupted);
         self.launch();
         self.done()
     }
@@ -691,6 +696,10 @@ impl Step {
     }
 
     fn daemon_started(mut self, found: Found) -> Decision {
+        // On a full disk, the earlier daemon has restarted the program without a record.
+        if self.record.phase == Phase::Restarting && found == Found::Running {
+            self.record.phase = Phase::Starting;
+        }
         if !self.record.phase.has_program() && self.record.starts > 0 {
             self.effects.push(Effect::ReleaseRest);
         }
@@ -713,6 +722,7 @@ impl Step {
             (Phase::Starting | Phase::Running | Phase::Paused, Found::Ended(exit)) => self.ended(exit),
             (Phase::Starting | Phase::Running | Phase::Paused, Found::Lost { at_ms }) => {
                 self.record.launched_at = 0;
+                (self.record.restarts, self.record.was_interrupted) = (0, true);
                 self.ended(Exit {
                     code: LOST_EXIT,
                     oom_killed: false,

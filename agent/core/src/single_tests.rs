@@ -150,6 +150,19 @@ fn restarts_after_failures_are_counted() {
 }
 
 #[test]
+fn a_restart_of_the_host_uses_up_no_attempt() {
+    let due = (0, Input::RestartIsDue);
+    let launched = (0, Input::Launched { at_ms: 1 });
+    let mut record = running(RestartPolicy::OnFailure { max_retries: 1 });
+    let lost = Input::DaemonStarted(Found::Lost { at_ms: 9 });
+    for (end, restarts) in [(lost.clone(), 0), (ended(1), 1), (lost.clone(), 0), (lost, 0)] {
+        let (after, steps) = run(record, &[(0, end), due.clone(), launched.clone()]);
+        assert_eq!((after.restarts, steps), (restarts, vec!["release", "launch"]));
+        record = after;
+    }
+}
+
+#[test]
 fn requests_lead_to_these_steps() {
     let rm = |force| Input::Remove {
         force,
@@ -181,6 +194,24 @@ fn requests_lead_to_these_steps() {
             vec![ended(0), Input::Start, failed.clone()],
             Phase::Exited,
             "release launch release",
+        ),
+        (
+            "a start that fails after a restart of the host is repeated",
+            always.clone(),
+            vec![
+                Input::DaemonStarted(Found::Lost { at_ms: 1 }),
+                Input::RestartIsDue,
+                failed.clone(),
+            ],
+            Phase::Restarting,
+            "release launch release",
+        ),
+        (
+            "a program that was restarted without a record keeps its network",
+            always.clone(),
+            vec![ended(1), found.clone()],
+            Phase::Running,
+            "release",
         ),
         (
             "a restart by policy that fails is repeated",
