@@ -62,7 +62,7 @@ struct RuntimeInner {
     /// Configs of containers that are created but not started. They contain secrets, so they are never written to
     /// disk.
     waiting: Mutex<BTreeMap<String, ContainerConfig>>,
-    /// The last run of each container that was renewed, because its state files are deleted.
+    /// The last run of each container whose exit status has no file: a renewal deletes it, and a full disk refuses it.
     last_runs: Mutex<BTreeMap<String, LastRun>>,
     /// Containers whose files are in use while they are not running, by a copy or by their start.
     files_in_use: Mutex<BTreeSet<String>>,
@@ -84,7 +84,7 @@ impl Drop for FilesInUse {
     }
 }
 
-/// A run of a container that ended before the container was renewed.
+/// A run of a container that has ended.
 #[derive(Debug, Clone)]
 pub(crate) struct LastRun {
     pub(crate) processes: RunningProcesses,
@@ -129,15 +129,6 @@ pub enum ContainerState {
     },
     /// The container ended.
     Exited(ExitStatus),
-}
-
-fn state_in(dir: &Path, running: Option<&RunningProcesses>) -> ContainerState {
-    match (run_record::exit(dir), running) {
-        (Some(exit), _) => ContainerState::Exited(exit),
-        (None, None) => ContainerState::Created,
-        // Until the shim has recorded the end, an ended process counts as running. `wait` soon knows more.
-        (None, Some(r)) => ContainerState::Running { pid: r.valid_pid() },
-    }
 }
 
 impl Runtime {
@@ -289,7 +280,7 @@ impl Runtime {
             .ok();
         let identity = identity.as_deref();
         let running = self.processes_in(&dir);
-        let state = state_in(&dir, running.as_deref());
+        let state = self.state_of(id, running.as_deref());
         Some(ContainerInfo {
             id: identity.map_or(id, |known| &known.id).to_owned(),
             argv: identity.map(|known| known.argv.clone()).unwrap_or_default(),
@@ -298,6 +289,19 @@ impl Runtime {
             started_ms: running.map_or(0, |r| r.started_ms),
             state,
         })
+    }
+
+    fn state_of(&self, id: &str, running: Option<&RunningProcesses>) -> ContainerState {
+        let remembered = || {
+            let last = self.last_runs().get(id).cloned()?;
+            (last.processes == running?.clone().in_this_boot()).then_some(last.exit)
+        };
+        match (run_record::exit(&self.dir(id)).or_else(remembered), running) {
+            (Some(exit), _) => ContainerState::Exited(exit),
+            (None, None) => ContainerState::Created,
+            // Until the shim has recorded the end, an ended process counts as running. `wait` soon knows more.
+            (None, Some(r)) => ContainerState::Running { pid: r.valid_pid() },
+        }
     }
 
     fn processes_in(&self, dir: &Path) -> Option<Arc<RunningProcesses>> {
@@ -363,7 +367,7 @@ impl Runtime {
     /// Returns the state of a container, even if its identity is missing. A container that does not exist has never run.
     pub fn state(&self, id: &str) -> ContainerState {
         let dir = self.dir(id);
-        state_in(&dir, self.processes_in(&dir).as_deref())
+        self.state_of(id, self.processes_in(&dir).as_deref())
     }
 
     /// Whether a container has a folder on this host. Unlike [`Self::inspect`], this does not depend on a record.

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use crate::operations::container::Runtime;
+use crate::operations::container::{LastRun, Runtime};
 use crate::operations::error::{RemoveError, StopError};
 use crate::resources::cgroup;
 use crate::resources::freezer;
@@ -80,7 +80,10 @@ impl Runtime {
             oom_killed: cgroups.as_ref().is_some_and(|plan| cgroup::oom_kills(plan) > 0),
             finished_ms: state_dir::now_ms(),
         };
-        let _ = state_dir::write(&dir, EXIT, &exit, true);
+        if state_dir::write(&dir, EXIT, &exit, true).is_err() && dir.exists() {
+            let processes = running;
+            self.last_runs().insert(id.into(), LastRun { processes, exit });
+        }
         cgroups.iter().for_each(cgroup::remove);
         Ok(exit)
     }
@@ -277,7 +280,11 @@ impl Runtime {
                 path: dir,
                 source,
             }),
-            Ok(_) | Err(_) => Ok(()),
+            Ok(_) | Err(_) => {
+                // On a full disk, the stop above has kept the exit status in memory.
+                self.last_runs().remove(id);
+                Ok(())
+            }
         }
     }
 

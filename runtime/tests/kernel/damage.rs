@@ -18,6 +18,10 @@ pub(crate) const TESTS: &[(&str, Test)] = &[
         "a container starts again after a power cut has emptied its state files",
         emptied,
     ),
+    (
+        "a container has ended even if its exit status cannot be written",
+        unwritten_exit,
+    ),
 ];
 
 const FILES: [&str; 3] = ["running.json", "identity.json", "exit.json"];
@@ -75,6 +79,22 @@ fn never_twice(host: Host) -> Result<(), Failed> {
         contains(&refused.to_string(), "running.json is missing")?;
         runtime.remove("a").await?;
         equal(runs(pid), false)
+    })
+}
+
+fn unwritten_exit(host: Host) -> Result<(), Failed> {
+    let (runtime, dir) = (&host.runtime, host.dir.path().join("containers/a"));
+    let config = host.sh("a", "exit 0");
+    host.tokio.block_on(async {
+        runtime.create(config)?;
+        runtime.start("a").await.map_err(|e| e.to_string())?;
+        runtime.wait("a").await?;
+        fs::remove_file(dir.join("exit.json"))?;
+        // A folder in place of the temporary file fails the write, as a full disk does.
+        fs::create_dir(dir.join(".exit.json.new"))?;
+        let exit = runtime.wait("a").await?;
+        equal(dir.join("exit.json").exists(), false)?;
+        equal(runtime.state("a"), ContainerState::Exited(exit))
     })
 }
 
