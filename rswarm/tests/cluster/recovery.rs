@@ -89,20 +89,28 @@ pub(crate) fn forced_new_cluster(bed: &Bed) -> Outcome {
     })?;
     bed.runs(1, "web", 2)?;
     equal("containers", bed.containers(4, "web")?, containers.clone())?;
-    // One of the others comes back with the old log: it must not lead anybody.
-    bed.host(2).boot()?;
-    bed.ok(1, "network create third")?;
-    std::thread::sleep(Duration::from_secs(3));
-    let said = bed.types(2, "network create old")?;
-    equal("a write in the old cluster succeeds", said.ok(), false)?;
-    // Managers join again as new ones, and the cluster outlives that (Swarm does not).
-    let token = bed.ok(1, "swarm join-token -q manager")?;
-    for number in [2, 3] {
-        bed.host(number).kill();
-        bed.host(number).wipe()?;
-        bed.host(number).start()?;
-        bed.join(number, token.trim())?;
+    // The others come back with the old log, and elect a leader before they reach the survivor.
+    bed.ok(1, "node promote h2")?;
+    let old = [bed.host(2), bed.host(3)];
+    bed.hosts.cut(&old, &[bed.host(1), bed.host(4)])?;
+    for host in old {
+        host.start()?;
     }
+    until("the old managers have a leader", PATIENCE, || {
+        Ok(is(matches!(bed.leader_by(2), Ok(Some(_))), true))
+    })?;
+    bed.ok(1, "network create third")?;
+    bed.hosts.heal()?;
+    bed.settled_as(1, &["h1", "h2"], 2)?;
+    contains(&bed.ok(2, "network ls")?, "third")?;
+    let is_kept = bed.host(2).data().join("raft.superseded").exists();
+    equal("the old log is kept", is_kept, true)?;
+    // A manager joins again as a new one, and the cluster outlives that (Swarm does not).
+    let token = bed.ok(1, "swarm join-token -q manager")?;
+    bed.host(3).kill();
+    bed.host(3).wipe()?;
+    bed.host(3).start()?;
+    bed.join(3, token.trim())?;
     bed.settled(3, 1)?;
     bed.ok(3, "network create fourth")?;
     equal("containers", bed.containers(4, "web")?, containers)

@@ -63,8 +63,18 @@ pub(super) fn set_aside(
         "{error}. The damaged Raft log is kept in {}; this manager gets the cluster state from the other managers",
         aside.display()
     );
-    remove_all(&aside)
-        .and_then(|()| fs::rename(dir, &aside))
+    move_to(dir, &aside)
+}
+
+/// Returns the folder that keeps the log in `dir` after the cluster was continued without this manager.
+pub(super) fn superseded(dir: &Path) -> PathBuf {
+    dir.with_extension("superseded")
+}
+
+/// Moves the Raft log in `dir` to the folder `aside`, in place of an earlier log there.
+pub(super) fn move_to(dir: &Path, aside: &Path) -> Result<(), ClusterError> {
+    remove_all(aside)
+        .and_then(|()| fs::rename(dir, aside))
         .map_err(failed(dir))
 }
 

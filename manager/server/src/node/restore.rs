@@ -150,7 +150,9 @@ impl Manager {
             keychain.set_advertised(advertise)?;
         }
         keychain.set_address(&place.address)?;
-        keychain.set_managers(vec![(known.id, place.address)], place.epoch)?;
+        // With the new epoch, the agent of this node refuses old managers that are still running.
+        let epoch = log.epoch().unwrap_or(place.epoch);
+        keychain.set_managers(vec![(known.id, place.address)], epoch)?;
         self.run(log);
         Ok(created)
     }

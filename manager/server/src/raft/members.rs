@@ -44,6 +44,20 @@ impl Log {
             .map(|id| id.to_string())
     }
 
+    /// Returns the epoch of the cluster that this log belongs to. None until the state names this member: a new member first
+    /// applies the state from before the epoch began.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        let state = self.read();
+        let epoch = state.cluster()?.security.epoch;
+        let own = state.node(self.connections.keychain().node()?)?;
+        (own.identity.raft_id == Some(self.id)).then_some(epoch)
+    }
+
+    /// Whether a cluster with `epoch` has replaced the cluster of this log.
+    pub(crate) fn is_superseded_by(&self, epoch: u64) -> bool {
+        self.epoch().is_some_and(|own| own < epoch)
+    }
+
     /// Returns the node and the address of the leader. None if no leader is known, or if this manager is the leader.
     pub(crate) fn leader(&self) -> Option<(NodeId, String)> {
         let metrics = self.metrics();

@@ -72,7 +72,7 @@ pub(crate) use storage::key_ring::{KeyError, KeyRing, KeyRingState, LockedRing};
 pub(crate) use storage::state_machine::LogEvent;
 pub(crate) use subscription::Subscription;
 pub use transport::connections::Route;
-pub(crate) use transport::connections::{MESSAGE_MAX, NodeConnections};
+pub(crate) use transport::connections::{EPOCH, MESSAGE_MAX, NodeConnections};
 
 /// Maximum size of a transaction in bytes. A stack with all its secrets and configs fits, and a frame of the Raft log
 /// has space for two transactions.

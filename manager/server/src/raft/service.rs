@@ -47,6 +47,12 @@ impl RaftRpc {
                 log.cluster_id().unwrap_or_default()
             )));
         }
+        // A node that was promoted while it was away must not mix the new history into its old log.
+        if log.is_superseded_by(log.connections.keychain().addresses().epoch) {
+            return Err(Status::unavailable(
+                "this manager has the Raft log of an earlier epoch, and is about to step down",
+            ));
+        }
         log.guard.opened().await;
         Ok(log.raft.clone())
     }

@@ -28,6 +28,7 @@ use tower::{Layer, Service};
 use super::REQUEST_MAX;
 use super::writes::{REQUEST, RequestOrigin};
 use crate::node::Manager;
+use crate::raft::EPOCH;
 use crate::timings::{CALLS, Timer};
 
 use token_watch::TokenWatch;
@@ -40,6 +41,8 @@ const AUDITED: [&str; 2] = [
     "/rswarm.control.Control/Backup",
     "/rswarm.control.Control/LeaveCluster",
 ];
+/// The call by which a manager asks for the status of another manager.
+const RAFT_STATUS: &str = "/rswarm.raft.Raft/Status";
 
 type Request = http::Request<Body>;
 type Response = http::Response<Body>;
@@ -143,7 +146,17 @@ impl Gateway {
         let caller = self.caller(&request);
         request.extensions_mut().insert(caller);
         if self.listener == ListenerKind::Port {
-            return self.pass_node(caller, request, inner).await;
+            let is_node = matches!(caller, proto::authz::Caller::Node(_));
+            if !is_node || request.uri().path() != RAFT_STATUS {
+                return self.pass_node(caller, request, inner).await;
+            }
+            // A refusal has the epoch too: the managers of an earlier epoch are workers here, or were removed.
+            let answer = self.pass_node(caller, request, inner).await;
+            let mut response: Response = answer.unwrap_or_else(Status::into_http);
+            if let Some(epoch) = self.manager.cluster().and_then(|c| c.log.epoch()) {
+                response.headers_mut().insert(EPOCH, epoch.into());
+            }
+            return Ok(response);
         }
         identity::drop_claimed_user(&mut request);
         if let Some(&User::Visitor { token, address }) = request.extensions().get() {

@@ -20,6 +20,8 @@ use crate::raft::storage::state_machine::PublishedState;
 /// Maximum size of a message between managers in bytes. An entry with the largest transaction fits, with some space for
 /// the fields around it.
 pub(crate) const MESSAGE_MAX: usize = 40 * 1024 * 1024;
+/// Key of the gRPC metadata with the epoch of a manager's cluster, in its reply to a status request and in its refusal of one.
+pub(crate) const EPOCH: &str = "rswarm-epoch";
 /// Time limit for a status request, which asks another manager whether it is alive and what it knows.
 const STATUS_LIMIT: Duration = Duration::from_millis(1000);
 /// Time after which a status request without an answer is repeated on another connection, because packets may be lost.
@@ -230,6 +232,19 @@ impl NodeConnections {
     pub(crate) async fn status(&self, node: NodeId, address: &str, barrier: bool) -> Option<w::StatusReply> {
         let lost_term = None;
         (self.ask_status(node, address, w::StatusRequest { barrier, lost_term })).await
+    }
+
+    /// Returns the epoch of the cluster in which `node` is a manager. None if the node does not answer in time, is no manager,
+    /// or runs an earlier release.
+    pub(crate) async fn epoch(&self, node: NodeId, address: &str) -> Option<u64> {
+        let [mut client, _] = self.status_clients(node, address);
+        let asked = client.status(w::StatusRequest::default());
+        let answer = tokio::time::timeout(STATUS_LIMIT, asked).await.ok()?;
+        let metadata = match &answer {
+            Ok(reply) => reply.metadata(),
+            Err(refusal) => refusal.metadata(),
+        };
+        metadata.get(EPOCH)?.to_str().ok()?.parse().ok()
     }
 
     /// Like [`Self::status`], with any request.
