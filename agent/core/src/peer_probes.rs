@@ -56,6 +56,11 @@ impl PeerProbes {
     ) {
         self.heard.retain(|(way, _), _| asked.contains(way));
         for way in asked {
+            // While the host was silent or this agent was stopped, missing answers said nothing about the size of packets.
+            let small = self.heard.get(&(*way, false));
+            if small.is_some_and(|at| now.since(*at) >= SILENCE_LIMIT) {
+                self.heard.insert((*way, true), now);
+            }
             for large in [false, true] {
                 let key = (*way, large);
                 // The time of a new path begins now.
@@ -260,13 +265,18 @@ mod tests {
             &'a [OverlayPath],
             &'a [OverlayPath],
         );
-        let rows: [Row<'_>; 9] = [
+        let rows: [Row<'_>; 14] = [
             (10, vec![], &[], &[]),
             (12, both(two).into(), &[], &[]),
             (16, both(two).into(), &[], &[]),
             (17, both(two).into(), &[three], &[]),
             (18, both(three).into(), &[], &[]),
             (20, vec![(two, false), (three, false)], &[], &[]),
+            (26, vec![(two, false), (three, false)], &[], &[]),
+            (32, vec![(two, false), (three, false)], &[], &[]),
+            (38, vec![(two, false), (three, false)], &[], &[]),
+            (44, vec![(two, false), (three, false)], &[], &[]),
+            (50, vec![(two, false), (three, false)], &[], &[]),
             (51, vec![(two, false), (three, false)], &[], &[]),
             (52, vec![(two, false), (three, false)], &[], &[two]),
             (53, vec![(two, false)], &[], &[two, three]),
@@ -289,6 +299,26 @@ mod tests {
         assert_eq!(probes.unreached(at(60)), [two].into());
         probes.take(&all, &BTreeSet::new(), at(61));
         assert_eq!(probes.unreached(at(61)), [two].into());
+    }
+
+    #[test]
+    fn a_silence_is_no_loss_of_large_packets() {
+        let path = way(2, false);
+        // The rounds without an answer: many if the host is cut off, none if this agent is stopped.
+        for silent_rounds in [29, 0] {
+            let mut probes = PeerProbes::default();
+            probes.take(
+                &[path].into(),
+                &[(path, false), (path, true)].into(),
+                Timestamp(0),
+            );
+            for round in 1..=silent_rounds {
+                probes.take(&[path].into(), &BTreeSet::new(), Timestamp(round * 2_000));
+            }
+            let back = Timestamp(60_000);
+            probes.take(&[path].into(), &[(path, false)].into(), back);
+            assert_eq!(probes.small_packets_only(back), BTreeSet::new());
+        }
     }
 
     #[test]
