@@ -294,6 +294,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     .await
     .map_err(|e| DaemonError::new(chain(&e)))?;
     manager.set_agent_starting(false);
+    manager.show_session_problem(agent.session_problem());
     let (stop, stopping) = watch::channel(false);
     let services = agent.add_socket_services(manager.socket_services()).prepare();
     let gateway = manager.gateway(ListenerKind::Socket);

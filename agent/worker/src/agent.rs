@@ -255,6 +255,7 @@ impl Agent {
             volume_store: volumes.clone(),
             keeper: VolumeKeeper::new(tasks.clone(), config.peers),
             role: watch::Sender::new(None),
+            problem: watch::Sender::new(None),
         };
         let containers = HostContainers::open(
             tasks.clone(),
@@ -344,6 +345,12 @@ impl Agent {
         self.parts.session.role.subscribe()
     }
 
+    /// Why this node has had no session with a manager for some time, and what to do: PERMISSION_DENIED if a manager refuses the node,
+    /// otherwise UNAVAILABLE.
+    pub fn session_problem(&self) -> watch::Receiver<Option<tonic::Status>> {
+        self.parts.session.problem.subscribe()
+    }
+
     /// Runs the agent until `stop` is set. The containers continue to run afterwards.
     ///
     /// The agent registers only when `unlocked` has returned. Until then it looks after its tasks as it does without a manager.
@@ -378,10 +385,11 @@ impl Agent {
             () = tasks.follow_resolvers() => {}
             () = containers.clone().follow_attachments() => {}
         }
+        session.problem.send_replace(None);
         tasks.cache.flush().await;
     }
 
-    /// Ends the session and the workers of the tasks, and tells the leader that this daemon stops, which takes at most 2 seconds.
+    /// Ends the session and the workers of the tasks, and tells the leader that this daemon stops, which takes at most 4 seconds.
     /// Call this while the manager of this node still runs.
     pub async fn say_farewell(&self, host_shuts_down: bool) {
         session::say_farewell(&self.parts.session, host_shuts_down).await;

@@ -50,6 +50,11 @@ impl Leases {
         self.are_wanted.store(are_wanted, Ordering::Relaxed);
     }
 
+    /// Whether this host surely has no container with `stop_after`.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.terms.try_lock().is_some_and(|terms| terms.is_empty())
+    }
+
     /// Gives a lease to a container that is about to start, or already runs.
     pub(crate) async fn grant(
         self: &Arc<Self>,
@@ -77,7 +82,7 @@ impl Leases {
     /// Lets all leases count from the last contact with a manager.
     pub(crate) async fn renew(self: &Arc<Self>) {
         // Most hosts have no lease, and need no thread for each heartbeat.
-        if self.terms.try_lock().is_some_and(|terms| terms.is_empty()) {
+        if self.is_empty() {
             return;
         }
         let leases = self.clone();

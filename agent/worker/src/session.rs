@@ -4,10 +4,12 @@ mod announcements;
 mod certificate;
 mod farewell;
 mod heartbeat;
+mod problem;
 mod reports;
 mod traffic;
 mod usage;
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use model::assignment::AssignmentSet;
 use model::object::{NodeDescription, NodeRole};
 use model::{NodeId, Timestamp};
 use net::Dataplane;
-use proto::channel::{self, Expect};
+use proto::channel::{self, Expect, RemoteError};
 use proto::dispatch as w;
 use proto::dispatch::dispatcher_client::DispatcherClient;
 use proto::identity::Keychain;
@@ -74,6 +76,8 @@ pub(crate) struct SessionContext {
     /// The role that the managers give to this node. `None` until a manager has sent it.
     pub(crate) role: watch::Sender<Option<NodeRole>>,
     pub(crate) announced: AnnouncedLeader,
+    /// Why this node has had no session for some time.
+    pub(crate) problem: watch::Sender<Option<Status>>,
 }
 
 /// ID and address of a manager.
@@ -88,6 +92,8 @@ struct SessionEnd {
     is_electing: bool,
     /// Whether this node ended the session itself, to register again with the same manager.
     registers_again: bool,
+    /// Whether the manager does not accept this node as a member of its cluster.
+    is_refusal: bool,
 }
 
 impl From<String> for SessionEnd {
@@ -97,6 +103,7 @@ impl From<String> for SessionEnd {
             leader: None,
             is_electing: false,
             registers_again: false,
+            is_refusal: false,
         }
     }
 }
@@ -112,6 +119,7 @@ impl From<Status> for SessionEnd {
         Self {
             leader: leader_of(&status),
             is_electing: status.code() == Code::Unavailable && may_be_retried(&status),
+            is_refusal: status.code() == Code::PermissionDenied,
             ..status.message().into()
         }
     }
@@ -126,6 +134,8 @@ struct ManagerSearch {
     period: Option<Duration>,
     /// Number of failed connections since the last registration.
     failures: u32,
+    /// When the first session or attempt failed since the last registration.
+    failing_since: Option<Timestamp>,
     /// Managers that the agent has not tried since the last registration, the next one last. When the list is empty,
     /// all managers are added again.
     round: Vec<NodeId>,
@@ -145,8 +155,6 @@ pub(crate) async fn run(
         () = unlocked => {}
         _ = stop.wait_for(|s| *s) => return,
     }
-    context.contact.end_extension();
-    context.leases.renew().await;
     let mut parts = HeldParts::default();
     let mut search = ManagerSearch {
         pause: PAUSE_FIRST,
@@ -195,6 +203,9 @@ pub(crate) async fn run(
             next = Some(manager);
             continue;
         }
+        let lasted = boottime().since(*search.failing_since.get_or_insert_with(boottime));
+        (context.problem)
+            .send_modify(|known| problem::update(known, &ended.reason, ended.is_refusal, lasted));
         let pause = if ended.leader.as_ref().is_some_and(|l| *l != manager) {
             // This is not a failure. All nodes notice a new leader at the same time.
             next = ended.leader;
@@ -279,6 +290,10 @@ impl SessionContext {
     /// Applies the information that a manager sends to every node: the time, the managers, the role and the certificate
     /// that this node should have.
     fn take(&self, certificate: &watch::Sender<WantedCertificate>, message: w::SessionMessage) {
+        // The manager on this node may have learned of a later epoch during the session.
+        if message.epoch < self.keychain.addresses().epoch {
+            return;
+        }
         self.keychain.clock().set(Timestamp(message.now_ms));
         let managers = (message.managers.into_iter())
             .filter_map(|peer| Some((peer.node_id.parse().ok()?, peer.address)))
@@ -309,8 +324,10 @@ impl SessionContext {
             renew: message.renew,
             authorities: message.authorities,
         });
+        // A manager that has stepped down may already be promoted in the later epoch.
+        let lacks_log = message.manager && *self.raft_id.borrow() == 0;
         self.role
-            .send_if_modified(|known| known.replace(role) != Some(role));
+            .send_if_modified(|known| known.replace(role) != Some(role) || lacks_log);
     }
 }
 
@@ -339,11 +356,17 @@ async fn serve(
         )
     };
     let connected = tokio::time::timeout(limit, connecting).await.map_err(late);
+    // A manager is not told to leave because of another host: it may have the only copy of the cluster state.
+    let is_refusal = *context.raft_id.borrow() == 0
+        && matches!(&connected, Ok(Err(RemoteError::Tls { source, .. })) if source.kind() == ErrorKind::InvalidData);
     let channel = match connected.and_then(|c| c.map_err(|e| e.chain())) {
         Ok(channel) => channel,
         Err(reason) => {
             search.failures = search.failures.saturating_add(1);
-            return reason.into();
+            return SessionEnd {
+                is_refusal,
+                ..reason.into()
+            };
         }
     };
     // Changes after the description of this node lead to a new registration, or go into heartbeats.
@@ -358,6 +381,9 @@ async fn serve(
         raft_id: *raft_id.borrow_and_update(),
         run: keychain.run(),
     };
+    // The leader forgets the extension when it gets the request, so the leases must be short before that.
+    context.contact.end_extension();
+    context.leases.renew().await;
     let sent = boottime();
     let registering = async {
         let mut client = client.clone().max_decoding_message_size(SESSION_MESSAGE_MAX);
@@ -388,6 +414,8 @@ async fn serve(
     search.pause = PAUSE_FIRST;
     search.round.clear();
     search.failures = 0;
+    search.failing_since = None;
+    context.problem.send_replace(None);
     search.period = Some(Duration::from_nanos(first.heartbeat_ns));
     network.keys.set_registered(true);
     context.contact.heard(sent);

@@ -563,10 +563,15 @@ fn pending_rotation(missing: &[Arc<Node>]) -> String {
 pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     let i = client.control().get_info(GetInfoRequest {}).await?.into_inner();
     let ingress = i.ingress.unwrap_or_default();
+    let state = match (i.active, i.error.is_empty()) {
+        (false, _) => "inactive",
+        (true, true) => "active",
+        (true, false) => "error",
+    };
     let value = json!({
         "Name": i.hostname, "ServerVersion": i.engine_version, "RootDir": i.data_dir,
         "Swarm": {
-            "LocalNodeState": if i.active { "active" } else { "inactive" }, "NodeID": i.node_id, "NodeAddr": i.node_address,
+            "LocalNodeState": state, "Error": i.error, "NodeID": i.node_id, "NodeAddr": i.node_address,
             "ControlAvailable": i.manager, "RemoteManagers": i.known_managers.iter().map(|p| json!({"NodeID": p.node_id, "Addr": p.address})).collect::<Vec<_>>(), "Nodes": i.nodes, "Managers": i.managers, "Cluster": {"ID": i.cluster_id},
             "TrustedProxies": ingress.trusted_proxies, "IngressConstraints": ingress.constraints,
         },
@@ -576,7 +581,6 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     match args.format {
         Some(format) => render::formatted(&[value], Some(&format))?,
         None => {
-            let state = if i.active { "active" } else { "inactive" };
             for (name, text) in [
                 ("Name", i.hostname),
                 ("Server Version", i.engine_version),

@@ -114,6 +114,13 @@ pub(crate) fn node_removed(bed: &Bed) -> Outcome {
             (3, false),
         ))
     })?;
+    until("h3 says that it is refused", PATIENCE, || {
+        let said = bed.types(3, "info")?.all();
+        Ok(is(
+            said.contains("Swarm: error") && said.contains("E_NODE_REMOVED"),
+            true,
+        ))
+    })?;
     // It leaves and comes back as another node; what it ran is gone.
     bed.ok(3, "swarm leave")?;
     until("what it ran is gone", PATIENCE, || {

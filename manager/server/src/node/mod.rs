@@ -7,6 +7,7 @@ pub(crate) mod init;
 pub(crate) mod join;
 mod leave;
 mod restore;
+mod superseded;
 
 // Encryption of a manager's keys while autolock is on.
 mod lock;
@@ -161,6 +162,8 @@ pub(crate) struct ManagerInner {
     agent_is_starting: watch::Sender<bool>,
     /// Whether this node has an agent, which registers with the leader.
     has_agent: AtomicBool,
+    /// Why the agent of this node has no session with a manager.
+    pub(crate) session_problem: Mutex<Option<watch::Receiver<Option<tonic::Status>>>>,
     /// Why the daemon cannot open the port for users.
     pub(crate) user_port_problem: Mutex<Option<String>>,
     /// The tokens whose use the leader has not been told yet.
@@ -217,6 +220,7 @@ impl Manager {
                 stopped: watch::Sender::new(false),
                 agent_is_starting: watch::Sender::new(false),
                 has_agent: AtomicBool::new(false),
+                session_problem: Mutex::default(),
                 user_port_problem: Mutex::default(),
                 used_tokens: Mutex::default(),
             }),
@@ -278,6 +282,11 @@ impl Manager {
     pub fn set_agent_starting(&self, is_starting: bool) {
         self.shared.has_agent.store(true, Ordering::Relaxed);
         self.shared.agent_is_starting.send_replace(is_starting);
+    }
+
+    /// Lets `rswarm info` show why the agent of this node has no session: PERMISSION_DENIED as an error, any other code as a warning.
+    pub fn show_session_problem(&self, problem: watch::Receiver<Option<tonic::Status>>) {
+        *self.shared.session_problem.lock() = Some(problem);
     }
 
     fn wait_for_unlock_key(&self, locked: LockedKeys) {
@@ -536,6 +545,7 @@ impl Manager {
         tasks.spawn(log.audit().clone().run(progress));
         tasks.spawn(lock::follow_unlock_key(self.clone(), log.clone()));
         tasks.spawn(self.clone().stop_if_duplicate());
+        tasks.spawn(self.clone().step_down_if_superseded(log.clone()));
         let stopped = self.shared.stopped.clone();
         let mut role = log.role();
         tasks.spawn(async move {

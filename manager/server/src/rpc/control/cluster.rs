@@ -121,6 +121,13 @@ impl ControlRpc {
         if let Some(refusal) = keychain.duplicate().borrow().clone() {
             info.warnings.push(refusal.clone());
             info.error = refusal;
+        } else if let Some(problems) = &*self.manager.shared.session_problem.lock()
+            && let Some(problem) = &*problems.borrow()
+        {
+            info.warnings.push(problem.message().into());
+            if problem.code() == tonic::Code::PermissionDenied {
+                info.error = problem.message().into();
+            }
         }
         if keychain.clock().now().1 {
             info.warnings.push(
@@ -291,13 +298,18 @@ impl ControlRpc {
             changes.unlock_key.as_ref().is_some_and(|key| !key.is_empty()) || request.autolock == Some(true);
         let changes_lock = asks_for_key || (locked && changes.unlock_key.is_some());
         let expected = super::expected(request.version);
+        let sessions = self.manager.require_cluster()?.dispatcher.sessions.clone();
         let (admit::Admitted { mut warnings, .. }, version) = self
             .write(id, move |state, _, _| {
                 changes.level = level.map(|level| match level {
                     0 => admit::level::newest(state),
                     level => Level::new(level),
                 });
-                admit::update_cluster(state, expected, &changes)
+                let admitted = admit::update_cluster(state, expected, &changes)?;
+                if let Some(level) = changes.level {
+                    admit::level::check_sessions(state, level, |node| sessions.connected(node).is_some())?;
+                }
+                Ok(admitted)
             })
             .await?;
         if changes_lock {
