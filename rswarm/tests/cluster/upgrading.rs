@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use libtest_mimic::Failed;
 
@@ -184,6 +185,16 @@ pub(crate) fn two_hosts_are_upgraded(bed: &Bed) -> Outcome {
     if LEVEL_5.program().is_some() {
         contains(&said, "Setting the heartbeat to 10s")?;
         contains(&said, "The heartbeat is 1.5s again")?;
+        // A node learns the short period within 11 s, and would be down 5 s later. No event tells that it has stayed up.
+        let end = Instant::now() + Duration::from_secs(20);
+        until(
+            "each node has sent its next heartbeats",
+            PATIENCE + Duration::from_secs(20),
+            || {
+                equal("containers", &containers(bed)?, &site.containers)?;
+                Ok(is(Instant::now() >= end, true))
+            },
+        )?;
     }
     for files in programs(bed)? {
         equal("size of the program", files["rswarm"], site.new_size)?;

@@ -54,6 +54,12 @@ fn next(period: Duration) -> tokio::time::Instant {
     tokio::time::Instant::now() + period.mul_f64(0.9 + 0.2 * random_share())
 }
 
+/// The time of the next heartbeat after an answer. `due` was chosen for the period `old`. The manager counts with the
+/// period `new` at once, so a shorter one must not wait for the next heartbeat.
+fn corrected(due: tokio::time::Instant, old: Duration, new: Duration) -> tokio::time::Instant {
+    if new < old { due.min(next(new)) } else { due }
+}
+
 async fn wait_until(at: Option<Timestamp>) {
     match at {
         Some(at) => tokio::time::sleep(at.since(boottime())).await,
@@ -92,6 +98,7 @@ pub(super) async fn run(
             Some(heartbeat) = waiting.next() => {
                 match heartbeat.reply {
                     Ok(reply) => {
+                        due = corrected(due, tracker.period(), period(reply.heartbeat_ns));
                         tracker.answered(heartbeat.sent, period(reply.heartbeat_ns));
                         context.contact.heard(heartbeat.sent);
                         context.usage.set_asked(reply.measure);
@@ -193,4 +200,19 @@ async fn open(context: &SessionContext, manager: &Manager, period: Duration) -> 
     let connecting = channel::connect_node(&context.keychain, &manager.1, Expect::Node(manager.0));
     let connected = tokio::time::timeout(limit, connecting).await;
     connected.ok()?.ok().map(DispatcherClient::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_period_brings_the_next_heartbeat_forward() {
+        let (short, long) = (Duration::from_millis(1_500), Duration::from_secs(60));
+        let due = next(long);
+        assert!(corrected(due, long, short) < tokio::time::Instant::now() + short * 2);
+        assert_eq!(corrected(due, long, long), due);
+        let due = next(short);
+        assert_eq!(corrected(due, short, long), due);
+    }
 }

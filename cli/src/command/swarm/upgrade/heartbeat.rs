@@ -34,6 +34,32 @@ fn slowed(usual: Duration, lease: Option<Duration>) -> Duration {
     Duration::from_secs(bearable.min(SLOW).as_secs()).max(usual)
 }
 
+/// The values between `slow` and `usual`. An agent below level 6 sleeps once more for the previous period, while the leader waits only
+/// for three new ones. So no value is less than half of the one before.
+fn steps_down(slow: Duration, usual: Duration) -> Vec<Duration> {
+    let halves = std::iter::successors(Some(slow / 2), |period| Some(*period / 2));
+    halves.take_while(|period| *period > usual).collect()
+}
+
+/// Whether a node may need [`steps_down`].
+async fn has_old_agent(client: &Client) -> bool {
+    let Ok(nodes) = client.nodes(&[]).await else {
+        return true;
+    };
+    (nodes.iter()).any(|(node, _)| node.description.level < Level::SILENT_DAEMONS)
+}
+
+/// Like [`set`], but waits for a leader.
+async fn set_patiently(client: &Client, period: Duration) -> Result<(), Fail> {
+    let deadline = Instant::now() + RESTORE_MAX;
+    loop {
+        match set(client, period).await {
+            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
+            outcome => return outcome,
+        }
+    }
+}
+
 async fn set(client: &Client, period: Duration) -> Result<(), Fail> {
     let request = UpdateClusterRequest {
         heartbeat_ns: Some(nanos(period)),
@@ -68,9 +94,16 @@ impl Heartbeat {
         Ok((slow > usual).then_some(Self { usual, slow }))
     }
 
+    /// How long each of the [`steps_down`] lasts. No agent may miss one, and an agent may still sleep for the slow period and a tenth.
+    fn step_time(&self) -> Duration {
+        Duration::from_secs((self.slow * 11 / 10).as_secs() + 1)
+    }
+
     fn by_hand(&self) -> String {
-        let usual = format_duration(self.usual);
-        format!("rswarm swarm update --dispatcher-heartbeat {usual}")
+        let periods = steps_down(self.slow, self.usual).into_iter().chain([self.usual]);
+        let command = |period| format!("rswarm swarm update --dispatcher-heartbeat {period}");
+        let pause = format!("; sleep {}; ", self.step_time().as_secs());
+        Vec::from_iter(periods.map(format_duration).map(command)).join(&pause)
     }
 
     /// Sets the slow value, and waits until each node has got it with the answer to a heartbeat.
@@ -86,27 +119,54 @@ impl Heartbeat {
         Ok(())
     }
 
+    async fn speed_up(&self, client: &Client) -> Result<(), Fail> {
+        if has_old_agent(client).await {
+            for period in steps_down(self.slow, self.usual) {
+                render::progress(&format!(
+                    "Lowering the heartbeat to {} for {}, because older nodes need small steps",
+                    format_duration(period),
+                    format_duration(self.step_time())
+                ));
+                set_patiently(client, period).await?;
+                sleep(self.step_time()).await;
+            }
+        }
+        set_patiently(client, self.usual).await
+    }
+
     /// Sets the usual value again, or tells the user how to do that.
     pub(super) async fn restore(&self, client: &Client) {
-        let deadline = Instant::now() + RESTORE_MAX;
-        while let Err(error) = set(client, self.usual).await {
-            if Instant::now() >= deadline {
-                render::warn(&format!(
-                    "the heartbeat may still be slow: {}: run `{}`",
-                    error.message,
-                    self.by_hand()
-                ));
-                return;
-            }
-            sleep(PAUSE).await;
+        match self.speed_up(client).await {
+            Ok(()) => render::progress(&format!("The heartbeat is {} again", format_duration(self.usual))),
+            Err(error) => render::warn(&format!(
+                "the heartbeat may still be slow: {}: run `{}`",
+                error.message,
+                self.by_hand()
+            )),
         }
-        render::progress(&format!("The heartbeat is {} again", format_duration(self.usual)));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_heartbeat_returns_in_steps_that_an_old_agent_survives() {
+        for (slow, usual, wanted) in [
+            (10_000, 1_500, &[5_000_u128, 2_500][..]),
+            (10_000, 5_000, &[]),
+            (5_000, 1_500, &[2_500]),
+        ] {
+            let steps = steps_down(Duration::from_millis(slow), Duration::from_millis(usual));
+            assert_eq!(Vec::from_iter(steps.iter().map(Duration::as_millis)), wanted);
+        }
+        let (usual, slow) = (Duration::from_secs(3), SLOW);
+        assert_eq!(
+            Heartbeat { usual, slow }.by_hand(),
+            "rswarm swarm update --dispatcher-heartbeat 5s; sleep 12; rswarm swarm update --dispatcher-heartbeat 3s"
+        );
+    }
 
     #[test]
     fn the_heartbeat_is_slowed_as_far_as_the_leases_allow() {
