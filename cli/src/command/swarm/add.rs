@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::install::{
     HostFacts, Login, PATIENCE, PAUSE, SshArgs, ask, copy, destination, require_success, said, step,
+    upload_of,
 };
 use super::node_options::{NodeArgs, ROLE};
 use crate::choice::choice;
@@ -95,7 +96,7 @@ async fn add(client: &Client, mut login: Login, cluster: &str, args: &AddArgs) -
 /// Copies the program. It stays only on a host that passes its checks.
 async fn install(login: &Login, program: Option<&Path>) -> Result<(), Fail> {
     copy(login, program, PROGRAM).await?;
-    if let Err(error) = examine(login, &format!("{PROGRAM}.new")).await {
+    if let Err(error) = examine(login, &upload_of(PROGRAM)).await {
         // The first error says more than a second one.
         let _ = login.run(&step(&["discard", PROGRAM])).await;
         return Err(error);

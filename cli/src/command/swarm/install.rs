@@ -5,10 +5,12 @@ mod ssh;
 
 use std::path::Path;
 use std::process::Output;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use proto::control::Info;
+use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::client::{Client, Fail};
 use crate::remote::Destination;
@@ -22,6 +24,14 @@ const STEPS: &str = include_str!("install/steps");
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Time between two looks during a wait.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
+
+/// The ID of this run of the command. It is in the names of its files on the hosts, because two runs may overlap.
+static RUN: LazyLock<String> = LazyLock::new(|| {
+    let mut bytes = [0_u8; 8];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.expect("every supported kernel has getrandom");
+    proto::identity::hex(&bytes)
+});
 
 /// The options that go to `ssh`.
 #[derive(clap::Args)]
@@ -50,7 +60,12 @@ pub(super) fn destination(text: &str) -> Result<Destination, Fail> {
 
 /// The command that runs a step of the script.
 pub(super) fn step<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
-    [&["sh", "-c", STEPS, "rswarm"], arguments].concat()
+    [&["sh", "-c", STEPS, "rswarm", RUN.as_str()], arguments].concat()
+}
+
+/// The path at which this run keeps the new program, until it replaces `target`.
+pub(super) fn upload_of(target: &str) -> String {
+    format!("{target}.run-{}.new", RUN.as_str())
 }
 
 /// All that a program printed.
@@ -79,7 +94,7 @@ pub(super) async fn open(program: Option<&Path>) -> Result<tokio::fs::File, Fail
     file.map_err(|e| Fail::new(format!("read {}: {e}", path.display())))
 }
 
-/// Copies the program to the host, as the file `target` with the ending `.new`.
+/// Copies the program to the host, as the file [`upload_of`] `target`.
 pub(super) async fn copy(login: &Login, program: Option<&Path>, target: &str) -> Result<(), Fail> {
     let file = open(program).await?;
     let size = file.metadata().await?.len();
@@ -100,21 +115,45 @@ pub(super) async fn copy(login: &Login, program: Option<&Path>, target: &str) ->
 mod tests {
     use super::*;
 
+    /// Runs a step as the run `a`, on a host with these files beside its program. Returns the output and the files afterwards.
+    fn run_step(name: &str, endings: &[&str]) -> (String, Vec<String>) {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().to_str().unwrap();
+        let program = format!("{data}/rswarm");
+        std::fs::write(&program, "running").unwrap();
+        for ending in endings {
+            std::fs::write(format!("{program}.{ending}"), ending).unwrap();
+        }
+        let words = ["-c", STEPS, "rswarm", "a", name, program.as_str(), data];
+        let output = std::process::Command::new("sh").args(words).output().unwrap();
+        let files = std::fs::read_dir(data).unwrap().flatten();
+        let mut contents = Vec::from_iter(files.map(|file| std::fs::read_to_string(file.path()).unwrap()));
+        contents.sort();
+        (said(&output), contents)
+    }
+
     #[test]
-    fn the_way_back_touches_nothing_if_the_switch_has_not() {
-        for left in [&["new", "previous.new"][..], &["new"], &["previous.new"]] {
-            let folder = tempfile::tempdir().unwrap();
-            let data = folder.path().to_str().unwrap();
-            let program = format!("{data}/rswarm");
-            std::fs::write(&program, "running").unwrap();
-            for ending in left.iter().chain(&["previous"]) {
-                std::fs::write(format!("{program}.{ending}"), ending).unwrap();
-            }
-            let words = step(&["switch-back", &program, data]);
-            let output = std::process::Command::new(words[0]).args(&words[1..]).output();
-            let text = said(&output.unwrap());
+    fn the_way_back_touches_nothing_if_the_switch_of_this_run_has_not() {
+        for left in [
+            &["previous", "run-a.new", "run-a.previous"][..],
+            &["previous", "run-a.new", "run-a.switched"],
+            &["previous", "run-b.switched"],
+            &["previous"],
+        ] {
+            let (text, contents) = run_step("switch-back", left);
             assert_eq!(fact(&text, "untouched"), Some("yes"), "{left:?}: {text}");
-            assert_eq!(std::fs::read_to_string(&program).unwrap(), "running");
+            assert_eq!(contents, [left, &["running"]].concat());
+        }
+    }
+
+    #[test]
+    fn only_the_first_of_two_runs_installs_its_program() {
+        let (_, contents) = run_step("keep", &["run-a.new", "run-b.new", "run-c.switched"]);
+        assert_eq!(contents, ["run-a.new"]);
+        for name in ["keep", "switch"] {
+            let (text, contents) = run_step(name, &["run-b.switched"]);
+            assert!(text.contains("has changed this host"), "{name}: {text}");
+            assert_eq!(contents, ["run-b.switched", "running"]);
         }
     }
 }

@@ -320,9 +320,7 @@ async fn restart_all(
         let heading = format!("[{}/{all}] {}", done + 1, host.name());
         render::progress(&format!("{heading} restarts"));
         let summary = upgrade(client, args, &host, digest, interrupts).await;
-        if summary.is_err() {
-            host.discard().await;
-        }
+        host.discard().await;
         // `render::line` would end the command here if nobody reads its output any more.
         render::text(&escape(&format!("{heading} {}\n", summary.map_err(stopped)?)));
     }
@@ -340,6 +338,12 @@ async fn upgrade(
     let (name, program) = (host.name(), &host.program);
     let recovery = interrupts.allow(Recovery::expect(client, host)).await?;
     let old = interrupts.allow(host.process()).await?;
+    // Two runs that both go on could restart two managers at the same time.
+    if interrupts.allow(host.runs(digest)).await? {
+        return Err(Fail::new(format!(
+            "another command has upgraded {name} meanwhile: wait until it has ended"
+        )));
+    }
     let attempt = async {
         // A signal must not end this step between the stop of the daemon and its start.
         host.switch().await?;
@@ -355,14 +359,21 @@ async fn upgrade(
         Err(error) => error.message,
     };
     let log = host.log().await;
-    render::progress(&format!("{name} gets its previous program back: {why}"));
     let back = async {
-        let failed = host.process().await?;
-        if !host.switch_back().await? {
+        // Someone may have raised the level while this command was suspended.
+        if let Ok(Ok(cluster)) = timeout(FIRST_WAIT, client.cluster()).await
+            && cluster.level > host.node.description.level
+        {
             return Ok(format!(
-                "{name} keeps its program, and its daemon was not restarted."
+                "{name} keeps its program, because the previous one does not know level {}.",
+                cluster.level
             ));
         }
+        let failed = host.process().await?;
+        if !host.switch_back().await? {
+            return Ok(format!("{name} keeps its present program."));
+        }
+        render::progress(&format!("{name} gets its previous program back: {why}"));
         let wait = recovery.wait(failed.as_deref(), args.timeout, Duration::ZERO);
         let summary = wait.await?;
         Ok::<_, Fail>(format!("{name} has its previous program again, and {summary}."))

@@ -10,7 +10,9 @@ use model::object::Node;
 
 use super::order::check_level;
 use crate::client::{Client, Fail};
-use crate::command::swarm::install::{HostFacts, Login, ask, copy, fact, require_success, said, step};
+use crate::command::swarm::install::{
+    HostFacts, Login, ask, copy, fact, require_success, said, step, upload_of,
+};
 use crate::remote::Remote;
 
 /// Longest time of one step on a host. The slowest one waits 70 s for the end of a daemon.
@@ -148,12 +150,10 @@ impl Host {
         digest: &str,
         level: Level,
     ) -> Result<(), Fail> {
-        let new = format!("{}.new", self.program);
+        let new = upload_of(&self.program);
+        copy(&self.login, program, &self.program).await?;
         if !self.has_digest(&new, digest).await? {
-            copy(&self.login, program, &self.program).await?;
-            if !self.has_digest(&new, digest).await? {
-                return Err(Fail::new("the copy of the program differs from the original"));
-            }
+            return Err(Fail::new("the copy of the program differs from the original"));
         }
         let output = self.run(&[&new, "--version"]).await?;
         let text = said(&output);
@@ -189,9 +189,9 @@ impl Host {
             .map(drop)
     }
 
-    /// Removes the new program, if it was not installed.
+    /// Removes the files of this run. It cannot go back afterwards.
     pub(super) async fn discard(&self) {
-        // A file that stays does no harm, and the next upgrade uses or replaces it.
+        // A file that stays does no harm, and the next upgrade removes it.
         let _ = self.step("the removal", &["discard", &self.program]).await;
     }
 
@@ -201,7 +201,7 @@ impl Host {
         self.step("the restart", &arguments).await.map(drop)
     }
 
-    /// Installs the previous program again, and begins the restart of the daemon. Returns false if the switch has changed nothing.
+    /// Installs the previous program again, and begins the restart of the daemon. Returns false if the installed program is not from this run.
     pub(super) async fn switch_back(&self) -> Result<bool, Fail> {
         let arguments = ["switch-back", self.program.as_str(), self.data_dir.as_str()];
         let found = self.step("the restart", &arguments).await?;
