@@ -308,7 +308,7 @@ fn ports(facts: &Facts) -> Option<Finding> {
         }
     };
     if facts.taken.is_empty() {
-        return Some(ok("ports", "2377/tcp, 4789/udp and 4790/udp are free"));
+        return Some(ok("ports", "rswarm can use 2377/tcp, 4789/udp and 4790/udp"));
     }
     let detail = format!("another program uses {}", facts.taken.join(", "));
     let advice = "`ss -lntup` names the program: stop it. Docker's Swarm uses the same ports";

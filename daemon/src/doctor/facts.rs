@@ -30,6 +30,8 @@ pub(super) async fn gather(socket: &Path, data_dir: Option<&Path>) -> Facts {
     let is_root = rustix::process::geteuid().is_root();
     let (daemon, of_daemon) = daemon_facts::gather(socket).await;
     let data_dir = data_dir.or(of_daemon.as_deref()).unwrap_or(Path::new(DATA_DIR));
+    let is_stopped = matches!(daemon, DaemonFacts::Absent)
+        && has_dataplane(&fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default());
     let has_no_ports = matches!(daemon, DaemonFacts::Absent | DaemonFacts::Alone);
     let mut facts = Facts {
         is_root,
@@ -43,7 +45,11 @@ pub(super) async fn gather(socket: &Path, data_dir: Option<&Path>) -> Facts {
             .is_some_and(overlayfs::is_overlay),
         clock: runtime::is_clock_synchronized(),
         daemon,
-        taken: if has_no_ports { taken() } else { Vec::new() },
+        taken: if has_no_ports {
+            taken(is_stopped)
+        } else {
+            Vec::new()
+        },
         link: default_link(),
         ..Facts::default()
     };
@@ -93,10 +99,17 @@ fn disk_problem(data_dir: &Path) -> Option<&'static str> {
     (stat.f_files > 0 && stat.f_ffree == 0).then_some("the disk has no free inodes")
 }
 
-/// Returns the ports of rswarm that another program uses.
-fn taken() -> Vec<&'static str> {
+/// Whether the text of `/proc/net/dev` lists the link to the dataplane of a daemon.
+fn has_dataplane(links: &str) -> bool {
+    let mut names = (links.lines()).filter_map(|line| line.trim_start().strip_prefix("rs-")?.split_once(':'));
+    names.any(|(name, _)| name != DataplaneConfig::TRIAL_NAME)
+}
+
+/// Returns the ports of rswarm that another program uses. The dataplane of a daemon that `is_stopped` goes on, and its
+/// tunnels keep the UDP ports.
+fn taken(is_stopped: bool) -> Vec<&'static str> {
     let held = |result: std::io::Result<()>| result.is_err_and(|e| e.kind() == ErrorKind::AddrInUse);
-    let udp = |port| held(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop));
+    let udp = |port| !is_stopped && held(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop));
     let tcp = held(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 2377)).map(drop));
     let all = [
         ("2377/tcp", tcp),
@@ -207,4 +220,18 @@ async fn network() -> Result<Vec<String>, String> {
         BlockingFirewall::Chain(name) => name,
     };
     Ok(closed.into_iter().map(name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_link_of_a_daemon_explains_taken_tunnel_ports() {
+        let trial = format!("rs-{}", DataplaneConfig::TRIAL_NAME);
+        for (link, wanted) in [("rs-main", true), ("docker0", false), (trial.as_str(), false)] {
+            let links = format!("    lo: 0 0\n {link}: 0 0\n");
+            assert_eq!(has_dataplane(&links), wanted, "{link}");
+        }
+    }
 }
