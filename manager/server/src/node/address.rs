@@ -107,9 +107,24 @@ pub(super) fn node_addresses(
     })
 }
 
+/// Warns about an advertised `address` that this host does not have. It is a typing error, or a router translates it.
+pub(crate) fn foreign_address_warning(address: &str) -> Option<String> {
+    (!own_address::is_own_address(address)).then(|| {
+        format!(
+            "the advertised address {address} is on no interface of this host. Networks and published ports work only if a router forwards its TCP and UDP ports to this host (1:1 NAT). Otherwise, run `rswarm swarm leave`, and join with another --advertise-addr"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_on_no_interface_gets_a_warning() {
+        assert_eq!(foreign_address_warning("127.0.0.1:2377"), None);
+        assert!(foreign_address_warning("203.0.113.77:2377").is_some());
+    }
 
     #[test]
     fn addresses_get_a_port_where_none_was_given() {

@@ -19,7 +19,7 @@ use crate::ca;
 use crate::clock::wall_clock;
 use crate::dispatcher::ResponseStream;
 use crate::membership::Membership;
-use crate::node::address::listen_address;
+use crate::node::address::{foreign_address_warning, listen_address};
 use crate::node::init::{CreatedCluster, InitOptions};
 use crate::node::join::JoinOptions;
 use crate::raft::{UnlockKey, UnlockKeyError};
@@ -248,7 +248,8 @@ impl ControlRpc {
                 token: request.token,
             })
             .await?;
-        let mut warnings = Vec::new();
+        let address = self.manager.keychain().addresses().address;
+        let mut warnings = Vec::from_iter(foreign_address_warning(&address));
         if joined.autolock && !self.manager.wait_for_own_lock().await {
             let warning = "this manager has not locked its disk yet: it does so when it has received the state from the leader. Check it with rswarm node ls";
             // The Engine API has no place for a warning in its answer.
