@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use model::NodeId;
 use model::object::{Node, NodeState};
+use model::spec::OnDisconnect;
+
+use crate::state::State;
 
 /// Number of heartbeats in the present session that prove its daemon alive. A single one may have been under way when the
 /// daemon ended.
@@ -61,12 +64,27 @@ pub fn silence_is_proof(period: Duration) -> bool {
     period + period / 10 < HEARTBEAT_LIMIT
 }
 
+/// Whether a task with `stop_after` may still run at the recorded address of `node`.
+pub fn has_leases(state: &State, node: &Node) -> bool {
+    state.tasks_of_node(node.id).any(|task| {
+        let rule = task.spec.on_disconnect;
+        rule != OnDisconnect::Keep && !task.status.state.is_terminal() && !node.status.has_lost(rule)
+    })
+}
+
 /// Decides about a suspect `newcomer`. `heartbeats` have arrived in the connected session since the leader began to wait for them;
-/// `None`: that session is silent, but its silence is no proof.
-pub fn judge(node: &Node, newcomer: &DaemonRun, answer: &AddressAnswer, heartbeats: Option<u64>) -> Claim {
+/// `None`: that session is silent, but its silence is no proof. `is_leased` is the result of [`has_leases`].
+pub fn judge(
+    node: &Node,
+    newcomer: &DaemonRun,
+    answer: &AddressAnswer,
+    heartbeats: Option<u64>,
+    is_leased: bool,
+) -> Claim {
+    let has_moved = newcomer.address != node.description.address;
     let is_up = node.status.state != NodeState::Down;
     // A daemon of an earlier release is mute itself, and may still listen at its former address.
-    let may_be_another = newcomer.run != 0 && newcomer.address != node.description.address;
+    let may_be_another = newcomer.run != 0 && has_moved;
     match answer {
         AddressAnswer::Daemon(found) if found == newcomer => Claim::Granted,
         AddressAnswer::Daemon(_) => Claim::Refused,
@@ -75,6 +93,8 @@ pub fn judge(node: &Node, newcomer: &DaemonRun, answer: &AddressAnswer, heartbea
             Claim::Doubtful
         }
         AddressAnswer::Mute if may_be_another && is_up => Claim::Doubtful,
+        // The original may be cut off, and the newcomer would start its tasks a second time.
+        AddressAnswer::Nobody | AddressAnswer::Mute if has_moved && is_leased => Claim::Doubtful,
         AddressAnswer::Nobody | AddressAnswer::Mute => Claim::Granted,
     }
 }
@@ -165,7 +185,7 @@ mod tests {
             ),
             ("that of an earlier release", ready, at("b", 0), Mute, 0, Granted),
         ] {
-            let found = judge(&node(state), &newcomer, &answer, Some(heartbeats));
+            let found = judge(&node(state), &newcomer, &answer, Some(heartbeats), false);
             assert_eq!(found, wanted, "{name}");
         }
     }
@@ -175,7 +195,7 @@ mod tests {
         assert!(silence_is_proof(Duration::from_secs(1)));
         assert!(!silence_is_proof(Duration::from_millis(1_900)));
         for (state, wanted) in [(NodeState::Ready, Doubtful), (NodeState::Down, Granted)] {
-            assert_eq!(judge(&node(state), &at("b", 2), &Nobody, None), wanted);
+            assert_eq!(judge(&node(state), &at("b", 2), &Nobody, None, false), wanted);
         }
     }
 

@@ -193,6 +193,31 @@ pub(super) fn may_become(state: &State, written: Level, wanted: Level) -> Result
     )))
 }
 
+/// Refuses to raise the level to [`Level::SILENT_DAEMONS`] while a node with a `stop_after` task has no session. Only a session tells
+/// the node to hand its leases to the shims. The state of the node does not suffice, because it follows some seconds later.
+///
+/// # Errors
+/// [`RefusalKind::InUse`] with the first such node.
+pub fn check_sessions(
+    state: &State,
+    wanted: Level,
+    is_connected: impl Fn(NodeId) -> bool,
+) -> Result<(), Refusal> {
+    if state.level() >= Level::SILENT_DAEMONS || wanted < Level::SILENT_DAEMONS {
+        return Ok(());
+    }
+    let is_unfenced = |n: &&Arc<Node>| super::duplicate::has_leases(state, n) && !is_connected(n.id);
+    let Some(node) = state.nodes().find(is_unfenced) else {
+        return Ok(());
+    };
+    let message = format!(
+        "E_LEVEL: node {} is not connected, so its tasks with stop-after could run twice at level {wanted}: start its daemon, or \
+         remove the node",
+        node.description.hostname
+    );
+    Err(Refusal::new(RefusalKind::InUse, message))
+}
+
 /// A hint for operators that the level of the cluster can be raised; `None` if it cannot.
 pub fn advice(state: &State) -> Option<String> {
     let (written, known) = (state.cluster()?.level, known_by_all(state));

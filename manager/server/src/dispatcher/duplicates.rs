@@ -63,7 +63,10 @@ impl Duplicates {
             false => Some(0),
         };
         let original = &node.description.address;
-        match duplicate::judge(node, newcomer, &answer, heartbeats) {
+        // The leader's own host is the node: it has the votes of the managers.
+        let is_own = sessions.log.connections().keychain().node() == Some(node.id);
+        let is_leased = !is_own && duplicate::has_leases(&sessions.log.read(), node);
+        match duplicate::judge(node, newcomer, &answer, heartbeats, is_leased) {
             Claim::Granted => {
                 self.end_doubt(newcomer);
                 Ok(())
@@ -72,7 +75,8 @@ impl Duplicates {
                 let doubt = (Instant::now(), newcomer.clone());
                 self.doubted.lock().insert(node.id, doubt);
                 Err(Status::unavailable(format!(
-                    "another host at {original} may still run as node {}: this host registers when that host is gone or counts as down",
+                    "another host at {original} may still run as node {}: this host registers when that host is gone or counts as down, \
+                     and the leases of its tasks with stop-after have ended",
                     node.id
                 )))
             }

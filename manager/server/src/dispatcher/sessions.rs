@@ -332,7 +332,7 @@ impl Sessions {
     }
 
     /// Returns the run of the daemon and the number of heartbeats in the session of a node, while its agent is connected.
-    pub(super) fn connected(&self, node: NodeId) -> Option<(u64, u64)> {
+    pub(crate) fn connected(&self, node: NodeId) -> Option<(u64, u64)> {
         let nodes = self.nodes();
         let session = nodes.sessions.get(&node).filter(|s| !s.messages.is_closed())?;
         Some((session.run, session.heartbeats))
