@@ -1,10 +1,11 @@
 //! A job never runs more tasks at the same time than it allows, each slot of a run completes only once, and no
-//! scheduled time starts two runs (D15, row 18).
+//! scheduled time starts two runs (D15, row 18). A task with the restart condition `none` that has run gets no successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::job::JobRun;
-use model::object::{Object, Service};
+use model::object::{Object, Service, Task};
+use model::spec::RestartCondition;
 use model::task_state::{DesiredState, TaskState};
 
 use super::Seen;
@@ -14,6 +15,9 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if let (Some(Object::Service(before)), Some(Object::Service(after))) = (&change.before, &change.after)
         {
             fires_grow(before, after)?;
+        }
+        if let (None, Some(Object::Task(new))) = (&change.before, &change.after) {
+            repeats_nothing(seen, new)?;
         }
     }
     let touched: BTreeSet<_> = (seen.changes.items.iter())
@@ -26,6 +30,20 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if service.spec.mode.is_job() {
             bounds(seen, service)?;
         }
+    }
+    Ok(())
+}
+
+/// Checks that a new task of a job does not follow a task that has run and must not repeat.
+fn repeats_nothing(seen: &Seen<'_>, new: &Task) -> Result<(), String> {
+    let is_repeated = seen.after.tasks_of_service(new.service).any(|old| {
+        (old.slot, old.iteration) == (new.slot, new.iteration)
+            && old.running_at.is_some()
+            && old.desired != DesiredState::Remove
+            && old.spec.restart.condition == RestartCondition::None
+    });
+    if new.iteration > 0 && is_repeated {
+        return Err(format!("task {} repeats a task that must not repeat", new.name()));
     }
     Ok(())
 }

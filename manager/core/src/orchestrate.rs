@@ -26,6 +26,7 @@ use model::spec::{ServiceMode, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
+pub(crate) use lost::give_up;
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use update::drop_prepared;

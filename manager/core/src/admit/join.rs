@@ -8,7 +8,6 @@ use model::object::{
     NodeRole, NodeSpec, Object, Security,
 };
 use model::spec::Labels;
-use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, Timestamp};
 
 use super::cluster::edit_cluster;
@@ -320,13 +319,7 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
 pub(super) fn orphan(scratch: &mut Scratch, id: NodeId, why: &str) {
     let tasks: Vec<_> = scratch.tasks_of_node(id).map(|t| t.id).collect();
     for task in tasks {
-        scratch.edit_task(task, |t| {
-            if !t.status.state.is_terminal() {
-                t.status.state = TaskState::Orphaned;
-                t.status.error = why.into();
-            }
-            t.desired = t.desired.max(DesiredState::Shutdown);
-        });
+        crate::orchestrate::give_up(scratch, task, why);
     }
 }
 

@@ -324,9 +324,10 @@ fn next(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> SlotAction {
     }
 }
 
-/// Whether the run waits for the end of this task.
+/// Whether the run waits for the end of this task. Only the end of a task that must not repeat shows whether it has started.
 fn is_awaited(task: &Task) -> bool {
-    task.fills_slot() || (task.is_live() && lost::must_not_repeat(task))
+    let may_run = task.node.is_some() && !task.status.state.is_terminal();
+    task.fills_slot() || (may_run && lost::must_not_repeat(task))
 }
 
 fn completed_in(tasks: &[Arc<Task>]) -> bool {

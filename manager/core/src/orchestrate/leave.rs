@@ -11,13 +11,13 @@ use model::task_state::DesiredState;
 use model::{Level, NodeId, TaskId, Timestamp};
 
 use super::node::waits_for_daemon;
-use super::{Wake, make_task};
+use super::{Wake, lost, make_task};
 use crate::schedule::constraint;
 use crate::state::{Scratch, State};
 use crate::volumes;
 
 /// Stops the tasks of a service whose volumes are being handed over. Each slot gets a successor with the spec that it ran, whatever its
-/// restart policy and its history say. Returns whether any task has to wait for a handover.
+/// restart policy and its history say, unless its task must not repeat. Returns whether any task has to wait for a handover.
 pub(super) fn for_handover(
     scratch: &mut Scratch,
     service: &Service,
@@ -56,7 +56,7 @@ pub(super) fn for_handover(
         if let Some(last) = stopped
             .into_iter()
             .max_by_key(rank)
-            .filter(|_| staying.is_empty())
+            .filter(|last| staying.is_empty() && !lost::must_not_repeat(last))
         {
             let spec = (last.spec.clone(), last.spec_version);
             make_task(

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use model::object::{Key, Task, TaskLoss};
+use model::object::{ContainerStatus, Key, Task, TaskLoss};
 use model::spec::{OnDisconnect, RestartCondition};
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, TaskId};
@@ -41,14 +41,39 @@ pub(super) fn must_not_repeat(task: &Task) -> bool {
     is_of_job(task) && task.spec.restart.condition == RestartCondition::None
 }
 
-/// Whether the end of its lease has ended a task that must not repeat, so that its slot has failed.
-pub(super) fn has_failed_with_its_lease(task: &Task) -> bool {
-    let (state, error) = (task.status.state, &task.status.error);
-    // The node stops the task a little before the managers count it as lost, and then gives a reason.
-    let is_stopped = state == TaskState::Shutdown && (task.was_lost || !error.is_empty());
-    // Without a volume, only an operator gives such a task up, and then wants it repeated.
-    let is_given_up = state == TaskState::Orphaned && task.was_lost && !task.volumes.is_empty();
-    must_not_repeat(task) && task.spec.on_disconnect != OnDisconnect::Keep && (is_stopped || is_given_up)
+/// Whether a task that must not repeat was stopped or given up after it may have started, for whatever reason. Its slot has failed.
+pub(super) fn was_cut_short(task: &Task) -> bool {
+    let status = &task.status;
+    // The node stops a task with a lease a little before the managers count it as lost, and then gives a reason.
+    let has_lease_ended = task.spec.on_disconnect != OnDisconnect::Keep
+        && status.state == TaskState::Shutdown
+        && !status.error.is_empty();
+    let has_process = |c: &ContainerStatus| c.pid != 0 || c.exit_code.is_some();
+    let may_have_started = task.was_lost
+        || task.running_at.is_some()
+        || has_lease_ended
+        || status.container.as_ref().is_some_and(has_process);
+    must_not_repeat(task)
+        && matches!(status.state, TaskState::Shutdown | TaskState::Orphaned)
+        && may_have_started
+}
+
+/// Ends a task whose node will not report its end. An unfinished task becomes Orphaned, with the error `why`.
+pub(crate) fn give_up(scratch: &mut Scratch, id: TaskId, why: &str) {
+    let can_mark = scratch.level() >= Level::SILENT_DAEMONS;
+    scratch.edit_task(id, |t| {
+        if !t.status.state.is_terminal() {
+            // The reports may lag behind, so each task that was allowed to start may have done its work.
+            t.was_lost |= can_mark && must_not_repeat(t) && t.desired != DesiredState::Ready;
+            t.status.state = TaskState::Orphaned;
+            t.status.error = if was_cut_short(t) {
+                format!("{why}; the task may have done its work")
+            } else {
+                why.into()
+            };
+        }
+        t.desired = t.desired.max(DesiredState::Shutdown);
+    });
 }
 
 /// Whether the program of a task has not survived a crash or a shutdown of its host. The agent reports no exit code then, also if
@@ -102,16 +127,7 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
     };
     if scratch.node(node).is_none() || !may_go_on(scratch, &task) {
         scratch.require_unchanged(Key::Node(node));
-        // The reports may lag behind, so each task that was allowed to start may have done its work.
-        let may_have_worked = must_not_repeat(&task)
-            && task.desired == DesiredState::Running
-            && scratch.level() >= Level::SILENT_DAEMONS;
-        scratch.edit_task(id, |t| {
-            t.was_lost |= may_have_worked;
-            t.desired = t.desired.max(DesiredState::Shutdown);
-            t.status.state = TaskState::Orphaned;
-            t.status.error = "its node is down".into();
-        });
+        give_up(scratch, id, "its node is down");
     } else if task.loss != loss {
         scratch.require_unchanged(Key::Node(node));
         scratch.edit_task(id, |t| (t.loss, t.was_lost, t.moving) = (loss, true, 0));

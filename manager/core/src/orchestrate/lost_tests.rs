@@ -299,6 +299,84 @@ fn a_job_that_must_not_repeat_fails_when_its_lease_has_ended_it() {
 }
 
 #[test]
+fn no_path_replaces_a_started_task_that_must_not_repeat() {
+    type Change = fn(&mut Sim);
+    fn drain(sim: &mut Sim) {
+        sim.node_spec(1, |spec| spec.availability = model::object::Availability::Drain);
+    }
+    let rows: [(&str, Change); 5] = [
+        ("a drain", drain),
+        ("a drain of a node that is down", |sim| {
+            set_status(sim, silent(NodeState::Down, 5, false));
+            drain(sim);
+        }),
+        ("a drain before the node is down", |sim| {
+            sim.dead.insert(NodeId(1));
+            drain(sim);
+            sim.settle();
+            set_status(sim, silent(NodeState::Down, 5, false));
+        }),
+        ("the node leaves", |sim| {
+            sim.admit(admit::leave(&sim.state, NodeId(1)));
+        }),
+        ("the node is removed", |sim| {
+            sim.admit(admit::remove_nodes(&sim.state, &["n1".into()], true));
+        }),
+    ];
+    for (name, change) in rows {
+        let (mut sim, _) = cluster(|spec| {
+            as_job(spec, RestartCondition::None);
+            spec.task.container.image = "a".into();
+        });
+        change(&mut sim);
+        sim.run(10);
+        let run = sim.web().job.as_ref().and_then(|job| job.runs.last());
+        assert_eq!(
+            (run.map(|run| run.state), sim.tasks("web").len()),
+            (Some(RunState::Failed), 1),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn the_level_of_leases_waits_for_a_node_with_a_stop_after_task() {
+    for (rule, is_connected, is_raised) in [
+        (LEASE, false, false),
+        (LEASE, true, true),
+        (OnDisconnect::Keep, false, true),
+    ] {
+        let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = rule);
+        let check = |sim: &Sim| admit::level::check_sessions(&sim.state, Level::OURS, |_| is_connected);
+        assert!(check(&sim).is_ok(), "the cluster has the level already");
+        sim.write_at(Level::PROJECTS);
+        assert_eq!(check(&sim).is_ok(), is_raised, "{rule:?}, {is_connected}");
+    }
+}
+
+#[test]
+fn a_new_address_waits_only_for_the_leases_of_its_node() {
+    use admit::duplicate::{AddressAnswer, Claim, DaemonRun, has_leases, judge};
+    let newcomer = DaemonRun {
+        run: 2,
+        address: "elsewhere".into(),
+    };
+    for (rule, status, wanted) in [
+        (OnDisconnect::Keep, NodeStatus::ready(), Claim::Granted),
+        (LEASE, NodeStatus::ready(), Claim::Doubtful),
+        (LEASE, silent(NodeState::Down, 12, false), Claim::Doubtful),
+        (LEASE, silent(NodeState::Down, 13, false), Claim::Granted),
+    ] {
+        let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = rule);
+        set_status(&mut sim, status);
+        let node = sim.state.node(NodeId(1)).expect("the node exists");
+        let is_leased = has_leases(&sim.state, node);
+        let found = judge(node, &newcomer, &AddressAnswer::Nobody, Some(0), is_leased);
+        assert_eq!(found, wanted, "{rule:?}, {:?}", node.status);
+    }
+}
+
+#[test]
 fn a_host_that_shuts_down_gets_the_grace_period_of_its_tasks_with_a_lease() {
     for (rule, grace, seconds) in [(OnDisconnect::Keep, 60, 0), (LEASE, 60, 60), (LEASE, 600, 120)] {
         let (sim, _) = cluster(|spec| {

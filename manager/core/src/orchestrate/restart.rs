@@ -10,7 +10,7 @@ use model::spec::RestartCondition;
 use model::task_state::TaskState;
 use model::{TaskId, Timestamp};
 
-use super::lost::{has_died_with_its_host, has_failed_with_its_lease, must_not_repeat};
+use super::lost::{has_died_with_its_host, must_not_repeat, was_cut_short};
 
 /// Whether and when a slot without a live task gets its next task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,13 +146,13 @@ impl CreatedAfter for Task {
 }
 
 /// Whether a task ended by itself. A task that the manager stopped does not count as a restart attempt. Neither does one that
-/// died with its host or its lease, unless it must not be repeated.
+/// died with its host or its lease. Both count if the task must not be repeated.
 pub fn ended_by_itself(task: &Task) -> bool {
     let has_ended = matches!(
         task.status.state,
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
     );
-    (has_ended && (!has_died_with_its_host(task) || must_not_repeat(task))) || has_failed_with_its_lease(task)
+    (has_ended && (!has_died_with_its_host(task) || must_not_repeat(task))) || was_cut_short(task)
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
     let node_state = state.node(live.node?).map(|n| n.status.state);
     let now = if is_down(live) && lost::must_not_repeat(live) {
         format!(
-            "the task is on {host}, which is down, and may have done its work: the job waits for that node, or repeats the task after `rswarm node rm {}`",
+            "the task is on {host}, which is down, and may have done its work: the job waits for that node, or fails after `rswarm node rm {}`",
             node_argument(state, live.node?)
         )
     } else if is_down(live) {
@@ -134,6 +134,9 @@ fn ending(state: &State, task: &Task) -> String {
         .unwrap_or_default();
     if task.status.state == TaskState::Complete {
         return format!("the program of the last task{host} ended with exit code 0");
+    }
+    if lost::was_cut_short(task) && task.status.state == TaskState::Shutdown {
+        return format!("the last task{host} was stopped, and may have done its work");
     }
     format!("the last task{host} failed: {}", task.status.error)
 }
