@@ -287,7 +287,7 @@ impl<E: CallError> Follower<E> {
             Object::Node(node) => {
                 let view = NodeView {
                     hostname: node.description.hostname.clone(),
-                    down: node.status.is_away(),
+                    away: node.status.is_away().then_some(node.status.state),
                 };
                 self.plan.update_node(node.id, view);
                 self.news.push_back(LogItem::Node(node));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::object::NodeState;
 use model::{NodeId, TaskId};
 use proto::host::{LogEntry, LogsRequest};
 use tonic::Status;
@@ -29,8 +30,8 @@ pub(super) struct TaskView {
 pub(super) struct NodeView {
     /// Name of the node in warnings.
     pub(super) hostname: String,
-    /// Whether the node does not answer.
-    pub(super) down: bool,
+    /// The state of a node that does not answer.
+    pub(super) away: Option<NodeState>,
 }
 
 /// An action for the caller.
@@ -216,13 +217,12 @@ impl LogStreamPlan {
         let mut actions = Vec::new();
         for (node, tasks) in wanted {
             let unreachable = match self.nodes.get(&node) {
-                None => Some("it is no part of the cluster any more"),
-                Some(view) if view.down => Some("it is down"),
-                Some(_) => None,
+                None => Some("it is no part of the cluster any more".to_owned()),
+                Some(view) => view.away.map(|state| format!("it is {}", state.as_str())),
             };
             if let Some(reason) = unreachable {
                 if self.warned.insert(node) {
-                    actions.push(self.warning(node, &tasks, reason));
+                    actions.push(self.warning(node, &tasks, &reason));
                 }
                 if !self.query.follow || !self.nodes.contains_key(&node) {
                     self.finished.extend(tasks);
@@ -244,7 +244,7 @@ impl LogStreamPlan {
         let pending = |(id, task): (&TaskId, &TaskView)| {
             let reachable = task
                 .node
-                .is_some_and(|n| self.nodes.get(&n).is_some_and(|n| !n.down));
+                .is_some_and(|n| self.nodes.get(&n).is_some_and(|n| n.away.is_none()));
             task.started && reachable && !self.finished.contains(id)
         };
         self.streams.is_empty() && (self.closed || !self.query.follow) && !self.tasks.iter().any(pending)
@@ -324,10 +324,10 @@ mod tests {
         plan
     }
 
-    fn node(name: &str, down: bool) -> NodeView {
+    fn node(name: &str, is_away: bool) -> NodeView {
         NodeView {
             hostname: name.into(),
-            down,
+            away: is_away.then_some(NodeState::Disconnected),
         }
     }
 
@@ -390,7 +390,9 @@ mod tests {
             assert_eq!(opened, [(0, 1, 2)]);
             assert_eq!(warned.len(), 1);
             assert!(
-                warned[0].contains("node h2") && warned[0].contains("web.21"),
+                ["node h2", "web.21", "it is disconnected"]
+                    .iter()
+                    .all(|part| warned[0].contains(part)),
                 "{warned:?}"
             );
             assert_eq!(plan.next_actions(1), []);
