@@ -316,7 +316,8 @@ async fn init(client: &Client, args: InitArgs) -> Result<(), Fail> {
         force_new: args.force_new_cluster,
     };
     let reply = client.control().init_cluster(request).await?.into_inner();
-    warn_of_foreign_address(client, &reply.address).await;
+    // After --force-new-cluster, this node has the only copy of the cluster, and must not leave.
+    warn_of_foreign_address(client, &reply.address, !args.force_new_cluster).await;
     render::line(format!(
         "Swarm initialized: current node ({}) is now a manager.\n",
         reply.node_id
@@ -452,7 +453,7 @@ async fn restore(
     });
     let stream = tokio_stream::wrappers::ReceiverStream::new(messages);
     let reply = client.control().restore_cluster(stream).await?.into_inner();
-    warn_of_foreign_address(client, &reply.address).await;
+    warn_of_foreign_address(client, &reply.address, true).await;
     render::line(format!(
         "Swarm restored: current node ({}) is now its only manager.\n",
         reply.node_id
@@ -469,15 +470,20 @@ async fn restore(
 }
 
 /// Warns if this host does not have the `address` of the new cluster. The answer to a join contains such a warning itself.
-async fn warn_of_foreign_address(client: &Client, address: &str) {
+async fn warn_of_foreign_address(client: &Client, address: &str, must_leave: bool) {
     if client.is_remote() || proto::own_address::is_own_address(address) {
         return;
     }
     // A command in a container has other interfaces than its daemon, and another host name.
     let here = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     if client.info().await.is_ok_and(|info| info.hostname == here.trim()) {
+        let first = if must_leave {
+            "run `rswarm swarm leave --force`, and "
+        } else {
+            ""
+        };
         render::warn(&format!(
-            "the advertised address {address} is on no interface of this host. Other nodes reach it only if a router forwards its TCP and UDP ports to this host (1:1 NAT). Otherwise, run `rswarm swarm leave --force`, and repeat this command with another --advertise-addr"
+            "the advertised address {address} is on no interface of this host. Other nodes reach it only if a router forwards its TCP and UDP ports to this host (1:1 NAT). Otherwise, {first}repeat this command with another --advertise-addr"
         ));
     }
 }

@@ -26,6 +26,13 @@ pub struct DaemonRun {
     pub address: String,
 }
 
+impl DaemonRun {
+    /// Whether this is the daemon that has registered last. Then the tasks of the node are its own, also at a new address.
+    pub fn continues(&self, last_run: Option<u64>) -> bool {
+        self.run != 0 && last_run == Some(self.run)
+    }
+}
+
 /// What the leader finds at the recorded address of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AddressAnswer {
@@ -117,6 +124,18 @@ mod tests {
     fn at(address: &str, run: u64) -> DaemonRun {
         let address = address.into();
         DaemonRun { run, address }
+    }
+
+    #[test]
+    fn only_a_known_run_continues() {
+        for (run, last_run, continues) in [
+            (7, Some(7), true),
+            (7, Some(8), false),
+            (7, None, false),
+            (0, Some(0), false),
+        ] {
+            assert_eq!(at("b", run).continues(last_run), continues, "{run} {last_run:?}");
+        }
     }
 
     fn node(state: NodeState) -> Node {

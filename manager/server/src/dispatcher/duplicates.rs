@@ -37,6 +37,8 @@ pub(crate) struct Duplicates {
     refused: Mutex<BTreeMap<NodeId, (Instant, String)>>,
     /// The last daemon of each node that had to try again and has not registered since, with the time.
     doubted: Mutex<BTreeMap<NodeId, (Instant, DaemonRun)>>,
+    /// The run of the last daemon that might register, for each node.
+    granted: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl Duplicates {
@@ -53,7 +55,7 @@ impl Duplicates {
     ) -> Result<(), Status> {
         let open_run = || sessions.connected(node.id).map(|(run, _)| run);
         if !duplicate::is_suspect(node, newcomer, open_run()) {
-            self.end_doubt(newcomer);
+            self.grant(node.id, newcomer);
             return Ok(());
         }
         let period = sessions.heartbeat_period()?;
@@ -65,10 +67,16 @@ impl Duplicates {
         let original = &node.description.address;
         // The leader's own host is the node: it has the votes of the managers.
         let is_own = sessions.log.connections().keychain().node() == Some(node.id);
-        let is_leased = !is_own && duplicate::has_leases(&sessions.log.read(), node);
+        let state = sessions.log.read();
+        let last_run = {
+            let mut granted = self.granted.lock();
+            granted.retain(|node, _| state.node(*node).is_some());
+            granted.get(&node.id).copied()
+        };
+        let is_leased = !is_own && !newcomer.continues(last_run) && duplicate::has_leases(&state, node);
         match duplicate::judge(node, newcomer, &answer, heartbeats, is_leased) {
             Claim::Granted => {
-                self.end_doubt(newcomer);
+                self.grant(node.id, newcomer);
                 Ok(())
             }
             Claim::Doubtful => {
@@ -94,8 +102,9 @@ impl Duplicates {
         }
     }
 
-    /// Forgets the doubt about a daemon that may register, and all old doubts.
-    fn end_doubt(&self, granted: &DaemonRun) {
+    /// Notes that a daemon may register as `node`. Forgets the doubt about it, and all old doubts.
+    fn grant(&self, node: NodeId, granted: &DaemonRun) {
+        self.granted.lock().insert(node, granted.run);
         let mut doubted = self.doubted.lock();
         doubted.retain(|_, (at, daemon)| *daemon != *granted && at.elapsed() < ACTIVE_FOR);
     }

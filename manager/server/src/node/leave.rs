@@ -54,6 +54,10 @@ impl Manager {
             // off its original.
             warning = sign_off(self).await.err();
         }
+        let superseded = log_folder::superseded(&self.dir());
+        if superseded.exists() {
+            log_folder::remove(&superseded)?;
+        }
         self.keychain().forget()?;
         drop(self.take_listener());
         self.shared.membership.send_replace(Membership::None);

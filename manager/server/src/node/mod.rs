@@ -491,8 +491,13 @@ impl Manager {
             }
             (NodeRole::Worker, Some(cluster)) => {
                 tracing::info!("this node is no longer a manager");
+                let is_superseded = cluster.log.is_superseded_by(self.keychain().addresses().epoch);
                 self.stop_managing(&cluster).await;
-                log_folder::remove(&self.dir())?;
+                let dir = self.dir();
+                match is_superseded {
+                    true => log_folder::move_to(&dir, &log_folder::superseded(&dir))?,
+                    false => log_folder::remove(&dir)?,
+                }
                 self.shared.membership.send_replace(Membership::Worker);
             }
             (NodeRole::Manager | NodeRole::Worker, _) => {}

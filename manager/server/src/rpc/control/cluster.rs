@@ -237,6 +237,7 @@ impl ControlRpc {
                 "the request contains more than {NAMED_MAX} addresses of managers"
             )));
         }
+        let is_new = self.manager.keychain().identity().is_none();
         let joined = self
             .manager
             .join(JoinOptions {
@@ -249,7 +250,7 @@ impl ControlRpc {
             })
             .await?;
         let address = self.manager.keychain().addresses().address;
-        let mut warnings = Vec::from_iter(foreign_address_warning(&address));
+        let mut warnings = Vec::from_iter(foreign_address_warning(&address).filter(|_| is_new));
         if joined.autolock && !self.manager.wait_for_own_lock().await {
             let warning = "this manager has not locked its disk yet: it does so when it has received the state from the leader. Check it with rswarm node ls";
             // The Engine API has no place for a warning in its answer.
