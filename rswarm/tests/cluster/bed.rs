@@ -196,11 +196,10 @@ impl Bed {
         fs::write(image.join("www/index.html"), "hello\n")?;
         let text = "FROM scratch\nCOPY bin /bin\nCOPY www /www\nSTOPSIGNAL SIGKILL\nCMD [\"httpd\", \"-f\", \"-p\", \"8080\", \"-h\", \"/www\"]\n";
         fs::write(image.join("Dockerfile"), text)?;
+        // With a fixed time, all hosts have the same image, also if their builds end in different seconds.
+        let build = "image build -q -t web:v1 --build-arg SOURCE_DATE_EPOCH=1700000000";
         for host in self.hosts.all() {
-            self.ok(
-                host.number,
-                &format!("image build -q -t web:v1 {}", image.display()),
-            )?;
+            self.ok(host.number, &format!("{build} {}", image.display()))?;
         }
         Ok(())
     }
