@@ -10,6 +10,8 @@ use crate::error::{CopyError, Result};
 
 /// More threads are bound by the memory bus, and take the processors from the tasks.
 const THREADS_MAX: usize = 4;
+/// A scan that waits for its rate notices a cancellation within this time.
+const REST_MAX: Duration = Duration::from_millis(100);
 
 /// The progress of the operations that get it. Another thread may read it, and cancel them.
 #[derive(Debug, Default)]
@@ -18,12 +20,34 @@ pub struct CopyProgress {
     done: AtomicU64,
     total: AtomicU64,
     received: AtomicU64,
+    /// Bytes per second that a scan may read; 0: any number.
+    rate_max: AtomicU64,
 }
 
 impl CopyProgress {
     /// Makes the running operation and all later ones fail with [`CopyError::Cancelled`].
     pub fn cancel(&self) {
         self.is_cancelled.store(true, Relaxed);
+    }
+
+    /// Bounds the bytes per second that scans read from now on, such as that of [`crate::Replica::verify`]; 0 ends the bound.
+    pub fn limit_rate(&self, bytes_per_second: u64) {
+        self.rate_max.store(bytes_per_second, Relaxed);
+    }
+
+    pub(crate) fn has_rate_limit(&self) -> bool {
+        self.rate_max.load(Relaxed) > 0
+    }
+
+    /// Waits until a read of `bytes` that `began` has taken as long as the rate demands.
+    pub(crate) fn pace(&self, bytes: u64, began: Instant) -> Result<()> {
+        while let Some(nanos) = (bytes * 1_000_000_000).checked_div(self.rate_max.load(Relaxed))
+            && let Some(rest) = Duration::from_nanos(nanos).checked_sub(began.elapsed())
+        {
+            self.check()?;
+            thread::sleep(rest.min(REST_MAX));
+        }
+        Ok(())
     }
 
     /// Whether [`Self::cancel`] was called.

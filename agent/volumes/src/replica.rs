@@ -9,6 +9,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
+use std::time::SystemTime;
 
 use rustix::io::Errno;
 
@@ -27,6 +28,8 @@ use crate::tree::FileTree;
 use crate::walk::FolderUse;
 
 const FILES: &str = "files";
+/// A proof counts for a day. Disks rarely lose bytes, and a full read of a large copy takes hours.
+const PROOF_LASTS_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// A folder of plain files with their manifest. Only one value may exist for a folder at a time.
 ///
@@ -37,6 +40,11 @@ pub struct Replica {
     /// As it is on disk.
     pub(crate) state: ReplicaState,
     pub(crate) unsynced: Unsynced,
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn exists(path: &Path) -> Result<bool> {
@@ -66,7 +74,7 @@ fn read_state(folder: &Path) -> Result<ReplicaState> {
 
 fn visible_status(folder: &Path, mut status: ReplicaStatus) -> ReplicaStatus {
     if folder.join(DAMAGE_MARK).exists() {
-        (status.whole, status.staged) = (None, None);
+        (status.whole, status.staged, status.proven_at_ms) = (None, None, None);
     }
     status
 }
@@ -122,12 +130,34 @@ impl Replica {
         self.check_whole(false, progress)
     }
 
-    /// Like [`Self::check`], but reads every byte. It also finds the damage that a disk has done.
+    /// Like [`Self::check`], but reads every byte from the disk. It also finds the damage that a disk has done. A success sets
+    /// [`ReplicaStatus::proven_at_ms`]. [`CopyProgress::limit_rate`] bounds its speed.
     ///
     /// # Errors
     /// Those of [`Self::check`].
     pub fn verify(&mut self, progress: &CopyProgress) -> Result<WholeCopy> {
-        self.check_whole(true, progress)
+        let began = now_ms();
+        let whole = self.check_whole(true, progress)?;
+        self.save(None, |state| state.status.proven_at_ms = Some(began))?;
+        Ok(whole)
+    }
+
+    /// [`Self::check`] if [`Self::verify`] has succeeded within a day, and otherwise [`Self::verify`].
+    ///
+    /// # Errors
+    /// Those of [`Self::check`].
+    pub fn prove(&mut self, progress: &CopyProgress) -> Result<WholeCopy> {
+        if self.is_proven() {
+            self.check(progress)
+        } else {
+            self.verify(progress)
+        }
+    }
+
+    /// A time in the future comes from a wrong clock, and proves nothing.
+    fn is_proven(&self) -> bool {
+        let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
+        age.is_some_and(|age| age < PROOF_LASTS_MS)
     }
 
     fn check_whole(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<WholeCopy> {
@@ -233,14 +263,13 @@ impl Replica {
 
     /// Returns the manifest of the files as they are. If somebody has changed them, the replica is not whole any more.
     pub(crate) fn survey(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<FolderManifest> {
-        let is_trusted = !reads_all && !exists(&self.folder.join(DAMAGE_MARK))?;
-        let stored = is_trusted
-            .then(|| self.state.read_manifest(&self.folder))
-            .flatten();
-        let is_stored = stored.is_some();
+        let is_marked = exists(&self.folder.join(DAMAGE_MARK))?;
+        let stored = self.state.read_manifest(&self.folder);
+        let is_trusted = stored.is_some() && !is_marked;
         let last = stored.map_or_else(|| FolderManifest::empty(&self.folder), Ok)?;
-        let found = scan(&self.tree()?, &last, FolderUse::Private, progress)?;
-        if is_stored && checksums(&found) == checksums(&last) {
+        let reads_all = reads_all || is_marked;
+        let found = scan(&self.tree()?, &last, FolderUse::Private, reads_all, progress)?;
+        if is_trusted && checksums(&found) == checksums(&last) {
             return Ok(last);
         }
         let is_changed = self
@@ -252,6 +281,7 @@ impl Replica {
         self.save(Some(&found), |state| {
             if is_changed {
                 (state.status.whole, state.status.staged) = (None, None);
+                state.status.proven_at_ms = None;
                 state.unsynced_in = Some(boot().to_owned());
             }
         })?;
@@ -280,7 +310,7 @@ impl Replica {
     ) -> Result<()> {
         let tree = self.tree()?;
         if let Some((_, expected)) = whole {
-            manifest = scan(&tree, &manifest, FolderUse::Private, progress)?;
+            manifest = scan(&tree, &manifest, FolderUse::Private, false, progress)?;
             if manifest.entries.checksum != expected.checksum {
                 let path = below(&tree.path, &first_difference(&manifest.entries, expected)?);
                 return Err(CopyError::Damaged(format!(

@@ -1,16 +1,24 @@
 //! Makes the manifest of a folder, and reads only the files that have changed since the last one.
 
-use crate::blocks::{BLOCK, UNKNOWN, hash_segment, segment_length, segments_with_data};
+use std::fs::File;
+use std::num::NonZeroU64;
+use std::time::Instant;
+
+use rustix::fs::{Advice, fadvise};
+
+use crate::blocks::{BLOCK, SEGMENT, UNKNOWN, hash_segment, segment_length, segments_with_data};
 use crate::error::{Attempt, Result};
 use crate::manifest::{FolderManifest, HashFile, ManifestRecord, ManifestWriter};
 use crate::progress::{CopyProgress, processors, spread};
 use crate::tree::{self, FileTree};
 use crate::walk::{FolderUse, FolderWalk, FoundFile};
 
+/// With `reads_all`, no stamp counts.
 pub(crate) fn scan(
     tree: &FileTree,
     last: &FolderManifest,
     usage: FolderUse,
+    reads_all: bool,
     progress: &CopyProgress,
 ) -> Result<FolderManifest> {
     let mut walk = FolderWalk::new(tree, Some(&last.entries.folder), usage)?;
@@ -25,7 +33,7 @@ pub(crate) fn scan(
         let old = known.find(&found.entry.path)?;
         if let Some(old) = old
             .as_ref()
-            .filter(|old| old.note.stamp == Some(tree::stamp(&found.status)))
+            .filter(|old| !reads_all && old.note.stamp == Some(tree::stamp(&found.status)))
         {
             // The status is the judge of the properties: a file system may have rounded those that were set.
             let mut record = ManifestRecord {
@@ -48,6 +56,12 @@ pub(crate) fn scan(
     writer.finish()
 }
 
+/// Drops the clean pages of a range from the kernel's cache; a `length` of 0 reaches to the end.
+fn uncache(file: &File, offset: u64, length: u64) {
+    // A file system that refuses this has no such cache.
+    let _ = fadvise(file, offset, NonZeroU64::new(length), Advice::DontNeed);
+}
+
 fn read_file(
     tree: &FileTree,
     found: &FoundFile,
@@ -58,16 +72,27 @@ fn read_file(
 ) -> Result<ManifestRecord> {
     let FoundFile { file, entry, .. } = found;
     let segments = segments_with_data(file, entry.size).at("read", &tree.path, &entry.path)?;
-    let stored = spread(&segments, processors(), |&segment| {
+    let (is_replica, is_paced) = (usage == FolderUse::Private, progress.has_rate_limit());
+    if is_replica {
+        // The cache may have the right bytes long after the disk has lost them.
+        uncache(file, 0, 0);
+    }
+    let threads = if is_paced { 1 } else { processors() };
+    let stored = spread(&segments, threads, |&segment| {
         progress.check()?;
-        let length = segment_length(entry.size, segment);
+        let (length, began) = (segment_length(entry.size, segment), Instant::now());
         let blocks = match hash_segment(file, entry.size, segment) {
             // A bad sector in a replica is damage like any other: the next pull writes the segment again.
-            Err(error) if usage == FolderUse::Private && error.raw_os_error() == Some(libc::EIO) => {
+            Err(error) if is_replica && error.raw_os_error() == Some(libc::EIO) => {
                 vec![UNKNOWN; length.div_ceil(BLOCK)]
             }
             read => read.at("read", &tree.path, &entry.path)?,
         };
+        if is_replica && is_paced {
+            // A check in the background must not push the files of the tasks out of the cache.
+            uncache(file, segment * SEGMENT, SEGMENT);
+        }
+        progress.pace(length as u64, began)?;
         progress.advance(length as u64);
         hashes.store(segment, &blocks, old)
     })?;

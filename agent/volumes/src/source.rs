@@ -322,7 +322,7 @@ impl FolderScanner {
             None => FolderManifest::empty(&self.scratch)?,
         };
         let tree = FileTree::open(&self.folder)?;
-        let manifest = scan(&tree, &last, usage, progress)?;
+        let manifest = scan(&tree, &last, usage, false, progress)?;
         self.last = Some(manifest.clone());
         CopySource::new(tree, manifest, kind)
     }

@@ -49,6 +49,9 @@ pub struct ReplicaStatus {
     pub last_whole: Option<CopyLabel>,
     /// The counts and sizes after the last complete pass.
     pub totals: FolderTotals,
+    /// When [`crate::Replica::verify`] last began to read all bytes and found them right, in milliseconds since 1970. Renewals and pulls
+    /// keep it, because they hash what they write. Damage ends it.
+    pub proven_at_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
