@@ -60,6 +60,18 @@ pub(crate) struct RepositoryLock {
     renewal: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
+/// Ends a lock. If the store refuses removals, its file becomes empty, which is no lock for restic either. If both fail, the lock expires.
+fn release(store: &dyn Store, name: &str) {
+    let _ = store.remove(name).or_else(|_| store.write(name, Vec::new()));
+}
+
+/// Checks that the store removes files. If it does not, an exclusive lock would be of no use, and might stay.
+pub(crate) fn check_removals(store: &dyn Store) -> Result<(), String> {
+    let name = format!("locks/{}", id_of(b"").to_hex().as_str());
+    let removed = store.write(&name, Vec::new()).and_then(|()| store.remove(&name));
+    removed.map_err(|why| format!("{why}. If this place must not remove files, leave out backup.keep"))
+}
+
 /// Describes a lock that forbids ours. It removes the locks that killed processes of rswarm have left, because restic obeys them.
 fn obstacle(repository: &OpenRepository, is_exclusive: bool, own: &str) -> Result<Option<String>, String> {
     let store = &repository.store;
@@ -73,7 +85,7 @@ fn obstacle(repository: &OpenRepository, is_exclusive: bool, own: &str) -> Resul
         };
         match repository.cipher.open_json::<LockFile>(&sealed) {
             None => return Ok(Some(format!("the damaged file {name}"))),
-            Some(lock) if lock.is_stale() && lock.username == USER => drop(store.remove(&name)),
+            Some(lock) if lock.is_stale() && lock.username == USER => release(&**store, &name),
             Some(lock) if lock.is_stale() || !(lock.exclusive || is_exclusive) => {}
             Some(lock) => {
                 return Ok(Some(format!(
@@ -119,7 +131,8 @@ impl RepositoryLock {
                 let renewed = check(&*store, &held).and_then(|()| {
                     held.1.time = Timestamp::now();
                     let name = held.1.write(&*store, &cipher)?;
-                    store.remove(&std::mem::replace(&mut held.0, name))
+                    release(&*store, &std::mem::replace(&mut held.0, name));
+                    Ok(())
                 });
                 if let Err(why) = renewed {
                     activity.fail(why);
@@ -150,6 +163,6 @@ impl Drop for RepositoryLock {
             drop(stop);
             let _ = thread.join();
         }
-        let _ = self.store.remove(&self.held.lock().0);
+        release(&*self.store, &self.held.lock().0);
     }
 }

@@ -3,16 +3,17 @@
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use causes::{chain, innermost};
 use futures::TryStreamExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::path::Path as ObjectPath;
 use object_store::{
-    BackoffConfig, ClientOptions, Error, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig,
+    BackoffConfig, ClientOptions, Error, GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
 };
 use reqwest::header::CONTENT_RANGE;
 use reqwest::{StatusCode, Url};
@@ -30,6 +31,9 @@ const PATIENCE: (usize, Duration) = (20, Duration::from_secs(300));
 pub(crate) struct S3Store {
     first: AmazonS3,
     later: AmazonS3,
+    /// Like `later`, with a checksum in each upload. Buckets with Object Lock demand it, and some other servers refuse it.
+    with_checksums: AmazonS3,
+    needs_checksums: AtomicBool,
     prefix: ObjectPath,
     /// The values that no error may show.
     hidden: [String; 3],
@@ -53,6 +57,10 @@ impl HttpService for Connector {
         // rclone sends a range with the status of a whole file, which object_store refuses.
         if response.status() == StatusCode::OK && response.headers().contains_key(CONTENT_RANGE) {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        // object_store drops the body of a redirection, which has the reason.
+        if response.status().is_redirection() {
+            *response.status_mut() = StatusCode::BAD_REQUEST;
         }
         Ok(response)
     }
@@ -85,9 +93,13 @@ fn region_of(host: &str) -> &str {
     }
 }
 
-fn client(host: &str, limit: Duration) -> Result<reqwest::Client, String> {
+fn client(host: &str, variables: &ResticVariables, limit: Duration) -> Result<reqwest::Client, String> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    for authority in &variables.authorities {
+        let added = roots.add(authority.clone());
+        added.map_err(|_| "RESTIC_CACERT in the secret has a damaged certificate: copy it again")?;
+    }
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(chain)?
@@ -112,7 +124,7 @@ impl S3Store {
         let (server, bucket, prefix) =
             locate(place).ok_or("the address is no host with a bucket: correct backup.to")?;
         let host = server.host_str().unwrap_or_default();
-        let connect = |(max_retries, limit)| {
+        let connect = |(max_retries, limit): (usize, Duration), has_checksums: bool| {
             // With keys, even empty ones, object_store never asks the metadata service of a cloud.
             let mut builder = AmazonS3Builder::new()
                 .with_access_key_id(&variables.key_id)
@@ -125,7 +137,7 @@ impl S3Store {
                 .with_endpoint(server.as_str())
                 .with_bucket_name(bucket)
                 .with_disable_bulk_delete(true)
-                .with_http_connector(Connector(client(host, limit)?))
+                .with_http_connector(Connector(client(host, variables, limit)?))
                 .with_retry(RetryConfig {
                     backoff: BackoffConfig::default(),
                     max_retries,
@@ -134,6 +146,9 @@ impl S3Store {
             if !variables.token.is_empty() {
                 builder = builder.with_token(&variables.token);
             }
+            if has_checksums {
+                builder = builder.with_checksum_algorithm(Checksum::SHA256);
+            }
             builder.build().map_err(chain)
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -141,8 +156,10 @@ impl S3Store {
             .enable_all()
             .build();
         Ok(Self {
-            first: connect(FIRST_PATIENCE)?,
-            later: connect(PATIENCE)?,
+            first: connect(FIRST_PATIENCE, false)?,
+            later: connect(PATIENCE, false)?,
+            with_checksums: connect(PATIENCE, true)?,
+            needs_checksums: AtomicBool::new(false),
             prefix,
             hidden: [&variables.token, &variables.key, &variables.key_id].map(String::clone),
             runtime: runtime.map_err(chain)?,
@@ -170,12 +187,12 @@ fn explain(said: &str) -> String {
     let Some(code) = element("Code") else {
         let line = said.split_whitespace().collect::<Vec<_>>().join(" ");
         return format!(
-            "{line:.200}: check the server, its address in backup.to, and that this host trusts its certificate"
+            "{line:.200}: check the server, and that backup.to names its host before the bucket. A private authority needs RESTIC_CACERT in the secret"
         );
     };
     let advice = match code {
         "NoSuchBucket" => "create the bucket, or correct backup.to",
-        "AuthorizationHeaderMalformed" | "PermanentRedirect" => {
+        "AuthorizationHeaderMalformed" | "PermanentRedirect" | "TemporaryRedirect" => {
             "set AWS_DEFAULT_REGION in the secret, and use the host of this region in backup.to"
         }
         "RequestTimeTooSkewed" => "correct the clock of this node",
@@ -219,7 +236,17 @@ impl Store for S3Store {
 
     fn write(&self, name: &str, parts: Vec<Bytes>) -> Result<(), String> {
         self.ask("write", name, async |path| {
-            self.later.put(path, parts.into_iter().collect()).await.map(drop)
+            let payload: PutPayload = parts.into_iter().collect();
+            if !self.needs_checksums.load(Ordering::Relaxed) {
+                match self.later.put(path, payload.clone()).await {
+                    // Servers give this refusal different codes, but all name the header.
+                    Err(error) if error.to_string().to_lowercase().contains("content-md5") => {
+                        self.needs_checksums.store(true, Ordering::Relaxed);
+                    }
+                    other => return other.map(drop),
+                }
+            }
+            self.with_checksums.put(path, payload).await.map(drop)
         })
     }
 
@@ -233,7 +260,49 @@ impl Store for S3Store {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+
     use super::*;
+
+    /// A store whose server answers each request on a connection of its own. `answer` gets the head, and gives status and body.
+    fn store_of(answer: fn(&str) -> (u16, &'static str)) -> S3Store {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let place = format!("http://{}/b/v", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for stream in listener.incoming() {
+                let mut stream = stream.unwrap();
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let (status, body) = answer(&String::from_iter(lines.take_while(|line| !line.is_empty())));
+                let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\netag: \"1\"");
+                write!(stream, "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+            }
+        });
+        let secret = b"RESTIC_PASSWORD=a\nAWS_ACCESS_KEY_ID=my-id\nAWS_SECRET_ACCESS_KEY=my-key";
+        S3Store::new(&place, &ResticVariables::parse(secret, true).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_bucket_with_object_lock_gets_checksums() {
+        let store = store_of(|head| match head.contains("x-amz-checksum-sha256") {
+            true => (200, ""),
+            false => (
+                400,
+                "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- is required</Message>",
+            ),
+        });
+        assert_eq!(store.write("locks/a", Vec::new()), Ok(()));
+    }
+
+    #[test]
+    fn a_bucket_in_another_region_is_explained() {
+        let store = store_of(|_| (301, "<Code>PermanentRedirect</Code>"));
+        assert!(
+            store
+                .read(CONFIG, None)
+                .unwrap_err()
+                .contains("AWS_DEFAULT_REGION")
+        );
+    }
 
     #[test]
     fn a_place_has_a_server_a_region_a_bucket_and_a_path() {

@@ -1,10 +1,14 @@
 //! Reads restic's variables from a secret. No error contains a value.
 
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+
 const PASSWORD: &str = "RESTIC_PASSWORD";
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const REGION: &str = "AWS_DEFAULT_REGION";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
+const CACERT: &str = "RESTIC_CACERT";
 const NAMES: [&str; 5] = [PASSWORD, KEY_ID, KEY, REGION, TOKEN];
 /// Maximum size of the secret in bytes. A session token has a few thousand.
 const SIZE_MAX: usize = 64 << 10;
@@ -17,6 +21,8 @@ pub(crate) struct ResticVariables {
     pub(crate) key: String,
     pub(crate) region: String,
     pub(crate) token: String,
+    /// The authorities that are trusted beside those of the host.
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
 }
 
 impl ResticVariables {
@@ -28,18 +34,23 @@ impl ResticVariables {
         let text =
             text.ok_or("the secret is no UTF-8 text of at most 64KiB: write one NAME=value in each line")?;
         let mut values: [Option<&str>; 5] = [None; 5];
-        for (line, number) in text
+        let mut authorities = Vec::new();
+        let mut lines = text
             .trim_start_matches('\u{feff}')
             .lines()
             .map(str::trim)
-            .zip(1..)
-        {
+            .zip(1..);
+        while let Some((line, number)) = lines.next() {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
             let line = line.strip_prefix("export ").unwrap_or(line);
             let (name, value) = line.split_once('=').unwrap_or_default();
             let (name, value) = (name.trim(), value.trim());
+            if name == CACERT {
+                authorities.extend(certificates(value, lines.by_ref().map(|(line, _)| line))?);
+                continue;
+            }
             let Some(index) = NAMES.iter().position(|known| *known == name) else {
                 return Err(unknown(name, number));
             };
@@ -75,8 +86,30 @@ impl ResticVariables {
             key,
             region,
             token,
+            authorities,
         })
     }
+}
+
+/// Reads certificates in quotes, over several lines. restic takes a path here, but the author of a secret may not read files of the host.
+fn certificates<'a>(
+    first: &'a str,
+    rest: impl Iterator<Item = &'a str>,
+) -> Result<Vec<CertificateDer<'static>>, String> {
+    const QUOTES: [char; 2] = ['"', '\''];
+    let mut pem = String::new();
+    if let Some(first) = first.strip_prefix(QUOTES) {
+        for line in std::iter::once(first).chain(rest) {
+            pem.extend([line.trim_end_matches(QUOTES), "\n"]);
+            if line.ends_with(QUOTES) {
+                break;
+            }
+        }
+    }
+    let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
+        format!("{CACERT} in the secret has no certificate: write the contents of the PEM file in single quotes, and not its path")
+    })
 }
 
 fn unknown(name: &str, line: u32) -> String {
@@ -88,7 +121,7 @@ fn unknown(name: &str, line: u32) -> String {
         false => "sets no known variable".to_owned(),
     };
     format!(
-        "line {line} of the secret {what}: write NAME=value with the names {}",
+        "line {line} of the secret {what}: write NAME=value with the names {}, {CACERT}",
         NAMES.join(", ")
     )
 }
@@ -115,6 +148,16 @@ mod tests {
     }
 
     #[test]
+    fn authorities_span_several_lines() {
+        let pem = "-----BEGIN CERTIFICATE-----\nYWI=\n-----END CERTIFICATE-----";
+        for (value, count) in [(format!("'{pem}'"), 1), (format!("\"\n{pem}\n{pem}\n\""), 2)] {
+            let text = format!("RESTIC_CACERT={value}\nRESTIC_PASSWORD=a");
+            let found = ResticVariables::parse(text.as_bytes(), false).unwrap();
+            assert_eq!((found.authorities.len(), found.password.as_str()), (count, "a"));
+        }
+    }
+
+    #[test]
     fn a_bad_secret_is_refused_without_its_values() {
         let long = format!("RESTIC_PASSWORD={}", "s3cret".repeat(SIZE_MAX));
         for (text, words) in [
@@ -125,6 +168,8 @@ mod tests {
                 b"RESTIC_PASSWORD=s3cret",
                 "lacks AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             ),
+            (b"RESTIC_CACERT=/s3cret.pem", "not its path"),
+            (b"RESTIC_CACERT='/s3cret.pem'", "not its path"),
             (b"RESTIC_PASSWORD=''", "lacks RESTIC_PASSWORD and"),
             (b"RESTIC_PASSWORD=\"s3cret", "the same quote"),
             (b"RESTIC_PASSWORD=\"", "the same quote"),
