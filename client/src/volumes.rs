@@ -83,7 +83,9 @@ pub fn backup(volume: &ClusterVolume) -> String {
         0 => "never".to_owned(),
         at => format!("{} ago", rough_duration(details.now_ms.saturating_sub(at) / 1000)),
     };
-    let failure = if details.backup_error.is_empty() {
+    let failure = if details.are_backups_off {
+        ", now OFF"
+    } else if details.backup_error.is_empty() {
         ""
     } else {
         ", last one failed"

@@ -102,6 +102,8 @@ impl Level {
     pub const SHARED_SPECS: Self = Self(6);
     /// Lowest level at which a job records the times of its schedule that have fired. An older manager would lose the record.
     pub const FIRED_TIMES: Self = Self(6);
+    /// Lowest level at which a restored cluster begins a new life. An older agent would remove the backups of other lives.
+    pub const LIVES: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

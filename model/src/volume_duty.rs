@@ -19,6 +19,10 @@ pub struct VolumeDuty {
     pub secret: Option<Arc<Secret>>,
     /// The images of the volume's tasks, for the target of a handover and for standbys. With them, the tasks start there at once.
     pub images: Vec<String>,
+    /// The present life of the cluster, which new backups name; empty: the leader knows no lives.
+    pub life: String,
+    /// Whether the cluster was never restored. Then the backups that name no life are its own too.
+    pub is_first_life: bool,
 }
 
 /// The reports of one node, by the name of the volume. Each message replaces the last one.

@@ -181,7 +181,10 @@ classify! {
     types::NodeSpec { labels, availability, manager, drain }
     types::NodeDrain { order, deadline_ns, deadline_at_ms }
     types::Meta { version, created_at_ms, updated_at_ms }
-    types::Cluster { id, meta, task_history_limit, heartbeat_ns, address_pools, subnet_prefix, security, level, data_path_port, ingress }
+    types::Cluster {
+        id, meta, task_history_limit, heartbeat_ns, address_pools, subnet_prefix, security, level, data_path_port, ingress, later_lives,
+        is_drill
+    }
     types::Security {
         authority, next, next_cross_signed, next_since_ms, certificate_expiry_ns, token_key: nothing, tokens, last_token,
         unlock_key: nothing, epoch, autolock, former_unlock_keys: nothing
@@ -255,11 +258,11 @@ classify! {
     control::ClusterVolume { name, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details }
     control::VolumeDetails {
         now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,
-        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost
+        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost, are_backups_off
     }
     control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms }
     control::VolumeHistoryReply { saved, repository, problems }
-    types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note }
+    types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note, life }
     types::Handover { number, kind, target, phase, restore, began_at_ms, stopped_at_ms }
     types::RestoreSource { volume, id, backup }
     types::BackupSpec { to, secret, schedule, timezone, keep }

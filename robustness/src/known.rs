@@ -59,20 +59,6 @@ const KNOWN: &[Known] = &[
         after: &[],
     },
     Known {
-        name: "a drill deletes the backups of the cluster",
-        symptoms: &["backup-does-not-restore"],
-        subjects: &["bank_db"],
-        during: &["ledger-drill"],
-        after: &[],
-    },
-    Known {
-        name: "a share that is not mounted seems to have no backups",
-        symptoms: &["history-hides-a-backup"],
-        subjects: &["bank_db"],
-        during: &["share-unmounted"],
-        after: &[],
-    },
-    Known {
         name: "a database cannot leave a full disk",
         symptoms: &["cannot-leave-a-full-disk"],
         subjects: &["bank_db"],

@@ -97,7 +97,7 @@ pub(crate) fn back_up(repository: &OpenRepository, new: &NewBackup) -> Result<St
     let lock = lock(repository)?;
     repository.store.tidy();
     let mut own: Vec<_> = repository.snapshots()?.0.iter().map(tags::describe).collect();
-    own.retain(|backup| backup.lineage == Some(new.lineage));
+    own.retain(|backup| new.author.has_made(backup));
     let made = match own
         .iter()
         .find(|backup| backup.id == new.id && backup.at_ms == new.at_ms)
@@ -158,7 +158,12 @@ fn store(
     snapshot.id = SnapshotId::default();
     snapshot.tags.add(format!("{}{}", tags::ID, new.id));
     snapshot.tags.add(format!("{}{}", tags::VOLUME, new.volume));
-    snapshot.tags.add(format!("{}{}", tags::LINEAGE, new.lineage));
+    snapshot
+        .tags
+        .add(format!("{}{}", tags::LINEAGE, new.author.lineage));
+    if !new.author.life.is_empty() {
+        snapshot.tags.add(format!("{}{}", tags::LIFE, new.author.life));
+    }
     snapshot.tags.add(format!("{}{}", tags::SPACE, found.space));
     let sealed = repository.cipher.seal_json(&snapshot)?;
     snapshot.id = id_of(&sealed).into();

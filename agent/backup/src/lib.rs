@@ -40,6 +40,7 @@ mod tests;
 
 pub use process::{ask_repository, run_backup_process};
 pub use request::{
-    NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention, StoredBackup,
+    BackupAuthor, NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention,
+    StoredBackup,
 };
 pub use space::check_space;

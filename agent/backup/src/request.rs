@@ -33,15 +33,33 @@ pub enum RepositoryOperation {
     },
 }
 
-/// A backup to make. It replaces one with this ID and lineage, unless that one has the same time.
+/// A volume in one life of its cluster. It replaces and removes only its own backups.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BackupAuthor {
+    /// Tells this volume from earlier ones with its name.
+    pub lineage: u64,
+    /// Tells the cluster from those that were restored from its state; empty: not known.
+    pub life: String,
+    /// Whether backups that name no life are of this one. Earlier releases have made them.
+    pub is_first_life: bool,
+}
+
+impl BackupAuthor {
+    pub(crate) fn has_made(&self, backup: &StoredBackup) -> bool {
+        backup.lineage == Some(self.lineage)
+            && (backup.life == self.life || self.is_first_life && backup.life.is_empty())
+    }
+}
+
+/// A backup to make. It replaces one with this ID and author, unless that one has the same time.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NewBackup {
     /// The ID of the backup.
     pub id: String,
     /// Name of the volume. The snapshot has one folder with this name.
     pub volume: String,
-    /// Tells this volume from earlier ones with its name.
-    pub lineage: u64,
+    /// The volume and the life that make it.
+    pub author: BackupAuthor,
     /// The folder with the files. Nobody may change it meanwhile.
     pub folder: PathBuf,
     /// The time of its contents, in milliseconds since 1970.
@@ -56,8 +74,8 @@ pub struct NewBackup {
 /// Which backups of a volume stay.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Retention {
-    /// All backups of other lineages stay.
-    pub lineage: u64,
+    /// All backups of other authors stay.
+    pub author: BackupAuthor,
     /// The backup with this ID stays.
     pub newest: String,
     /// restic's `--keep-last`, `-hourly`, `-daily`, `-weekly`, `-monthly` and `-yearly`. If all are zero, all backups stay.
@@ -81,6 +99,8 @@ pub struct StoredBackup {
     pub added: u64,
     /// The lineage of its volume; absent: another program made it.
     pub lineage: Option<u64>,
+    /// The life of the cluster that made it; empty: it names none.
+    pub life: String,
 }
 
 /// The result of an operation that succeeded.

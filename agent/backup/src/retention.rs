@@ -6,7 +6,7 @@ use rustic_core::repofile::SnapshotFile;
 use rustic_core::{KeepOptions, LimitOption, PruneOptions};
 
 use crate::activity::damaged;
-use crate::lock::RepositoryLock;
+use crate::lock::{self, RepositoryLock};
 use crate::repository::OpenRepository;
 use crate::request::{Retention, StoredBackup};
 use crate::tags;
@@ -23,7 +23,7 @@ fn unwanted(repository: &OpenRepository, rules: &Retention) -> Result<Vec<Snapsh
             "a snapshot cannot be read, so nobody knows which data it needs",
         ));
     }
-    all.retain(|snapshot| tags::number(snapshot, tags::LINEAGE) == Some(rules.lineage));
+    all.retain(|snapshot| rules.author.has_made(&tags::describe(snapshot)));
     let zone = TimeZone::get(&rules.timezone).unwrap_or(TimeZone::UTC);
     for snapshot in &mut all {
         snapshot.time = snapshot.time.with_time_zone(zone.clone());
@@ -52,6 +52,7 @@ pub(crate) fn thin_out(repository: &OpenRepository, rules: &Retention) -> Result
     if rules.counts == [0; 6] || unwanted(repository, rules)?.is_empty() {
         return Ok(Vec::new());
     }
+    lock::check_removals(&*repository.store)?;
     let Ok(lock) = RepositoryLock::take(repository, true)? else {
         return Ok(Vec::new());
     };

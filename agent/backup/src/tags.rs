@@ -8,8 +8,10 @@ use crate::request::StoredBackup;
 pub(crate) const ID: &str = "rswarm-id=";
 /// The name of the volume.
 pub(crate) const VOLUME: &str = "rswarm-volume=";
-/// See [`crate::NewBackup::lineage`].
+/// See [`crate::BackupAuthor::lineage`].
 pub(crate) const LINEAGE: &str = "rswarm-lineage=";
+/// See [`crate::BackupAuthor::life`].
+pub(crate) const LIFE: &str = "rswarm-life=";
 /// The bytes that the files took on the disk.
 pub(crate) const SPACE: &str = "rswarm-space=";
 
@@ -30,6 +32,7 @@ pub(crate) fn describe(snapshot: &SnapshotFile) -> StoredBackup {
         bytes: summary.map_or(0, |summary| summary.total_bytes_processed),
         added: summary.map_or(0, |summary| summary.data_added_packed),
         lineage: number(snapshot, LINEAGE),
+        life: text(snapshot, LIFE).unwrap_or_default().to_owned(),
         restic_id,
     }
 }

@@ -139,7 +139,7 @@ impl Bench {
         NewBackup {
             id: id.into(),
             volume: "shop".into(),
-            lineage: 1,
+            author: author(1, ""),
             folder: self.path("data"),
             at_ms: days * DAY_MS,
             has_repository: false,
@@ -182,9 +182,18 @@ fn ids(repository: &mut OpenRepository) -> Vec<String> {
     all.iter().map(|snapshot| tags::describe(snapshot).id).collect()
 }
 
+/// The life `first` and the one without a name are those of a cluster that was never restored.
+fn author(lineage: u64, life: &str) -> BackupAuthor {
+    BackupAuthor {
+        lineage,
+        life: life.into(),
+        is_first_life: life == "first",
+    }
+}
+
 fn keep_last(count: u32, newest: &str) -> Retention {
     Retention {
-        lineage: 1,
+        author: author(1, ""),
         newest: newest.into(),
         counts: [count, 0, 0, 0, 0, 0],
         timezone: String::new(),
@@ -288,28 +297,34 @@ fn a_backup_that_misses_anything_leaves_no_snapshot() {
     assert_eq!(attempt(Some(whole)).unwrap().bytes, whole.1 + 30_000);
 }
 
-/// A store that has no room for packs.
-struct FullStore(folder_store::FolderStore);
+/// A store that has no room for packs, or else refuses removals.
+struct LimitedStore {
+    folder: folder_store::FolderStore,
+    is_full: bool,
+}
 
-impl Store for FullStore {
+impl Store for LimitedStore {
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, String> {
-        self.0.list(folder)
+        self.folder.list(folder)
     }
 
     fn read(&self, name: &str, range: Option<std::ops::Range<u64>>) -> Result<Option<bytes::Bytes>, String> {
-        self.0.read(name, range)
+        self.folder.read(name, range)
     }
 
     fn write(&self, name: &str, parts: Vec<bytes::Bytes>) -> Result<(), String> {
-        if name.starts_with("data/") {
+        if self.is_full && name.starts_with("data/") {
             Err("no space".into())
         } else {
-            self.0.write(name, parts)
+            self.folder.write(name, parts)
         }
     }
 
     fn remove(&self, name: &str) -> Result<(), String> {
-        self.0.remove(name)
+        match self.is_full {
+            true => self.folder.remove(name),
+            false => Err("access denied".into()),
+        }
     }
 }
 
@@ -317,7 +332,10 @@ impl Store for FullStore {
 fn a_full_disk_fails_with_its_cause() {
     let bench = Bench::new();
     let mut repository = bench.open();
-    repository.store = std::sync::Arc::new(FullStore(folder_store::FolderStore(bench.path("to/shop"))));
+    repository.store = std::sync::Arc::new(LimitedStore {
+        folder: folder_store::FolderStore(bench.path("to/shop")),
+        is_full: true,
+    });
     fails(
         back_up::back_up(&repository, &bench.new_backup("one", 1)),
         "no space",
@@ -373,7 +391,7 @@ fn retention_spares_other_lineages_the_newest_backup_and_a_locked_repository() {
         back_up::back_up(
             &repository,
             &NewBackup {
-                lineage,
+                author: author(lineage, ""),
                 ..bench.new_backup(id, days)
             },
         )
@@ -404,6 +422,52 @@ fn retention_spares_other_lineages_the_newest_backup_and_a_locked_repository() {
     assert!(size(&repository) < before - 90_000);
     restore::restore(&repository, "early", &bench.path("out")).unwrap();
     bench.assert_restored("out");
+}
+
+#[test]
+fn a_life_replaces_and_removes_only_its_own_backups() {
+    let bench = Bench::new();
+    let mut repository = bench.open();
+    for (days, (id, life)) in (1..).zip([
+        ("old", ""),
+        ("a", "first"),
+        ("b", "first"),
+        ("b", "next"),
+        ("c", "next"),
+    ]) {
+        let new = NewBackup {
+            author: author(1, life),
+            ..bench.new_backup(id, days)
+        };
+        assert_eq!(back_up::back_up(&repository, &new).unwrap().life, life);
+    }
+    for (life, left) in [("next", "old a b c"), ("first", "b c")] {
+        let rules = Retention {
+            author: author(1, life),
+            ..keep_last(1, "")
+        };
+        retention::thin_out(&repository, &rules).unwrap();
+        assert_eq!(ids(&mut repository).join(" "), left);
+    }
+}
+
+#[test]
+fn a_place_that_removes_nothing_takes_backups_and_keeps_no_lock() {
+    let bench = Bench::new();
+    let mut repository = bench.open();
+    repository.store = std::sync::Arc::new(LimitedStore {
+        folder: folder_store::FolderStore(bench.path("to/shop")),
+        is_full: false,
+    });
+    for (id, days) in [("one", 1), ("two", 2)] {
+        back_up::back_up(&repository, &bench.new_backup(id, days)).unwrap();
+    }
+    fails(
+        retention::thin_out(&repository, &keep_last(1, "two")),
+        "leave out backup.keep",
+    );
+    assert_eq!(ids(&mut repository), ["one", "two"]);
+    assert!(RepositoryLock::take(&repository, true).unwrap().is_ok());
 }
 
 #[test]

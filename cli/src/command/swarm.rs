@@ -11,7 +11,7 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Node, NodeRole};
+use model::object::{Cluster, Node, NodeRole};
 use model::units::parse_duration;
 use proto::control::{
     BackupRequest, GetInfoRequest, InitClusterRequest, JoinClusterRequest, JoinTokenRequest,
@@ -114,7 +114,7 @@ pub(crate) enum Command {
     },
     /// Restore a cluster from a backup, with this node as its only manager
     #[command(
-        after_help = "This node must not be part of a cluster. Nodes of the old cluster are refused until they leave it and join this one."
+        after_help = "This node must not be part of a cluster. Nodes of the old cluster are refused until they leave it and join this one. The restored cluster makes no backups of volumes and orders no certificates until `rswarm swarm update --successor`."
     )]
     Restore {
         /// File with the encryption key of the backup [default: read the key from one line of standard input]
@@ -466,6 +466,9 @@ async fn restore(
         ));
     }
     super::volume::copies::advise_after_restore(client).await;
+    if client.cluster().await.is_ok_and(|cluster| cluster.is_drill) {
+        render::warn(Cluster::DRILL_ADVICE);
+    }
     Ok(())
 }
 

@@ -19,6 +19,10 @@ pub(crate) fn concerns(volume: &ClusterVolume) -> Vec<((Tone, &'static str), Vec
     if details.has_backups && !details.backup_error.is_empty() {
         all.push(((Tone::Warn, "Backup failed"), vec![details.backup_error.clone()]));
     }
+    if details.are_backups_off {
+        let advice = model::object::Cluster::DRILL_ADVICE.to_owned();
+        all.push(((Tone::Warn, "Backups off"), vec![advice]));
+    }
     if details.is_late {
         let why = [&[standbys(volume)], &details.problems[..]].concat();
         all.push(((Tone::Warn, "Standby late"), why));

@@ -242,6 +242,14 @@ impl State {
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref()
     }
+    /// Whether the cluster was restored and is not the successor yet. Then it makes no backup and orders no certificate.
+    pub fn is_drill(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.is_drill)
+    }
+    /// The lives of the cluster, from the first to the present one.
+    pub fn lives(&self) -> Vec<String> {
+        self.cluster.as_ref().map(|c| c.lives()).unwrap_or_default()
+    }
     /// The UDP port that the cluster chose for its plain networks; `None`: the default one.
     pub fn data_path_port(&self) -> Option<u16> {
         self.cluster.as_ref()?.data_path_port

@@ -31,9 +31,17 @@ pub struct Cluster {
     pub level: Level,
     /// The settings for routes.
     pub ingress: crate::spec::IngressSettings,
+    /// The names of the lives that restores have begun, oldest first. See [`Cluster::lives`].
+    pub later_lives: Vec<String>,
+    /// Whether the cluster was restored, and no operator has made it the successor yet. The original may still run.
+    pub is_drill: bool,
 }
 
 impl Cluster {
+    /// Maximum length of [`Cluster::later_lives`]. The backups of a forgotten life count as those of another cluster.
+    pub const LIVES_MAX: usize = 16;
+    /// What operators are told while [`Cluster::is_drill`] holds.
+    pub const DRILL_ADVICE: &str = "backups of volumes and orders of certificates are OFF, because this cluster was restored and the original may still run: if this is no drill, turn them on with `rswarm swarm update --successor`";
     /// Default UDP port of the plain networks between the nodes (IANA).
     pub const VXLAN_PORT: u16 = 4789;
     /// UDP port of the encrypted networks between the nodes.
@@ -44,6 +52,12 @@ impl Cluster {
     pub const SNAPSHOT_EVERY: u64 = 10_000;
     /// Number of log entries that are kept after a snapshot, for managers that have not received them yet.
     pub const KEPT_ENTRIES: u64 = 1_000;
+
+    /// The names of the lives of the cluster, from the first to the present one. Each backup of a volume names the life that made it.
+    pub fn lives(&self) -> Vec<String> {
+        let first = std::iter::once(self.id.short());
+        first.chain(self.later_lives.iter().cloned()).collect()
+    }
 }
 
 /// The certificate authority, keys and join tokens of a cluster. The `Debug` output does not contain the keys.

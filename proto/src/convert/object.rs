@@ -17,7 +17,7 @@ const PROGRAM_MAX: usize = 64;
 
 checked_messages! {
     c: m::Cluster, w::Cluster {
-        id, meta, task_history_limit, address_pools, subnet_prefix, data_path_port, security, level;
+        id, meta, task_history_limit, address_pools, subnet_prefix, data_path_port, security, level, later_lives, is_drill;
         heartbeat: heartbeat_ns
     }
     write { ingress: (c.ingress != Default::default()).then(|| (&c.ingress).into()) }

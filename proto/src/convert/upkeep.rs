@@ -8,14 +8,15 @@ use crate::{dispatch as d, types as w};
 
 checked_messages! {
     u: m::Upkeep, w::Upkeep {
-        protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late;
+        protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late,
+        restored_from;
         next_backup: next_backup_ms, last_backup: last_backup_ms
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
     h: m::Handover, w::Handover { number, kind, target, phase, restore; began_at: began_at_ms, stopped_at: stopped_at_ms };
     o: m::VolumeOrder, w::VolumeOrder { number, kind, id, node };
     o: m::WorkOutcome, w::WorkOutcome { number, kind, error, id, node, bytes; at: at_ms, time: time_ns };
-    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images };
+    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, life, is_first_life };
 }
 
 messages! {

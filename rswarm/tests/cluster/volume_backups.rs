@@ -1,5 +1,6 @@
 //! Snapshots and backups of databases that write, and their restores with rswarm and with restic.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ pub(crate) const FOLDER_SCENARIO: &str = "a database comes back from snapshots a
 pub(crate) const S3_SCENARIO: &str = "volumes come back on new hosts from S3, served with rclone";
 /// A pause that a busy machine keeps.
 pub(crate) const LONG_PAUSE: &str = "max_pause: 20s";
+const SUCCESSOR: &str = "swarm update --successor";
 const S3_PORT: u16 = 9000;
 /// The keys of the S3 server of the scenario, as restic's variables.
 const S3_KEYS: [(&str, &str); 2] = [
@@ -211,7 +213,7 @@ impl S3 {
     }
 }
 
-/// SQLite is backed up on a schedule. Then both hosts are lost, and h3 becomes the cluster.
+/// SQLite is backed up on a schedule. h3 rehearses a recovery. Then both other hosts are lost, and h3 becomes the successor.
 pub(crate) fn volumes_come_back_on_new_hosts(bed: &Bed) -> Outcome {
     bed.form(1, 1)?;
     let s3 = S3::start(bed)?;
@@ -292,12 +294,11 @@ pub(crate) fn volumes_come_back_on_new_hosts(bed: &Bed) -> Outcome {
         &in_backup,
     )?;
 
+    // The steps of docs/operate/drill.md, while the hosts of production run on.
     bed.ok(1, "service scale sqlite_db=0")?;
-    for host in [1, 2] {
-        bed.host(host).kill();
-    }
     let said = bed.types(3, &format!("swarm restore --key-file {key} {file}"))?;
     contains(&said.all(), "volume restore --lost")?;
+    contains(&said.all(), SUCCESSOR)?;
     let sqlite = Database { manager: 3, ..sqlite };
     until("the database waits for its volume", PATIENCE, || {
         let said = bed.ok(3, "service why sqlite_db")?;
@@ -306,5 +307,23 @@ pub(crate) fn volumes_come_back_on_new_hosts(bed: &Bed) -> Outcome {
     equal("an empty folder was made", sqlite.data(3).exists(), false)?;
     bed.ok(3, "volume restore --lost --force")?;
     sqlite.writes_on(3)?;
-    has_all("the database on the new host", &sqlite.rows(3)?, &in_backup)
+    has_all("the database on the new host", &sqlite.rows(3)?, &in_backup)?;
+    sqlite.refused("backup", "", SUCCESSOR)?;
+    for line in ["volume ls --cluster", "info"] {
+        contains(&bed.types(3, line)?.all(), SUCCESSOR)?;
+    }
+    equal("the backups after the drill", &sqlite.history("backup")?, &kept)?;
+
+    for host in [1, 2] {
+        bed.host(host).kill();
+    }
+    bed.ok(3, SUCCESSOR)?;
+    let own = sqlite.ok("backup -q", "")?;
+    equal(
+        "the backups of both lives",
+        sqlite.history("backup")?,
+        [kept, vec![own]].concat(),
+    )?;
+    let lives = sqlite.ok("history", "--filter kind=backup --format {{.Life}}")?;
+    equal("number of lives", BTreeSet::from_iter(lives.lines()).len(), 2)
 }

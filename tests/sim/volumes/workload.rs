@@ -102,6 +102,7 @@ impl Cluster {
             at,
             node,
             restic_id: id.clone(),
+            life: String::new(),
         };
         let mut saved = Vec::new();
         for (node, host) in self.hosts.iter().filter(|(node, _)| self.is_connected(**node)) {

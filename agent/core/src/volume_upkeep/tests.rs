@@ -71,6 +71,8 @@ fn node(home: NodeId) -> Node {
         home_address: "192.0.2.1:2377".into(),
         secret: None,
         images: Vec::new(),
+        life: String::new(),
+        is_first_life: true,
     };
     Node {
         duties: vec![duty("a"), duty("b")],

@@ -435,10 +435,8 @@ impl RunningStep {
 
     fn back_up(&self, name: &str, number: u64, id: &str, blame: Blame) -> StepResult {
         self.begin("backing up");
-        let (volume, saved) = (
-            &self.view.member(name).map_err(lasting)?.0.volume,
-            self.store().saved(name),
-        );
+        let (duty, _) = self.view.member(name).map_err(lasting)?;
+        let saved = self.store().saved(name);
         let missing = || {
             blame(lasting(
                 "the secret in backup.secret does not exist: create it with `rswarm secret create`",
@@ -451,12 +449,12 @@ impl RunningStep {
             .map_err(blame)?;
         let watcher = |done, total| self.count(done, total);
         let backed_up = saved
-            .back_up(volume, secret, id, (&files, totals), at, &watcher)
+            .back_up(duty, secret, id, (&files, totals), at, &watcher)
             .map_err(lasting)?;
         crash::point("volume.after_backup");
         self.note(name, "backup", "stored a backup", ("id", id.into()));
         self.begin("removing old backups");
-        let warning = saved.thin_out(volume, secret, id, &watcher).err();
+        let warning = saved.thin_out(duty, secret, id, &watcher).err();
         let warning = warning.map(|why| format!("old backups stay until the next backup: {why}"));
         warning
             .iter()

@@ -15,8 +15,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use causes::chain;
-use model::object::{RestoreSource, Volume};
+use model::object::RestoreSource;
 use model::spec::{BackupSpec, check_name};
+use model::volume_duty::VolumeDuty;
 use model::{Bytes, Timestamp};
 use proto::copies::{ListSavedReply, ListSavedRequest};
 use proto::types::{SavedContents, SavedKind};
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use volume_backup::check_space;
 use volume_copies::{CopyProgress, FolderTotals, copy_folder, measure_folder, remove_folder};
 
-use self::backups::VolumeRepository;
+use self::backups::{VolumeRepository, author};
 use crate::records;
 
 /// The files of a snapshot or a diverged copy, in its folder.
@@ -393,20 +394,21 @@ impl SavedFolders {
     /// Returns the bytes that the repository has gained.
     pub(crate) fn back_up(
         &self,
-        volume: &Volume,
+        duty: &VolumeDuty,
         secret: &[u8],
         id: &str,
         (mirror, totals): (&Path, FolderTotals),
         at: Timestamp,
         watcher: Watcher<'_>,
     ) -> Result<Bytes, String> {
+        let volume = &duty.volume;
         self.attempt("back up", || {
             let spec =
                 (volume.upkeep.protection.backup.as_ref()).ok_or("it has no backup settings any more")?;
             let new = volume_backup::NewBackup {
                 id: id.into(),
                 volume: self.volume.clone(),
-                lineage: volume.meta.created_at.0,
+                author: author(duty),
                 folder: mirror.into(),
                 at_ms: at.0,
                 has_repository: volume.upkeep.last_backup.is_some(),
@@ -419,17 +421,17 @@ impl SavedFolders {
     /// Removes the backups that the rules of the volume do not keep. `id` is the one that was just made.
     pub(crate) fn thin_out(
         &self,
-        volume: &Volume,
+        duty: &VolumeDuty,
         secret: &[u8],
         id: &str,
         watcher: Watcher<'_>,
     ) -> Result<(), String> {
-        let backup = volume.upkeep.protection.backup.as_ref();
+        let backup = duty.volume.upkeep.protection.backup.as_ref();
         let Some(spec) = backup.filter(|spec| spec.keep.counts() != [0; 6]) else {
             return Ok(());
         };
         let rules = volume_backup::Retention {
-            lineage: volume.meta.created_at.0,
+            author: author(duty),
             newest: id.into(),
             counts: spec.keep.counts(),
             timezone: spec.timezone.clone(),

@@ -44,6 +44,9 @@ pub(crate) struct UpdateArgs {
     /// TCP port at which the managers accept users [default: 2378]
     #[arg(long, value_name = "PORT")]
     api_port: Option<u16>,
+    /// Declare that this restored cluster replaces the original, which is gone. This turns on backups of volumes and orders of certificates
+    #[arg(long)]
+    successor: bool,
     #[command(flatten)]
     acme: AcmeFlags,
 }
@@ -115,6 +118,7 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         level,
         trusted_proxies: args.trusted_proxies.map(list),
         ingress_constraints: args.ingress_constraint.map(list),
+        successor: args.successor,
     };
     let reply = client.control().update_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));

@@ -2,6 +2,7 @@
 
 use client::volumes;
 use model::Timestamp;
+use model::object::Cluster;
 use proto::control::{
     ClusterVolume, DescribeVolumesRequest, ListClusterVolumesRequest, RehomeVolumeRequest, RemoveRequest,
 };
@@ -48,7 +49,15 @@ pub(crate) fn print(all: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> 
     columns.retain(|(_, field)| {
         !["Standby", "Pause", "Backup", "Work"].contains(field) || rows.iter().any(|row| row[field] != "")
     });
-    render::list(&rows, &columns, args)
+    render::list(&rows, &columns, args)?;
+    if all
+        .iter()
+        .flat_map(|v| &v.details)
+        .any(|details| details.are_backups_off)
+    {
+        render::warn(Cluster::DRILL_ADVICE);
+    }
+    Ok(())
 }
 
 /// Returns the JSON about a volume of the cluster.
@@ -91,7 +100,7 @@ fn described(v: &ClusterVolume) -> Value {
         "Copies": Vec::from_iter(copies), "CopiesWanted": details.copies_wanted, "Late": details.is_late, "PauseMs": ms(details.pause_ns),
         "LastBackup": time(details.last_backup_ms), "NextBackup": time(details.next_backup_ms), "BackupError": details.backup_error,
         "Diverged": details.diverged, "Problems": details.problems, "Work": volumes::work(v), "Handover": handover, "Progress": progress,
-        "Outcomes": Vec::from_iter(outcomes),
+        "Outcomes": Vec::from_iter(outcomes), "BackupsOff": details.are_backups_off,
     })
 }
 

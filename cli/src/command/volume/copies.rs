@@ -401,6 +401,7 @@ async fn history(client: &Client, name: String, place: PlaceArgs, list: &ListArg
             "ID": saved.id, "Kind": saved_kind(saved.kind()), "CreatedAt": time::shown(saved.at_ms), "CreatedSince": time::ago(saved.at_ms),
             "Size": size(saved.bytes), "Bytes": saved.bytes, "Node": saved.node, "ResticID": saved.restic_id,
             "Repository": if is_backup { &reply.repository[..] } else { "" }, "Where": place, "Note": saved.note,
+            "Life": saved.life,
         })
     };
     let shown = reply
@@ -414,6 +415,7 @@ async fn history(client: &Client, name: String, place: PlaceArgs, list: &ListArg
         ("CREATED", "CreatedSince"),
         ("SIZE", "Size"),
         ("WHERE", "Where"),
+        ("LIFE", "Life"),
         ("NOTE", "Note"),
     ];
     // A table that fits the terminal would cut the IDs, which users copy.

@@ -50,6 +50,7 @@ fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refu
                 at: now,
                 node: None,
                 restic_id: String::new(),
+                life: String::new(),
             };
             let history = VolumeHistory {
                 saved: vec![line],

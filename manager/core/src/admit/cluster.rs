@@ -94,6 +94,8 @@ pub struct ClusterChanges {
     pub trusted_proxies: Option<Vec<IpNet>>,
     /// New constraints for the nodes that serve routes.
     pub ingress_constraints: Option<Vec<String>>,
+    /// Whether a restored cluster becomes the successor of the original.
+    pub successor: bool,
 }
 
 /// Shortest and longest lifetime of a node certificate: Docker's minimum, and ten years.
@@ -132,6 +134,7 @@ pub fn update_cluster(
 ) -> Result<Admitted, Refusal> {
     let mut warnings = Vec::new();
     let admitted = edit_cluster(state, expected, |cluster| {
+        cluster.is_drill &= !changes.successor;
         if let Some(limit) = changes.task_history_limit {
             cluster.task_history_limit = limit;
         }
@@ -287,6 +290,8 @@ pub fn init_cluster(
         security,
         level: request.description.level,
         ingress: Default::default(),
+        later_lives: Vec::new(),
+        is_drill: false,
     };
     let mut scratch = Scratch::new(state);
     scratch.put(Object::Node(Arc::new(Node {

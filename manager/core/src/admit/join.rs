@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::{
-    Authority, Availability, JoinToken, Key, Meta, NextAuthority, Node, NodeDescription, NodeIdentity,
-    NodeRole, NodeSpec, Object, Security,
+    Authority, Availability, Cluster, JoinToken, Key, Meta, NextAuthority, Node, NodeDescription,
+    NodeIdentity, NodeRole, NodeSpec, Object, Security,
 };
 use model::spec::Labels;
 use model::{Level, NodeId, Timestamp};
@@ -254,6 +254,8 @@ pub struct Revival {
 /// Makes one manager the only manager of the cluster, and increases the cluster's epoch. The cluster then refuses
 /// managers that still have the old epoch. A backup with volumes from below [`Level::HOMES`] gets that level.
 ///
+/// A restore begins a new life, as a drill. A cluster with backups of volumes or an ACME authority gets [`Level::LIVES`] for that.
+///
 /// # Errors
 /// [`Refusal`] if the state contains no cluster.
 pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitted, Refusal> {
@@ -270,6 +272,9 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
         && (state.tasks()).any(|t| t.node.is_some() && crate::volumes::of_task(t).next().is_some());
     if gets_homes {
         cluster.level = Level::HOMES;
+    }
+    if !request.keep_nodes {
+        begin_life(state, &mut cluster, request);
     }
     scratch.put(Object::Cluster(Arc::new(cluster)));
     if gets_homes {
@@ -313,6 +318,21 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
         scratch,
         vec![Key::Cluster, Key::Node(request.node)],
     ))
+}
+
+fn begin_life(state: &State, cluster: &mut Cluster, request: &Revival) {
+    let can_harm_original =
+        state.acme().is_some() || state.volumes().any(|v| v.upkeep.protection.backup.is_some());
+    if can_harm_original && request.description.level >= Level::LIVES {
+        cluster.level = cluster.level.max(Level::LIVES);
+    }
+    if cluster.level >= Level::LIVES {
+        let lives = &mut cluster.later_lives;
+        // The ID of the node is random, so two restores of one backup begin different lives.
+        lives.push(request.node.short());
+        lives.drain(..lives.len().saturating_sub(Cluster::LIVES_MAX));
+        cluster.is_drill = true;
+    }
 }
 
 /// Marks the unfinished tasks of a removed node as Orphaned.
@@ -442,7 +462,7 @@ pub fn end_rotation(state: &State, issuer: &str) -> Result<Admitted, Refusal> {
 mod tests {
     use super::*;
     use crate::orchestrate_tests::node;
-    use model::object::{Cluster, NodeState};
+    use model::object::NodeState;
 
     const OLD: NodeId = NodeId(1);
     const NEW: NodeId = NodeId(9);
@@ -469,6 +489,8 @@ mod tests {
             level: Level::FIRST,
             security,
             ingress: Default::default(),
+            later_lives: Vec::new(),
+            is_drill: false,
         };
         let managers = managers.iter().map(|(id, state)| {
             let mut n = node(*id, &format!("m{id}"));

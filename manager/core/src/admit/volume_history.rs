@@ -47,6 +47,8 @@ pub struct SavedVolume {
     pub node: Option<NodeId>,
     /// The ID of a backup in its repository; empty for the other kinds.
     pub restic_id: String,
+    /// The life of the cluster that made a backup; empty if the line names none.
+    pub life: String,
 }
 
 /// What the nodes have answered about the history of a volume.
@@ -146,6 +148,8 @@ pub struct HistorySources {
     pub node_problems: Vec<String>,
     /// Why no node can read the repository.
     pub backup_problem: Option<String>,
+    /// Whether the managers know of a backup at this place. Then a place without any is a problem.
+    pub expects_backups: bool,
 }
 
 /// The node that a request names; `None` if the text is empty.
@@ -231,6 +235,10 @@ pub fn history_sources(
     let Some(backup) = &sources.backup else {
         return Ok(sources);
     };
+    sources.expects_backups = volume.is_some_and(|volume| {
+        let own = volume.upkeep.protection.backup.as_ref();
+        volume.upkeep.last_backup.is_some() && own.is_some_and(|own| own.to == backup.to)
+    });
     let successor = || {
         let group = Group::of(state, reports, name, now)
             .or_else(|_| Group::of_new(state, reports, name, Bytes(0), now));

@@ -80,20 +80,45 @@ impl<'a> ContentsChoice<'a> {
             .lacks(name, what, &way_out)
     }
 
-    /// Whether a volume has the same contents as `line`, in the same place.
-    fn has(&self, name: &str, line: &SavedVolume) -> bool {
+    /// The line of a volume with the same contents as `line`, in the same place.
+    fn twin(&self, name: &str, line: &SavedVolume) -> Option<&'a SavedVolume> {
         // A backup that was repeated after a crash can have one ID for two moments.
         let is_of_moment = |own: &SavedVolume| line.node.is_some() || own.at == line.at;
-        self.lines(name)
-            .any(|own| (&own.id, own.node) == (&line.id, line.node) && is_of_moment(own))
+        self.lines(name).find(|own| {
+            (&own.id, own.node, &own.life) == (&line.id, line.node, &line.life) && is_of_moment(own)
+        })
     }
 
     /// The newest backup that all of these volumes have. If there is none: the newest one of the named volume.
     fn latest(&self, names: &[String]) -> Result<&'a SavedVolume, Refusal> {
         let name = &self.request.name;
-        let backups = self.lines(name).filter(|line| line.kind == SavedKind::Backup);
-        let newest = backups.max_by_key(|line| (names.iter().all(|name| self.has(name, line)), line.at));
-        newest.ok_or_else(|| self.lacks(name, "backup"))
+        let backups = || self.lines(name).filter(|line| line.kind == SavedKind::Backup);
+        let rank = |line: &&SavedVolume| (names.iter().all(|name| self.twin(name, line).is_some()), line.at);
+        let newest = backups()
+            .max_by_key(rank)
+            .ok_or_else(|| self.lacks(name, "backup"))?;
+        // The data of this cluster continues the last of its lives that has made backups. Backups without a life are of the first.
+        let lives = self.state.lives();
+        let place_of = |line: &SavedVolume| {
+            lives
+                .iter()
+                .rposition(|life| *life == line.life)
+                .or(line.life.is_empty().then_some(0))
+        };
+        let own = backups().filter(|line| place_of(line).is_some());
+        let own = own.max_by_key(|line| (place_of(line), rank(line)));
+        let is_asked_for = !self.request.backups.from.is_empty()
+            && backups().all(|line| line.life.is_empty() || line.life == newest.life);
+        if is_asked_for || own.is_some_and(|own| place_of(own) == place_of(newest)) {
+            return Ok(newest);
+        }
+        let other = own.map(|own| format!(", or {:.8} for the newest one of this cluster", own.restic_id));
+        Err(Refusal::invalid(format!(
+            "volume {name}: the newest backup, {}, is of another life of the cluster, or of another cluster: see `rswarm volume history {name}`, and give the ID {:.8} to restore it{}",
+            newest.id,
+            newest.restic_id,
+            other.unwrap_or_default()
+        )))
     }
 
     /// The line of the named volume with the ID of the request.
@@ -112,7 +137,7 @@ impl<'a> ContentsChoice<'a> {
             .ok_or_else(|| self.lacks(name, &format!("snapshot or backup {id:.80}")))?;
         if found
             .iter()
-            .any(|line| (&line.id, line.node) != (&first.id, first.node))
+            .any(|line| (&line.id, line.node, &line.life) != (&first.id, first.node, &first.life))
         {
             let way_out = first
                 .node
@@ -172,12 +197,17 @@ impl<'a> ContentsChoice<'a> {
                 None if line.node.is_none() => continue,
                 None => {}
             }
-            if !self.has(name, line) {
+            let Some(own) = self.twin(name, line) else {
                 return Err(self.lacks(name, &format!("contents {} of the same moment", line.id)));
-            }
+            };
+            // Two lives with one schedule give their backups the same IDs.
+            let is_shared = backup.is_some()
+                && self
+                    .lines(name)
+                    .any(|other| other.id == own.id && other.life != own.life);
             sources.push(RestoreSource {
                 volume: name.clone(),
-                id: line.id.clone(),
+                id: if is_shared { &own.restic_id } else { &own.id }.clone(),
                 backup,
             });
         }
@@ -233,6 +263,9 @@ pub fn restore_volume(
     // The home of the original suits its services, and has read the folder with its backups.
     let beside = state.volume(name).and_then(|volume| volume.home);
     let beside = beside.filter(|home| is_new && group.check_node(*home).is_ok());
+    if is_new || group.loss_of_home().is_some() {
+        group.recall_backup(&sources, line.at);
+    }
     let (number, node) = group
         .begin_restore(&sources, line.node.or(named).or(beside))
         .map_err(not_now)?;

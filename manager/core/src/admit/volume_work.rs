@@ -216,10 +216,11 @@ pub fn snapshot_volume(
 /// [`Refusal`] if the volume has no backups, if a secret is missing, or if the home cannot take an order.
 pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
     let mut group = group(state, reports, name, "a backup", now)?;
-    let mut volumes = Vec::new();
+    let (mut volumes, mut warning) = (Vec::new(), None);
     for volume in group.volumes() {
         if let Some(backup) = &volume.upkeep.protection.backup {
             volume_settings::check_secret(state, &volume.name, backup)?;
+            warning = warning.or_else(|| password_warning(state, &backup.secret));
             volumes.push(volume.name.clone());
         }
     }
@@ -230,7 +231,7 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
     }
     let (number, id) = group.add_order(WorkKind::Backup, "", None).map_err(not_now)?;
     let node = group.home();
-    Ok(begun(
+    let (mut admitted, work) = begun(
         group,
         name,
         BegunWork {
@@ -239,7 +240,32 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
             id,
             node,
         },
-    ))
+    );
+    admitted.warnings.extend(warning);
+    Ok((admitted, work))
+}
+
+/// Warns if a shell that reads the file of a secret gets another password than the nodes, which take the value as it is written.
+fn password_warning(state: &State, secret: &str) -> Option<String> {
+    let text = String::from_utf8_lossy(&crate::routes::secret_named(state, secret)?.spec.data);
+    let value = text.lines().find_map(|line| {
+        let line = line.trim_start_matches(['\u{feff}', ' ', '\t']);
+        line.trim_start_matches("export ")
+            .strip_prefix("RESTIC_PASSWORD=")
+    })?;
+    let inside = |quote: char| value.trim_end().strip_prefix(quote)?.strip_suffix(quote);
+    let is_changed = match (inside('\''), inside('"')) {
+        (Some(quoted), _) => quoted.contains('\''),
+        (None, Some(quoted)) => quoted.contains(['$', '`', '\\', '"']),
+        (None, None) => value
+            .trim_end()
+            .contains(|c: char| " \t$`\\\"';&|<>()~".contains(c)),
+    };
+    is_changed.then(|| {
+        format!(
+            "a shell reads another password from the file of the secret {secret}, so restic would not open these backups: write RESTIC_PASSWORD='…' in single quotes, which leaves the password as it is"
+        )
+    })
 }
 
 /// Ends the backups of a group that are in progress or wait. The work is the oldest of them.

@@ -258,6 +258,7 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
             ("task_history_limit", cluster.task_history_limit.to_string()),
             ("heartbeat", duration(cluster.heartbeat)),
             ("level", cluster.level.to_string()),
+            ("drill", cluster.is_drill.to_string()),
             (
                 "certificate_expiry",
                 duration(cluster.security.certificate_expiry),

@@ -1,6 +1,7 @@
 //! Describes a certificate for operators, without its key.
 
 use model::Timestamp;
+use model::object::Cluster;
 
 use super::outcome::current;
 use super::step::account;
@@ -36,12 +37,16 @@ pub fn status(state: &State, name: &str) -> Option<CertificateStatus> {
     let issuers = state.issuers().filter(|_| is_ordered && account(state).is_none());
     let failure = current(state, issuers.and_then(|issuers| issuers.failure.as_ref()))
         .or(current(state, certificate.failure.as_ref()));
+    let is_stand_in = is_ordered && directory.is_none();
+    let held_back = (is_stand_in && state.is_drill()).then(|| Cluster::DRILL_ADVICE.to_owned());
     Some(CertificateStatus {
-        is_stand_in: is_ordered && directory.is_none(),
+        is_stand_in,
         issuer: directory.unwrap_or_else(|| "cluster".into()),
         expires_at: issued.map(|issued| issued.expires_at),
         renew_at: issued.map(|issued| issued.renew_at),
-        error: failure.map(|failure| failure.message.clone()).unwrap_or_default(),
+        error: held_back
+            .or_else(|| failure.map(|failure| failure.message.clone()))
+            .unwrap_or_default(),
         failures: failure.map_or(0, |failure| failure.count),
         retry_at: failure.map(|failure| failure.retry_at),
         is_ordering: certificate.order.is_some(),

@@ -96,6 +96,10 @@ pub(super) fn next(
     if facts.is_wanted == certificate.unused_since.is_some() {
         return AcmeStep::Record(CertificateOutcome::Used(facts.is_wanted));
     }
+    // The order and its TXT record belong to the original cluster.
+    if state.is_drill() && (certificate.order.is_some() || certificate.dns_value.is_some()) {
+        return AcmeStep::Wait(Timestamp(u64::MAX));
+    }
     if let Some(order) = &certificate.order {
         return continue_order(state, certificate, order, facts, clocks);
     }
@@ -154,7 +158,7 @@ fn begin_order(
     let mut not_before = pause
         .max(back_off(state, certificate, now))
         .max(is_good.then_some(facts.ask_at));
-    if account(state).is_none() {
+    if account(state).is_none() || state.is_drill() {
         not_before = Some(Timestamp(u64::MAX));
     }
     if let Some(at) = not_before.filter(|at| *at > now) {

@@ -92,6 +92,15 @@ impl World {
         });
     }
 
+    fn set_drill(&mut self, is_drill: bool) {
+        let mut cluster = (**self.sim.state.cluster().unwrap()).clone();
+        cluster.is_drill = is_drill;
+        let mut scratch = crate::state::Scratch::new(&self.sim.state);
+        scratch.put(model::object::Object::Cluster(cluster.into()));
+        let txn = scratch.into_txn();
+        self.sim.commit(txn);
+    }
+
     fn use_dns_job(&mut self, image: &str) {
         self.sim.create(ServiceSpec {
             name: "dns".into(),
@@ -448,6 +457,16 @@ fn an_order_is_given_up_when_it_is_too_old_or_its_route_or_directory_is_gone() {
         let order = world.sim.state.certificate(SHOP).and_then(|c| c.order.clone());
         assert!(order.is_none_or(|order| order.url != "0"), "{row}");
     }
+}
+
+#[test]
+fn a_restored_cluster_orders_nothing_until_it_is_the_successor() {
+    let mut world = World::with_acme(&[SHOP]);
+    world.set_drill(true);
+    assert_eq!(world.now(), "");
+    assert!(world.status(SHOP).error.contains("--successor"));
+    world.set_drill(false);
+    assert_eq!(world.now(), ISSUE);
 }
 
 #[test]

@@ -19,6 +19,7 @@ const IMAGES_MAX: usize = 16;
 /// The duties of a node, sorted by the names of their volumes.
 pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
     let users = LazyCell::new(|| Users::of(state));
+    let lives = LazyCell::new(|| state.lives());
     let duty = |volume: &Arc<Volume>| {
         let upkeep = &volume.upkeep;
         let is_target = upkeep
@@ -45,6 +46,8 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
                 .take(IMAGES_MAX)
                 .cloned()
                 .collect(),
+            life: lives.last().cloned().unwrap_or_default(),
+            is_first_life: lives.len() == 1,
         }
     };
     let mut all: Vec<VolumeDuty> = state.volumes_kept_by(node).map(duty).collect();

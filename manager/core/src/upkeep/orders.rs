@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::cron;
-use model::object::{HandoverPhase, ORDERS_MAX, Volume, VolumeOrder, WorkKind, WorkOutcome};
+use model::object::{
+    Cluster, HandoverPhase, ORDERS_MAX, RestoreSource, Volume, VolumeOrder, WorkKind, WorkOutcome,
+};
 use model::spec::BackupSpec;
 use model::volume_duty::WorkResult;
-use model::{Bytes, NodeId, Timestamp};
+use model::{Bytes, Level, NodeId, Timestamp};
 
 use super::group::Group;
 use crate::calendar::CalendarOffset;
@@ -95,6 +97,9 @@ impl Group<'_> {
                 "volume {name} has no place for backups: set backup.to and backup.secret in its stack file, or with `rswarm volume update`"
             ));
         }
+        if kind == WorkKind::Backup && self.state.is_drill() {
+            return Some(format!("volume {name}: {}", Cluster::DRILL_ADVICE));
+        }
         let Some(node) = node.or(self.home()) else {
             return Some(format!(
                 "volume {name} has no data yet: start a service that uses it"
@@ -178,6 +183,24 @@ impl Group<'_> {
         })?;
         self.edit(|v| v.upkeep.next_backup = due[&v.id]);
         Ok(oldest)
+    }
+
+    /// Takes a backup that brings a lost or unknown volume back as its last one. The managers may have no record of it.
+    pub(crate) fn recall_backup(&mut self, sources: &BTreeMap<String, RestoreSource>, at: Timestamp) {
+        let has_lives = self.state.level() >= Level::LIVES;
+        self.edit(|v| {
+            let source = sources.get(&v.name).filter(|source| source.volume == v.name);
+            let Some(read) = source.and_then(|source| source.backup.as_ref()) else {
+                return;
+            };
+            let (read, upkeep) = (read.repository(&v.name), &mut v.upkeep);
+            match &upkeep.protection.backup {
+                Some(own) if own.repository(&v.name) == read => {}
+                None if has_lives => upkeep.restored_from = read,
+                Some(_) | None => return,
+            }
+            upkeep.last_backup = upkeep.last_backup.max(Some(at));
+        });
     }
 
     /// Ends all backups with an error, and returns the oldest.

@@ -38,7 +38,10 @@ fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timesta
             times.and_then(|times| cron::next_run(&times.cron, &times.timezone, calendar).ok());
     }
     if new.map(|b| &b.to) != old.as_ref().map(|b| &b.to) {
-        volume.upkeep.last_backup = None;
+        let restored_from = std::mem::take(&mut volume.upkeep.restored_from);
+        if new.is_none_or(|new| new.repository(&volume.name) != restored_from) {
+            volume.upkeep.last_backup = None;
+        }
     }
 }
 

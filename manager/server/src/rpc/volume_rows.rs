@@ -76,6 +76,7 @@ fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::Volu
         is_late: details.is_late,
         pause_ns: u64::try_from(details.pause.as_nanos()).unwrap_or(u64::MAX),
         has_backups: details.has_backups,
+        are_backups_off: details.has_backups && sight.state.is_drill(),
         last_backup_ms: millis(details.last_backup),
         next_backup_ms: millis(details.next_backup),
         backup_error: details.backup_error,

@@ -5,16 +5,26 @@ use std::time::{Duration, Instant};
 
 use model::Bytes;
 use model::spec::BackupSpec;
+use model::volume_duty::VolumeDuty;
 use proto::types::{SavedContents, SavedKind};
 use volume_backup::{
-    NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention, StoredBackup,
-    ask_repository,
+    BackupAuthor, NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention,
+    StoredBackup, ask_repository,
 };
 
 /// Longest time for a list of backups. The manager and a user wait for it.
 const LIST_LIMIT: Duration = Duration::from_secs(25);
 
 type Watch<'a> = &'a dyn Fn(u64, u64) -> bool;
+
+/// The volume and the life for which a node writes and removes backups.
+pub(super) fn author(duty: &VolumeDuty) -> BackupAuthor {
+    BackupAuthor {
+        lineage: duty.volume.meta.created_at.0,
+        life: duty.life.clone(),
+        is_first_life: duty.is_first_life,
+    }
+}
 
 /// A repository and its secret. Errors name the repository.
 pub(super) struct VolumeRepository<'a> {
@@ -102,6 +112,7 @@ impl<'a> VolumeRepository<'a> {
                 at_ms: backup.at_ms,
                 bytes: backup.bytes,
                 restic_id: backup.restic_id,
+                life: backup.life,
                 ..SavedContents::default()
             }
         }));

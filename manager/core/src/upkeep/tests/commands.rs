@@ -12,10 +12,12 @@ use crate::admit::{
 const BACKUP: &str = "backup.to=/backups,backup.secret=key";
 
 /// Histories such as `data:b1 data:s1@2 wal:?`: a backup, a snapshot on node 2, and a problem. The digits of a word are its time.
+/// A life follows after `/`.
 fn histories(text: &str) -> VolumeHistories {
     let mut all = VolumeHistories::new();
     for (at, (name, word)) in (0..).zip(text.split(' ').filter_map(|word| word.split_once(':'))) {
         let history = all.entry(name.into()).or_default();
+        let (word, life) = word.split_once('/').unwrap_or((word, ""));
         let (id, node) = word
             .split_once('@')
             .map_or((word, None), |(id, node)| (id, node.parse().ok().map(NodeId)));
@@ -31,6 +33,7 @@ fn histories(text: &str) -> VolumeHistories {
                 at: Timestamp(time),
                 node,
                 restic_id: node.map_or(format!("abcd{at}ef"), |_| String::new()),
+                life: life.into(),
             }),
         }
     }
@@ -347,4 +350,60 @@ fn a_restored_cluster_ends_the_old_work_and_gets_its_volumes_from_backups() {
     hosts.steps(40);
     hosts.assert_at(9, 2);
     assert!(!hosts.described().1.is_lost);
+    assert_eq!(hosts.upkeep().last_backup, Some(Timestamp(1)));
+    assert!(sources(&hosts, "data").unwrap().expects_backups);
+
+    check(&hosts, &[("backup data", "rswarm swarm update --successor")]);
+    let changes = admit::ClusterChanges {
+        successor: true,
+        ..admit::ClusterChanges::default()
+    };
+    let made = admit::update_cluster(&hosts.state, None, &changes);
+    hosts.admit(made);
+    carry_out(&mut hosts, "backup data");
+    let duty = duties(&hosts.state, NodeId(9)).remove(0);
+    assert_eq!((duty.life, duty.is_first_life), (NodeId(9).short(), false));
+}
+
+#[test]
+#[rustfmt::skip]
+fn latest_asks_before_it_takes_a_backup_of_another_life() {
+    let mut hosts = with_backups();
+    let mut cluster = (**hosts.state.cluster().unwrap()).clone();
+    cluster.later_lives = vec!["past".into(), "now".into()];
+    let mut scratch = crate::state::Scratch::new(&hosts.state);
+    scratch.put(model::object::Object::Cluster(cluster.into()));
+    let txn = scratch.into_txn();
+    hosts.commit(txn);
+    check(&hosts, &[
+        ("restore data latest only= | data:b1 data:b2/past", "ok data b2"),
+        ("restore data latest only= | data:b1/past data:b2/now", "ok data b2"),
+        ("restore data latest only= | data:b1/now data:b2/past", "give the ID abcd1ef to restore it, or abcd0ef for the newest one of this cluster"),
+        ("restore data latest only= | data:b1/now data:b2", "another life"),
+        ("restore data latest only= | data:b1/past data:b2/drill", "another life"),
+        ("restore data latest only= | data:b2/drill", "another life"),
+        ("restore data b2 only= | data:b1/now data:b2/drill", "ok data b2"),
+        ("restore data b1 only= | data:b1/now data:b1/drill", "give more of restic's ID"),
+        ("restore data b1 | data:b1/now wal:b1/drill", "volume wal has no contents b1"),
+        ("restore old latest from=/b secret=key node=n2 | old:b1 old:b2/far", "ok old b2"),
+        ("restore old latest from=/b secret=key node=n2 | old:b1/far old:b2/drill", "another life"),
+    ]);
+    carry_out(&mut hosts, "restore data abcd0 only= | data:b1/now data:b1/drill");
+    assert_eq!(hosts.upkeep().handover.as_ref().unwrap().restore.as_ref().unwrap().id, "abcd0ef");
+}
+
+#[test]
+fn a_volume_from_a_backup_knows_that_backup_if_it_gets_the_same_place() {
+    for (place, last) in [("/b/", Some(Timestamp(7))), ("/other", None)] {
+        let mut hosts = with_backups();
+        carry_out(
+            &mut hosts,
+            "restore old latest from=/b secret=key node=n2 | old:b7",
+        );
+        carry_out(
+            &mut hosts,
+            &format!("update old backup.to={place} backup.secret=key"),
+        );
+        assert_eq!(hosts.state.volume("old").unwrap().upkeep.last_backup, last);
+    }
 }

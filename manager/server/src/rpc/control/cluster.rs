@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use manager_core::State;
 use manager_core::admit::{self, ClusterChanges, ClusterRequest, TokenRequest};
-use model::object::NodeRole;
+use model::object::{Cluster, NodeRole};
 use model::{Level, NodeId};
 use proto::control as wire;
 use proto::types;
@@ -153,6 +153,8 @@ impl ControlRpc {
             .extend(manager_core::members::advice(info.managers as usize));
         info.level = state.cluster().map_or(0, |c| c.level.number());
         info.ingress = state.cluster().map(|cluster| (&cluster.ingress).into());
+        info.warnings
+            .extend(state.is_drill().then(|| Cluster::DRILL_ADVICE.to_owned()));
         info.warnings.extend(admit::level::advice(&state));
         info.warnings.extend(admit::network_advice(&state));
         info.warnings.extend(self.manager.user_port_warnings(&state));
@@ -295,6 +297,7 @@ impl ControlRpc {
             level: None,
             trusted_proxies: (request.trusted_proxies.map(|list| subnets(&list.items))).transpose()?,
             ingress_constraints: request.ingress_constraints.map(|list| list.items),
+            successor: request.successor,
         };
         let asks_for_key =
             changes.unlock_key.as_ref().is_some_and(|key| !key.is_empty()) || request.autolock == Some(true);

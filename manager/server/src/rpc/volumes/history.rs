@@ -23,6 +23,8 @@ const REPOSITORY_LIMIT: Duration = Duration::from_secs(30);
 const READERS_MAX: usize = 8;
 /// Maximum length of the reason of a problem, in characters. A refusal that contains it travels in a header.
 const REASON_MAX: usize = 1_000;
+const GONE: &str =
+    "the volume has made backups, but their place has none: mount its share, or bring the repository back";
 
 /// The history of a volume, as the nodes have sent it.
 #[derive(Debug, Default)]
@@ -44,6 +46,7 @@ impl From<CollectedHistory> for VolumeHistory {
             at: Timestamp(line.at_ms),
             node,
             restic_id: line.restic_id,
+            life: line.life,
         };
         Self {
             saved: lines.into_iter().map(read).collect(),
@@ -72,7 +75,7 @@ impl HistoryReader {
         name: &str,
         sources: HistorySources,
     ) -> CollectedHistory {
-        let began = Instant::now();
+        let (began, expects_backups) = (Instant::now(), sources.expects_backups);
         let request = || ListSavedRequest {
             volume: name.to_owned(),
             ..ListSavedRequest::default()
@@ -95,10 +98,13 @@ impl HistoryReader {
                     in_time(began, REPOSITORY_LIMIT, async {
                         let _turn = self.readers.acquire().await;
                         let reply = ask(log, *node, request).await?;
-                        if reply.backup_problem.is_empty() {
-                            Ok(reply)
-                        } else {
+                        let is_backup = |line: &types::SavedContents| line.kind() == types::SavedKind::Backup;
+                        if !reply.backup_problem.is_empty() {
                             Err(reply.backup_problem)
+                        } else if expects_backups && !reply.saved.iter().any(is_backup) {
+                            Err(GONE.to_owned())
+                        } else {
+                            Ok(reply)
                         }
                     })
                 });
