@@ -13,9 +13,9 @@ pub use go::Template;
 use limited::{LimitedFunctions, LimitedTemplate};
 pub use log_tag::{LogTagFacts, check_log_driver};
 
-use crate::NodeId;
 use crate::object::{Node, SlotKey, Task};
-use crate::spec::{ContainerSpec, Labels, MountKind};
+use crate::spec::{ContainerSpec, DiskVolume, Labels, MountKind, ServiceSpec};
+use crate::{NodeId, ServiceId};
 
 /// The facts about the node of a task that templates can contain.
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +70,35 @@ pub fn expand(text: &str, task: &Task, node: TemplateNode<'_>) -> Result<String,
 /// As for [`expand`].
 pub fn expand_without_node(text: &str, task: &Task) -> Result<String, String> {
     expand(text, task, EXAMPLE)
+}
+
+/// The name that a task gives to the volume `template`; `None` if it differs by node or by task, so that the volume can have no home.
+pub fn volume_name(template: &str, task: &Task) -> Option<String> {
+    let volume = DiskVolume {
+        name: template,
+        scope: None,
+        size: None,
+    };
+    let is_global = matches!(task.slot, SlotKey::Node(_));
+    if volume.is_named_by_node_or_task() || is_global && volume.is_named_by_slot() {
+        return None;
+    }
+    expand_without_node(template, task).ok()
+}
+
+/// The [`volume_name`] for all tasks in one slot of a service.
+pub fn volume_name_in(template: &str, service: ServiceId, spec: &ServiceSpec, slot: u32) -> Option<String> {
+    if !template.contains("{{") {
+        return Some(template.to_owned());
+    }
+    let task = Task {
+        service,
+        service_name: spec.name.clone(),
+        service_labels: spec.labels.clone().into(),
+        slot: SlotKey::Replica(slot),
+        ..Task::default()
+    };
+    volume_name(template, &task)
 }
 
 /// Fills in a text whose template fields are all plain, such as `{{.Task.Slot}}`. `None`: the text has a field without a value, or needs

@@ -370,7 +370,8 @@ async fn steer(client: &Client, service: &str, steer: Steer) -> Result<Option<Ti
         version: 0,
         steer: steer.into(),
     };
-    client.control().steer_rollout(request).await?;
+    let reply = client.control().steer_rollout(request).await?;
+    reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
     render::line(service);
     Ok(known)
 }
@@ -468,7 +469,7 @@ async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait)
         )));
     }
     let known = last_rollout(&*get(client, service).await?);
-    client
+    let reply = client
         .control()
         .rollback_service(RollbackServiceRequest {
             reference: service.into(),
@@ -476,6 +477,7 @@ async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait)
             revision: to.unwrap_or(0),
         })
         .await?;
+    reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
     render::line(service);
     rollback_exit_code(wait_for_service(client, service, known, wait).await?)
 }

@@ -1,10 +1,10 @@
 //! Converts `max_pause`, `standby` and `backup` of volumes, and fences the services of a volume that fails over by itself.
 
-use std::collections::BTreeSet;
-
 use model::spec::{
     Labels, Mount, OnDisconnect, PROTECTION_LABEL_PREFIX, Protection, STOP_AFTER_MIN, ServiceSpec,
+    volume_group,
 };
+use model::{ServiceId, template};
 
 use super::context::StackContext;
 use crate::compose::{ComposeService, ComposeVolume};
@@ -42,32 +42,29 @@ fn with_secret_name(mut protection: Protection, stack: &StackContext<'_>) -> Res
     Ok(protection)
 }
 
-fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    let volumes = spec.task.container.mounts.iter().filter_map(Mount::disk_volume);
-    volumes.map(|volume| volume.name.replace("{{.Service.Name}}", &spec.name))
+/// The name of the volume of a mount. The first slot stands for all slots with volumes of their own.
+fn volume_name(spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+    let name = mount.disk_volume()?.name;
+    Some(template::volume_name_in(name, ServiceId::NIL, spec, 1).unwrap_or_else(|| name.to_owned()))
 }
 
 /// Gives `stop_after` to the services that use a volume with `failover: auto`, or another volume of its group.
 pub(super) fn fence(services: &[ComposeService], specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
-    let fails_over = |mount: &Mount| {
-        mount
-            .protection()
-            .is_some_and(|protection| protection.fails_over())
-    };
-    let (mut group, mut fenced) = (BTreeSet::new(), BTreeSet::new());
-    while let Some(number) = (0..specs.len())
-        .filter(|number| !fenced.contains(number))
-        .find(|number| {
-            let spec = &specs[*number];
-            spec.task.container.mounts.iter().any(fails_over)
-                || (!group.is_empty() && volume_names(spec).any(|name| group.contains(&name)))
-        })
-    {
-        fenced.insert(number);
-        group.extend(volume_names(&specs[number]));
+    let (mut users, mut auto) = (Vec::<Vec<String>>::new(), Vec::new());
+    for spec in specs.iter() {
+        let mounts = spec.task.container.mounts.iter();
+        users.push(mounts.clone().filter_map(|m| volume_name(spec, m)).collect());
+        let failing_over = mounts.filter(|m| m.protection().is_some_and(|own| own.fails_over()));
+        auto.extend(failing_over.filter_map(|m| volume_name(spec, m)));
     }
-    for number in fenced {
-        let name = volume_names(&specs[number]).next().unwrap_or_default();
+    let group = volume_group(auto, |name| {
+        let sharing = users.iter().filter(|names| names.iter().any(|own| own == name));
+        sharing.flatten().cloned().collect()
+    });
+    for (number, names) in users.iter().enumerate() {
+        let Some(name) = names.first().filter(|name| group.contains(*name)) else {
+            continue;
+        };
         let (service, rule) = (&services[number], &mut specs[number].task.on_disconnect);
         if let Some(at) = service.deploy.keeps_at {
             let why = format!(

@@ -578,6 +578,12 @@ impl State {
                 if !o.spec.task.placement.affinity.is_empty() {
                     self.with_affinity.insert(o.id);
                 }
+                if self
+                    .service(o.id)
+                    .is_none_or(|old| !Arc::ptr_eq(&old.spec, &o.spec))
+                {
+                    self.upkeep.translate(o.id, Some(&o));
+                }
                 self.services.insert(o.id, o);
             }
             Object::Task(o) => {
@@ -695,7 +701,10 @@ impl State {
                 self.index_files(id, &NodeVolumes::new());
                 self.nodes.remove(&id);
             }
-            Key::Service(id) => drop(self.services.remove(&id)),
+            Key::Service(id) => {
+                self.upkeep.translate(id, None);
+                self.services.remove(&id);
+            }
             Key::Task(id) => {
                 let old = self.tasks.remove(&id);
                 self.index_task(old.as_deref(), None);

@@ -7,6 +7,7 @@
 // What nodes and operators are told.
 mod details;
 mod duties;
+mod weakening;
 
 // The steps of a plan. Commands use the same functions.
 mod drain;
@@ -27,8 +28,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use model::object::{Availability, Node, Object, Service, Task, Volume};
-use model::spec::Mount;
+use model::object::{Availability, Node, Object, Task, Volume};
 use model::{Level, Timestamp, VolumeId};
 
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
@@ -37,6 +37,8 @@ pub(crate) use group::Group;
 pub use group::HomeLoss;
 pub use promotion::BestCopy;
 pub use reports::VolumeReports;
+pub(crate) use settings::{few_nodes, unfenced};
+pub use weakening::weakened;
 
 use crate::state::{Scratch, State, has_upkeep, volume_id};
 use crate::txn::{Changes, Txn};
@@ -125,7 +127,7 @@ fn step<'a>(group: &mut Group<'a>) -> bool {
 /// The volumes that have upkeep, or may get some.
 fn candidates(state: &State) -> BTreeSet<VolumeId> {
     let mut all: BTreeSet<VolumeId> = state.volumes_with_upkeep().map(|v| v.id).collect();
-    for service in state.services().filter(|service| protects(service)) {
+    for service in state.protecting_services() {
         let user = VolumeUser {
             service: service.clone(),
             slot: None,
@@ -141,10 +143,6 @@ fn candidates(state: &State) -> BTreeSet<VolumeId> {
     all
 }
 
-fn protects(service: &Service) -> bool {
-    (service.spec.task.container.mounts.iter()).any(Mount::has_protection)
-}
-
 fn is_drained(node: &Node) -> bool {
     node.spec.availability == Availability::Drain
 }
@@ -158,9 +156,7 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
     let is_tended = |volume: &Volume| has_upkeep(volume) || must_leave_home(state, volume);
     let task_matters = |task: &Task| {
         on_disk(&task.spec).next().is_some()
-            && (state
-                .service(task.service)
-                .is_some_and(|service| protects(service))
+            && (state.protects(task.service)
                 || (task.node.and_then(|id| state.node(id))).is_some_and(|node| is_drained(node))
                 || state.has_upkeep()
                     && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_upkeep(v))))

@@ -9,7 +9,7 @@ pub(crate) mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Key, Node, NodeState, Object, Service, SlotKey, Task, Volume, VolumeClaim, VolumeRole};
+use model::object::{Key, Node, NodeState, Object, Service, Task, Volume, VolumeClaim, VolumeRole};
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
 use model::{Level, NodeId, ServiceId, template};
@@ -23,10 +23,7 @@ pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
 
 /// The volumes of a task that can have a home, each with its name for this task.
 pub fn of_task(task: &Task) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
-    let is_global = matches!(task.slot, SlotKey::Node(_));
-    on_disk(&task.spec)
-        .filter(move |v| !(v.is_named_by_node_or_task() || is_global && v.is_named_by_slot()))
-        .filter_map(|v| Some((template::expand_without_node(v.name, task).ok()?, v)))
+    on_disk(&task.spec).filter_map(|v| Some((template::volume_name(v.name, task)?, v)))
 }
 
 /// Whether a task mounts the volume with this name.
@@ -71,21 +68,9 @@ pub(crate) fn is_written(spec: &TaskSpec, volume: DiskVolume<'_>) -> bool {
 
 /// The volumes that all slots of a service share, each with its name.
 pub(crate) fn shared_by(service: &Service) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
-    let name = |v: &DiskVolume<'_>| {
-        if !v.name.contains("{{") {
-            return Some(v.name.to_owned());
-        }
-        let task = Task {
-            service: service.id,
-            service_name: service.spec.name.clone(),
-            service_labels: service.spec.labels.clone().into(),
-            ..Task::default()
-        };
-        template::expand_without_node(v.name, &task).ok()
-    };
     on_disk(&service.spec.task)
-        .filter(|v| !v.is_named_by_node_or_task() && !v.is_named_by_slot())
-        .filter_map(move |v| Some((name(&v)?, v)))
+        .filter(|v| !v.is_named_by_slot())
+        .filter_map(|v| Some((template::volume_name_in(v.name, service.id, &service.spec, 1)?, v)))
 }
 
 /// The services whose slots share the volume with this name.

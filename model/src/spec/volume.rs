@@ -1,6 +1,6 @@
 //! Volumes with the local driver: their scope, and Docker's options `type`, `device` and `o`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Mount, MountKind, NameError, check_name};
 use crate::Bytes;
@@ -89,6 +89,18 @@ impl DiskVolume<'_> {
         let dots = bytes.filter(|(_, byte)| *byte == b'.');
         dots.map(|(at, _)| (&self.name[..at], &self.name[at + 1..]))
     }
+}
+
+/// The group of some volumes: these, and all that have a common user with them, also through other volumes. `linked` is called once for
+/// each member, and names the volumes of its users.
+pub fn volume_group(mut open: Vec<String>, mut linked: impl FnMut(&str) -> Vec<String>) -> BTreeSet<String> {
+    let mut group = BTreeSet::new();
+    while let Some(name) = open.pop() {
+        if group.insert(name.clone()) {
+            open.extend(linked(&name));
+        }
+    }
+    group
 }
 
 impl Mount {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use model::object::RestoreSource;
-use model::spec::check_name;
+use model::object::{RestoreSource, Volume, WorkKind};
+use model::spec::{VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
 
 use super::volume_history::{BackupChoice, LATEST, SavedKind, SavedVolume, VolumeHistory, named_node};
@@ -12,6 +12,7 @@ use super::{Refusal, RefusalKind, level, volume_settings};
 use crate::state::State;
 use crate::upkeep::{Group, VolumeReports};
 use crate::volumes::host_name;
+use crate::volumes::users::Users;
 
 /// A request to give a volume earlier contents.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -260,15 +261,14 @@ pub fn restore_volume(
         }
     };
     let sources = BTreeMap::from_iter(sources.into_iter().map(|source| (receiver(&source), source)));
-    // The home of the original suits its services, and has read the folder with its backups.
-    let beside = state.volume(name).and_then(|volume| volume.home);
-    let beside = beside.filter(|home| is_new && group.check_node(*home).is_ok());
+    let node = line
+        .node
+        .or(named)
+        .or_else(|| node_beside_others(state, &group, name, is_new));
     if is_new || group.loss_of_home().is_some() {
         group.recall_backup(&sources, line.at);
     }
-    let (number, node) = group
-        .begin_restore(&sources, line.node.or(named).or(beside))
-        .map_err(not_now)?;
+    let (number, node) = group.begin_restore(&sources, node).map_err(not_now)?;
 
     let work = BegunWork {
         number,
@@ -289,6 +289,40 @@ pub fn restore_volume(
     }
     let (admitted, work) = begun(group, target, work);
     Ok((super::Admitted { warnings, ..admitted }, work))
+}
+
+/// The node for a restore without a live home, so that volumes which are restored one by one come together. `original` has the history.
+fn node_beside_others(state: &State, group: &Group<'_>, original: &str, is_new: bool) -> Option<NodeId> {
+    let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| !node.status.is_away());
+    if group.home().as_ref().is_some_and(is_up) {
+        return None;
+    }
+    let next_home = |v: &Volume| {
+        let target = v.upkeep.handover.as_ref().map(|handover| handover.target);
+        target.or(v.home.filter(|_| v.may_have_data)).filter(is_up)
+    };
+    let users = Users::of_specs(state);
+    let has_one_folder = |name: &str| state.volume(name).is_none_or(|v| v.scope == VolumeScope::Cluster);
+    let (mates, services) = users.group(state, &group.volumes()[0].name, |_| Vec::new(), has_one_folder);
+    let needed = mates.iter().find_map(|name| next_home(state.volume(name)?));
+    if needed.is_some() || !is_new {
+        return needed;
+    }
+    // Before the first deploy, no service tells which of the restored volumes belong together.
+    let restored = |v: &Volume| {
+        let ended = (v.upkeep.outcomes.iter()).map(|outcome| (outcome.number, outcome.kind));
+        let all = ended.chain(v.upkeep.handover.iter().map(|h| (h.number, h.kind)));
+        let (number, _) = all
+            .filter(|(_, kind)| *kind == WorkKind::Restore)
+            .max_by_key(|(number, _)| *number)?;
+        let is_idle = services.is_empty() && users.of_volume(state, &v.name).is_empty();
+        next_home(v).filter(|_| is_idle).map(|node| (number, node))
+    };
+    let last = state.volumes().filter_map(|v| restored(v)).max();
+    // The home of the original suits its services, and has read the folder with its backups.
+    let beside = state.volume(original).and_then(|volume| volume.home);
+    let mut liked = beside.into_iter().chain(last.map(|(_, node)| node));
+    liked.find(|node| group.check_node(*node).is_ok())
 }
 
 /// The warnings about the volumes of a group that a restore leaves out, and about a home that it leaves.

@@ -3,136 +3,93 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{Availability, Key, NodeState, Object, Service, SlotKey, Task, Volume};
-use model::spec::{BackupSpec, DiskVolume, Mount, OnDisconnect, Protection, ServiceMode, VolumeScope};
+use model::object::{Key, Object, Service, Volume};
+use model::spec::{BackupSpec, DiskVolume, OnDisconnect, Protection, VolumeScope};
 use model::units::format_duration;
-use model::{Bytes, ServiceId, template};
+use model::{Bytes, ServiceId};
 
 use super::{Admitted, Refusal, RefusalKind};
 use crate::routes::secret_named;
-use crate::schedule::{constraint, survey};
+use crate::schedule::survey;
 use crate::state::State;
 use crate::txn::Action;
+use crate::upkeep::{few_nodes, unfenced};
 use crate::volumes;
+use crate::volumes::users::{Users, VolumeUser};
 
 /// One mount of a volume that can have a home.
 struct VolumeUse<'a> {
     service: &'a Arc<Service>,
-    /// Name of the volume. The first slot stands for all slots with volumes of their own.
     name: String,
-    mount: &'a Mount,
     volume: DiskVolume<'a>,
+    protection: Option<&'a Protection>,
 }
 
-fn uses_of(service: &Arc<Service>) -> impl Iterator<Item = VolumeUse<'_>> {
-    service
-        .spec
-        .task
-        .container
-        .mounts
-        .iter()
-        .filter_map(move |mount| {
-            let volume = mount
-                .disk_volume()
-                .filter(|volume| !volume.is_named_by_node_or_task())?;
-            let mut name = volume.name.to_owned();
-            if name.contains("{{") {
-                let task = Task {
-                    service: service.id,
-                    service_name: service.spec.name.clone(),
-                    service_labels: service.spec.labels.clone().into(),
-                    slot: SlotKey::Replica(1),
-                    ..Task::default()
-                };
-                name = template::expand_without_node(&name, &task).ok()?;
-            }
-            Some(VolumeUse {
-                service,
+fn uses_of<'a>(state: &'a State, users: &'a [VolumeUser]) -> Vec<VolumeUse<'a>> {
+    let mut all = Vec::new();
+    for user in users {
+        for (name, mount) in user.volumes(state) {
+            all.extend(mount.disk_volume().map(|volume| VolumeUse {
+                service: &user.service,
                 name,
-                mount,
                 volume,
-            })
-        })
-}
-
-/// The mounts of the volume `name`, and of all volumes that common services connect with it.
-fn group_of<'a, 'b>(all: &'b [VolumeUse<'a>], name: &str) -> Vec<&'b VolumeUse<'a>> {
-    let (mut names, mut services) = (BTreeSet::from([name]), BTreeSet::new());
-    loop {
-        let known = (names.len(), services.len());
-        for one in all {
-            if names.contains(one.name.as_str()) || services.contains(&one.service.id) {
-                names.insert(&one.name);
-                services.insert(one.service.id);
-            }
-        }
-        if known == (names.len(), services.len()) {
-            return all
-                .iter()
-                .filter(|one| services.contains(&one.service.id))
-                .collect();
+                protection: state.protection_by(user.service.id, mount),
+            }));
         }
     }
+    all
+}
+
+/// The first slot of a service, which may have no task yet, and then all slots that it has.
+fn slots_of(service: &Arc<Service>) -> [VolumeUser; 2] {
+    [Some(1), None].map(|slot| VolumeUser {
+        service: service.clone(),
+        slot,
+    })
 }
 
 /// Checks the groups of volumes that the `services` of a request use. `after` contains the result of the whole request. Only a group
-/// with a changed service gets warnings.
+/// with a changed service gets warnings, and its first slot stands for the others.
 pub(super) fn check(
     before: &State,
     after: &State,
     services: &[ServiceId],
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
-    let named = Vec::from_iter(
-        services
-            .iter()
-            .filter_map(|id| after.service(*id))
-            .flat_map(uses_of),
-    );
-    let has_settings = |service: &Arc<Service>| {
-        service
-            .spec
-            .task
-            .container
-            .mounts
-            .iter()
-            .any(Mount::has_protection)
-    };
-    if named.is_empty()
-        || !(after.services().any(has_settings)
-            || after
-                .volumes()
-                .any(|v| v.upkeep.protection != Protection::default()))
-    {
+    if after.protecting_services().next().is_none() && !after.has_upkeep() {
         return Ok(());
     }
-    let all = Vec::from_iter(after.services().flat_map(uses_of));
-    let mut seen = BTreeSet::new();
-    for one in &named {
-        if seen.contains(one.name.as_str()) {
-            continue;
-        }
-        let group = group_of(&all, &one.name);
-        seen.extend(group.iter().map(|member| member.name.as_str()));
-        let settings = settings_of(after, &group)?;
-        for (name, protection) in &settings {
-            if protection.standby.is_some() || protection.backup.is_some() {
-                check_scope(after, name, &group)?;
+    let (all, mut seen) = (Users::of_specs(after), BTreeSet::new());
+    for slot in services
+        .iter()
+        .filter_map(|id| after.service(*id))
+        .flat_map(slots_of)
+    {
+        for (seed, _) in slot.volumes(after) {
+            if seen.contains(&seed) {
+                continue;
             }
-            if let Some(backup) = &protection.backup {
-                check_secret(after, name, backup)?;
+            let (names, users) = all.group(after, &seed, |_| Vec::new(), |_| true);
+            seen.extend(names);
+            let group = uses_of(after, &users);
+            let settings = settings_of(after, &group)?;
+            for (name, protection) in &settings {
+                if protection.standby.is_some() || protection.backup.is_some() {
+                    check_scope(after, name, &group)?;
+                }
+                if let Some(backup) = &protection.backup {
+                    check_secret(after, name, backup)?;
+                }
+                check_fenced(after, name, protection, &users)?;
             }
-        }
-        if let Some((name, _)) = settings.iter().find(|(_, protection)| protection.fails_over()) {
-            check_users_stop(name, &group)?;
-        }
-        let is_changed = |one: &&VolumeUse<'_>| {
-            before
-                .service(one.service.id)
-                .is_none_or(|old| old.spec.task != one.service.spec.task)
-        };
-        if group.iter().any(is_changed) {
-            warnings.extend(advice(after, &group, &settings));
+            let is_changed = |user: &VolumeUser| {
+                (before.service(user.service.id)).is_none_or(|old| old.spec.task != user.service.spec.task)
+            };
+            if slot.slot.is_some() && users.iter().any(is_changed) {
+                let mut new = advice(after, &users, &group, &settings);
+                new.retain(|text| !warnings.contains(text));
+                warnings.extend(new);
+            }
         }
     }
     Ok(())
@@ -141,11 +98,11 @@ pub(super) fn check(
 /// The settings of each volume of a group that has some: those of its mounts, or else those from `volume update`.
 fn settings_of<'a>(
     state: &State,
-    group: &[&'a VolumeUse<'_>],
+    group: &'a [VolumeUse<'_>],
 ) -> Result<BTreeMap<&'a str, Protection>, Refusal> {
     let mut given: BTreeMap<&str, (&str, Protection)> = BTreeMap::new();
     for one in group {
-        let Some(own) = one.mount.protection() else {
+        let Some(own) = one.protection else {
             continue;
         };
         let (name, service) = (&one.name, one.service.spec.name.as_str());
@@ -191,21 +148,16 @@ fn settings_of<'a>(
 }
 
 /// Refuses copies of a volume that has the scope `node`, or is about to get it.
-fn check_scope(state: &State, name: &str, group: &[&VolumeUse<'_>]) -> Result<(), Refusal> {
+fn check_scope(state: &State, name: &str, group: &[VolumeUse<'_>]) -> Result<(), Refusal> {
     let mounts = || group.iter().filter(|one| one.name == name);
-    let is_global = |one: &VolumeUse<'_>| {
-        matches!(
-            one.service.spec.mode,
-            ServiceMode::Global | ServiceMode::GlobalJob
-        )
-    };
-    let sharers = Vec::from_iter(
+    let mut sharers = Vec::from_iter(
         mounts()
             .filter(|one| !one.volume.is_named_by_slot())
             .map(|one| one.service),
     );
+    sharers.dedup_by_key(|service| service.id);
     let (why, way_out) = match (mounts().find_map(|one| one.volume.scope), state.volume(name)) {
-        _ if mounts().any(|one| one.volume.is_named_by_slot() && is_global(one)) => (
+        _ if mounts().any(|one| one.volume.is_named_by_slot() && one.service.spec.mode.is_global()) => (
             "a global service has no slots for its name",
             "Use a replicated service",
         ),
@@ -270,47 +222,36 @@ pub(super) fn check_secret_removal(state: &State, key: Key) -> Result<(), Refusa
     Err(Refusal::new(RefusalKind::InUse, why))
 }
 
-/// Refuses `failover: auto` for these volumes while a task of their groups would run on without the managers.
-pub(super) fn check_fenced(state: &State, names: &[impl AsRef<str>]) -> Result<(), Refusal> {
-    let all = Vec::from_iter(state.services().flat_map(uses_of));
-    let mut names = names.iter().map(AsRef::as_ref);
-    names.try_for_each(|name| check_users_stop(name, &group_of(&all, name)))
+/// Refuses `failover: auto` while a task of the group would run on without the managers.
+fn check_fenced(
+    state: &State,
+    name: &str,
+    protection: &Protection,
+    users: &[VolumeUser],
+) -> Result<(), Refusal> {
+    let why = protection.fails_over().then(|| unfenced(state, name, users));
+    why.flatten().map_or(Ok(()), |why| Err(Refusal::invalid(why)))
 }
 
-fn check_users_stop(name: &str, group: &[&VolumeUse<'_>]) -> Result<(), Refusal> {
-    let Some(one) = group
-        .iter()
-        .find(|one| one.service.spec.task.on_disconnect == OnDisconnect::Keep)
-    else {
-        return Ok(());
-    };
-    Err(Refusal::invalid(format!(
-        "volume {name} has failover auto, but service {} would write on to {} on a node that is cut off: give the service --on-disconnect stop-after=10s (deploy.on_disconnect.stop_after in a file), or use failover manual",
-        one.service.spec.name, one.name
-    )))
-}
-
-/// A warning if fewer nodes can run the services of a volume than its home and its standbys need.
-pub(super) fn few_nodes(state: &State, name: &str, protection: &Protection) -> Option<String> {
-    let copies = protection.standby?.copies as usize;
-    let all = Vec::from_iter(state.services().flat_map(uses_of));
-    let group = group_of(&all, name);
-    let fit = state.nodes().filter(|node| {
-        node.status.state != NodeState::Down
-            && node.spec.availability == Availability::Active
-            && group
-                .iter()
-                .all(|one| constraint::all_hold(node, &one.service.spec.task.placement.constraints))
-    });
-    let (fit, needed) = (fit.count(), copies + 1);
-    (fit < needed).then(|| format!(
-        "volume {name} needs {needed} nodes for its home and its standbys, but its tasks can run on {fit}: copies are missing until more nodes are active and satisfy the constraints"
-    ))
+/// Checks the settings of `volume update` against the services of the group. Returns a warning if nodes are missing for them.
+pub(super) fn check_update(
+    state: &State,
+    name: &str,
+    protection: &Protection,
+) -> Result<Option<String>, Refusal> {
+    let (_, users) = Users::of_specs(state).group(state, name, |_| Vec::new(), |_| true);
+    check_fenced(state, name, protection, &users)?;
+    Ok(few_nodes(state, name, protection, &users))
 }
 
 /// The effects of the settings of a group that a user may not expect.
-fn advice(state: &State, group: &[&VolumeUse<'_>], settings: &BTreeMap<&str, Protection>) -> Vec<String> {
-    let has_home = |one: &&&VolumeUse<'_>| {
+fn advice(
+    state: &State,
+    users: &[VolumeUser],
+    group: &[VolumeUse<'_>],
+    settings: &BTreeMap<&str, Protection>,
+) -> Vec<String> {
+    let has_home = |one: &&VolumeUse<'_>| {
         one.volume.scope.or(state.volume(&one.name).map(|v| v.scope)) != Some(VolumeScope::Node)
     };
     let names = BTreeSet::from_iter(group.iter().filter(has_home).map(|one| one.name.as_str()));
@@ -327,7 +268,8 @@ fn advice(state: &State, group: &[&VolumeUse<'_>], settings: &BTreeMap<&str, Pro
     let most = settings
         .iter()
         .max_by_key(|(_, protection)| protection.standby.map(|standby| standby.copies));
-    let mut all = Vec::from_iter(most.and_then(|(name, protection)| few_nodes(state, name, protection)));
+    let mut all =
+        Vec::from_iter(most.and_then(|(name, protection)| few_nodes(state, name, protection, users)));
     all.extend(without(|protection| protection.standby.is_some()).map(|(first, others)| {
         format!("volume {first} shares a service with {others}, so these get the same standbys, and the disk space for them")
     }));
@@ -335,7 +277,7 @@ fn advice(state: &State, group: &[&VolumeUse<'_>], settings: &BTreeMap<&str, Pro
         format!("volume {first} has backups, but they do not contain {others} of the same service: if the service needs that data too, give it a backup as well")
     }));
     if let Some((name, _)) = settings.iter().find(|(_, protection)| protection.fails_over()) {
-        let stop = |one: &&VolumeUse<'_>| match one.service.spec.task.on_disconnect {
+        let stop = |one: &VolumeUse<'_>| match one.service.spec.task.on_disconnect {
             OnDisconnect::StopAfter(after) => Some(format!(
                 "{} after {}",
                 one.service.spec.name,
@@ -363,7 +305,8 @@ pub fn check_sizes(
             continue;
         };
         let old = before.service(service.id).map(|old| &old.spec.task);
-        for one in uses_of(service) {
+        let slots = slots_of(service);
+        for one in uses_of(before, &slots) {
             let is_new = |size: &Bytes| {
                 old.is_none_or(|old| {
                     !volumes::on_disk(old).any(|v| (v.name, v.size) == (one.volume.name, Some(*size)))
@@ -372,16 +315,8 @@ pub fn check_sizes(
             let Some(size) = one.volume.size.filter(is_new) else {
                 continue;
             };
-            let of_slots = before
-                .tasks_of_service(service.id)
-                .flat_map(|task| volumes::of_task(task));
-            let of_slots = of_slots
-                .filter(|(_, v)| v.name == one.volume.name)
-                .map(|(name, _)| name);
-            let mut known = of_slots
-                .chain([one.name.clone()])
-                .filter_map(|name| before.volume(&name));
-            if let Some(volume) = known.find(|volume| volume.size != size && used(volume) > size) {
+            let known = before.volume(&one.name);
+            if let Some(volume) = known.filter(|volume| volume.size != size && used(volume) > size) {
                 return Err(Refusal::invalid(format!(
                     "service {} gives volume {} the size {size}, but its files take {}, so its tasks would stop: use a larger size, or delete files first",
                     service.spec.name,

@@ -380,17 +380,13 @@ pub fn update_volume(
     {
         volume_settings::check_secret(state, name, backup)?;
     }
-    if protection.fails_over() {
-        volume_settings::check_fenced(state, &group.names())?;
-    }
+    let few_nodes = volume_settings::check_update(state, name, &protection)?;
     let (mut admitted, _) = begun(group, name, BegunWork::default());
     admitted.warnings.extend(
         unset
             .into_iter()
             .map(|key| format!("volume {name} has no setting {key:.60} to remove")),
     );
-    admitted
-        .warnings
-        .extend(volume_settings::few_nodes(state, name, &protection));
+    admitted.warnings.extend(few_nodes);
     Ok(admitted)
 }

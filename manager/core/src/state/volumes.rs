@@ -1,11 +1,12 @@
-//! Indexes of the volumes that have upkeep. Plain volumes are in none of them, so that placing a task writes none.
+//! Indexes of the volumes that have upkeep, and of the settings that services give to them.
+//! Plain volumes are in none of them, so that placing a task writes none.
 
 use std::sync::Arc;
 
-use imbl::OrdSet;
-use model::object::{HandoverPhase, Volume, VolumeRole, WorkKind, WorkOutcome};
-use model::spec::Protection;
-use model::{NodeId, VolumeId};
+use imbl::{OrdMap, OrdSet};
+use model::object::{HandoverPhase, Service, Volume, VolumeRole, WorkKind, WorkOutcome};
+use model::spec::{Mount, Protection};
+use model::{NodeId, ServiceId, VolumeId};
 
 use super::{State, volume_id};
 
@@ -46,9 +47,22 @@ pub(super) struct UpkeepIndex {
     by_group: OrdSet<(VolumeId, VolumeId)>,
     by_node: OrdSet<(NodeId, VolumeId)>,
     closed: OrdSet<VolumeId>,
+    /// The settings in the labels of each service that has some, by the target of their mount.
+    given: OrdMap<ServiceId, Arc<[(String, Protection)]>>,
 }
 
 impl UpkeepIndex {
+    /// Translates the labels of a new spec, so that no plan reads them. Without a service, it forgets them.
+    pub(super) fn translate(&mut self, id: ServiceId, service: Option<&Service>) {
+        let mounts = service.iter().flat_map(|s| &s.spec.task.container.mounts);
+        let given = Vec::from_iter(mounts.filter_map(|m| m.protection().map(|own| (m.target.clone(), own))));
+        if !given.is_empty() {
+            self.given.insert(id, given.into());
+        } else if self.given.contains_key(&id) {
+            self.given.remove(&id);
+        }
+    }
+
     pub(super) fn replace(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
         let nodes = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
         if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
@@ -68,6 +82,24 @@ impl UpkeepIndex {
 }
 
 impl State {
+    /// The settings that a mount of a service gives to its volume.
+    pub(crate) fn protection_by(&self, service: ServiceId, mount: &Mount) -> Option<&Protection> {
+        let mut given = self.upkeep.given.get(&service)?.iter();
+        given
+            .find(|(target, _)| *target == mount.target)
+            .map(|(_, own)| own)
+    }
+
+    /// Whether a service gives settings to a volume.
+    pub(crate) fn protects(&self, service: ServiceId) -> bool {
+        self.upkeep.given.contains_key(&service)
+    }
+
+    /// The services that give settings to a volume.
+    pub(crate) fn protecting_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.upkeep.given.keys().filter_map(|id| self.service(*id))
+    }
+
     /// Whether any volume has upkeep.
     pub(crate) fn has_upkeep(&self) -> bool {
         !self.upkeep.by_group.is_empty()

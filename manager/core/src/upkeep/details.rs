@@ -214,6 +214,7 @@ impl Group<'_> {
                 ));
             }
         }
+        all.extend(self.ineffective_settings(volume));
         all
     }
 

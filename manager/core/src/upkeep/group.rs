@@ -1,6 +1,6 @@
 //! A group of volumes during one decision: its members, users and tasks, and what is known about its home.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -151,43 +151,38 @@ impl<'a> Group<'a> {
             has_upkeep(v) && *fixed.entry(v.group().to_owned()).or_insert_with(has_handover)
         };
         let is_seed_fixed = is_fixed(seed);
-        let (mut members, mut users, mut outsider) = (Vec::new(), BTreeMap::new(), None);
-        let (mut open, mut seen) = (vec![seed.clone()], BTreeSet::from([seed.name.clone()]));
-        while let Some(volume) = open.pop() {
-            let own = all_users.of_volume(state, &volume.name);
+        let member = |name: &str| {
+            let known = state.volume(name).filter(|_| name != seed.name);
+            known.map_or(seed, Arc::as_ref)
+        };
+        let is_idle = |name: &str| all_users.of_volume(state, name).is_empty();
+        let mates = |name: &str| {
             // Volumes without users stay together, so that their copies keep the same moments.
-            let is_idle = |v: &Volume| own.is_empty() && all_users.of_volume(state, &v.name).is_empty();
-            let mates = stored(&volume).filter(|other| is_seed_fixed || is_idle(other));
-            let mut linked: Vec<String> = mates.map(|other| other.name.clone()).collect();
-            for user in own {
-                users.entry((user.service.id, user.slot)).or_insert_with(|| {
-                    linked.extend(user.volumes(state).into_iter().map(|(name, _)| name));
-                    user
-                });
-            }
+            let kept =
+                stored(member(name)).filter(|other| is_seed_fixed || is_idle(name) && is_idle(&other.name));
+            let mut linked = Vec::from_iter(kept.map(|other| other.name.clone()));
             if let Some(home) = home {
-                linked.extend(all_users.linked_by_old_tasks(state, home, &volume.name));
+                linked.extend(all_users.linked_by_old_tasks(state, home, name));
             }
-            let new = linked.into_iter().filter(|name| seen.insert(name.clone()));
-            for other in new
-                .filter_map(|name| state.volume(&name))
-                .filter(|v| is_beside(v))
-            {
-                if is_seed_fixed && other.group() == seed.group() || !is_seed_fixed && !is_fixed(other) {
-                    open.push((**other).clone());
-                } else {
-                    outsider = Some(other.name.clone());
-                }
+            linked
+        };
+        let mut outsider = None;
+        let (names, users) = all_users.group(state, &seed.name, mates, |name| {
+            let Some(other) = state.volume(name).filter(|v| is_beside(v)) else {
+                return false;
+            };
+            let joins = is_seed_fixed && other.group() == seed.group() || !is_seed_fixed && !is_fixed(other);
+            if !joins {
+                outsider = Some(other.name.clone());
             }
-            members.push(volume);
-        }
-        members.sort_by(|a, b| a.name.cmp(&b.name));
+            joins
+        });
         Self {
             state,
             reports,
             now,
-            volumes: members,
-            users: users.into_values().collect(),
+            volumes: names.iter().map(|name| member(name).clone()).collect(),
+            users,
             outsider,
             wake: None,
             effects: Effects::default(),

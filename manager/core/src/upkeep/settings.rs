@@ -5,10 +5,14 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::cron;
-use model::object::Volume;
-use model::spec::{BackupSpec, Failover, Protection, StandbySpec, VolumeScope};
+use model::object::{Availability, NodeState, Volume};
+use model::spec::{BackupSpec, Failover, Mount, OnDisconnect, Protection, StandbySpec, VolumeScope};
 
 use super::group::Group;
+use crate::routes::secret_named;
+use crate::schedule::constraint;
+use crate::state::State;
+use crate::volumes::users::VolumeUser;
 
 /// The settings that all volumes of a group have in common: `standby` and `max_pause`.
 type SharedSettings = (Option<StandbySpec>, Option<Duration>);
@@ -45,14 +49,62 @@ fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timesta
     }
 }
 
-impl Group<'_> {
+/// Why the managers cannot fail over a volume with these users: a task would run on without them.
+pub(crate) fn unfenced(state: &State, name: &str, users: &[VolumeUser]) -> Option<String> {
+    let keeps = |user: &&VolumeUser| user.service.spec.task.on_disconnect == OnDisconnect::Keep;
+    let user = users.iter().find(keeps)?;
+    let (own, _) = user.volumes(state).into_iter().next()?;
+    Some(format!(
+        "volume {name} has failover auto, but service {} would write on to {own} on a node that is cut off: give the service --on-disconnect stop-after=10s (deploy.on_disconnect.stop_after in a file), or use failover manual",
+        user.service.spec.name
+    ))
+}
+
+/// A warning if fewer nodes can run the users of a volume than its home and its standbys need.
+pub(crate) fn few_nodes(
+    state: &State,
+    name: &str,
+    protection: &Protection,
+    users: &[VolumeUser],
+) -> Option<String> {
+    let needed = protection.standby?.copies as usize + 1;
+    let fit = state.nodes().filter(|node| {
+        node.status.state != NodeState::Down
+            && node.spec.availability == Availability::Active
+            && (users.iter())
+                .all(|user| constraint::all_hold(node, &user.service.spec.task.placement.constraints))
+    });
+    let fit = fit.take(needed).count();
+    (fit < needed).then(|| format!(
+        "volume {name} needs {needed} nodes for its home and its standbys, but its tasks can run on {fit}: copies are missing until more nodes are active and satisfy the constraints"
+    ))
+}
+
+impl<'a> Group<'a> {
+    /// The settings of a volume that cannot work, each with the way out. Rollbacks and removals can lead to them.
+    pub(super) fn ineffective_settings(&self, volume: &Volume) -> Vec<String> {
+        let (name, protection) = (&volume.name, &volume.upkeep.protection);
+        let mut all = Vec::new();
+        if let Some(BackupSpec { secret, .. }) = &protection.backup
+            && secret_named(self.state, secret).is_none()
+        {
+            all.push(format!(
+                "volume {name} gets no backups, because their secret {secret} is missing: create it, or deploy its stack"
+            ));
+        }
+        if protection.fails_over() {
+            all.extend(unfenced(self.state, name, &self.users));
+        }
+        all
+    }
+
     /// For each volume that a service uses: the settings of its mounts, if they have any.
-    fn settings_of_services(&self) -> BTreeMap<String, Option<Protection>> {
-        let mut all: BTreeMap<String, Option<Protection>> = BTreeMap::new();
-        for (name, mount) in self.users.iter().flat_map(|user| user.volumes(self.state)) {
-            let known = all.entry(name).or_default();
-            if known.is_none() {
-                *known = mount.protection();
+    fn settings_of_services(&self) -> BTreeMap<String, Option<&'a Protection>> {
+        let (state, mut all) = (self.state, BTreeMap::<String, Option<&Protection>>::new());
+        for user in &self.users {
+            for (name, mount) in user.volumes(state) {
+                let known = all.entry(name).or_default();
+                *known = known.or(state.protection_by(user.service.id, mount));
             }
         }
         all.retain(|name, _| self.volumes.binary_search_by(|v| v.name.cmp(name)).is_ok());
@@ -89,7 +141,7 @@ impl Group<'_> {
         }
         let has_ended = |v: &Volume| v.upkeep.is_set_by_services && used.get(&v.name) == Some(&None);
         let shared = if used.values().any(Option::is_some) || self.volumes.iter().any(has_ended) {
-            strictest(used.values().flatten())
+            strictest(used.values().flatten().copied())
         } else {
             strictest(self.volumes.iter().map(|v| &v.upkeep.protection))
         };
@@ -100,7 +152,7 @@ impl Group<'_> {
                 .filter(|own| own.is_some() || v.upkeep.is_set_by_services)
             {
                 v.upkeep.is_set_by_services = own.is_some();
-                set_backup(v, own.as_ref().and_then(|p| p.backup.clone()), calendar);
+                set_backup(v, own.and_then(|p| p.backup.clone()), calendar);
             }
             (v.upkeep.protection.standby, v.upkeep.protection.max_pause) = shared;
         });
@@ -115,8 +167,9 @@ impl Group<'_> {
         let changes_shared = shared != strictest(self.volumes.iter().map(|v| &v.upkeep.protection));
         for user in &self.users {
             let decides = |own: &String| own == name || changes_shared && self.names().contains(own);
+            let is_given = |mount: &Mount| self.state.protection_by(user.service.id, mount).is_some();
             let mut mounts = user.volumes(self.state).into_iter();
-            if let Some((own, _)) = mounts.find(|(own, mount)| mount.protection().is_some() && decides(own)) {
+            if let Some((own, _)) = mounts.find(|(own, mount)| is_given(mount) && decides(own)) {
                 return Err(format!(
                     "volume {name} is not updated: service {} sets the standbys and backups of volume {own}: change them in its stack file or its --mount",
                     user.service.spec.name

@@ -1,11 +1,11 @@
-//! Finds the services that use a volume, without a look at the tasks of other services.
+//! Finds the services that use a volume, and its group, without a look at the tasks of other services.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{Service, SlotKey, Task};
-use model::spec::{Mount, ServiceMode};
+use model::spec::{Mount, ServiceMode, volume_group};
 use model::task_state::DesiredState;
 use model::{NodeId, template};
 
@@ -25,7 +25,7 @@ impl VolumeUser {
     pub(crate) fn volumes(&self, state: &State) -> Vec<(String, &Mount)> {
         let mut all = Vec::new();
         for mount in &self.service.spec.task.container.mounts {
-            let Some(volume) = mount.disk_volume().filter(|v| !v.is_named_by_node_or_task()) else {
+            let Some(volume) = mount.disk_volume() else {
                 continue;
             };
             let slots = match self.slot {
@@ -55,17 +55,31 @@ pub(crate) struct Users {
     by_slot: Vec<(String, String, Arc<Service>)>,
     /// For the nodes that were asked for: the volumes of each unfinished task that its service does not describe any more.
     old_tasks: RefCell<BTreeMap<NodeId, Vec<Vec<String>>>>,
+    /// Whether slot 1 of each service counts, also without a task.
+    has_first_slots: bool,
 }
 
 impl Users {
     pub(crate) fn of(state: &State) -> Self {
-        let mut users = Self::default();
+        Self::new(state, false)
+    }
+
+    /// For the checks of specs, whose tasks may not exist yet: each service also has its first slot.
+    pub(crate) fn of_specs(state: &State) -> Self {
+        Self::new(state, true)
+    }
+
+    fn new(state: &State, has_first_slots: bool) -> Self {
+        let mut users = Self {
+            has_first_slots,
+            ..Self::default()
+        };
         for service in state.services() {
             for (name, _) in shared_by(service) {
                 users.shared.entry(name).or_default().push(service.clone());
             }
-            let is_replicated = !service.spec.mode.is_global();
-            for volume in on_disk(&service.spec.task).filter(|v| is_replicated && v.is_named_by_slot()) {
+            let has_slots = has_first_slots || !service.spec.mode.is_global();
+            for volume in on_disk(&service.spec.task).filter(|v| has_slots && v.is_named_by_slot()) {
                 let [one, two] = [1, 2].map(|n| name_in(service, n, volume.name).unwrap_or_default());
                 let common = one.chars().zip(two.chars()).take_while(|(a, b)| a == b);
                 let start = common.map(|(letter, _)| letter).collect();
@@ -101,6 +115,30 @@ impl Users {
             .collect()
     }
 
+    /// The names and the users of the group of `seed`. `mates` names further volumes that belong to a member, and `joins` says whether
+    /// a volume may become a member.
+    pub(crate) fn group(
+        &self,
+        state: &State,
+        seed: &str,
+        mates: impl Fn(&str) -> Vec<String>,
+        mut joins: impl FnMut(&str) -> bool,
+    ) -> (BTreeSet<String>, Vec<VolumeUser>) {
+        let mut users = BTreeMap::new();
+        let names = volume_group(vec![seed.to_owned()], |name| {
+            let mut linked = mates(name);
+            for user in self.of_volume(state, name) {
+                users.entry((user.service.id, user.slot)).or_insert_with(|| {
+                    linked.extend(user.volumes(state).into_iter().map(|(name, _)| name));
+                    user
+                });
+            }
+            linked.retain(|other| other != seed && joins(other));
+            linked
+        });
+        (names, users.into_values().collect())
+    }
+
     /// The users of a volume. A user may come more than once.
     pub(crate) fn of_volume(&self, state: &State, name: &str) -> Vec<VolumeUser> {
         let user = |service: &Arc<Service>, slot| VolumeUser {
@@ -114,7 +152,7 @@ impl Users {
             let mut numbers = (1..=rest.len()).map_while(|digits| rest.get(..digits)?.parse::<u32>().ok());
             let slot = numbers.find(|n| name_in(service, *n, template).is_some_and(|own| own == name));
             all.extend(
-                slot.filter(|n| has_slot(state, service, *n))
+                slot.filter(|n| self.has_first_slots && *n == 1 || has_slot(state, service, *n))
                     .map(|n| user(service, Some(n))),
             );
         }
@@ -123,17 +161,7 @@ impl Users {
 }
 
 fn name_in(service: &Service, slot: u32, name: &str) -> Option<String> {
-    if !name.contains("{{") {
-        return Some(name.to_owned());
-    }
-    let task = Task {
-        service: service.id,
-        service_name: service.spec.name.clone(),
-        service_labels: service.spec.labels.clone().into(),
-        slot: SlotKey::Replica(slot),
-        ..Task::default()
-    };
-    template::expand_without_node(name, &task).ok()
+    template::volume_name_in(name, service.id, &service.spec, slot)
 }
 
 /// The number of slots that a service has also while it has no task: it sleeps, or waits for its next run.

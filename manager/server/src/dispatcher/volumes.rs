@@ -50,10 +50,14 @@ impl ClusterVolumes {
         self.sessions.require_leadership().is_ok()
     }
 
-    /// Refuses a request that gives a volume a size below the use that its home has reported.
-    pub(crate) fn with_sizes_checked(&self, state: &State, admitted: Admitted) -> Result<Admitted, Refusal> {
+    /// Refuses a request that gives a volume a size below the use that its home has reported, and warns about each protection that the
+    /// request weakens. Every write and every preview of a user passes here.
+    pub(crate) fn reviewed(&self, state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
         let used = |volume: &Volume| Some(self.reports().get(volume.home?, &volume.name)?.used);
         admit::check_sizes(state, &admitted, |volume| used(volume).unwrap_or_default())?;
+        let mut weakened = upkeep::weakened(state, &admitted.txn);
+        weakened.retain(|text| !admitted.warnings.contains(text));
+        admitted.warnings.extend(weakened);
         Ok(admitted)
     }
 

@@ -193,9 +193,7 @@ impl Manager {
         let origin = Arc::new(origin);
         let (user, volumes) = (origin.clone(), cluster.dispatcher.volumes.clone());
         let written = cluster.writer.write_once(origin.id, move |state, now, ids| {
-            let admitted = user.decide(state, |state| {
-                volumes.with_sizes_checked(state, decide(state, now, ids)?)
-            })?;
+            let admitted = user.decide(state, |state| volumes.reviewed(state, decide(state, now, ids)?))?;
             let mut admitted = admitted.signed(&user.actor.name, now);
             if !admitted.txn.is_empty() {
                 let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());

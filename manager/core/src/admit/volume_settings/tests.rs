@@ -1,7 +1,10 @@
 //! Tests of the standbys and backups that services and stacks give to volumes.
 
 use model::Level;
-use model::spec::{MountKind, PROTECTION_LABEL_PREFIX, STOP_AFTER_MIN, SecretSpec, ServiceSpec, StackSpec};
+use model::spec::{
+    Mount, MountKind, PROTECTION_LABEL_PREFIX, STOP_AFTER_MIN, SecretSpec, ServiceMode, ServiceSpec,
+    StackSpec,
+};
 
 use super::*;
 use crate::admit;
@@ -227,5 +230,75 @@ fn a_new_size_below_the_use_is_refused() {
             is_refused,
             "{mount}"
         );
+    }
+}
+
+#[test]
+fn the_volume_of_each_slot_needs_stop_after_for_failover_auto() {
+    let sim = running(vec![several(service("web", &["data-{{.Task.Slot}}"]))]);
+    let auto = BTreeMap::from([("standby.failover".to_owned(), "auto".to_owned())]);
+    for name in ["data-1", "data-2"] {
+        let refusal = admit::update_volume(&sim.state, &sim.reports, name, &auto, sim.now).unwrap_err();
+        let wanted = format!("service web would write on to {name}");
+        assert!(refusal.to_string().contains(&wanted), "{refusal}");
+    }
+}
+
+#[test]
+fn each_request_that_weakens_a_protection_says_so() {
+    let said = |sim: &Sim, made: Result<Admitted, Refusal>| {
+        crate::upkeep::weakened(&sim.state, &made.unwrap().txn).join("\n")
+    };
+    let backup = |more: &str| format!("{BACKUP} {more}");
+    let standby = |more: &str| format!("data standby.copies=1 {more}");
+    for (old, new, wanted) in [
+        (backup(""), "data".to_owned(), "volume data: its backups end"),
+        (backup(""), backup("standby.copies=1"), ""),
+        (backup(""), backup("backup.to=/c"), "at another place"),
+        (backup(""), backup("backup.keep.last=9"), "keeps fewer"),
+        (
+            backup("backup.keep.last=9"),
+            backup("backup.keep.last=2"),
+            "keeps fewer",
+        ),
+        (backup("backup.keep.last=9"), backup(""), ""),
+        (backup("backup.schedule=@daily"), backup(""), "no schedule"),
+        (standby(""), "data".to_owned(), "its standbys end"),
+        (standby("standby.copies=2"), standby(""), "from 2 to 1"),
+        (standby(""), standby("standby.interval=1h"), "a round only every"),
+        (standby("standby.failover=auto"), standby(""), "failover ends"),
+    ] {
+        let mut sim = running(vec![fenced(service("web", &[&old]))]);
+        let made = deploy(&mut sim, vec![fenced(service("web", &[&new]))], Some("one"));
+        let text = said(&sim, made);
+        assert!(
+            text.contains(wanted) && text.is_empty() == wanted.is_empty(),
+            "{old} to {new}: {text}"
+        );
+    }
+    let mut sim = running(vec![service("web", &["data"])]);
+    let made = deploy(
+        &mut sim,
+        vec![service("web", &[&backup("standby.copies=1")])],
+        Some("one"),
+    );
+    sim.admit(made);
+    sim.run(10);
+    let (state, home) = (&sim.state, sim.state.volume("data").unwrap().home.unwrap());
+    let home = [volumes::host_name(state, home)];
+    for (made, wanted) in [
+        (
+            admit::rollback_service(state, "web", None, None, sim.now),
+            "its backups end",
+        ),
+        (
+            admit::remove_stacks(state, &["shop".into()]),
+            "their secret key is missing",
+        ),
+        (admit::remove_nodes(state, &home, true), "so its tasks wait"),
+        (admit::remove_nodes(state, &home, true), "needs 2 nodes"),
+    ] {
+        let text = said(&sim, made);
+        assert!(text.contains(wanted), "{wanted}: {text}");
     }
 }

@@ -210,6 +210,16 @@ fn a_restore_takes_one_moment_of_the_group() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn volumes_that_are_restored_one_by_one_get_one_home() {
+    let mut hosts = with_backups();
+    carry_out(&mut hosts, "restore one latest from=/b secret=key node=n3 | one:b1");
+    check(&hosts, &[("restore two latest from=/b secret=key | two:b1", "ok two b1 on 3")]);
+    hosts.add(service("other", 0, &["one", "two"]));
+    check(&hosts, &[("restore data b1 to=two | data:b1", "ok two b1 on 3")]);
+}
+
+#[test]
 fn a_cancelled_backup_is_not_tried_again_before_its_time() {
     let mut hosts = with_backups();
     carry_out(&mut hosts, "update data backup.schedule=@daily");

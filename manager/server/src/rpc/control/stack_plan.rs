@@ -63,9 +63,9 @@ impl ControlRpc {
             let sight = Sight::new(&state, &rights);
             sight.require(Role::Deploy, Some(&asked.namespace))?;
             let admitted = match decide {
-                Some(mut decide) => origin.decide(&state, |state| {
-                    volumes.with_sizes_checked(state, decide(state, now, ids)?)
-                })?,
+                Some(mut decide) => {
+                    origin.decide(&state, |state| volumes.reviewed(state, decide(state, now, ids)?))?
+                }
                 None => Admitted::default(),
             };
             let mut plan = match request.survive {
