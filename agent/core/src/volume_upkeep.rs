@@ -100,7 +100,7 @@ pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timest
         // A report without a seal lets the managers end the duty, so no report may confirm the new duties before the seal has ended.
         (Seal { number, .. }, wanted) => matches!(wanted, Seal { number: own, .. } if own == *number),
         (Round { .. } | Checksum(_) | Pull(_) | FetchImages { .. }, wanted) => *step == wanted,
-        (Restore { .. } | SaveSnapshot { .. }, wanted) => *step == wanted,
+        (TakeStock { .. } | Restore { .. } | SaveSnapshot { .. }, wanted) => *step == wanted,
         (BackUp { .. }, _) => next_backup(group).as_ref() == Some(step),
         (LendMirrors { .. } | ReturnMirror(..) | DropLentMirror(..), _) => true,
         (

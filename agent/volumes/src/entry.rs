@@ -133,9 +133,12 @@ impl Entry {
     }
 }
 
-/// Whether an extended attribute belongs to the file, and not to the host or its file system.
+/// Whether an extended attribute belongs to the file, and not to the host or its file system. XFS shows each ACL under a second name,
+/// and the removal of that name removes the ACL.
 pub(crate) fn is_portable(name: &[u8]) -> bool {
-    !matches!(name, b"security.selinux" | b"security.ima" | b"security.evm") && !name.starts_with(b"btrfs.")
+    !matches!(name, b"security.selinux" | b"security.ima" | b"security.evm")
+        && !name.starts_with(b"btrfs.")
+        && !name.starts_with(b"trusted.SGI_ACL_")
 }
 
 fn is_valid_path(path: &[u8]) -> bool {

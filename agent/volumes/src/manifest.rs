@@ -14,7 +14,7 @@ use prost::Message;
 use rustix::fs::{Mode, OFlags};
 
 use crate::blocks::{BLOCK, Hash, UNKNOWN, ZERO, block_length, segment_hash, segment_length};
-use crate::entry::{Entry, FolderTotals, order};
+use crate::entry::{Entry, FolderTotals, is_portable, order};
 use crate::error::{Attempt, Result};
 
 /// Maximum bytes of one record. That is enough for a file with 1.5 TiB of data.
@@ -438,6 +438,15 @@ impl FolderManifest {
 
     /// The same manifest in new files in `folder`.
     pub(crate) fn duplicate(&self, folder: &Path) -> Result<Self> {
+        self.rewrite(folder, |_| {})
+    }
+
+    /// The manifest of a mirror as one of its live folder, in new files in `folder`.
+    pub(crate) fn of_live_folder(&self, folder: &Path) -> Result<Self> {
+        self.rewrite(folder, |note| note.stamp = note.live_stamp.take())
+    }
+
+    fn rewrite(&self, folder: &Path, change: fn(&mut LocalNote)) -> Result<Self> {
         let mut writer = ManifestWriter::new(HashFile::create(folder)?)?;
         let mut reader = self.read();
         while let Some(mut record) = reader.next()? {
@@ -448,6 +457,7 @@ impl FolderManifest {
                 offsets.push(writer.hashes.store(number, &blocks, None)?.offset);
             }
             record.note.offsets = offsets;
+            change(&mut record.note);
             writer.push(&record)?;
         }
         writer.finish()
@@ -465,9 +475,11 @@ impl ManifestReader {
         if self.ahead.is_some() {
             return Ok(self.ahead.take());
         }
-        let Some(entry) = self.entries.next()? else {
+        let Some(mut entry) = self.entries.next::<Entry>()? else {
             return Ok(None);
         };
+        // Earlier releases have stored the second names of ACLs on XFS.
+        entry.attributes.retain(|attribute| is_portable(&attribute.name));
         Ok(Some(ManifestRecord {
             entry,
             note: self.notes.next()?.unwrap_or_default(),

@@ -24,6 +24,8 @@ use crate::walk::{FolderUse, FolderWalk, FoundFile};
 const LIVE_PASSES_MAX: usize = 4;
 /// After a pass that wrote more bytes, the mirror is synced. Otherwise the kernel might slow down the writes in the pause.
 const DIRTY_MAX: u64 = 64 << 20;
+/// A pause reads a file with at most so many bytes of holes and new data to its end. On ZFS, a search for holes waits for a sync.
+const UNSEARCHED_MAX: u64 = 64 << 20;
 
 /// Pauses the writers of a group of folders.
 pub trait Freezer {
@@ -262,7 +264,12 @@ impl<'a> MirrorPass<'a> {
         manifest: &FolderManifest,
     ) -> Result<ManifestRecord> {
         let (size, path) = (from.entry.size, &from.entry.path);
-        let mut segments = segments_with_data(&from.file, size).at("read", &live.path, path)?;
+        let unknown = size.saturating_sub(old.map_or(0, |old| old.entry.data_bytes()));
+        let mut segments: Vec<u64> = if self.pause.is_some() && unknown <= UNSEARCHED_MAX {
+            (0..size.div_ceil(SEGMENT)).collect()
+        } else {
+            segments_with_data(&from.file, size).at("read", &live.path, path)?
+        };
         segments.extend(
             old.iter()
                 .flat_map(|old| old.entry.segments())

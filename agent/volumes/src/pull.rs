@@ -117,7 +117,9 @@ impl Replica {
             self.remove_journal()?;
             let is_new = self.state.status.whole.as_ref() != Some(wanted);
             self.save(None, |state| state.status.staged = is_new.then(|| wanted.clone()))?;
-            return Ok(report(&fetcher, have.totals));
+            let totals = have.totals;
+            self.surveyed = is_new.then_some(have);
+            return Ok(report(&fetcher, totals));
         }
         let (want, totals) = fetcher.entries(&have)?;
         if wanted.checksum != want.checksum.to_string() {
@@ -131,6 +133,7 @@ impl Replica {
         crash::point("volume.stage.before_mark");
         self.save(None, |state| state.status.staged = Some(wanted.clone()))?;
         crash::point("volume.stage.after_mark");
+        self.surveyed = Some(have);
         Ok(report(&fetcher, totals))
     }
 

@@ -40,6 +40,8 @@ pub struct Replica {
     /// As it is on disk.
     pub(crate) state: ReplicaState,
     pub(crate) unsynced: Unsynced,
+    /// The result of a survey that has just ended. It saves the next operation its own.
+    pub(crate) surveyed: Option<FolderManifest>,
 }
 
 fn now_ms() -> u64 {
@@ -99,6 +101,7 @@ impl Replica {
             folder: folder.to_owned(),
             state,
             unsynced,
+            surveyed: None,
         })
     }
 
@@ -152,6 +155,28 @@ impl Replica {
         } else {
             self.verify(progress)
         }
+    }
+
+    /// [`Self::prove`] for a replica that need not be whole. Afterwards its manifest is true, so the next pull mends all damage.
+    ///
+    /// # Errors
+    /// [`CopyError::Damaged`] if the replica was whole until now; [`CopyError::Io`].
+    pub fn take_stock(&mut self, progress: &CopyProgress) -> Result<()> {
+        self.finish_applying(progress)?;
+        match self.prove(progress) {
+            Err(CopyError::NotWhole) => self.survey(true, progress).map(drop),
+            proven => proven.map(drop),
+        }
+    }
+
+    /// Looks for changes by others in advance, so that the next operation need not. That one should follow soon.
+    ///
+    /// # Errors
+    /// [`CopyError::Io`].
+    pub fn look_ahead(&mut self, progress: &CopyProgress) -> Result<()> {
+        self.finish_applying(progress)?;
+        self.surveyed = Some(self.survey(false, progress)?);
+        Ok(())
     }
 
     /// A time in the future comes from a wrong clock, and proves nothing.
@@ -264,25 +289,29 @@ impl Replica {
     /// Returns the manifest of the files as they are. If somebody has changed them, the replica is not whole any more.
     pub(crate) fn survey(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<FolderManifest> {
         let is_marked = exists(&self.folder.join(DAMAGE_MARK))?;
+        let reads_all = reads_all || is_marked;
+        if let Some(manifest) = self.surveyed.take().filter(|_| !reads_all) {
+            return Ok(manifest);
+        }
         let stored = self.state.read_manifest(&self.folder);
         let is_trusted = stored.is_some() && !is_marked;
         let last = stored.map_or_else(|| FolderManifest::empty(&self.folder), Ok)?;
-        let reads_all = reads_all || is_marked;
         let found = scan(&self.tree()?, &last, FolderUse::Private, reads_all, progress)?;
         if is_trusted && checksums(&found) == checksums(&last) {
             return Ok(last);
         }
-        let is_changed = self
-            .state
-            .manifest
-            .as_ref()
-            .is_none_or(|[entries, _]| *entries != found.checksum());
+        // A manifest of an earlier release may have attributes that do not count any more. Its duplicate lacks them.
+        let is_changed = !self.state.has_entries_of(&found)
+            && (self.state.status.whole.is_none()
+                || last.duplicate(&self.folder)?.checksum() != found.checksum());
         self.unsynced.is_everything |= is_changed && found.totals.entries > 0;
         self.save(Some(&found), |state| {
             if is_changed {
                 (state.status.whole, state.status.staged) = (None, None);
                 state.status.proven_at_ms = None;
                 state.unsynced_in = Some(boot().to_owned());
+            } else if let Some(whole) = &mut state.status.whole {
+                whole.checksum = found.checksum();
             }
         })?;
         remove_file(&self.folder, DAMAGE_MARK)?;
@@ -310,7 +339,10 @@ impl Replica {
     ) -> Result<()> {
         let tree = self.tree()?;
         if let Some((_, expected)) = whole {
-            manifest = scan(&tree, &manifest, FolderUse::Private, false, progress)?;
+            // The survey before the patch has found the stored entries.
+            if !self.state.has_entries_of(&manifest) {
+                manifest = scan(&tree, &manifest, FolderUse::Private, false, progress)?;
+            }
             if manifest.entries.checksum != expected.checksum {
                 let path = below(&tree.path, &first_difference(&manifest.entries, expected)?);
                 return Err(CopyError::Damaged(format!(

@@ -18,7 +18,7 @@ use crate::manifest::{FolderManifest, ManifestPage, ManifestRecord};
 use crate::progress::CopyProgress;
 use crate::refine::leave_out_known_pages;
 use crate::scan::scan;
-use crate::state::{DAMAGE_MARK, ReplicaState};
+use crate::state::{DAMAGE_MARK, ReplicaState, boot};
 use crate::tree::{self, FileTree};
 use crate::walk::FolderUse;
 use crate::wire::{
@@ -28,6 +28,8 @@ use crate::wire::{
 
 /// Decoded pages that a source keeps. The page of a large file is needed for each of its segments.
 const CACHED_PAGES: usize = 4;
+/// A file system in memory. It gets the manifests of a folder whose disk is full: about 150 bytes for a name, and 2 MB for 1 GB.
+const SCRATCH_IN_MEMORY: &str = "/dev/shm";
 
 /// The kinds of folders that are served.
 pub(crate) enum Served {
@@ -280,13 +282,42 @@ pub struct FolderScanner {
 }
 
 impl FolderScanner {
-    /// `scratch` is an existing folder on the same file system, outside `folder`. It only gets files without a name.
+    /// `scratch` is an existing folder on the same file system, outside `folder`. It only gets files without a name. If it is full,
+    /// they are kept in memory.
     pub fn new(folder: &Path, scratch: &Path) -> Self {
         Self {
             folder: folder.to_owned(),
             scratch: scratch.to_owned(),
             last: None,
             is_stale: Arc::default(),
+        }
+    }
+
+    /// Before the first scan: takes the hashes that the mirror in the folder `mirror` has of the live files. The scan then reads only the
+    /// files that have changed since the last renewal. A mirror that is missing, damaged or from another boot teaches nothing.
+    pub fn learn_from(&mut self, mirror: &Path) {
+        let state = ReplicaState::read(mirror).ok().flatten();
+        let state = state.filter(|state| state.renewed_in.as_deref() == Some(boot()));
+        if let Some(known) = state.and_then(|state| state.read_manifest(mirror)) {
+            let learned = self.with_room(|scanner| known.of_live_folder(&scanner.scratch));
+            self.last = learned.ok();
+        }
+    }
+
+    /// Repeats `work` with the manifests in memory, if the disk has no space for them.
+    fn with_room(&mut self, work: impl Fn(&Self) -> Result<FolderManifest>) -> Result<FolderManifest> {
+        let memory = Path::new(SCRATCH_IN_MEMORY);
+        match work(self) {
+            Err(CopyError::DiskFull { .. }) if self.scratch != memory => {
+                self.last = self
+                    .last
+                    .as_ref()
+                    .map(|last| last.duplicate(memory))
+                    .transpose()?;
+                memory.clone_into(&mut self.scratch);
+                work(self)
+            }
+            done => done,
         }
     }
 
@@ -316,13 +347,15 @@ impl FolderScanner {
         if self.is_stale.swap(false, Ordering::SeqCst) {
             self.last = None;
         }
-        let last = match &self.last {
-            Some(last) if usage == FolderUse::Live => last.clone().compacted()?,
-            Some(last) => last.clone(),
-            None => FolderManifest::empty(&self.scratch)?,
-        };
         let tree = FileTree::open(&self.folder)?;
-        let manifest = scan(&tree, &last, usage, false, progress)?;
+        let manifest = self.with_room(|scanner| {
+            let last = match &scanner.last {
+                Some(last) if usage == FolderUse::Live => last.clone().compacted()?,
+                Some(last) => last.clone(),
+                None => FolderManifest::empty(&scanner.scratch)?,
+            };
+            scan(&tree, &last, usage, false, progress)
+        })?;
         self.last = Some(manifest.clone());
         CopySource::new(tree, manifest, kind)
     }

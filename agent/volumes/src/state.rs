@@ -117,6 +117,11 @@ impl ReplicaState {
             .at("write", &path, b"")
     }
 
+    /// Whether the stored manifest has the same entries.
+    pub(crate) fn has_entries_of(&self, manifest: &FolderManifest) -> bool {
+        (self.manifest.as_ref()).is_some_and(|[entries, _]| *entries == manifest.checksum())
+    }
+
     /// `None`: the manifest is missing or damaged.
     pub(crate) fn read_manifest(&self, folder: &Path) -> Option<FolderManifest> {
         let open = |part| {

@@ -10,6 +10,7 @@ mod series;
 
 use std::fs;
 use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use files::{AfterPowerCut, sync_parent};
@@ -23,6 +24,8 @@ pub(crate) use series::{RecordSeries, SeriesFile};
 
 /// Maximum size of a record in bytes. The largest one has the assignments of a node, with all their configs.
 const SIZE_MAX: usize = 64 << 20;
+/// Bytes that a disk writes wholly or not at all.
+const SECTOR: usize = 512;
 /// Number of hexadecimal digits of a checksum (CRC-32).
 const DIGITS: usize = 8;
 /// The bytes before the checksum of a JSON record.
@@ -52,9 +55,31 @@ pub(crate) type Stored<T> = Result<Option<T>, DamagedRecord>;
 
 /// Writes a struct with at least one field as a JSON record.
 pub(crate) fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    let object = serde_json::to_vec(value)?;
+    replace(path, &seal_json(&serde_json::to_vec(value)?), true)
+}
+
+/// As [`write_json`], for a small record that must also change on a full disk. It fills one sector, which is overwritten in place then.
+pub(crate) fn write_sector(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    let mut object = serde_json::to_vec(value)?;
+    let padding = SECTOR.saturating_sub(seal_json(&object).len());
+    object.resize(object.len() + padding, b' ');
+    let content = seal_json(&object);
+    let fits = || content.len() == SECTOR && path.metadata().is_ok_and(|old| old.len() <= SECTOR as u64);
+    match replace(path, &content, true) {
+        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) && fits() => {
+            in_place(|| {
+                let file = fs::File::options().write(true).open(path)?;
+                file.write_all_at(&content, 0)?;
+                file.sync_all()
+            })
+        }
+        written => written,
+    }
+}
+
+fn seal_json(object: &[u8]) -> Vec<u8> {
     let fields = object.get(1..).unwrap_or_default();
-    replace(path, &seal(JSON_MARK, &[b"\",", fields].concat()), true)
+    seal(JSON_MARK, &[b"\",", fields].concat())
 }
 
 /// Reads a JSON record.
@@ -194,7 +219,6 @@ fn replace(path: &Path, content: &[u8], is_synced: bool) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;
-    use std::os::unix::fs::FileExt;
 
     use agent_core::single::{Phase, Record};
     use proto::host::ContainerConfig;
@@ -249,6 +273,9 @@ mod tests {
         write_json(&path, &state()).unwrap();
         assert_eq!(read_json(&path), Ok(Some(state())));
         all_damage_is_named(&path, 0, read_json::<Record>);
+        write_sector(&path, &state()).unwrap();
+        assert_eq!(read_json(&path), Ok(Some(state())));
+        assert_eq!(fs::read(&path).unwrap().len(), SECTOR);
         write_message(&path, &config()).unwrap();
         assert_eq!(read_message(&path), Ok(Some(config())));
         all_damage_is_named(&path, 0, read_message::<ContainerConfig>);

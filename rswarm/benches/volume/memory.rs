@@ -1,10 +1,11 @@
-//! The peak memory of the daemons while they copy 10 GB, or a million files.
+//! The peak memory of the daemons while they copy 10 GB or a million files, and the time of a move to their standby beside `find`.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
-use crate::site::{Site, VOLUME, scaled, seconds};
+use crate::site::{Site, VOLUME, run, scaled, seconds};
 
 /// Data that neither compresses nor repeats.
 fn fill_with_bytes(folder: &Path) {
@@ -88,8 +89,25 @@ pub(crate) fn measure(site: &Site, part: &str, with_backup: bool) {
         });
         site.note(&format!("{part}_backup_mib"), most);
     }
+    // Otherwise the move reads all bytes of the standby first.
+    site.ok(&format!("volume verify {VOLUME}"));
+    let standby = site.bed.host(site.other()).data().join("volumes").join(VOLUME);
+    let find = |folder: &Path| {
+        let mut command = Command::new("find");
+        command
+            .arg(folder)
+            .args(["-printf", "%s %T@ %C@\\n"])
+            .stdout(Stdio::null());
+        seconds(|| drop(run(&mut command)))
+    };
+    let found = find(&site.folder("_data")) + find(&standby.join("copy/files"));
     let line = format!("volume move {VOLUME} h{}", site.other());
-    site.note(&format!("{part}_move_s"), seconds(|| drop(site.ok(&line))));
+    site.compare(
+        &format!("{part}_move_s"),
+        seconds(|| drop(site.ok(&line))),
+        "find",
+        found,
+    );
     for (role, pid) in ["sender", "receiver"].into_iter().zip(daemons) {
         site.note(&format!("{part}_{role}_mib"), peak(&pid.to_string()).unwrap());
     }

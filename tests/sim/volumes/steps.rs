@@ -125,6 +125,7 @@ impl Cluster {
             }
             FetchImages { .. } if part == 0 => StepProgress::GoesOn,
             FetchImages { .. } => DONE,
+            TakeStock { .. } => DONE,
             Restore {
                 volume,
                 number,

@@ -56,7 +56,9 @@ pub(super) struct LastRound {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Transfer {
     number: u64,
-    passes: u32,
+    /// When the copies from before the handover were compared with their manifests.
+    pub(super) stock_taken_at: Option<Timestamp>,
+    pub(super) passes: u32,
     last_pass: Bytes,
     pub(super) received: Bytes,
     /// Whether the live passes have stopped shrinking.
@@ -73,6 +75,7 @@ fn subject(step: &VolumeStep) -> u64 {
             after_work: number, ..
         }
         | FetchImages { number, .. }
+        | TakeStock { number, .. }
         | Restore { number, .. }
         | SaveSnapshot { number, .. }
         | LendMirrors { number, .. }
@@ -104,7 +107,10 @@ impl UpkeepMemory {
                 self.succeeded(step, success, now);
             }
             Err(failure) => {
-                if let VolumeStep::BackUp { volume, number, .. } = step {
+                // A damaged mirror is made anew, and gets one more attempt.
+                if let VolumeStep::BackUp { volume, number, .. } = step
+                    && (!failure.is_transient || self.setback(step).is_some())
+                {
                     // The other volumes of the group have repositories of their own.
                     return self.conclude(volume, failed(*number, failure.why));
                 }
@@ -151,6 +157,7 @@ impl UpkeepMemory {
                 }
                 PullSource::Sealed(number) => self.receive(number, bytes).has_sealed = pulled.is_some(),
             },
+            TakeStock { number, .. } => self.receive(*number, bytes).stock_taken_at = Some(now),
             Restore { number, .. } => _ = self.receive(*number, bytes),
             FetchImages { .. } => self.fetched = Some(step.clone()),
             Seal { .. } => drop(self.setbacks.remove(Checksum(Vec::new()).name())),

@@ -7,7 +7,7 @@ use model::object::{Handover, HandoverPhase, WorkKind};
 
 use super::choice::Choice;
 use super::folders::mounted;
-use super::group::{GroupMember, VolumeGroup, common_time};
+use super::group::{GroupMember, VolumeGroup, common_time, names};
 use super::local::DataFolder;
 use super::step::{PullRequest, PullSource, VolumeStep};
 
@@ -107,12 +107,19 @@ fn preparation(
         });
         return steps.next().unwrap_or(Preparation::Done);
     }
-    let limit = handover.began_at + ROUND_PATIENCE;
+    let transfer = group.memory.transfer(number);
+    // A live pass checks each block that it writes. Older files may have rotted.
+    let has_begun = transfer.stock_taken_at.is_some() || transfer.passes > 0;
+    let mut old = members.to_vec();
+    old.retain(|member| member.local.copy.has_files);
+    if handover.phase == HandoverPhase::Copying && !has_begun && !old.is_empty() {
+        let volumes = names(&old);
+        return Preparation::Step(VolumeStep::TakeStock { volumes, number }, ATTEMPTS);
+    }
+    let limit = transfer.stock_taken_at.unwrap_or(handover.began_at) + ROUND_PATIENCE;
     match standby_time(group, members) {
         Some(at) if at < handover.began_at && now < limit => Preparation::Moment(limit),
-        None if !group.memory.transfer(number).has_settled => {
-            Preparation::Step(pull(members, PullSource::Live(number)), ATTEMPTS)
-        }
+        None if !transfer.has_settled => Preparation::Step(pull(members, PullSource::Live(number)), ATTEMPTS),
         Some(_) | None => Preparation::Done,
     }
 }

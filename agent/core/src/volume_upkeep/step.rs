@@ -80,6 +80,14 @@ pub enum VolumeStep {
         /// Number of the handover; 0: the node fetches them as a standby.
         number: u64,
     },
+    /// Compare the bytes of the copies with their manifests, unless that was done lately. Damage is no failure: the copy is not whole
+    /// afterwards, and the next pull mends it.
+    TakeStock {
+        /// The volumes that have a copy.
+        volumes: Vec<String>,
+        /// Number of the move.
+        number: u64,
+    },
     /// Fill the folder of a restore from its beginning, and mark it as whole. The duty has the secret of a backup.
     Restore {
         /// The volume.
@@ -210,6 +218,7 @@ impl VolumeStep {
             Self::Round { .. } => ROUND,
             Self::Pull(_) => "pull",
             Self::FetchImages { .. } => "fetch images",
+            Self::TakeStock { .. } => "take stock",
             Self::Restore { .. } => "restore",
             Self::SaveSnapshot { .. } => "save snapshot",
             Self::LendMirrors { .. } => "lend mirrors",

@@ -432,7 +432,8 @@ fn a_home_seals_for_a_handover_until_it_has_ended() {
 fn a_target_is_prepared_when_more_copying_gains_nothing() {
     let target = || node(PEER).moves(ME, Copying);
     let shrinking = |passes| (0..passes).fold(target(), |node, pass| node.does(1 << (20 - pass)));
-    let near = |seconds| standby().copy(2, seconds).moves(ME, Copying);
+    let unread = |seconds| standby().copy(2, seconds).moves(ME, Copying);
+    let near = |seconds| unread(seconds).does(0);
     let restore = || {
         node(PEER)
             .place(DataFolder::Stray)
@@ -449,9 +450,12 @@ fn a_target_is_prepared_when_more_copying_gains_nothing() {
         ("have a limit", shrinking(PASSES_MAX), REST, true),
         ("a bad network", target().fails_often(TRANSIENT_ATTEMPTS_MAX - 1, true), "Live", false),
         ("has one too", target().fails_often(TRANSIENT_ATTEMPTS_MAX, true), "Conclude", false),
+        ("a standby reads its bytes first", unread(95).later(600), "TakeStock { volumes: [a, b]", false),
+        ("so does a former home", target().second(|n| n.copy(1, 50)), "TakeStock { volumes: [b]", false),
+        ("a damaged standby is mended", near(95).second(|n| n.disk(|l| l.copy.whole = None)), "Live(90000)", false),
         ("a standby stays whole", near(80), "Mirror(Some(80000ms))", false),
         ("and has a new moment", near(95), "Mirror", true),
-        ("or has waited long enough", near(80).later(20), "Mirror", true),
+        ("or has waited long enough", near(80).later(30), "Mirror", true),
         ("stray files", target().does(1).place(DataFolder::Stray), "Conclude…volume rm a", false),
         ("the last pass", node(PEER).moves(ME, Finishing), "Sealed(90000)", false),
         ("once", near(95).moves(ME, Finishing).does(1), REST, true),
@@ -533,6 +537,11 @@ fn a_backup_holds_up_no_other_work_and_gives_its_mirrors_back() {
     let full = kept().later(60).fails_often(home::ROUND_ATTEMPTS, false);
     let returned = ended(full).does(0).disk(|l| l.lent = None).copy(2, 95);
     check([("rounds that lacked space do not fail the next backup", returned.order(WorkKind::Backup), "Round")]);
+
+    let damage = || Err(StepFailure { why: "damaged".into(), is_transient: true });
+    let once = running().backs_up(damage());
+    assert_eq!(once.report("a").results, []);
+    assert_eq!(once.backs_up(damage()).report("a").results[0].error, "damaged");
 
     let stored = StepSuccess { bytes: Bytes(2), warning: Some("locked".into()), ..StepSuccess::default() };
     let node = running().backs_up(Err(StepFailure { why: "broken".into(), is_transient: false })).backs_up(Ok(stored));

@@ -3,6 +3,7 @@
 mod picture;
 
 mod crashes;
+mod file_systems;
 mod hostile;
 mod mirrors;
 mod transfers;

@@ -90,7 +90,7 @@ pub(super) fn picture(root: &Path) -> Vec<String> {
         let length = sys::llistxattr(&path, &mut list[..]).unwrap();
         let attributes: BTreeMap<_, _> = (list[..length]
             .split(|byte| *byte == 0)
-            .filter(|key| !key.is_empty()))
+            .filter(|key| !key.is_empty() && !key.starts_with(b"trusted.SGI_ACL_")))
         .map(|key| {
             (
                 key,
@@ -120,6 +120,13 @@ pub(super) fn assert_same(a: &Path, b: &Path, what: &str) {
     let (a, b) = (picture(a), picture(b));
     assert_eq!(a.iter().zip(&b).find(|(a, b)| a != b), None, "{what}");
     assert_eq!(a.len(), b.len(), "{what}");
+}
+
+/// An ACL that names this user.
+pub(super) fn acl(user: u8) -> Vec<u8> {
+    let rules = [(1, 7, 255), (2, 5, user), (4, 5, 255), (16, 7, 255), (32, 0, 255)];
+    let rules = rules.map(|(tag, bits, id)| [tag, 0, bits, 0, id, 0, 0, 0]);
+    [&[2, 0, 0, 0], rules.as_flattened()].concat()
 }
 
 pub(super) struct Dice(pub u64);
@@ -185,11 +192,6 @@ impl Dice {
 
     /// The kernel refuses some of these for some types, and that is no matter.
     fn change_properties(&mut self, path: &Path) {
-        let acl = |user: u8| {
-            let rules = [(1, 7, 255), (2, 5, user), (4, 5, 255), (16, 7, 255), (32, 0, 255)];
-            let rules = rules.map(|(tag, bits, id)| [tag, 0, bits, 0, id, 0, 0, 0]);
-            [&[2, 0, 0, 0], rules.as_flattened()].concat()
-        };
         let capability = [&[1, 0, 0, 2, 0, 4][..], &[0; 14]].concat();
         let (key, value) = self.pick(&[
             ("user.a", b"1".to_vec()),

@@ -315,6 +315,42 @@ fn a_copy_leaves_the_last_space_to_others() {
 }
 
 #[test]
+fn a_folder_on_a_full_disk_can_be_sent() {
+    with_own_mounts(|outer| {
+        mount_memory(&outer.root.join("small"), c"size=512k");
+        let site = Site::at(&outer.root.join("small"));
+        fs::write(site.live.join("a"), noise(1, MIB)).unwrap_err();
+        let (source, wanted) = site.sealed(1);
+        let mut target = outer.replica("target");
+        target.pull(&source, Some(&wanted), &idle()).unwrap();
+        assert_same(&site.live, &target.files(), "");
+    });
+}
+
+#[test]
+fn a_scan_that_has_learned_from_the_mirror_reads_only_what_has_changed_since() {
+    let site = Site::new();
+    fs::write(site.live.join("still"), noise(1, MIB)).unwrap();
+    fs::write(site.live.join("changed"), "old").unwrap();
+    let_files_age();
+    let mut mirror = site.replica("mirror");
+    site.renew(&mut mirror, 1, || ()).unwrap();
+    mirror.verify(&idle()).unwrap();
+    fs::write(site.live.join("changed"), "new").unwrap();
+    let (mut scanner, slow, began) = (site.scanner(), idle(), std::time::Instant::now());
+    scanner.learn_from(&site.root.join("mirror"));
+    // In memory, no stamp counts. Elsewhere, a read of the large file would take 30 s.
+    if rustix::fs::statfs(&site.live).unwrap().f_type != libc::TMPFS_MAGIC {
+        slow.limit_rate(MIB as u64 / 30);
+    }
+    assert_eq!(
+        scanner.scan_sealed(&slow).unwrap().checksum(),
+        site.sealed(2).1.checksum
+    );
+    assert!(began.elapsed().as_secs() < 30);
+}
+
+#[test]
 fn a_cancelled_pull_ends() {
     let (site, progress) = (Site::new(), idle());
     let (source, wanted) = site.sealed(1);

@@ -128,7 +128,6 @@ impl Drop for MirrorReader {
 struct FolderScans {
     /// Knows the hashes of the files, so that the last scan reads only those that have changed.
     scanner: Option<FolderScanner>,
-    is_warm: bool,
     /// The number of a handover, and the folder as it was sealed for it.
     sealed: Option<(u64, CopySource)>,
 }
@@ -159,19 +158,7 @@ impl KeptVolume {
     /// Scans the folder while tasks write to it.
     pub(super) fn scan_live(&self, progress: &CopyProgress) -> Result<CopySource, CopyError> {
         let mut scans = self.scans.lock();
-        let source = self.scanner(&mut scans).scan_live(progress)?;
-        scans.is_warm = true;
-        Ok(source)
-    }
-
-    /// Reads the files once, unless a pass has done so. The scan during the stop of the tasks is short then.
-    pub(super) fn warm_up(&self, progress: &CopyProgress) -> Result<(), CopyError> {
-        let mut scans = self.scans.lock();
-        if !scans.is_warm {
-            self.scanner(&mut scans).scan_live(progress)?;
-            scans.is_warm = true;
-        }
-        Ok(())
+        self.scanner(&mut scans).scan_live(progress)
     }
 
     /// The folder as it is sealed for a handover. With `is_fresh`, an earlier scan does not count.
@@ -188,6 +175,11 @@ impl KeptVolume {
             .filter(|(known, _)| *known == number && !is_fresh)
         {
             return Ok(source.clone());
+        }
+        // Without a live pass, the target is a standby, and has what the mirror has.
+        if scans.scanner.is_none() {
+            self.scanner(&mut scans)
+                .learn_from(&self.store.copy_folder(&self.name));
         }
         let source = self.scanner(&mut scans).scan_sealed(progress)?;
         scans.sealed = Some((number, source.clone()));

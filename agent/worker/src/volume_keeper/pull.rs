@@ -1,5 +1,6 @@
 //! Brings the copies of a group to the contents that its home offers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent_core::volume_upkeep::{PullRequest, PullSource, StepFailure, StepSuccess};
@@ -7,7 +8,7 @@ use model::Bytes;
 use model::object::Moment;
 use proto::copies as w;
 use tonic::{Code, Status};
-use volume_copies::{Replica, WholeCopy};
+use volume_copies::{CopyError, Replica, WholeCopy};
 
 use super::link::{HomeCall, HomeLink};
 use super::running::{RunningStep, StepResult, copy_failure, lasting, passing};
@@ -24,20 +25,26 @@ fn call_failure(status: Status) -> StepFailure {
 
 impl RunningStep {
     pub(super) async fn pull(self: Arc<Self>, request: PullRequest) -> StepResult {
+        // The tasks are stopped during the last pass, so it waits for no other transfer.
+        let is_urgent = matches!(request.source, PullSource::Sealed(_));
+        let mut opened = BTreeMap::new();
+        if is_urgent {
+            let (step, request) = (self.clone(), request.clone());
+            let looked = blocking(move || step.look_ahead(&request)).await;
+            opened = looked.map_err(lasting)?.map_err(copy_failure)?;
+        }
         let (call, Some(offer)) = self.unless_cancelled(self.call_home(&request)).await?? else {
             return Ok(StepSuccess::default());
         };
         let (link, asked) = HomeLink::new();
         let receive = async {
-            // The tasks are stopped during the last pass, so it waits for no other transfer.
-            let is_urgent = matches!(request.source, PullSource::Sealed(_));
             let _turn = if is_urgent {
                 None
             } else {
                 Some(self.unless_cancelled(self.keeper.receives.acquire()).await?)
             };
             let (step, request) = (self.clone(), request.clone());
-            blocking(move || step.receive(&request, offer.offered, link))
+            blocking(move || step.receive(&request, offer.offered, opened, link))
                 .await
                 .map_err(lasting)?
         };
@@ -45,6 +52,20 @@ impl RunningStep {
             (Err(failure), Ok(Err(status))) if failure.is_transient => Err(call_failure(status)),
             (received, _) => received,
         }
+    }
+
+    /// Opens the copies that exist, and walks through them while the home walks through its sealed folders. Blocks.
+    fn look_ahead(&self, request: &PullRequest) -> Result<BTreeMap<String, Replica>, CopyError> {
+        let mut opened = BTreeMap::new();
+        for (name, _) in &request.volumes {
+            let folder = self.store().copy_folder(name);
+            if folder.exists() {
+                let mut copy = Replica::open(&folder)?;
+                copy.look_ahead(&self.progress)?;
+                opened.insert(name.clone(), copy);
+            }
+        }
+        Ok(opened)
     }
 
     /// Calls the home, and waits for its offer; `None`: it has nothing new.
@@ -64,7 +85,13 @@ impl RunningStep {
     }
 
     /// Checks the offer, and receives it. Blocks.
-    fn receive(&self, request: &PullRequest, offered: Vec<w::OfferedContents>, link: HomeLink) -> StepResult {
+    fn receive(
+        &self,
+        request: &PullRequest,
+        offered: Vec<w::OfferedContents>,
+        mut opened: BTreeMap<String, Replica>,
+        link: HomeLink,
+    ) -> StepResult {
         let names = Vec::from_iter(request.volumes.iter().map(|(name, _)| name));
         let moments: Vec<Moment> = offered
             .iter()
@@ -109,7 +136,8 @@ impl RunningStep {
                 ..VolumeRecord::default()
             };
             self.store().describe_copy(&record).map_err(lasting)?;
-            let mut copy = Replica::open(&self.store().copy_folder(name)).map_err(copy_failure)?;
+            let open = || Replica::open(&self.store().copy_folder(name));
+            let mut copy = opened.remove(name).map_or_else(open, Ok).map_err(copy_failure)?;
             let received = match moment.filter(|_| !is_live) {
                 Some(moment) => copy.stage(
                     &link.about(index),

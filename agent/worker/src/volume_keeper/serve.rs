@@ -6,7 +6,6 @@ use std::time::Duration;
 use agent_core::volume_upkeep::{PULL_WAIT, PullRequest, PullSource, ServeAnswer};
 use causes::chain;
 use futures::{Stream, StreamExt, TryStreamExt};
-use model::object::HandoverPhase;
 use model::{NodeId, Timestamp};
 use proto::authz::Caller;
 use proto::channel::MESSAGE_MAX;
@@ -196,7 +195,6 @@ impl ServedPull {
         };
         let (view, _reader) = admitted?;
         let transfer = async {
-            self.warm_up(&group, scan.0.clone()).await?;
             // The tasks are stopped during the last pass, so it waits for no other transfer.
             let is_urgent = matches!(self.request.source, PullSource::Sealed(_));
             let _turn = if is_urgent {
@@ -233,28 +231,6 @@ impl ServedPull {
         group.ok_or_else(|| {
             Status::failed_precondition("the home has not heard of this work from a manager yet")
         })
-    }
-
-    /// A target that is a standby reads no live folder. Its pull lets the home read the files before the tasks stop.
-    async fn warm_up(&self, group: &Arc<KeptGroup>, progress: Arc<CopyProgress>) -> Result<(), Status> {
-        let duties = group.duties.borrow().clone();
-        let mut handovers = duties
-            .iter()
-            .filter_map(|duty| duty.volume.upkeep.handover.as_ref());
-        let is_target = handovers
-            .any(|h| h.target == self.peer && h.phase == HandoverPhase::Copying && h.restore.is_none());
-        if is_target && matches!(self.request.source, PullSource::Mirror(_)) {
-            let group = group.clone();
-            // The last scan reports the errors that matter.
-            let _ = blocking(move || {
-                group
-                    .volumes
-                    .values()
-                    .try_for_each(|volume| volume.warm_up(&progress))
-            })
-            .await?;
-        }
-        Ok(())
     }
 
     /// Waits until the node has the wanted contents, and holds the mirrors still if they are read.

@@ -1,7 +1,7 @@
 //! Does the steps of the upkeep of volumes. The choice of a step, and what follows from its failure, are not made here.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use causes::chain;
 use model::object::{Moment, RestoreSource};
 use model::volume_duty::Contents;
 use model::{Bytes, Timestamp};
-use volume_copies::{CopyError, CopyLabel, FolderTotals, Freezer, Replica};
+use volume_copies::{CopyError, CopyLabel, Freezer, Replica};
 
 use super::running::{RunningStep, StepResult, copy_failure, lasting, passing};
 use crate::blocking::blocking;
@@ -43,6 +43,7 @@ pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
         Seal { volumes, .. } => (volumes.clone(), "seal"),
         Checksum(volumes) => (volumes.clone(), "compute the checksum of"),
         Unseal(volumes) => (volumes.clone(), "unseal"),
+        TakeStock { volumes, .. } => (volumes.clone(), "check the copy of"),
         Round { volumes, .. } => (volumes.clone(), "take a snapshot of"),
         Pull(request) => (
             request.volumes.iter().map(|(name, _)| name.clone()).collect(),
@@ -67,6 +68,14 @@ pub(super) fn blame(step: &VolumeStep, failure: StepFailure) -> StepFailure {
 fn each<T>(all: &[T], work: impl FnMut(&T) -> Result<(), String>) -> StepResult {
     all.iter().try_for_each(work).map_err(lasting)?;
     Ok(StepSuccess::default())
+}
+
+/// The failure for an error in the proof of a mirror. Damage passes, because the next round mends it from the live files.
+fn proof_failure(error: CopyError) -> StepFailure {
+    StepFailure {
+        is_transient: matches!(error, CopyError::Damaged(_)),
+        why: chain(error),
+    }
 }
 
 fn stored(bytes: Bytes) -> StepSuccess {
@@ -177,6 +186,19 @@ impl RunningStep {
             FinishTake(name) => each(&[name], |name| store.finish_take(name)),
             Seal { volumes, number, at } => self.seal(volumes, *number, *at),
             Checksum(volumes) => each(volumes, |name| self.checksum(name)),
+            TakeStock { volumes, .. } => each(volumes, |name| {
+                self.begin("checking the copy");
+                self.with_copy(name, |copy| match copy.take_stock(&self.progress) {
+                    Err(damage @ CopyError::Damaged(_)) => {
+                        tracing::warn!(
+                            volume = name,
+                            "{damage}: the move mends it; check the disk of this node"
+                        );
+                        Ok(())
+                    }
+                    other => other,
+                })
+            }),
             Unseal(volumes) => each(volumes, |name| {
                 crash::point("volume.before_unseal");
                 store.unseal(name, self.epoch(name)?)?;
@@ -386,33 +408,32 @@ impl RunningStep {
         })
     }
 
-    /// Checks that a mirror has the files of its manifest, and returns its folder, its time, and the totals of the manifest.
-    fn checked(&self, mirror: &mut Replica) -> Result<(PathBuf, Timestamp, FolderTotals), CopyError> {
-        let at = Timestamp(mirror.check(&self.progress)?.label.at_ms);
-        Ok((mirror.files(), at, mirror.status().totals))
-    }
-
     fn save_snapshots(&self, volumes: &[String], id: &str, blame: Blame) -> StepResult {
-        let mirrors = volumes
-            .iter()
-            .map(|name| self.with_copy(name, |mirror| self.checked(mirror)));
-        let mirrors = mirrors
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(lasting)
-            .map_err(blame)?;
+        self.begin("checking the mirror");
+        let mut mirrors = Vec::new();
+        for name in volumes {
+            let verified = self.group.volume(name).map_err(lasting)?.with_copy(|mirror| {
+                let whole = mirror.verify(&self.progress)?;
+                Ok((mirror.files(), whole, mirror.status().totals.used))
+            });
+            mirrors.push(verified.map_err(proof_failure).map_err(blame)?);
+        }
         let forget = || each(volumes, |name| self.store().saved(name).remove(id));
         forget()?;
         self.begin_to_fill(
             "storing a snapshot",
-            mirrors.iter().map(|(_, _, totals)| totals.used).sum(),
+            mirrors.iter().map(|(_, _, used)| used).sum(),
         )
         .map_err(blame)?;
         let mut bytes = 0;
-        for (name, (files, at, _)) in volumes.iter().zip(mirrors) {
-            let saved = self
-                .store()
-                .saved(name)
-                .snapshot(id, &files, at, &|done, total| self.count(done, total));
+        for (name, (files, whole, _)) in volumes.iter().zip(mirrors) {
+            let at = Timestamp(whole.label.at_ms);
+            let saved =
+                self.store()
+                    .saved(name)
+                    .snapshot(id, &files, at, Some(whole.checksum), &|done, total| {
+                        self.count(done, total)
+                    });
             // A snapshot is one moment of all volumes, or nothing.
             bytes += saved.map_err(lasting).inspect_err(|_| drop(forget()))?.0;
             crash::point("volume.after_snapshot");
@@ -444,9 +465,16 @@ impl RunningStep {
         };
         let secret = self.secret(name).map_err(lasting)?.ok_or_else(missing)?;
         let mirror = Replica::open(&self.store().lent_folder(name, number));
-        let (files, at, totals) = (mirror.and_then(|mut mirror| self.checked(&mut mirror)))
-            .map_err(copy_failure)
+        let mut mirror = mirror.map_err(copy_failure).map_err(blame)?;
+        let whole = mirror
+            .prove(&self.progress)
+            .map_err(proof_failure)
             .map_err(blame)?;
+        let (files, at, totals) = (
+            mirror.files(),
+            Timestamp(whole.label.at_ms),
+            mirror.status().totals,
+        );
         let watcher = |done, total| self.count(done, total);
         let backed_up = saved
             .back_up(duty, secret, id, (&files, totals), at, &watcher)

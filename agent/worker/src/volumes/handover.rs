@@ -169,7 +169,8 @@ impl Volumes {
                 return self.store_home(name, &home);
             }
             // Nobody waits for a moment or a checksum, and each round has one.
-            records::write_json(&self.home_file(name), &home).map_err(failed("write", &self.home_file(name)))
+            records::write_sector(&self.home_file(name), &home)
+                .map_err(failed("write", &self.home_file(name)))
         })
     }
 

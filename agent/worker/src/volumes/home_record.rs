@@ -95,7 +95,7 @@ impl Volumes {
 
     /// Stores the record, and wakes those who wait for a change.
     pub(super) fn write_home(&self, name: &str, home: &HomeRecord) -> io::Result<()> {
-        records::write_json(&self.home_file(name), home)?;
+        records::write_sector(&self.home_file(name), home)?;
         self.changes.send_replace(());
         Ok(())
     }

@@ -23,7 +23,7 @@ use proto::copies::{ListSavedReply, ListSavedRequest};
 use proto::types::{SavedContents, SavedKind};
 use serde::{Deserialize, Serialize};
 use volume_backup::check_space;
-use volume_copies::{CopyProgress, FolderTotals, copy_folder, measure_folder, remove_folder};
+use volume_copies::{CopyProgress, FolderScanner, FolderTotals, copy_folder, measure_folder, remove_folder};
 
 use self::backups::{VolumeRepository, author};
 use crate::records;
@@ -59,6 +59,8 @@ struct SavedRecord {
     /// The lengths of the files; absent: not measured yet.
     bytes: Option<u64>,
     note: String,
+    /// The checksum of the mirror from which a snapshot was made.
+    checksum: Option<String>,
 }
 
 /// The saved contents of one volume.
@@ -111,8 +113,8 @@ fn with_scratch<T>(folder: &Path, work: impl FnOnce() -> Result<T, String>) -> R
     done.and_then(|value| removed.map(|()| value))
 }
 
-/// Copies a folder if the disk has the space, and returns the lengths of its files.
-fn copy(from: &Path, to: &Path, watcher: Watcher<'_>) -> Result<Bytes, String> {
+/// Copies a folder if the disk has the space, and returns the lengths of its files. The copy must have the `checksum`.
+fn copy(from: &Path, to: &Path, checksum: Option<String>, watcher: Watcher<'_>) -> Result<Bytes, String> {
     let (progress, (running, ended)) = (&CopyProgress::default(), mpsc::channel::<()>());
     let watch = || {
         if !watcher(progress.done(), progress.total()) {
@@ -127,11 +129,22 @@ fn copy(from: &Path, to: &Path, watcher: Watcher<'_>) -> Result<Bytes, String> {
                 watch();
             }
         });
-        check_space(
-            to.parent().unwrap_or(to),
-            measure_folder(from, progress).map_err(chain)?.used,
-        )?;
-        Ok(Bytes(copy_folder(from, to, progress).map_err(chain)?.bytes))
+        let parent = to.parent().unwrap_or(to);
+        check_space(parent, measure_folder(from, progress).map_err(chain)?.used)?;
+        let totals = copy_folder(from, to, progress).map_err(chain)?;
+        if let Some(checksum) = checksum
+            && checksum
+                != FolderScanner::new(to, parent)
+                    .scan_sealed(progress)
+                    .map_err(chain)?
+                    .checksum()
+        {
+            return Err(format!(
+                "the files in {} have changed since the snapshot was taken: restore another snapshot or a backup, and check the disk",
+                from.display()
+            ));
+        }
+        Ok(Bytes(totals.bytes))
     })
 }
 
@@ -151,6 +164,7 @@ fn read_record(entry: &Path) -> SavedRecord {
             at_ms,
             bytes: None,
             note,
+            checksum: None,
         }
     })
 }
@@ -228,6 +242,7 @@ impl SavedFolders {
         id: &str,
         mirror: &Path,
         at: Timestamp,
+        checksum: Option<String>,
         watcher: Watcher<'_>,
     ) -> Result<Bytes, String> {
         self.attempt("make a snapshot of", || {
@@ -241,13 +256,14 @@ impl SavedFolders {
             }
             let making = self.folder().join(MAKING);
             with_scratch(&making, || {
-                let bytes = copy(mirror, &making.join(FILES), watcher)?;
+                let bytes = copy(mirror, &making.join(FILES), None, watcher)?;
                 write_record(
                     &making,
                     &SavedRecord {
                         at_ms: at.0,
                         bytes: Some(bytes.0),
                         note: String::new(),
+                        checksum,
                     },
                 )?;
                 // An interrupted `keep` may have left a record under this ID.
@@ -282,6 +298,7 @@ impl SavedFolders {
                     at_ms: at.0,
                     bytes: None,
                     note: note.into(),
+                    checksum: None,
                 },
             )?;
             rename(folder, &entry.join(FILES)).map(|()| free)
@@ -380,8 +397,9 @@ impl SavedFolders {
                 self.volume
             )
         };
-        let files = self.find(id)?.ok_or_else(missing)?.join(FILES);
-        let bytes = copy(&files, to, watcher)?;
+        let entry = self.find(id)?.ok_or_else(missing)?;
+        let files = entry.join(FILES);
+        let bytes = copy(&files, to, read_record(&entry).checksum, watcher)?;
         // A removal renames the folder before it deletes a file.
         if exists(&files)? {
             Ok(bytes)

@@ -27,9 +27,15 @@ fn source(id: &str) -> RestoreSource {
 #[test]
 fn a_snapshot_is_made_once_and_restored_into_another_volume() {
     let (root, saved, mirror) = shop();
-    assert_eq!(saved.snapshot("a", &mirror, Timestamp(5), GO_ON), Ok(Bytes(3)));
+    assert_eq!(
+        saved.snapshot("a", &mirror, Timestamp(5), None, GO_ON),
+        Ok(Bytes(3))
+    );
     fs::write(mirror.join("rows"), "later").unwrap();
-    assert_eq!(saved.snapshot("a", &mirror, Timestamp(6), GO_ON), Ok(Bytes(3)));
+    assert_eq!(
+        saved.snapshot("a", &mirror, Timestamp(6), None, GO_ON),
+        Ok(Bytes(3))
+    );
     assert_eq!(
         saved.shelf(Shelf::Snapshots).unwrap(),
         [("a".into(), Timestamp(5))].into()
@@ -49,6 +55,21 @@ fn a_snapshot_is_made_once_and_restored_into_another_volume() {
 }
 
 #[test]
+fn a_snapshot_with_other_bytes_is_not_restored() {
+    let (root, saved, mirror) = shop();
+    let scanned = FolderScanner::new(&mirror, root.path()).scan_sealed(&CopyProgress::default());
+    let checksum = Some(scanned.unwrap().checksum());
+    saved
+        .snapshot("a", &mirror, Timestamp(5), checksum, GO_ON)
+        .unwrap();
+    assert_eq!(saved.fill(7, &source("a"), None, GO_ON), Ok(Bytes(3)));
+    fs::write(root.path().join("shop/snapshots/a/_data/rows"), "rot").unwrap();
+    let refusal = saved.fill(8, &source("a"), None, GO_ON).unwrap_err();
+    assert!(refusal.contains("have changed since"), "{refusal}");
+    assert_eq!(saved.restores().unwrap(), [(7, true)].into());
+}
+
+#[test]
 fn work_that_did_not_end_never_counts() {
     let (_root, saved, mirror) = shop();
     for left in [
@@ -62,17 +83,17 @@ fn work_that_did_not_end_never_counts() {
     fs::write(saved.folder().join("snapshots/a").join(RECORD), "{}").unwrap();
     assert!(!saved.has_any());
     assert_eq!(saved.restores().unwrap(), [(7, false)].into());
-    saved.snapshot("a", &mirror, Timestamp(5), GO_ON).unwrap();
+    saved.snapshot("a", &mirror, Timestamp(5), None, GO_ON).unwrap();
     saved.fill(7, &source("a"), None, GO_ON).unwrap();
     assert_eq!(names_in(&saved.restored(7)).unwrap(), ["rows"]);
 
     for (refused, words) in [
         (
-            saved.snapshot("b", &mirror, Timestamp(5), &|_, _| false),
+            saved.snapshot("b", &mirror, Timestamp(5), None, &|_, _| false),
             "cancel",
         ),
         (
-            saved.snapshot("../b", &mirror, Timestamp(5), GO_ON),
+            saved.snapshot("../b", &mirror, Timestamp(5), None, GO_ON),
             "no valid ID",
         ),
         (saved.fill(8, &source("b"), None, GO_ON), "has no snapshot b"),
@@ -89,7 +110,7 @@ fn work_that_did_not_end_never_counts() {
 #[test]
 fn a_kept_folder_replaces_nothing_and_survives_its_record() {
     let (_root, saved, files) = shop();
-    saved.snapshot("a", &files, Timestamp(5), GO_ON).unwrap();
+    saved.snapshot("a", &files, Timestamp(5), None, GO_ON).unwrap();
     assert_eq!(
         saved
             .keep(Shelf::Diverged, "a", &files, Timestamp(6), "why")
