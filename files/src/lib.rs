@@ -69,6 +69,14 @@ pub fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// The entries of a folder; none if the folder is missing.
+///
+/// # Errors
+/// The folder or one of its entries cannot be read.
+pub fn entries_in(folder: impl AsRef<Path>) -> io::Result<Vec<fs::DirEntry>> {
+    unless_missing(fs::read_dir(folder))?.map_or(Ok(Vec::new()), Iterator::collect)
+}
+
 /// The bytes that copies of volumes leave free for running tasks, on a disk of `size` bytes: 5 %, and at most 2 GiB.
 pub fn disk_reserve(size: u64) -> u64 {
     (size / 20).min(2 << 30)

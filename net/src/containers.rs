@@ -348,8 +348,15 @@ impl Containers {
     /// Removes the network namespaces of all containers. If a namespace cannot be removed, the others are still
     /// removed, and the first error is returned.
     pub(crate) fn clear(&mut self) -> Result<(), NetError> {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
-        let removed = entries.map(|entry| self.detach(&entry.file_name().to_string_lossy()));
+        let entries: Vec<fs::DirEntry> = match fs::read_dir(&self.folder) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            entries => entries
+                .and_then(Iterator::collect)
+                .map_err(failed_to("list the namespaces of containers"))?,
+        };
+        let removed = entries
+            .iter()
+            .map(|entry| self.detach(&entry.file_name().to_string_lossy()));
         removed.fold(Ok(()), Result::and)
     }
 }

@@ -119,11 +119,8 @@ impl Store for FolderStore {
     }
 
     fn tidy(&self) {
-        for entry in fs::read_dir(self.0.join(TEMPORARY))
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        // After an error, the next backup removes these files.
+        for entry in files::entries_in(self.0.join(TEMPORARY)).unwrap_or_default() {
             let changed = entry.metadata().and_then(|file| file.modified());
             if changed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
                 let _ = fs::remove_file(entry.path());

@@ -114,8 +114,8 @@ pub enum AgentError {
     /// The agent cannot prepare the start of its ingress proxy.
     #[error("cannot prepare the ingress proxy")]
     Ingress(#[source] std::io::Error),
-    /// A folder of the agent cannot be created.
-    #[error("cannot create the folder {path}: {error}")]
+    /// A folder of the agent cannot be created or read.
+    #[error("cannot create or read the folder {path}: {error}")]
     Folder {
         /// Path of the folder.
         path: String,
@@ -263,7 +263,11 @@ impl Agent {
             HostNetworks::open(data("host-networks"), network.tasks.clone()),
             events,
         )
-        .await;
+        .await
+        .map_err(|error| AgentError::Folder {
+            path: data("host-containers").display().to_string(),
+            error,
+        })?;
         let host_api = HostService::new(
             runtime.clone(),
             images.clone(),

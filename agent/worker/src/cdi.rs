@@ -60,8 +60,13 @@ fn add_from<'a>(
 fn read(folders: &[PathBuf]) -> (Vec<DeviceFile>, Vec<String>) {
     let (mut files, mut problems) = (Vec::new(), Vec::new());
     for folder in folders {
-        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        let entries =
+            ::files::entries_in(folder).inspect_err(|e| problems.push(format!("{}: {e}", folder.display())));
+        let mut paths: Vec<PathBuf> = entries
+            .unwrap_or_default()
+            .iter()
+            .map(|entry| entry.path())
+            .collect();
         paths.retain(|path| path.extension().is_some_and(|e| e == "yaml" || e == "json"));
         paths.sort();
         for path in paths.into_iter().take(FILES_MAX) {

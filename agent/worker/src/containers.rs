@@ -79,7 +79,8 @@ impl HostContainers {
         folder: PathBuf,
         networks: HostNetworks,
         events: Arc<EventLog>,
-    ) -> Arc<Self> {
+    ) -> std::io::Result<Arc<Self>> {
+        let folders = ::files::entries_in(&folder)?;
         let host = Arc::new(Self {
             cluster: ClusterNetworks { tasks: tasks.clone() },
             tasks,
@@ -90,7 +91,6 @@ impl HostContainers {
             shuts_down: AtomicBool::new(false),
         });
         host.disconnect_interrupted_steps().await;
-        let folders = std::fs::read_dir(&host.folder).into_iter().flatten().flatten();
         let mut all = Vec::new();
         for folder in folders {
             let id = folder.file_name().to_string_lossy().into_owned();
@@ -135,7 +135,7 @@ impl HostContainers {
         for (entry, found, requests) in all {
             tokio::spawn(worker::run(host.clone(), entry, requests, Some(found)));
         }
-        host
+        Ok(host)
     }
 
     /// Leaves the ends of programs and all due restarts to the next daemon, because the host shuts down. Waits for starts in

@@ -140,11 +140,9 @@ impl LogDelivery {
             running: Mutex::default(),
         };
         // An earlier daemon may have ended between the removal of a container and that of its position.
-        for file in std::fs::read_dir(&delivery.folder)
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        let positions = files::entries_in(&delivery.folder)
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the positions in the logs"));
+        for file in positions.unwrap_or_default() {
             delivery.forget_if_removed(&file.file_name().to_string_lossy());
         }
         Arc::new(delivery)

@@ -69,7 +69,7 @@ fn cgroups() -> Option<(bool, Vec<String>, bool)> {
     if let Ok(controllers) = fs::read_to_string(root.join("cgroup.controllers")) {
         let controllers = controllers.split_whitespace().map(str::to_owned).collect();
         // The root has no such file, but each folder below it.
-        let mut folders = fs::read_dir(root).into_iter().flatten().flatten();
+        let mut folders = fs::read_dir(root).ok()?.flatten();
         let swap = folders.any(|f| f.path().join("memory.swap.max").exists());
         return Some((true, controllers, no_swap || swap));
     }

@@ -119,8 +119,9 @@ impl BuildCache {
 
     /// Returns the folders of all cache mounts.
     pub(crate) fn mounted_folders(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(&self.folders).into_iter().flatten().flatten();
-        entries.map(|e| e.path()).collect()
+        let entries = files::entries_in(&self.folders)
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the cache mounts of builds"));
+        entries.unwrap_or_default().iter().map(|e| e.path()).collect()
     }
 }
 

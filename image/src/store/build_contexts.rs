@@ -110,8 +110,9 @@ impl ImageStore {
     pub(crate) fn remove_contexts(&self, unused: Duration) -> u64 {
         drop(self.pending_contexts().late());
         let mut bytes = 0;
-        let entries = fs::read_dir(self.contexts()).into_iter().flatten().flatten();
-        for entry in entries {
+        let entries = files::entries_in(self.contexts())
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the contexts of builds"));
+        for entry in entries.unwrap_or_default() {
             let list = fs::metadata(entry.path().join("list"));
             let used = list.and_then(|m| m.modified()).ok();
             if used

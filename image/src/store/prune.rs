@@ -66,10 +66,12 @@ impl ImageStore {
                 .is_some_and(|passed| passed >= age)
         };
         let entries = |folder: &str| {
-            fs::read_dir(self.root().join(folder))
+            files::entries_in(self.root().join(folder))
+                .inspect_err(
+                    |error| tracing::warn!(%error, folder, "a prune cannot list a folder of the images"),
+                )
+                .unwrap_or_default()
                 .into_iter()
-                .flatten()
-                .flatten()
         };
         for entry in entries("partial") {
             if old(entry.metadata().and_then(|m| m.modified()).ok()) {

@@ -104,7 +104,11 @@ pub(crate) async fn hand_over(server: &Server, config: &DataplaneConfig) -> io::
 
 /// Tells all stand-ins to stop answering for a container.
 pub(crate) fn relieve(config: &DataplaneConfig, id: &str) {
-    for claims in fs::read_dir(config.name_claims()).into_iter().flatten().flatten() {
+    // The folder exists only after a stand-in has run.
+    let Ok(stand_ins) = fs::read_dir(config.name_claims()) else {
+        return;
+    };
+    for claims in stand_ins.flatten() {
         // A stand-in that was killed leaves its folder.
         if fs::remove_file(claims.path().join(id)).is_ok() {
             let _ = fs::remove_dir(claims.path());

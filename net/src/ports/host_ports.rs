@@ -302,13 +302,18 @@ impl ProgramNames {
 /// Searches all processes for those that have these sockets open. The name is empty if no process has the socket.
 fn find_programs(inodes: &BTreeSet<u32>) -> BTreeMap<u32, String> {
     let mut names: BTreeMap<u32, String> = inodes.iter().map(|inode| (*inode, String::new())).collect();
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    for process in processes.filter(|p| p.file_name().to_string_lossy().parse::<u32>().is_ok()) {
-        let files = fs::read_dir(process.path().join("fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let sockets = files.filter_map(|file| {
+    let Ok(processes) = fs::read_dir("/proc") else {
+        return names;
+    };
+    for process in processes
+        .flatten()
+        .filter(|p| p.file_name().to_string_lossy().parse::<u32>().is_ok())
+    {
+        // The process may have ended.
+        let Ok(files) = fs::read_dir(process.path().join("fd")) else {
+            continue;
+        };
+        let sockets = files.flatten().filter_map(|file| {
             let target = fs::read_link(file.path()).ok()?;
             let inode = target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
             inode.parse().ok()

@@ -82,7 +82,9 @@ impl Runtime {
             NamespaceOf::Host => return Ok(JoinPlan::Host),
             NamespaceOf::Process(pid) => pid,
         };
-        let folders = fs::read_dir(self.root()).into_iter().flatten().flatten();
+        let folders = files::entries_in(self.root())
+            .map_err(|e| format!("cannot list the containers: {e}"))?
+            .into_iter();
         let runs = |r: &RunningProcesses| r.pid == pid && state_dir::alive(r.pid, r.pid_start);
         let found = folders
             .filter_map(|entry| run_record::running(&entry.path()))

@@ -368,7 +368,8 @@ pub(crate) fn processes(folder: &Path) -> BTreeSet<u32> {
 }
 
 fn subfolders(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    // The shim runs this too, and has no log. A cgroup that is left out cannot be removed, and that is reported.
+    let entries = files::entries_in(folder).unwrap_or_default().into_iter();
     let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     folders.map(|entry| entry.path()).collect()
 }

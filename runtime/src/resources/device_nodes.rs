@@ -90,8 +90,12 @@ fn node(meta: &fs::Metadata, path: String) -> Option<DeviceNode> {
 
 /// Adds all device files in a folder of the host. `path` is the folder in the container.
 fn below(folder: &Path, path: &str, depth: usize, nodes: &mut Vec<DeviceNode>) {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    for entry in entries.take(ENTRIES_MAX) {
+    let Ok(entries) =
+        fs::read_dir(folder).inspect_err(|error| tracing::warn!(%error, ?folder, "cannot list devices"))
+    else {
+        return;
+    };
+    for entry in entries.flatten().take(ENTRIES_MAX) {
         let name = entry.file_name().to_string_lossy().into_owned();
         // The attributes of a link are those of the link itself, so links are left out, as in Docker.
         let Some(meta) = entry.metadata().ok().filter(|_| !OWN.contains(&name.as_str())) else {

@@ -35,11 +35,9 @@ pub(crate) fn is_paused_by_user(dir: &Path, is_frozen: impl Fn() -> bool) -> boo
 
 /// Ends the holds of an earlier runtime that died together with its helper. `root` has the folders of the containers.
 pub(crate) fn end_abandoned(root: &Path) {
-    let folders = fs::read_dir(root)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
+    let entries = files::entries_in(root)
+        .inspect_err(|error| tracing::warn!(%error, "cannot look for containers that were left paused"));
+    let folders = entries.unwrap_or_default().into_iter().map(|entry| entry.path());
     for dir in folders.filter(|dir| dir.join(MARK).exists()) {
         if let Ok(Some(identity)) = state_dir::identity(&dir) {
             end(&identity.cgroups, &dir);

@@ -111,11 +111,11 @@ fn is_shim(pid: u32) -> bool {
 /// Whether a process has this folder open.
 fn holds(pid: u32, dir: &Path) -> bool {
     let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    let mut files = fs::read_dir(format!("/proc/{pid}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    inode(dir).is_some_and(|folder| files.any(|file| inode(&file.path()) == Some(folder)))
+    // The process may have ended.
+    let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else {
+        return false;
+    };
+    inode(dir).is_some_and(|folder| files.flatten().any(|file| inode(&file.path()) == Some(folder)))
 }
 
 fn record(dir: &Path, first: Option<ProcessStatus>, shim: Option<ProcessStatus>) -> RunningProcesses {

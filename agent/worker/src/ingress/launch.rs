@@ -92,8 +92,11 @@ impl ProxyLauncher {
 
     /// The IDs of the processes that have a control socket. They may have ended.
     pub(super) fn known_processes(&self) -> Vec<u32> {
-        let entries = fs::read_dir(self.folder()).into_iter().flatten().flatten();
+        let entries = files::entries_in(self.folder())
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the processes of the ingress"));
         entries
+            .unwrap_or_default()
+            .iter()
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
             .collect()
     }
