@@ -305,6 +305,36 @@ fn nothing_is_left_for_later_without_an_issue() {
 }
 
 #[test]
+fn a_folder_that_cannot_be_read_is_not_taken_for_an_empty_one() {
+    let mut problems = Vec::new();
+    for (path, text) in sources() {
+        let is_for_tests =
+            |part: &str| matches!(part, "tests" | "tests.rs" | "benches" | "hosts" | "robustness");
+        if path.split('/').any(is_for_tests) {
+            continue;
+        }
+        let code: String = text.split_whitespace().collect();
+        let product = code.split("#[cfg(test)]modtests{").next().unwrap_or_default();
+        for call in product.split("read_dir(").skip(1) {
+            let mut depth = 1;
+            let is_end = |sign: char| {
+                depth += i32::from(sign == '(') - i32::from(sign == ')');
+                depth == 0
+            };
+            if call
+                .split_once(is_end)
+                .is_some_and(|(_, rest)| rest.starts_with(".into_iter().flatten()"))
+            {
+                problems.push(format!(
+                    "{path}: the error of `read_dir` is dropped: use `files::entries_in`"
+                ));
+            }
+        }
+    }
+    fail_with(&problems);
+}
+
+#[test]
 fn files_are_named_after_an_idea() {
     let vague = [
         "utils.rs",

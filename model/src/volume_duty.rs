@@ -51,7 +51,7 @@ pub struct VolumeReport {
     pub received: Bytes,
     /// Space that the files of the volume take; zero: not measured yet.
     pub used: Bytes,
-    /// Free space on the disk with the volumes.
+    /// Free space on the disk with the volumes, or on the disk of this volume if that has more.
     pub free: Bytes,
     /// How long the last snapshot paused the tasks.
     pub pause: Duration,

@@ -19,25 +19,6 @@ struct Known {
 const KNOWN: &[Known] = &[
     // Volumes.
     Known {
-        name: "a disk that is mounted at a volume is unmounted",
-        symptoms: &["rows-are-gone"],
-        subjects: &["bank_db"],
-        during: &[],
-        after: &["ledger-own-disk volume"],
-    },
-    Known {
-        name: "copies leave out a disk that is mounted in a volume",
-        symptoms: &[
-            "backup-lacks-rows",
-            "rows-are-gone",
-            "loss-is-understated",
-            "restore-has-no-effect",
-        ],
-        subjects: &["bank_db"],
-        during: &[],
-        after: &["ledger-own-disk log"],
-    },
-    Known {
         name: "a damaged standby blocks the whole one",
         symptoms: &["not-replaced", "port-is-dead"],
         subjects: &["bank_db"],

@@ -76,6 +76,12 @@ fn urgent_step(choice: &Choice) -> Result<Option<VolumeStep>, String> {
     if let Some(why) = choice.group.members.iter().find_map(|member| member.obstacle()) {
         return Err(why);
     }
+    // Only the folder of a home stays in its place.
+    let group = choice.group;
+    let changing = group.those(|member| !group.is_home(member) || member.origin(group.me).is_some());
+    if let Some(why) = changing.iter().find_map(|member| member.disk_in_the_way()) {
+        return Err(why);
+    }
     folders::repair(choice).map_or_else(|| folders::take(choice.group), |step| Ok(Some(step)))
 }
 

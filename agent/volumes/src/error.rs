@@ -40,6 +40,11 @@ pub enum CopyError {
     /// A file has changed although all known writers were paused or stopped.
     #[error("{0:?} changed while no container could write: stop the program on the host that writes to it")]
     UnknownWriter(PathBuf),
+    /// Something is mounted in the folder. A copy would lack its files.
+    #[error(
+        "a disk is mounted at {0:?}, and a copy would lack its files: give that disk a volume of its own"
+    )]
+    MountPoint(PathBuf),
     /// The peer has broken the protocol.
     #[error("the other node sent {0}")]
     Invalid(String),

@@ -5,8 +5,8 @@
 //! [`Replica::pull`] and [`Replica::stage`] fetch the differences from a [`CopySource`], which serves a replica or a scanned folder.
 //!
 //! A copy has the owners, modes, modification times, extended attributes, ACLs, hard links, symbolic links, FIFOs, sockets and devices
-//! of its source. Each page of 4 KiB that has only zeros becomes a hole. A copy lacks access times, the flags of `chattr`, the labels of
-//! SELinux, and everything below a mount point.
+//! of its source. Each page of 4 KiB that has only zeros becomes a hole. A copy lacks access times, the flags of `chattr` and the labels of
+//! SELinux. A folder with a mount point in it cannot be copied.
 //!
 //! Every call blocks. Manifests are files that are read in order, so memory does not grow with the size of a folder.
 #![forbid(unsafe_code)]

@@ -199,18 +199,17 @@ impl<'a> FolderWalk<'a> {
                 self.allow_change(&path)?;
                 continue;
             };
-            if !found.entry.is_folder() {
-                if found.status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) {
-                    continue;
-                }
-                if let Some(scratch) = self.scratch.filter(|_| found.status.stx_nlink > 1)
-                    && let Some(target) = self.first_names.find_or_add(&found.status, &path, scratch)?
-                {
-                    found.entry = Entry {
-                        target,
-                        ..Entry::default()
-                    };
-                }
+            if !path.is_empty() && found.status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) {
+                return Err(CopyError::MountPoint(below(&self.tree.path, &path)));
+            }
+            if !found.entry.is_folder()
+                && let Some(scratch) = self.scratch.filter(|_| found.status.stx_nlink > 1)
+                && let Some(target) = self.first_names.find_or_add(&found.status, &path, scratch)?
+            {
+                found.entry = Entry {
+                    target,
+                    ..Entry::default()
+                };
             }
             found.entry.path = path;
             return Ok(Some(found));

@@ -1,10 +1,11 @@
 //! Finds the file system and the folder behind a path. By this, the agent recognizes a volume in a container, where it
 //! is mounted at another path than on the host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use files::unless_missing;
 use runtime::{ContainerInfo, ContainerState};
 use rustix::io::Errno;
 
@@ -54,14 +55,16 @@ fn mounts_where(process: &str, is_wanted: fn(&&str) -> bool) -> io::Result<Vec<(
         {
             Vec::new()
         }
-        read => read?,
+        read => {
+            read.map_err(|e| io::Error::new(e.kind(), format!("cannot read /proc/{process}/mountinfo: {e}")))?
+        }
     };
     let text = String::from_utf8_lossy(&bytes);
     Ok(text.lines().filter(is_wanted).filter_map(read_line).collect())
 }
 
-fn all(process: &str) -> Vec<(MountLocation, PathBuf)> {
-    mounts_where(process, |_| true).unwrap_or_default()
+fn of_host() -> io::Result<Vec<(MountLocation, PathBuf)>> {
+    mounts_where("self", |_| true)
 }
 
 /// The visible file systems of this host: mount point → number of the device, and type. Empty if the kernel does not show them.
@@ -101,9 +104,9 @@ pub(crate) fn read_mounts(container: &ContainerInfo, kinds: MountKinds) -> io::R
     Ok(mounts.into_iter().map(|(place, _)| place).collect())
 }
 
-/// All mounts by [`read_mounts`], and none after an error.
-pub(crate) fn mounts_of(container: &ContainerInfo) -> Vec<MountLocation> {
-    read_mounts(container, MountKinds::All).unwrap_or_default()
+/// All mounts by [`read_mounts`].
+pub(crate) fn mounts_of(container: &ContainerInfo) -> io::Result<Vec<MountLocation>> {
+    read_mounts(container, MountKinds::All)
 }
 
 /// Whether a volume, or a folder in the volume, is among the mounts.
@@ -113,29 +116,44 @@ pub(crate) fn contains(mounts: &[MountLocation], volume: Option<&MountLocation>)
 
 /// Returns an absolute path without symbolic links. A mount point at its end is not entered, because its file server may not answer.
 pub(crate) fn real_path(path: &Path) -> io::Result<PathBuf> {
-    mount_point(path).map_or_else(|| path.canonicalize(), Ok)
+    mount_point(path)?.map_or_else(|| path.canonicalize(), Ok)
 }
 
 /// Whether a file system or folder is mounted at this absolute path. Symbolic links are followed except in the last
 /// part of the path, because a mounted file server may not answer.
-pub(crate) fn is_mounted(path: &Path) -> bool {
-    mount_point(path).is_some()
+pub(crate) fn is_mounted(path: &Path) -> io::Result<bool> {
+    Ok(mount_point(path)?.is_some())
 }
 
-fn mount_point(path: &Path) -> Option<PathBuf> {
-    let real = path.parent()?.canonicalize().ok()?.join(path.file_name()?);
-    all("self").iter().any(|(_, at)| *at == real).then_some(real)
+fn mount_point(path: &Path) -> io::Result<Option<PathBuf>> {
+    let Some((parent, name)) = path.parent().zip(path.file_name()) else {
+        return Ok(None);
+    };
+    let (real, all) = (unless_missing(parent.canonicalize())?, of_host()?);
+    let real = real.map(|parent| parent.join(name));
+    Ok(real.filter(|real| all.iter().any(|(_, at)| at == real)))
+}
+
+/// The mount points at a folder and below it, relative to the folder. None of them is entered.
+pub(crate) fn mount_points_in(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let Some(folder) = unless_missing(real_path(folder))? else {
+        return Ok(BTreeSet::new());
+    };
+    let all = of_host()?.into_iter();
+    Ok(all
+        .filter_map(|(_, at)| at.strip_prefix(&folder).ok().map(Path::to_owned))
+        .collect())
 }
 
 /// The location of an absolute path on this host. The path must not contain symbolic links.
-pub(crate) fn location_of(path: &Path) -> Option<MountLocation> {
-    let all = all("self").into_iter();
+pub(crate) fn location_of(path: &Path) -> io::Result<MountLocation> {
+    let all = of_host()?.into_iter();
     // If several mounts have the same path, the last one hides the others.
-    let (place, at) = all
-        .filter(|(_, at)| path.starts_with(at))
-        .max_by_key(|(_, at)| at.components().count())?;
-    let inside = path.strip_prefix(at).ok()?;
-    Some(MountLocation {
+    let (place, inside) = all
+        .filter_map(|(place, at)| Some((place, path.strip_prefix(at).ok()?)))
+        .max_by_key(|(_, inside)| std::cmp::Reverse(inside.components().count()))
+        .ok_or_else(|| io::Error::other(format!("no mount contains {}", path.display())))?;
+    Ok(MountLocation {
         path: place.path.join(inside),
         ..place
     })
@@ -161,10 +179,10 @@ mod tests {
     #[test]
     fn a_path_is_on_the_nearest_mounted_file_system() {
         let proc = location_of(Path::new("/proc/self")).expect("/proc is there");
-        assert!(proc.path.ends_with("self") && is_mounted(Path::new("/proc")));
+        assert!(proc.path.ends_with("self") && is_mounted(Path::new("/proc")).expect("a table"));
         let dir = tempfile::tempdir().expect("a folder");
         std::os::unix::fs::symlink("/", dir.path().join("link")).expect("a link");
-        assert!(is_mounted(&dir.path().join("link/proc")));
+        assert!(is_mounted(&dir.path().join("link/proc")).expect("a table"));
         assert!(!proc.is_in(&location_of(Path::new("/")).expect("a root")));
     }
 }

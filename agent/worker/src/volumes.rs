@@ -1,6 +1,7 @@
 //! Volumes of this host. A volume is a folder that remains when its containers are removed, or a file system that is
 //! mounted at this folder.
 
+mod disks;
 mod drivers;
 mod error;
 mod handover;
@@ -20,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use causes::chain;
+use files::unless_missing;
 use model::TaskId;
 use model::spec::{VolumeMount, is_local_driver, volume_mount};
 use parking_lot::Mutex;
@@ -36,6 +38,8 @@ use crate::file_servers::{FileServers, LONG_PATIENCE};
 use crate::mount_table::{self, MountLocation};
 use crate::records::{self, Stored};
 
+/// The folder with the files of a volume, in its folder.
+const DATA: &str = "_data";
 /// The file with the description of a volume, in its folder.
 const RECORD: &str = "volume.json";
 /// The label by which lists show why the description of a volume cannot be read.
@@ -146,7 +150,7 @@ impl Volumes {
 
     /// The folder with the files of a volume.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.root.join(name).join("_data")
+        self.root.join(name).join(DATA)
     }
 
     /// The snapshots, backups and restores of a volume.
@@ -201,7 +205,8 @@ impl Volumes {
 
     /// Logs each volume whose description is damaged.
     pub(crate) fn report_damage(&self) {
-        for volume in self.list() {
+        let all = self.list().inspect_err(|error| tracing::error!("{error}"));
+        for volume in all.unwrap_or_default() {
             if let Some(damage) = self.read(&volume.name).err() {
                 tracing::error!(
                     volume = volume.name,
@@ -212,18 +217,12 @@ impl Volumes {
         }
     }
 
-    pub(crate) fn list(&self) -> Vec<VolumeRecord> {
-        let Ok(entries) = fs::read_dir(&self.root) else {
-            return Vec::new();
-        };
-        let names = entries.flatten().map(|entry| entry.file_name());
-        let mut all: Vec<_> = in_place(|| {
-            names
-                .filter_map(|name| self.get(&name.to_string_lossy()))
-                .collect()
-        });
-        all.sort_by(|a, b| a.name.cmp(&b.name));
-        all
+    pub(crate) fn list(&self) -> io::Result<Vec<VolumeRecord>> {
+        let mut names = self.folder_names()?;
+        names.sort();
+        Ok(in_place(|| {
+            names.iter().filter_map(|name| self.get(name)).collect()
+        }))
     }
 
     /// Checks that a mount which names an owner may use the volume.
@@ -236,6 +235,7 @@ impl Volumes {
 
     /// Creates a volume, unless it exists already.
     pub(crate) fn ensure(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
+        self.check_disks(&record.name).map_err(io::Error::other)?;
         let stored = || self.read(&record.name).map_err(VolumeError::Damaged);
         if stored()?.is_some() {
             return Ok(());
@@ -247,6 +247,9 @@ impl Volumes {
             }
             let record = &self.drivers.provide(record)?;
             self.create_folder(&self.path(&record.name))?;
+            if record.is_mount() {
+                self.note_mount(&record.name, false)?;
+            }
             Ok(self.remember(record)?)
         })
     }
@@ -304,8 +307,11 @@ impl Volumes {
             }
             asked => asked.map_err(io::Error::other),
         };
-        while mount_table::is_mounted(&path) {
+        self.check_removable(name).map_err(io::Error::other)?;
+        if mount_table::is_mounted(&path)? {
             mount::unmount(&path)?;
+            // A full disk must not stop a removal.
+            let _ = self.note_mount(name, false);
             if !driver.is_empty() {
                 judge(
                     self.drivers
@@ -314,6 +320,12 @@ impl Volumes {
             }
         }
         // A refusal must come before the first step that cannot be undone.
+        if !mount_table::mount_points_in(&self.folder_of(name))?.is_empty() {
+            return Err(io::Error::other(format!(
+                "{} had several mounts: unmount the others",
+                path.display()
+            )));
+        }
         (FileServers::of_host().check_tree(&self.root.join(name), LONG_PATIENCE))
             .map_err(io::Error::other)?;
         self.note_removal(name)?;
@@ -334,15 +346,18 @@ impl Volumes {
                 volume_copies::remove_folder(&self.lent_folder(name, lent.number))
                     .map_err(io::Error::other)?;
             }
-            fs::remove_dir_all(self.root.join(name))?;
+            unless_missing(fs::remove_dir_all(self.root.join(name)))?;
         }
+        self.forget_disks(name)?;
         self.changes.send_replace(());
         Ok(())
     }
 
     /// The location of the volume's files. The agent uses it to find containers that have this volume mounted.
-    pub(crate) fn location(&self, name: &str) -> Option<MountLocation> {
-        mount_table::location_of(&mount_table::real_path(&self.path(name)).ok()?)
+    /// `None` if the volume has no folder.
+    pub(crate) fn location(&self, name: &str) -> io::Result<Option<MountLocation>> {
+        let path = unless_missing(mount_table::real_path(&self.path(name)))?;
+        path.map(|path| mount_table::location_of(&path)).transpose()
     }
 
     fn users_of(&self, name: &str) -> Arc<Mutex<BTreeSet<TaskId>>> {
@@ -363,9 +378,11 @@ impl Volumes {
         let name = &wanted.name;
         let users = self.users_of(name);
         let mut users = users.lock();
+        self.check_disks(name).map_err(MountError::Disk)?;
         let Some(mut record) = self.read(name).map_err(VolumeError::Damaged)? else {
             return Err(MountError::Removed);
         };
+        self.remember_disks(name).map_err(MountError::Disk)?;
         // A service without driver and options uses the volume as it is.
         let mut next = record.clone();
         if !wanted.options.is_empty() || !wanted.driver.is_empty() {
@@ -383,12 +400,16 @@ impl Volumes {
             return Ok(());
         };
         let path = mount_table::real_path(&self.path(name)).map_err(VolumeError::Disk)?;
-        if mount_table::is_mounted(&path) {
+        if mount_table::is_mounted(&path).map_err(VolumeError::Disk)? {
             if is_same {
                 users.insert(task);
                 return Ok(());
             }
-            if mount_table::location_of(&path).is_some_and(|location| is_used(&location)) {
+            if !self.owns_mount(name) {
+                let name = name.clone();
+                return Err(MountError::WouldHide { name, path });
+            }
+            if is_used(&mount_table::location_of(&path).map_err(VolumeError::Disk)?) {
                 return Err(MountError::InUse);
             }
             self.unmount(&record, &path)?;
@@ -405,16 +426,23 @@ impl Volumes {
             let name = name.clone();
             return Err(MountError::WouldHide { name, path });
         }
-        match source {
-            VolumeSource::Mount(described) => mount::mount(&described, &path)?,
+        self.note_mount(name, true).map_err(VolumeError::Disk)?;
+        let mounted = match source {
+            VolumeSource::Mount(described) => mount::mount(&described, &path),
             VolumeSource::Plugin => {
                 let options = &next.options;
-                let mounted = self
+                let provided = self
                     .drivers
-                    .ask(&next.driver, async |plugin| plugin.mount(name, options).await)?;
-                mount::show(&mounted, &path)?;
+                    .ask(&next.driver, async |plugin| plugin.mount(name, options).await);
+                provided
+                    .map_err(MountError::from)
+                    .and_then(|folder| mount::show(&folder, &path))
             }
+        };
+        if mounted.is_err() && matches!(mount_table::is_mounted(&path), Ok(false)) {
+            let _ = self.note_mount(name, false);
         }
+        mounted?;
         users.insert(task);
         record = VolumeRecord { mounts: true, ..next };
         self.remember(&record)
@@ -423,6 +451,8 @@ impl Volumes {
 
     fn unmount(&self, record: &VolumeRecord, path: &Path) -> Result<(), MountError> {
         mount::unmount(path).map_err(|e| MountError::Step("unmount the volume".into(), e.into()))?;
+        // The plugin must learn of the unmount also on a full disk.
+        let _ = self.note_mount(&record.name, false);
         if record.driver.is_empty() {
             return Ok(());
         }
@@ -431,24 +461,29 @@ impl Volumes {
             .ask(&record.driver, async |plugin| plugin.unmount(&record.name).await)?)
     }
 
-    /// Unmounts the file system of a volume if `task` was the last task that used it.
+    /// Unmounts the file system of a volume if the agent has mounted it, and `task` was the last task that used it.
     pub(crate) fn release(&self, name: &str, task: TaskId, is_used: &dyn Fn(&MountLocation) -> bool) {
         let users = self.users_of(name);
         let mut users = users.lock();
         users.remove(&task);
-        let Some(record) = self.get(name).filter(|r| r.mounts && users.is_empty()) else {
+        let Some(record) = self
+            .get(name)
+            .filter(|_| users.is_empty() && self.owns_mount(name))
+        else {
             return;
         };
-        let Ok(path) = mount_table::real_path(&self.path(name)) else {
-            return;
-        };
-        if mount_table::is_mounted(&path)
-            && !mount_table::location_of(&path).is_some_and(|location| is_used(&location))
-        {
-            // Processes that still use files of the mount continue. The next container mounts the volume again.
-            if let Err(error) = self.unmount(&record, &path) {
-                tracing::warn!(volume = name, error = chain(error), "cannot unmount a volume");
+        let unmount = || {
+            let path = mount_table::real_path(&self.path(name)).map_err(VolumeError::Disk)?;
+            if !mount_table::is_mounted(&path).map_err(VolumeError::Disk)?
+                || is_used(&mount_table::location_of(&path).map_err(VolumeError::Disk)?)
+            {
+                return Ok(());
             }
+            // Processes that still use files of the mount continue. The next container mounts the volume again.
+            self.unmount(&record, &path)
+        };
+        if let Err(error) = unmount() {
+            tracing::warn!(volume = name, error = chain(error), "cannot unmount a volume");
         }
     }
 
@@ -461,8 +496,11 @@ impl Volumes {
 
     /// Removes the anonymous volumes of a task.
     pub(crate) fn remove_anonymous_of(&self, task: &str) {
-        for record in self
-            .list()
+        let all = self.list().inspect_err(
+            |error| tracing::warn!(%error, task, "cannot remove the anonymous volumes of a task"),
+        );
+        for record in all
+            .unwrap_or_default()
             .into_iter()
             .filter(|r| r.anonymous_of.as_deref() == Some(task))
         {
@@ -496,7 +534,7 @@ mod tests {
                 }
             });
         }
-        assert_eq!(volumes.list().len(), 200);
+        assert_eq!(volumes.list().unwrap().len(), 200);
     }
 
     #[test]
@@ -513,7 +551,7 @@ mod tests {
         assert!(volumes.ensure(&record).unwrap_err().to_string().contains(RECORD));
         let error = volumes.mount(&record, TaskId(1), &|_| false).unwrap_err();
         assert!(chain(error).contains(RECORD));
-        assert!(volumes.list()[0].labels[DAMAGE_LABEL].contains(RECORD));
+        assert!(volumes.list().unwrap()[0].labels[DAMAGE_LABEL].contains(RECORD));
         assert_eq!(fs::read(&file).unwrap(), b"");
     }
 
@@ -527,8 +565,11 @@ mod tests {
         };
         volumes.ensure(&record).unwrap();
         let _mount = crate::file_servers::tests::SilentMount::at(&volumes.path("data"));
-        assert!(volumes.contents().contains_key("data"), "silent is not empty");
-        assert!(volumes.location("data").is_some());
+        assert!(
+            volumes.contents().unwrap().contains_key("data"),
+            "silent is not empty"
+        );
+        assert!(volumes.location("data").unwrap().is_some());
     }
 
     /// In this test, the data folder is a symbolic link to another disk.

@@ -206,7 +206,7 @@ pub(crate) fn a_silent_file_server_holds_up_only_its_tasks(bed: &Bed) -> Outcome
     })?;
     contains(&bed.types(1, "start stopped")?.all(), &why)?;
     contains(&bed.types(1, "cp stopped:/films -")?.all(), &why)?;
-    contains(&bed.types(1, "volume rm outer")?.all(), "does not answer")?;
+    contains(&bed.types(1, "volume rm outer")?.all(), "inner: unmount it")?;
     drop(shares);
     for (name, _, count) in &waiting[..2] {
         bed.runs(1, name, *count)?;

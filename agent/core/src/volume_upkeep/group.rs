@@ -80,6 +80,14 @@ impl<'a> GroupMember<'a> {
         volume.upkeep.origin.filter(|_| must_take)
     }
 
+    /// Why the node can neither give the folder away nor replace it.
+    pub(super) fn disk_in_the_way(self) -> Option<String> {
+        let (name, disk) = (self.name(), self.local.disk.as_ref()?);
+        Some(format!(
+            "a disk is mounted at {disk}, so volume {name} can neither leave this node nor arrive or be restored there: mount the disk at the folder volumes/{name} instead, with the files in its folder _data"
+        ))
+    }
+
     /// Why the node must leave the volume as it is.
     pub(super) fn obstacle(self) -> Option<String> {
         let Volume {

@@ -10,6 +10,8 @@ use model::volume_duty::Contents;
 pub struct LocalVolume {
     /// The folder that tasks use.
     pub folder: DataFolder,
+    /// The path of a disk that an operator has mounted at that folder or in it. The folder can neither leave nor be replaced then.
+    pub disk: Option<String>,
     /// The copy. On the home, it is the mirror.
     pub copy: LocalCopy,
     /// The mirror that a backup has.

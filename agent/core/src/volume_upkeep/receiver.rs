@@ -67,7 +67,7 @@ fn refusal(group: &VolumeGroup, handover: &Handover, member: GroupMember) -> Opt
         | DataFolder::Claimed(_)
         | DataFolder::Missing
         | DataFolder::Arriving
-        | DataFolder::Unreadable(_) => None,
+        | DataFolder::Unreadable(_) => member.disk_in_the_way(),
     }
 }
 

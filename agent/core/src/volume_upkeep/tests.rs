@@ -367,6 +367,21 @@ fn a_new_home_takes_only_the_contents_that_the_managers_chose() {
 
 #[test]
 #[rustfmt::skip]
+fn a_disk_at_the_folder_of_tasks_ends_a_handover_before_the_stop() {
+    let mounted = |node: Node| node.disk(|local| local.disk = Some("/a/_data".into()));
+    let home = || mounted(node(ME).folder(2));
+    check([
+        ("the home of a move", home().moves(PEER, Copying), "Conclude…/a/_data"),
+        ("the home of a restore", home().handover(WorkKind::Restore, ME, Copying), "Conclude…/a/_data"),
+        ("a target", mounted(node(PEER)).moves(ME, Copying), "Conclude…/a/_data"),
+        ("a home with a standby", home().standby(PEER), "Round"),
+        ("a standby that could not be promoted", mounted(standby()), REST),
+    ]);
+    assert!(mounted(standby()).report("a").problem.contains("/a/_data"));
+}
+
+#[test]
+#[rustfmt::skip]
 fn the_copies_of_a_group_stay_at_one_moment() {
     let whole = || standby().copy(2, 80);
     check([

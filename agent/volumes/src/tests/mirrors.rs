@@ -158,23 +158,19 @@ fn live_passes_survive_names_that_change_all_the_time() {
 }
 
 #[test]
-fn nothing_reads_or_removes_the_files_of_a_mount() {
+fn a_mount_fails_each_copy_and_keeps_its_files() {
     with_own_mounts(|site| {
         mount_memory(&site.live.join("mounted"), c"size=1m");
         fs::write(site.live.join("mounted/other"), "x").unwrap();
         let mut mirror = site.replica("mirror");
-        site.renew(&mut mirror, 1, || ()).unwrap();
-        assert_eq!(
-            names(&mirror.files()),
-            [mirror.files(), mirror.files().join("mounted")]
-        );
-        assert_eq!(
-            copy_folder(&site.live, &site.root.join("copy"), &idle())
-                .unwrap()
-                .entries,
-            1
-        );
-        assert_eq!(measure_folder(&site.live, &idle()).unwrap().files, 0);
+        for error in [
+            site.renew(&mut mirror, 1, || ()).err(),
+            copy_folder(&site.live, &site.root.join("copy"), &idle()).err(),
+            measure_folder(&site.live, &idle()).err(),
+        ] {
+            assert!(matches!(error, Some(CopyError::MountPoint(at)) if at.ends_with("mounted")));
+        }
+        assert!(mirror.status().whole.is_none());
         remove_folder(&site.live).unwrap_err();
         assert!(site.live.join("mounted/other").exists());
     });

@@ -41,21 +41,27 @@ impl HostContainers {
     /// Counts a copy into a container as a writer of its volumes, until the result is dropped. May block.
     ///
     /// # Errors
-    /// A volume of the container is sealed.
+    /// A volume of the container is sealed, or its mounts cannot be read.
     pub(crate) fn announce_copy(&self, id: &str) -> Result<WriterGate, CopyError> {
         let context = &self.tasks;
-        let mounts = context
-            .runtime
-            .inspect(id)
-            .map(|info| mounts_of(&info))
-            .unwrap_or_default();
-        let names = match self.described(id) {
-            Ok(of) => container_config::names_of_volumes(&of, &context.facts()),
-            Err(_) => (context.volumes.list().into_iter().map(|volume| volume.name))
-                .filter(|name| contains(&mounts, context.volumes.location(name).as_ref()))
-                .collect(),
+        let mounted = || -> std::io::Result<Vec<String>> {
+            let mounts = context
+                .runtime
+                .inspect(id)
+                .map_or(Ok(Vec::new()), |info| mounts_of(&info))?;
+            let mut names = Vec::new();
+            for volume in context.volumes.list()? {
+                if contains(&mounts, context.volumes.location(&volume.name)?.as_ref()) {
+                    names.push(volume.name);
+                }
+            }
+            Ok(names)
         };
-        (context.arrive_at(&names)).map_err(|problem| CopyError::Container {
+        let names = match self.described(id) {
+            Ok(of) => Ok(container_config::names_of_volumes(&of, &context.facts())),
+            Err(_) => mounted().map_err(chain),
+        };
+        (names.and_then(|names| context.arrive_at(&names))).map_err(|problem| CopyError::Container {
             id: id.into(),
             problem,
         })

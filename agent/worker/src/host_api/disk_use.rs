@@ -1,5 +1,7 @@
 //! The command `system df`: the disk space that images, containers, volumes and builds use on this host.
 
+use std::io;
+
 use image::{DiskShare, bytes_below};
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState, Runtime};
@@ -22,19 +24,20 @@ pub(super) async fn disk_use(host: &HostService) -> Result<w::DiskUseReply, Stat
     let (runtime, store) = (host.runtime.clone(), host.images.store.clone());
     let all_volumes = host.volumes.clone();
     blocking(move || {
-        let (containers, volumes) = (containers(&runtime), volumes(&runtime, &all_volumes));
+        let volumes = volumes(&runtime, &all_volumes)
+            .map_err(|error| Status::internal(format!("cannot measure the volumes: {error}")))?;
+        let containers = containers(&runtime);
         let sizes = |found: &[Item]| found.iter().map(|i| (i.name.clone(), i.bytes)).collect();
-        w::DiskUseReply {
+        Ok(w::DiskUseReply {
             container_bytes: sizes(&containers),
             volume_bytes: sizes(&volumes),
             images: Some(share(store.disk_use(&in_use))),
             containers: Some(share(sum(&containers))),
             volumes: Some(share(sum(&volumes))),
             builds: Some(share(store.disk_use_of_builds())),
-        }
+        })
     })
-    .await
-    .map_err(Status::from)
+    .await?
 }
 
 fn share(found: DiskShare) -> w::DiskShare {
@@ -72,15 +75,18 @@ fn containers(runtime: &Runtime) -> Vec<Item> {
     runtime.list().into_iter().map(item).collect()
 }
 
-fn volumes(runtime: &Runtime, volumes: &Volumes) -> Vec<Item> {
-    let mounts: Vec<MountLocation> = (runtime.list().iter()).flat_map(mount_table::mounts_of).collect();
+fn volumes(runtime: &Runtime, volumes: &Volumes) -> io::Result<Vec<Item>> {
+    let mut mounts: Vec<MountLocation> = Vec::new();
+    for container in runtime.list() {
+        mounts.extend(mount_table::mounts_of(&container)?);
+    }
     let servers = FileServers::of_host();
-    let item = |name: String| {
-        let location = volumes.location(&name);
+    let item = |name: String| -> io::Result<Item> {
+        let location = volumes.location(&name)?;
         let path = volumes.path(&name);
         let is_kept = volumes.has_copies(&name);
         // Mounted files are on another disk.
-        let bytes = if mount_table::is_mounted(&path) {
+        let bytes = if mount_table::is_mounted(&path)? {
             0
         } else if let Err(silent) = servers.check_tree(&path, SHORT_PATIENCE) {
             tracing::warn!(volume = name, "cannot measure a volume: {silent}");
@@ -90,14 +96,14 @@ fn volumes(runtime: &Runtime, volumes: &Volumes) -> Vec<Item> {
         } else {
             bytes_below(&path)
         };
-        Item {
+        Ok(Item {
             // No prune frees the space of copies and snapshots.
             is_active: is_kept || mount_table::contains(&mounts, location.as_ref()),
             bytes,
             name,
-        }
+        })
     };
-    let names = volumes.folder_names().into_iter();
+    let names = volumes.folder_names()?.into_iter();
     let names = names.filter(|name| volumes.get(name).is_some() || volumes.has_copies(name));
     names.map(item).collect()
 }

@@ -43,6 +43,12 @@ fn no_volume(name: &str) -> Status {
     ))
 }
 
+fn unreadable(error: std::io::Error) -> Status {
+    Status::internal(format!(
+        "cannot tell which volumes exist and are in use: {error}: try again"
+    ))
+}
+
 /// Adds an event about a volume.
 fn report(host: &HostService, action: &str, name: &str) {
     let driver = host.volumes.get(name).map(|record| record.driver);
@@ -96,7 +102,7 @@ pub(super) async fn list(host: &HostService, names: Vec<String>) -> Result<w::Li
 /// Describes the volumes with these names, or all volumes. Blocks.
 fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply, Status> {
     let (records, warnings) = if names.is_empty() {
-        host.volumes.list_with_plugins()
+        host.volumes.list_with_plugins().map_err(unreadable)?
     } else {
         let record = |name: &String| {
             let found = host.volumes.get(name).or_else(|| host.volumes.drivers.find(name));
@@ -105,8 +111,9 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         (names.iter().map(record).collect::<Result<_, _>>()?, Vec::new())
     };
     let containers: Vec<_> = (host.runtime.list().into_iter())
-        .map(|c| (mount_table::mounts_of(&c), c.id))
-        .collect();
+        .map(|c| mount_table::mounts_of(&c).map(|mounts| (mounts, c.id)))
+        .collect::<Result<_, _>>()
+        .map_err(unreadable)?;
     // Containers that are not running have no mounts, but their configuration names the volume.
     let stopped: Vec<_> = host
         .containers
@@ -114,9 +121,12 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         .iter()
         .map(|e| host.containers.summary(e))
         .collect();
-    let (reported, servers) = (host.volumes.contents(), FileServers::of_host());
+    let (reported, servers) = (
+        host.volumes.contents().map_err(unreadable)?,
+        FileServers::of_host(),
+    );
     let volumes = records.into_iter().map(|record| {
-        let location = host.volumes.location(&record.name);
+        let location = host.volumes.location(&record.name).map_err(unreadable)?;
         let running = containers
             .iter()
             .filter(|(mounts, _)| mount_table::contains(mounts, location.as_ref()));
@@ -125,13 +135,13 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         users.extend(stopped.iter().filter(names).map(|c| c.id.clone()));
         users.sort_unstable();
         users.dedup();
-        w::Volume {
+        Ok(w::Volume {
             is_reported: reported.contains_key(&record.name),
             ..volume(&host.volumes, &servers, record, users)
-        }
+        })
     });
     Ok(w::ListVolumesReply {
-        volumes: volumes.collect(),
+        volumes: volumes.collect::<Result<_, Status>>()?,
         warnings,
     })
 }
@@ -145,13 +155,16 @@ pub(super) async fn remove(
         if r.local_only {
             r.names.retain(|name| match host.volumes.get(name) {
                 Some(record) => record.driver.is_empty(),
-                None => host.volumes.has_copies(name),
+                None => host.volumes.has_copies(name) || host.volumes.remembers_disk(name),
             });
         }
         // One wrong name changes nothing.
         for name in &r.names {
             check_unneeded(&host, name)?;
-            if host.volumes.get(name).is_some() || host.volumes.has_copies(name) {
+            if exists(&host, name) {
+                let refused =
+                    |why| Status::failed_precondition(format!("cannot remove the volume {name}: {why}"));
+                host.volumes.check_removable(name).map_err(refused)?;
                 continue;
             }
             match host.volumes.drivers.find(name) {
@@ -179,9 +192,14 @@ pub(super) async fn remove(
     Ok(w::RemoveVolumesReply {})
 }
 
+/// Whether this host has anything of a volume.
+fn exists(host: &HostService, name: &str) -> bool {
+    host.volumes.get(name).is_some() || host.volumes.has_copies(name) || host.volumes.remembers_disk(name)
+}
+
 /// Removes a volume, unless another client has removed it, or has created a container with it in the meantime.
 fn remove_one(host: &HostService, name: &String, force: bool) -> Result<(), Status> {
-    if host.volumes.get(name).is_none() && !host.volumes.has_copies(name) {
+    if !exists(host, name) {
         return Ok(());
     }
     check_unneeded(host, name)?;
@@ -242,12 +260,19 @@ fn check_unused(host: &HostService, names: &[String]) -> Result<(), Status> {
             )));
         }
     }
+    let unknown = |error: std::io::Error| {
+        Status::internal(format!(
+            "cannot tell whether a container uses the volume {}: {error}: try again",
+            names.join(", ")
+        ))
+    };
     let locations: Vec<_> = names
         .iter()
-        .map(|name| (name, host.volumes.location(name)))
-        .collect();
+        .map(|name| host.volumes.location(name).map(|at| (name, at)))
+        .collect::<Result<_, _>>()
+        .map_err(unknown)?;
     for user in host.runtime.list() {
-        let mounts = mount_table::mounts_of(&user);
+        let mounts = mount_table::mounts_of(&user).map_err(unknown)?;
         let mut locations = locations.iter();
         if let Some((name, _)) = locations.find(|(_, at)| mount_table::contains(&mounts, at.as_ref())) {
             let container = user.labels.get(NAME_LABEL).unwrap_or(&user.id);

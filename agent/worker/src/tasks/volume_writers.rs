@@ -76,7 +76,7 @@ impl TaskContext {
         kinds: MountKinds,
     ) -> Result<Vec<ContainerInfo>, String> {
         let locate = |name: &String| {
-            let location = self.volumes.location(name);
+            let location = self.volumes.location(name).map_err(|error| error.to_string())?;
             location.ok_or_else(|| {
                 format!(
                     "cannot tell which containers use {}: check this folder",

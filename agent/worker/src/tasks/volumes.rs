@@ -25,12 +25,12 @@ use causes::chain;
 const RELEASE_LIMIT: Duration = Duration::from_secs(10);
 
 impl TaskContext {
-    /// Whether a running container other than `container` has a volume mounted.
+    /// Whether a running container other than `container` has a volume mounted. One whose mounts cannot be read may have it.
     pub(crate) fn is_mounted_elsewhere(&self, container: &str, volume: &MountLocation) -> bool {
         let others = self.runtime.list().into_iter().filter(|c| c.id != container);
         others
             .map(|c| mounts_of(&c))
-            .any(|all| contains(&all, Some(volume)))
+            .any(|all| all.ok().is_none_or(|all| contains(&all, Some(volume))))
     }
 
     /// Mounts the volumes of a container, and fills empty ones with the files of the image. The container must exist, and

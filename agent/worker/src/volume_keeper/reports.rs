@@ -35,6 +35,8 @@ pub(super) struct ReportBoard {
     reports: Mutex<NodeVolumeReports>,
     used: Mutex<BTreeMap<String, Bytes>>,
     free: Mutex<Bytes>,
+    /// The free space of the volumes whose own disk has more of it than the disk of the node.
+    own_free: Mutex<BTreeMap<String, Bytes>>,
     /// Whether all folders were looked at. It is set again after each change of the board.
     is_complete: watch::Sender<bool>,
 }
@@ -51,13 +53,27 @@ impl ReportBoard {
         self.is_complete.send_modify(|_| {});
     }
 
+    fn renew_own_free(&self, found: Vec<(String, Bytes)>) {
+        let mut all = self.own_free.lock();
+        all.retain(|name, _| found.iter().any(|(other, _)| other == name));
+        for (name, free) in found {
+            renew(all.entry(name).or_default(), free);
+        }
+    }
+
     /// The reports that fit into a message. Those with a duty come first.
     fn all(&self) -> NodeVolumeReports {
-        let mut all = Vec::from_iter(self.reports.lock().clone());
+        let (mut all, own_free) = (self.reports.lock().clone(), self.own_free.lock().clone());
+        // An empty disk counts when the managers look for a node with room.
+        for name in own_free.keys() {
+            all.entry(name.clone()).or_default();
+        }
+        let mut all = Vec::from_iter(all);
         all.sort_by_key(|(_, report)| report.version == 0);
         let (used, free) = (self.used.lock(), *self.free.lock());
         let sized = |(name, report): (String, VolumeReport)| {
             let used = used.get(&name).copied().unwrap_or_default();
+            let free = own_free.get(&name).copied().unwrap_or(free);
             (name, VolumeReport { used, free, ..report })
         };
         all.into_iter().take(NODE_VOLUMES_MAX).map(sized).collect()
@@ -95,12 +111,18 @@ impl VolumeKeeper {
             let look = move || {
                 let names = store
                     .folder_names()
-                    .into_iter()
-                    .filter(|name| !kept.contains_key(name));
+                    .inspect_err(|error| tracing::warn!("{error}"))
+                    .ok()?;
+                let room = DiskRoom::of(&store.folder_of(""));
+                let own_room =
+                    |name: &String| Some((name.clone(), room?.of_roomier_disk(&store.folder_of(name))?.free));
+                let own_free: Vec<(String, Bytes)> = names.iter().filter_map(own_room).collect();
+                let names = names.into_iter().filter(|name| !kept.contains_key(name));
                 let found: NodeVolumeReports = names.filter_map(|name| plain_report(&store, name)).collect();
-                (found, DiskRoom::of(&store.folder_of("")))
+                Some((found, room, own_free))
             };
-            if let Ok((found, room)) = blocking(look).await {
+            if let Ok(Some((found, room, own_free))) = blocking(look).await {
+                self.board.renew_own_free(own_free);
                 let kept = groups.borrow().clone();
                 let mut all = self.board.reports.lock();
                 all.retain(|name, _| kept.contains_key(name));

@@ -1,5 +1,6 @@
 //! Keeps copies from filling the disk that running tasks write to.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use model::Bytes;
@@ -22,6 +23,15 @@ impl DiskRoom {
             .find_map(|path| rustix::fs::statvfs(path).ok())?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Some(Self::new(bytes(disk.f_bavail), bytes(disk.f_blocks))).filter(|_| disk.f_blocks > 0)
+    }
+
+    /// Measures the disk of a folder, if that is another disk than this one, and has more free space.
+    pub(super) fn of_roomier_disk(self, folder: &Path) -> Option<Self> {
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        if device(folder)? == device(folder.parent()?)? {
+            return None;
+        }
+        Self::of(folder).filter(|own| own.free > self.free)
     }
 
     fn new(free: u64, size: u64) -> Self {

@@ -75,8 +75,11 @@ impl RunningStep {
         self.keeper.store()
     }
 
+    /// The roomiest disk of the group. The writers of copies guard the reserve of each disk themselves.
     fn room(&self) -> Option<DiskRoom> {
-        DiskRoom::of(&self.store().folder_of(""))
+        let names = self.group.volumes.keys();
+        let rooms = names.filter_map(|name| DiskRoom::of(&self.store().folder_of(name)));
+        rooms.max_by_key(|room| room.free)
     }
 
     /// Names the long part of the step that begins now.

@@ -4,12 +4,13 @@
 //! and get a description when they are used.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::error::VolumeError;
 use super::plugin::{Plugin, PluginVolume};
+use super::saved::names_in;
 use super::{VolumeRecord, Volumes};
 use crate::blocking::in_place;
 
@@ -60,31 +61,35 @@ impl VolumeDrivers {
     }
 
     /// The names of all plugins, also of those that are no volume drivers.
-    fn names(&self) -> BTreeSet<String> {
-        let files = |folder: &PathBuf| {
-            let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-            entries.filter_map(|entry| entry.file_name().into_string().ok())
-        };
-        let by_socket = files(&self.sockets).filter_map(|file| match file.strip_suffix(".sock") {
-            Some(name) => Some(name.to_owned()),
-            None => self
-                .sockets
-                .join(&file)
-                .join(format!("{file}.sock"))
-                .exists()
-                .then_some(file),
-        });
-        let by_address = self.addresses.iter().flat_map(files).filter_map(|file| {
+    fn names(&self) -> io::Result<BTreeSet<String>> {
+        let files = |folder: &PathBuf| names_in(folder).map_err(io::Error::other);
+        let by_socket =
+            files(&self.sockets)?
+                .into_iter()
+                .filter_map(|file| match file.strip_suffix(".sock") {
+                    Some(name) => Some(name.to_owned()),
+                    None => self
+                        .sockets
+                        .join(&file)
+                        .join(format!("{file}.sock"))
+                        .exists()
+                        .then_some(file),
+                });
+        let addresses = self.addresses.iter().map(files).collect::<io::Result<Vec<_>>>()?;
+        let by_address = addresses.into_iter().flatten().filter_map(|file| {
             let name = file.strip_suffix(".spec").or_else(|| file.strip_suffix(".json"));
             name.map(str::to_owned)
         });
-        by_socket.chain(by_address).collect()
+        Ok(by_socket.chain(by_address).collect())
     }
 
     /// Asks all plugins at the same time for one volume, or for all. Returns the volumes, and the error of each plugin that failed.
     /// Blocks.
     fn search(&self, name: Option<&str>, limit: Duration) -> (Vec<VolumeRecord>, Vec<VolumeError>) {
-        let drivers = self.names();
+        let drivers = match self.names() {
+            Ok(drivers) => drivers,
+            Err(error) => return (Vec::new(), vec![error.into()]),
+        };
         let (mut found, mut problems) = (Vec::new(), Vec::new());
         if drivers.is_empty() {
             return (found, problems);
@@ -167,19 +172,19 @@ fn description(driver: &str, volume: PluginVolume) -> Option<VolumeRecord> {
 
 impl Volumes {
     /// Lists the volumes of this host and those of its plugins, with a warning for each plugin that failed. Blocks.
-    pub(crate) fn list_with_plugins(&self) -> (Vec<VolumeRecord>, Vec<String>) {
+    pub(crate) fn list_with_plugins(&self) -> io::Result<(Vec<VolumeRecord>, Vec<String>)> {
         self.list_within(SEARCH_LIMIT)
     }
 
-    fn list_within(&self, limit: Duration) -> (Vec<VolumeRecord>, Vec<String>) {
+    fn list_within(&self, limit: Duration) -> io::Result<(Vec<VolumeRecord>, Vec<String>)> {
         let (of_plugins, problems) = self.drivers.search(None, limit);
-        let mut all = self.list();
+        let mut all = self.list()?;
         all.extend(of_plugins);
         // The sort is stable, so the description of this host is the one that stays.
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all.dedup_by(|a, b| a.name == b.name);
         let warning = |problem| format!("the list may lack volumes: {problem}");
-        (all, problems.into_iter().map(warning).collect())
+        Ok((all, problems.into_iter().map(warning).collect()))
     }
 }
 
@@ -240,8 +245,14 @@ mod tests {
             let creations = asked.try_iter().filter(|call| call.contains(".Create"));
             assert_eq!(creations.count(), usize::from(is_created), "{name}");
         }
-        assert_eq!(shown(&volumes.list()), ["acme:new", "acme:old", ":plain"]);
-        assert_eq!(shown(&volumes.list_with_plugins().0), shown(&volumes.list()));
+        assert_eq!(
+            shown(&volumes.list().unwrap()),
+            ["acme:new", "acme:old", ":plain"]
+        );
+        assert_eq!(
+            shown(&volumes.list_with_plugins().unwrap().0),
+            shown(&volumes.list().unwrap())
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -254,7 +265,7 @@ mod tests {
                 ..wanted("old", "", "")
             };
             volumes.ensure(&record).unwrap();
-            assert_eq!(shown(&volumes.list()), [expected]);
+            assert_eq!(shown(&volumes.list().unwrap()), [expected]);
         }
     }
 
@@ -270,7 +281,7 @@ mod tests {
         volumes
             .claim(&wanted("old", "", ""), &claim, model::Timestamp(0))
             .unwrap();
-        assert_eq!(shown(&volumes.list()), [":old"]);
+        assert_eq!(shown(&volumes.list().unwrap()), [":old"]);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -279,7 +290,7 @@ mod tests {
         let (_asked, volumes) = (serve(&dir.path().join("acme.sock")), volumes(dir.path()));
         volumes.ensure(&wanted("plain", "", "")).unwrap();
         drop(UnixListener::bind(dir.path().join("ended.sock")).unwrap());
-        let (all, warnings) = volumes.list_with_plugins();
+        let (all, warnings) = volumes.list_with_plugins().unwrap();
         assert_eq!(shown(&all), ["acme:old", ":plain"]);
         assert!(
             matches!(&warnings[..], [one] if one.contains("driver ended")),
@@ -288,7 +299,7 @@ mod tests {
         assert_eq!(volumes.drivers.find("old").map(|v| v.created_ms), Some(2000));
         assert!(volumes.drivers.find("other").is_none());
         let _silent = UnixListener::bind(dir.path().join("silent.sock")).unwrap();
-        let (all, warnings) = volumes.list_within(Duration::from_millis(10));
+        let (all, warnings) = volumes.list_within(Duration::from_millis(10)).unwrap();
         assert!(shown(&all).contains(&":plain".into()));
         assert!(
             warnings.iter().any(|w| w.contains("silent: no answer")),

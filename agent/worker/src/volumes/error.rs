@@ -31,6 +31,9 @@ pub(crate) enum MountError {
     Removed,
     #[error("{0}")]
     Options(String),
+    /// A disk of the operator is missing, or cannot be recorded.
+    #[error("{0}")]
+    Disk(String),
     #[error(
         "other containers of this node use the volume with another driver or other options: stop these containers first, or use the same driver and options"
     )]

@@ -2,8 +2,8 @@
 //!
 //! Each call blocks, is on the disk when it returns, and may be repeated after a crash. Errors are sentences without the name of the volume.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use agent_core::volume_upkeep::{DataFolder, FolderSeal, HomeFolder, LocalCopy, LocalVolume};
 use causes::chain;
@@ -14,7 +14,7 @@ use model::volume_duty::Contents;
 use volume_copies::{CopyLabel, CopyProgress, Replica, WholeCopy};
 
 use super::home_record::{DataPresence, FolderStage, HomeRecord, SealRecord};
-use super::saved::{Shelf, failed};
+use super::saved::{Shelf, failed, names_in, restores_among};
 use super::{RECORD, VolumeRecord, Volumes};
 use crate::clock::now;
 use crate::{mount_table, records};
@@ -70,12 +70,10 @@ impl Volumes {
     }
 
     /// The names of all folders, also of those with only a copy or snapshots.
-    pub(crate) fn folder_names(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        names
-            .filter(|name| model::spec::check_name("volume", name).is_ok())
-            .collect()
+    pub(crate) fn folder_names(&self) -> io::Result<Vec<String>> {
+        let mut names = names_in(&self.root).map_err(io::Error::other)?;
+        names.retain(|name| model::spec::check_name("volume", name).is_ok());
+        Ok(names)
     }
 
     /// Whether the node has a copy, a snapshot or a diverged copy of a volume.
@@ -95,6 +93,7 @@ impl Volumes {
     /// Reads what the node has of a volume.
     pub(crate) fn look(&self, name: &str) -> LocalVolume {
         let read = || {
+            self.check_disks(name)?;
             let (saved, folder) = (self.saved(name), self.data_folder(name)?);
             let epoch = if let DataFolder::Claimed(home) = &folder {
                 home.epoch
@@ -102,11 +101,20 @@ impl Volumes {
                 0
             };
             let snapshots = saved.shelf(Shelf::Snapshots)?.into_iter();
+            let (names, copy) = (names_in(&self.folder_of(name))?, self.local_copy(name)?);
+            if matches!(folder, DataFolder::Claimed(_)) || copy.whole.is_some() {
+                self.remember_disks(name)?;
+            }
             Ok(LocalVolume {
+                disk: if folder == DataFolder::Mounted {
+                    None
+                } else {
+                    self.disk_in_data(name)?
+                },
                 folder,
-                copy: self.local_copy(name)?,
-                lent: self.lent_mirror(name)?,
-                restoring: saved.restores()?,
+                copy,
+                lent: self.lent_among(name, &names)?,
+                restoring: restores_among(&names),
                 snapshots: snapshots.map(|(id, at)| (id, Moment { epoch, at })).collect(),
                 diverged: saved.shelf(Shelf::Diverged)?.into_keys().collect(),
                 is_read: false,
@@ -161,6 +169,8 @@ impl Volumes {
         change: impl FnOnce(&mut HomeRecord),
     ) -> Result<(), String> {
         self.alone(name, || {
+            // A round that has read an empty mount point must not become a moment.
+            self.check_disks(name)?;
             let home = self.claimed(name)?.filter(|home| home.epoch == epoch);
             let mut home = home.ok_or("its folder was removed or replaced in the meantime")?;
             let was_sealed = home.seal.is_some();
@@ -211,7 +221,8 @@ impl Volumes {
     ) -> Result<(), String> {
         self.alone(name, || {
             let (home, data) = (self.claimed(name)?, self.path(name));
-            if home.as_ref().map(|home| home.epoch) != epoch || mount_table::is_mounted(&data) {
+            let is_mounted = mount_table::is_mounted(&data).map_err(|e| e.to_string())?;
+            if home.as_ref().map(|home| home.epoch) != epoch || is_mounted {
                 return Err("its folder was replaced in the meantime".into());
             }
             let since_ms = self.clock.now().0;
@@ -447,7 +458,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let volumes = former_home(dir.path());
         assert_eq!(volumes.look("data").copy_moment(), Some(MOMENT));
-        assert!(volumes.list().is_empty() && volumes.has_copies("data") && !volumes.is_sealed("data"));
+        assert!(
+            volumes.list().unwrap().is_empty() && volumes.has_copies("data") && !volumes.is_sealed("data")
+        );
         volumes
             .claim(&record(), &claim(1, VolumeRole::Create), Timestamp(1))
             .unwrap_err();

@@ -152,8 +152,16 @@ impl Volumes {
         })
     }
 
+    fn why_disk_is_missing(&self, name: &str) -> Option<String> {
+        let why = self.check_disks(name).err()?;
+        Some(format!("volume {name} cannot be used: {why}"))
+    }
+
     /// Why a task that the managers created at `created_at` must wait for the folder. [`Self::changes`] tells when to ask again.
     pub(crate) fn why_not_ready(&self, claim: &VolumeClaim, created_at: Timestamp) -> Option<String> {
+        if let Some(why) = self.why_disk_is_missing(&claim.name) {
+            return Some(why);
+        }
         let folder = self
             .alone(&claim.name, || self.folder(&claim.name, claim.epoch))
             .ok()?;
@@ -171,6 +179,9 @@ impl Volumes {
         created_at: Timestamp,
     ) -> Result<(), ClaimError> {
         let name = &claim.name;
+        if let Some(why) = self.why_disk_is_missing(name) {
+            return Err(ClaimError::NotReady(why));
+        }
         let failed = |e: io::Error| ClaimError::Folder(name.clone(), e.into());
         self.alone(name, || {
             let folder = match self.folder(name, claim.epoch) {
@@ -255,7 +266,16 @@ impl Volumes {
     /// Gives the folder with the files of a volume another name.
     fn set_files_aside(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
-        if !path.exists() || is_empty(&path) || mount_table::is_mounted(&path) {
+        if !path.exists() || is_empty(&path) {
+            return Ok(());
+        }
+        if let Some(disk) = self.disk_in_data(name).map_err(io::Error::other)? {
+            return Err(io::Error::other(format!(
+                "a reset cannot move the disk at {disk} aside: move all files out of {} yourself, or unmount the disk",
+                path.display()
+            )));
+        }
+        if mount_table::is_mounted(&path)? {
             return Ok(());
         }
         let aside = self.root.join(name).join(format!("former-{}", now().0));
@@ -269,8 +289,8 @@ impl Volumes {
     }
 
     /// The named volumes of this node that have files, a driver or options.
-    pub(crate) fn contents(&self) -> NodeVolumes {
-        let named = self.list().into_iter().filter(|v| v.anonymous_of.is_none());
+    pub(crate) fn contents(&self) -> io::Result<NodeVolumes> {
+        let named = self.list()?.into_iter().filter(|v| v.anonymous_of.is_none());
         let servers = FileServers::of_host();
         let content = |v: VolumeRecord| {
             if v.is_mount() {
@@ -280,7 +300,7 @@ impl Volumes {
             let is_silent = servers.check(&path, SHORT_PATIENCE).is_err();
             (is_silent || !is_empty(&path[0])).then_some((v.name, VolumeContent::Files))
         };
-        named.filter_map(content).take(NODE_VOLUMES_MAX).collect()
+        Ok(named.filter_map(content).take(NODE_VOLUMES_MAX).collect())
     }
 
     /// Watches the named volumes of this node, as long as the result has a receiver. The value is `None` until the first
@@ -292,6 +312,8 @@ impl Volumes {
             while !sender.is_closed() {
                 let (volumes, began) = (self.clone(), tokio::time::Instant::now());
                 let found = blocking(move || volumes.contents()).await.ok();
+                // After an error, the last list stays.
+                let found = found.and_then(|found| found.inspect_err(|error| tracing::warn!("{error}")).ok());
                 if found.is_some() && *sender.borrow() != found {
                     sender.send_replace(found);
                 }
@@ -321,11 +343,11 @@ mod tests {
             volumes.claim(&record, &VolumeClaim { name, epoch, role }, now())
         };
         assert!(matches!(claim(1, VolumeRole::Home), Err(ClaimError::Lost { .. })));
-        assert!(volumes.list().is_empty());
+        assert!(volumes.list().unwrap().is_empty());
         claim(1, VolumeRole::Create).unwrap();
-        assert!(volumes.contents().is_empty());
+        assert!(volumes.contents().unwrap().is_empty());
         fs::write(volumes.path("data").join("rows"), "1").unwrap();
-        assert_eq!(volumes.contents()["data"], VolumeContent::Files);
+        assert_eq!(volumes.contents().unwrap()["data"], VolumeContent::Files);
 
         fs::write(volumes.home_file("data"), "").unwrap();
         assert!(chain(claim(1, VolumeRole::Home).unwrap_err()).contains("home.json is damaged"));

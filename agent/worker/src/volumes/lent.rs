@@ -20,7 +20,11 @@ impl Volumes {
     }
 
     pub(super) fn lent_mirror(&self, name: &str) -> Result<Option<LentMirror>, String> {
-        let names = names_in(&self.folder_of(name))?;
+        self.lent_among(name, &names_in(&self.folder_of(name))?)
+    }
+
+    /// `names` are those in the folder of the volume.
+    pub(super) fn lent_among(&self, name: &str, names: &[String]) -> Result<Option<LentMirror>, String> {
         let numbers = names
             .iter()
             .filter_map(|own| own.strip_prefix(LENT)?.parse().ok());

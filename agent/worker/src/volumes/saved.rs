@@ -82,14 +82,26 @@ fn exists(path: &Path) -> Result<bool, String> {
 
 /// The names in a folder; none if it is missing.
 pub(super) fn names_in(folder: &Path) -> Result<Vec<String>, String> {
-    let names = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.and_then(|all| {
-            all.map(|entry| Ok(entry?.file_name().to_string_lossy().into()))
-                .collect()
-        }),
-    };
-    names.map_err(failed("read", folder))
+    let entries = files::entries_in(folder).map_err(failed("read", folder))?;
+    Ok(entries
+        .iter()
+        .map(|entry| entry.file_name().to_string_lossy().into())
+        .collect())
+}
+
+/// The numbers of the restores among the names in the folder of a volume, each with whether it is whole.
+pub(super) fn restores_among(names: &[String]) -> BTreeMap<u64, bool> {
+    let mut all = BTreeMap::new();
+    for name in names {
+        if let Some(Ok(number)) = name
+            .trim_start_matches('.')
+            .strip_prefix(RESTORING)
+            .map(str::parse)
+        {
+            *all.entry(number).or_default() |= !name.starts_with('.');
+        }
+    }
+    all
 }
 
 /// Creates a folder that only root can enter: the files in it keep their owners and their setuid bits.
@@ -329,21 +341,6 @@ impl SavedFolders {
 
     fn unfinished_restore(&self, number: u64) -> PathBuf {
         self.folder().join(format!(".{RESTORING}{number}"))
-    }
-
-    /// The numbers of the restores that have a folder, each with whether it is whole.
-    pub(crate) fn restores(&self) -> Result<BTreeMap<u64, bool>, String> {
-        let mut all = BTreeMap::new();
-        for name in names_in(&self.folder())? {
-            if let Some(Ok(number)) = name
-                .trim_start_matches('.')
-                .strip_prefix(RESTORING)
-                .map(str::parse)
-            {
-                *all.entry(number).or_default() |= !name.starts_with('.');
-            }
-        }
-        Ok(all)
     }
 
     /// Deletes the folder of a restore, whole or not.

@@ -194,7 +194,12 @@ impl Group<'_> {
             .iter()
             .filter(|v| self.report(node.id, v).is_none_or(|report| !report.has_copy));
         let files = sum(&mut new.map(|v| self.used(v)));
-        let free = self.reports.free(node.id).or((disk.0 > 0).then_some(disk));
+        // A volume may have a disk of its own there.
+        let reports = self.volumes.iter().filter_map(|v| self.report(node.id, v));
+        let own = reports.map(|report| report.free).filter(|free| free.0 > 0).max();
+        let free = own
+            .or(self.reports.free(node.id))
+            .or((disk.0 > 0).then_some(disk));
         if let Some(free) = free.filter(|free| *free < files) {
             return Err(format!(
                 "its disk is too small: the files take {files}, and at most {free} are free: free some space"

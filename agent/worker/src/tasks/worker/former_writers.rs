@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use causes::chain;
 use model::TaskId;
 use model::object::Activity;
 
@@ -23,7 +24,11 @@ impl Worker {
             let (volume, writer) = match self.former_writer().await {
                 Ok(Some(found)) => found,
                 Ok(None) => break,
-                Err(error) => return Preparation::Failed(error),
+                Err(error) => {
+                    return Preparation::Failed(format!(
+                        "cannot tell whether another task still writes to its volumes: {error}"
+                    ));
+                }
             };
             self.set_activity(
                 Activity::Other,
@@ -45,16 +50,18 @@ impl Worker {
                 let id = id.parse::<TaskId>();
                 id.is_ok_and(|id| id != task.id && set.tasks.get(&id).is_none_or(|t| !t.is_live()))
             };
-            let mut stopping = context.runtime.list().into_iter().filter(|c| should_stop(&c.id));
-            stopping.find_map(|container| {
-                let mounts = mounts_of(&container);
-                let mut names = task.volumes.iter().map(|claim| &claim.name);
-                let volume = names.find(|name| contains(&mounts, context.volumes.location(name).as_ref()))?;
-                let name = container.labels.get(NAME_LABEL).unwrap_or(&container.id);
-                Some((volume.clone(), name.clone()))
-            })
+            for container in context.runtime.list().into_iter().filter(|c| should_stop(&c.id)) {
+                let mounts = mounts_of(&container).map_err(chain)?;
+                for claim in &task.volumes {
+                    let location = context.volumes.location(&claim.name).map_err(chain)?;
+                    if contains(&mounts, location.as_ref()) {
+                        let name = container.labels.get(NAME_LABEL).unwrap_or(&container.id);
+                        return Ok(Some((claim.name.clone(), name.clone())));
+                    }
+                }
+            }
+            Ok(None)
         })
-        .await
-        .map_err(String::from)
+        .await?
     }
 }

@@ -132,3 +132,9 @@ fn a_kept_folder_replaces_nothing_and_survives_its_record() {
         ]
     );
 }
+
+impl SavedFolders {
+    fn restores(&self) -> Result<BTreeMap<u64, bool>, String> {
+        Ok(restores_among(&names_in(&self.folder())?))
+    }
+}

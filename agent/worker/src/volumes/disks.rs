@@ -1,0 +1,233 @@
+//! Tells the disks that an operator has mounted at or in the folder of a volume from the mounts of the agent, and remembers them. So an
+//! empty mount point never counts as an empty volume.
+//!
+//! Each call blocks, and its error is a sentence without the name of the volume.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use files::unless_missing;
+use parking_lot::Mutex;
+use runtime::boot_id;
+use serde::{Deserialize, Serialize};
+
+use super::saved::failed;
+use super::{DATA, Volumes};
+use crate::{mount_table, records};
+
+/// The note in the folder of a volume with the boot in which the agent has mounted `_data`. It is empty while the agent has no mount there.
+const MOUNT_NOTE: &str = "mounted";
+
+/// Two threads must not write a [`DiskRecord`] at the same time.
+static WRITING: Mutex<()> = Mutex::new(());
+
+/// The disks that a volume needs on this node.
+#[derive(Default, Serialize, Deserialize)]
+struct DiskRecord {
+    /// Relative to the folder of the volume.
+    mount_points: BTreeSet<PathBuf>,
+}
+
+impl Volumes {
+    /// Notes whether the agent has a mount at `_data`. This comes before a mount, and after an unmount.
+    pub(super) fn note_mount(&self, name: &str, is_mounted: bool) -> io::Result<()> {
+        let boot = if is_mounted { boot_id() } else { String::new() };
+        records::write_note(&self.folder_of(name).join(MOUNT_NOTE), &boot)
+    }
+
+    /// Whether a mount at `_data` is that of the agent.
+    pub(super) fn owns_mount(&self, name: &str) -> bool {
+        match records::read_note(&self.folder_of(name).join(MOUNT_NOTE)) {
+            Ok(Some(boot)) => !boot.is_empty() && boot == boot_id(),
+            // Earlier releases wrote no note, and mounted only what a driver or options describe.
+            Ok(None) => self.get(name).is_some_and(|record| record.is_mount()),
+            Err(_) => false,
+        }
+    }
+
+    /// The mount points of the operator, relative to the folder of the volume.
+    fn disks(&self, name: &str) -> Result<BTreeSet<PathBuf>, String> {
+        let mut all = mount_table::mount_points_in(&self.folder_of(name)).map_err(|e| e.to_string())?;
+        if all.contains(Path::new(DATA)) && self.owns_mount(name) {
+            all.retain(|at| !at.starts_with(DATA));
+        }
+        Ok(all)
+    }
+
+    fn full_path(&self, name: &str, mount_point: &Path) -> PathBuf {
+        self.folder_of(name).join(mount_point).components().collect()
+    }
+
+    /// The record is outside of the folder of the volume, which may be on the disk. No volume has a name with a dot in front.
+    fn disk_folder(&self, name: &str) -> PathBuf {
+        self.root.join(".disks").join(name)
+    }
+
+    fn disk_file(&self, name: &str) -> PathBuf {
+        self.disk_folder(name).join("disks.json")
+    }
+
+    /// Whether the node remembers a disk of a volume. Nothing else may be left of the volume while this disk is not mounted.
+    pub(crate) fn remembers_disk(&self, name: &str) -> bool {
+        model::spec::check_name("volume", name).is_ok() && self.disk_file(name).exists()
+    }
+
+    fn needed_disks(&self, name: &str) -> Result<BTreeSet<PathBuf>, String> {
+        let record = records::read_json::<DiskRecord>(&self.disk_file(name));
+        let record = record
+            .map_err(|damage| format!("{damage}: mount all disks of the volume, and delete this file"))?;
+        Ok(record.unwrap_or_default().mount_points)
+    }
+
+    /// Checks that all disks which the volume has had on this node are mounted.
+    pub(super) fn check_disks(&self, name: &str) -> Result<(), String> {
+        let needed = self.needed_disks(name)?;
+        if needed.is_empty() {
+            return Ok(());
+        }
+        let mounted = self.disks(name)?;
+        needed.difference(&mounted).next().map_or(Ok(()), |missing| {
+            Err(format!(
+                "its disk is not mounted at {}: mount it. To go on without this disk, put its files into that folder or remove the folder, \
+                 and then delete {}",
+                self.full_path(name, missing).display(),
+                self.disk_file(name).display()
+            ))
+        })
+    }
+
+    /// Remembers the disks of a volume that has data on this node.
+    pub(super) fn remember_disks(&self, name: &str) -> Result<(), String> {
+        let mut mount_points = self.disks(name)?;
+        if mount_points.is_empty() {
+            return Ok(());
+        }
+        // The agent may have unmounted its own file system since the mounts were read.
+        if self.get(name).is_some_and(|record| record.is_mount()) {
+            mount_points.retain(|at| !at.starts_with(DATA));
+        }
+        let _turn = WRITING.lock();
+        let (known, file) = (self.needed_disks(name)?, self.disk_file(name));
+        if mount_points.is_subset(&known) {
+            return Ok(());
+        }
+        mount_points.extend(known);
+        records::create_folder(&self.disk_folder(name))
+            .and_then(|()| records::write_json(&file, &DiskRecord { mount_points }))
+            .map_err(failed("write", &file))
+    }
+
+    /// Forgets the mounts of a volume that is removed.
+    pub(super) fn forget_disks(&self, name: &str) -> io::Result<()> {
+        unless_missing(fs::remove_file(self.folder_of(name).join(MOUNT_NOTE)))?;
+        unless_missing(fs::remove_dir_all(self.disk_folder(name))).map(drop)
+    }
+
+    /// A disk at `_data` or in it. The folder cannot be renamed or replaced then.
+    pub(super) fn disk_in_data(&self, name: &str) -> Result<Option<String>, String> {
+        let found = self.disks(name)?.into_iter().find(|at| at.starts_with(DATA));
+        Ok(found.map(|at| self.full_path(name, &at).display().to_string()))
+    }
+
+    /// Refuses a removal that would reach the files on a disk of the operator.
+    pub(crate) fn check_removable(&self, name: &str) -> Result<(), String> {
+        self.disks(name)?.last().map_or(Ok(()), |at| {
+            Err(format!(
+                "a disk is mounted at {}: unmount it first. Its files stay on it",
+                self.full_path(name, at).display()
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_core::volume_upkeep::DataFolder;
+    use causes::chain;
+    use model::object::{VolumeClaim, VolumeRole};
+    use model::{TaskId, Timestamp};
+
+    use super::super::{VolumeRecord, mount};
+    use super::*;
+
+    fn record() -> VolumeRecord {
+        VolumeRecord {
+            name: "data".into(),
+            mounts: true,
+            ..VolumeRecord::default()
+        }
+    }
+
+    #[test]
+    fn a_disk_of_the_operator_is_not_unmounted_or_emptied_and_its_absence_is_no_empty_volume() {
+        for place in ["data", "data/_data", "data/_data/wal"] {
+            let dir = tempfile::tempdir().unwrap();
+            let (disk, at) = (dir.path().join("disk"), dir.path().join("volumes").join(place));
+            let volumes = Volumes::new(dir.path().join("volumes"));
+            for folder in [&disk, &at] {
+                fs::create_dir_all(folder).unwrap();
+            }
+            rustix::mount::mount_bind(&disk, &at).expect("this test needs root");
+            let claim = VolumeClaim {
+                name: "data".into(),
+                epoch: 1,
+                role: VolumeRole::Create,
+            };
+            volumes.claim(&record(), &claim, Timestamp(1)).unwrap();
+            volumes.mount(&record(), TaskId(1), &|_| false).unwrap();
+            fs::write(at.join("rows"), "1").unwrap();
+            volumes.release("data", TaskId(1), &|_| false);
+            let shown = at.display().to_string();
+            assert!(
+                volumes
+                    .remove("data", true)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(&shown)
+            );
+            assert!(at.join("rows").exists(), "{place}");
+            assert_eq!(volumes.look("data").disk.is_some(), place != "data");
+
+            mount::unmount(&at).unwrap();
+            assert!(
+                volumes
+                    .why_not_ready(&claim, Timestamp(1))
+                    .unwrap()
+                    .contains(&shown)
+            );
+            volumes.claim(&record(), &claim, Timestamp(1)).unwrap_err();
+            volumes.ensure(&record()).unwrap_err();
+            assert!(chain(volumes.mount(&record(), TaskId(2), &|_| false).unwrap_err()).contains(&shown));
+            assert!(matches!(volumes.look("data").folder, DataFolder::Unreadable(_)));
+            assert_eq!(fs::read_dir(&at).unwrap().count(), 0, "{place}");
+
+            volumes.remove("data", false).unwrap();
+            assert!(disk.join("rows").exists() && !volumes.remembers_disk("data"));
+        }
+    }
+
+    #[test]
+    fn the_agent_knows_its_mounts_after_a_restart_and_an_upgrade() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = || Volumes::new(dir.path().to_owned());
+        let options = [("type", "tmpfs"), ("device", "tmpfs")].map(|(k, v)| (k.to_owned(), v.to_owned()));
+        let record = VolumeRecord {
+            options: options.into(),
+            ..record()
+        };
+        let data = start().path("data");
+        start().ensure(&record).unwrap();
+        for has_note in [true, false] {
+            start().mount(&record, TaskId(1), &|_| false).unwrap();
+            if !has_note {
+                fs::remove_file(dir.path().join("data").join(MOUNT_NOTE)).unwrap();
+            }
+            start().release("data", TaskId(1), &|_| false);
+            assert!(!mount_table::is_mounted(&data).unwrap());
+        }
+        rustix::mount::mount_bind(&data, &data).unwrap();
+        start().release("data", TaskId(1), &|_| false);
+        mount::unmount(&data).expect("the mount of the operator is still there");
+    }
+}
