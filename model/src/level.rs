@@ -104,6 +104,8 @@ impl Level {
     pub const FIRED_TIMES: Self = Self(6);
     /// Lowest level at which a restored cluster begins a new life. An older agent would remove the backups of other lives.
     pub const LIVES: Self = Self(6);
+    /// Lowest level at which a volume has an owner, and remembers that it had a backup. An older manager would lose both.
+    pub const VOLUME_OWNERS: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

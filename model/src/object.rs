@@ -10,6 +10,7 @@ mod stack;
 mod task;
 mod upkeep;
 mod volume;
+mod volume_owner;
 
 pub use access::*;
 pub use certificate::*;
@@ -21,6 +22,7 @@ pub use stack::*;
 pub use task::*;
 pub use upkeep::*;
 pub use volume::*;
+pub use volume_owner::*;
 
 use std::sync::Arc;
 

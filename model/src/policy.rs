@@ -25,7 +25,7 @@ pub struct Allowance {
 /// The name of the policy for the objects that belong to no stack. No stack can have this name.
 pub const NO_STACK: &str = "-";
 
-/// Label of a mount whose volume must belong to the stack in its value. Only the node knows who created the volume.
+/// Label of a mount whose volume must belong to the stack in its value. The managers do not know every folder, so the node checks it.
 pub const VOLUME_OWNER_LABEL: &str = "rswarm.volume.owner";
 
 /// Defines the settings, each with its flag, the name of its value, what it lets a stack do, and its help.
@@ -79,6 +79,8 @@ settings! {
     CgroupParent "cgroup-parent" "PATH" "use the parent cgroup" "Run containers below this cgroup",
     LogTarget "log-target" "TARGET" "let its log driver use" "Let log drivers use this address or file, or journald",
     BackupTarget "backup-target" "PLACE" "keep backups in" "Keep backups of volumes in exactly this folder of the nodes, or on this server without TLS",
+    BackupSecret "backup-secret" "NAME" "make backups with the secret" "Use this secret from outside the stack for backups, without reading it",
+    LowerKeep "lower-keep" "" "remove earlier backups by a lower keep" "Lower keep for a volume that has backups, and so remove some of them",
     Network "network" "NAME" "join the network" "Join this network from outside the stack",
     Secret "secret" "NAME" "read the secret" "Read this secret from outside the stack",
     Config "config" "NAME" "read the config" "Read this config from outside the stack",

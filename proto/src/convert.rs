@@ -154,7 +154,14 @@ mod tests {
                 .into(),
             disk_is_short: true,
             volume_disk: model::Bytes(1 << 40),
-            volumes: [("data".to_owned(), model::object::VolumeContent::Files)].into(),
+            volumes: [(
+                "data".to_owned(),
+                model::object::ReportedVolume {
+                    content: model::object::VolumeContent::Files,
+                    owner: Some(model::object::VolumeOwner::Project("hr".into())),
+                },
+            )]
+            .into(),
             ..NodeDescription::default()
         };
         assert_eq!(

@@ -35,6 +35,8 @@ mod rights;
 mod visible;
 #[cfg(test)]
 mod visible_tests;
+#[cfg(test)]
+mod volume_owner_tests;
 
 mod policy;
 
@@ -51,4 +53,6 @@ pub use tokens::{
     note_uses, ordered_token, replace_secret, revoke_tokens,
 };
 pub use verdict::{check_entry, check_image};
-pub use visible::{Sight, lacks_role, stack_by_name, stack_of};
+pub use visible::{Sight, lacks_role, stack_of};
+
+pub use crate::state::stack_by_name;

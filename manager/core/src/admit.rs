@@ -28,6 +28,7 @@ mod validate;
 mod volume;
 mod volume_history;
 mod volume_home;
+mod volume_owner;
 mod volume_restore;
 mod volume_settings;
 mod volume_work;
@@ -65,6 +66,7 @@ pub use volume_history::{
     BackupChoice, HistorySources, LATEST, SavedKind, SavedVolume, VolumeHistory, history_sources,
 };
 pub use volume_home::{missing as missing_volume, rehome_volume, remove_volumes};
+pub use volume_owner::reassign_volume;
 pub use volume_restore::{RestoreRequest, VolumeHistories, restore_volume};
 pub use volume_settings::check_sizes;
 pub use volume_work::{

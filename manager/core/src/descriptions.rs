@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::object::{NodeDescription, NodeVolumes, PortInUse, VolumeContent};
+use model::object::{NodeDescription, NodeVolumes, PortInUse, ReportedVolume, VolumeContent};
 use model::{Level, NodeId};
 
 use crate::state::State;
@@ -59,22 +59,31 @@ impl DescriptionChanges {
             let is_short = self.short_disks.get(&id).filter(|_| level >= Level::DISK);
             let is_short = *is_short.unwrap_or(&known.disk_is_short);
             // A home does not change its node's description, so a node with many volumes writes little to the log.
-            let is_unknown = |(name, content): &(&String, &VolumeContent)| {
-                **content == VolumeContent::Mount || state.volume(name).is_none_or(|v| v.home != Some(id))
+            let is_unknown = |(name, volume): &(&String, &ReportedVolume)| {
+                volume.content == VolumeContent::Mount
+                    || state.volume(name).is_none_or(|v| v.home != Some(id))
             };
             let volumes = self.volumes.get(&id).filter(|_| level >= Level::HOMES);
             let volumes = volumes.unwrap_or(&known.volumes).iter().filter(is_unknown);
+            let storable = |(name, volume): (&String, &ReportedVolume)| {
+                let owner = volume.owner.clone().filter(|_| level >= Level::VOLUME_OWNERS);
+                (
+                    name.clone(),
+                    ReportedVolume {
+                        content: volume.content,
+                        owner,
+                    },
+                )
+            };
+            let volumes: NodeVolumes = volumes.map(storable).collect();
+            let is_other =
+                (ports, is_short) != (&known.ports_in_use, known.disk_is_short) || volumes != known.volumes;
             let description = || NodeDescription {
                 ports_in_use: ports.clone(),
                 disk_is_short: is_short,
-                volumes: volumes
-                    .clone()
-                    .map(|(name, content)| (name.clone(), *content))
-                    .collect(),
+                volumes,
                 ..known.clone()
             };
-            let is_other = (ports, is_short) != (&known.ports_in_use, known.disk_is_short)
-                || !volumes.clone().eq(&known.volumes);
             is_other.then(|| (id, description()))
         };
         nodes.into_iter().filter_map(change).collect()

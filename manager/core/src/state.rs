@@ -10,6 +10,7 @@ mod node_loads;
 mod released_addresses;
 mod scratch;
 pub(crate) mod stack_history;
+mod stack_names;
 mod tasks_by_node;
 mod users;
 mod volumes;
@@ -39,6 +40,8 @@ pub use model::object::Kind;
 pub use node_loads::NodeReservations;
 pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
+pub use stack_names::stack_by_name;
+pub(crate) use stack_names::stack_of_service;
 pub(crate) use users::{references, refers_to, user_of, user_of_object};
 pub use volumes::has_upkeep;
 pub(crate) use volumes::{has_work, is_closed, is_stranded, says_stranded};
@@ -376,8 +379,12 @@ impl State {
         let id = (!self.files.is_empty()).then(|| volume_id(name));
         let nodes = id.map(|id| self.files.range((id, NodeId(0))..=(id, NodeId(u128::MAX))));
         let has = move |id: &NodeId| {
-            self.node(*id)
-                .is_some_and(|n| n.description.volumes.get(name) == Some(&content))
+            self.node(*id).is_some_and(|n| {
+                n.description
+                    .volumes
+                    .get(name)
+                    .is_some_and(|v| v.content == content)
+            })
         };
         nodes.into_iter().flatten().map(|(_, node)| *node).filter(has)
     }

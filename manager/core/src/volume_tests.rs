@@ -73,7 +73,9 @@ impl Sim {
     }
 
     pub(crate) fn reports(&mut self, node: u128, name: &str, content: VolumeContent) {
-        self.describes(node, |about| about.volumes.extend([(name.into(), content)]));
+        self.describes(node, |about| {
+            about.volumes.extend([(name.into(), content.into())])
+        });
     }
 
     pub(crate) fn describes(&mut self, node: u128, change: impl FnOnce(&mut NodeDescription)) {

@@ -4,6 +4,7 @@
 //! there or wait.
 
 pub mod listing;
+pub mod owner;
 pub(crate) mod users;
 
 use std::collections::BTreeSet;

@@ -62,6 +62,8 @@ pub struct Upkeep {
     pub next_backup: Option<Timestamp>,
     /// The time of the contents in the last backup that succeeded.
     pub last_backup: Option<Timestamp>,
+    /// Whether a backup has ever succeeded, also with earlier settings.
+    pub had_backup: bool,
     /// The repository with that backup, if it has filled a volume that had no settings for backups yet; otherwise empty.
     pub restored_from: String,
     /// Whether the volume has fewer standbys than it should, or one that lacks more than `max_loss`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Meta, Moment, Upkeep};
+use super::{Meta, Moment, Upkeep, VolumeOwner};
 use crate::spec::VolumeScope;
 use crate::{Bytes, NodeId, VolumeId};
 
@@ -15,6 +15,10 @@ pub struct Volume {
     pub meta: Meta,
     /// Name of the volume, with its templates filled in.
     pub name: String,
+    /// The owner, from which all rights follow. It is absent below [`Level::VOLUME_OWNERS`](crate::Level::VOLUME_OWNERS).
+    pub owner: Option<VolumeOwner>,
+    /// Whether an administrator has chosen the owner, so that the labels of the folders do not count.
+    pub is_reassigned: bool,
     /// Whether the name means one folder in the cluster, or one on each node.
     pub scope: VolumeScope,
     /// The node with the data; absent: the volume has the scope `node`, or no node was chosen yet.
@@ -92,5 +96,20 @@ pub enum VolumeContent {
     Mount,
 }
 
+/// A volume as a node reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReportedVolume {
+    /// What the node has.
+    pub content: VolumeContent,
+    /// The owner that the labels of the folder name.
+    pub owner: Option<VolumeOwner>,
+}
+
+impl From<VolumeContent> for ReportedVolume {
+    fn from(content: VolumeContent) -> Self {
+        Self { content, owner: None }
+    }
+}
+
 /// The volumes that a node reports, by name.
-pub type NodeVolumes = BTreeMap<String, VolumeContent>;
+pub type NodeVolumes = BTreeMap<String, ReportedVolume>;

@@ -9,7 +9,7 @@ use crate::{dispatch as d, types as w};
 checked_messages! {
     u: m::Upkeep, w::Upkeep {
         protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late,
-        restored_from;
+        had_backup, restored_from;
         next_backup: next_backup_ms, last_backup: last_backup_ms
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };

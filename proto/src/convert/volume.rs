@@ -6,9 +6,12 @@ use model::spec::{NODE_VOLUMES_MAX, VolumeScope, check_name};
 use crate::types as w;
 
 checked_messages! {
-    v: m::Volume, w::Volume { id, meta, name, scope, home, epoch, role, may_have_data; size: size_bytes }
-        write { upkeep: (v.upkeep != m::Upkeep::default()).then(|| (&v.upkeep).into()) }
-        read { upkeep: v.upkeep.map(TryInto::try_into).transpose()?.unwrap_or_default() };
+    v: m::Volume, w::Volume { id, meta, name, is_reassigned, scope, home, epoch, role, may_have_data; size: size_bytes }
+        write { owner: v.owner.as_ref().map(ToString::to_string), upkeep: (v.upkeep != m::Upkeep::default()).then(|| (&v.upkeep).into()) }
+        read {
+            owner: v.owner.map(|text| super::parse(&text, "owner")).transpose()?,
+            upkeep: v.upkeep.map(TryInto::try_into).transpose()?.unwrap_or_default()
+        };
 }
 
 messages! {
@@ -23,12 +26,15 @@ enums! {
 impl From<&m::NodeVolumes> for w::NodeVolumes {
     fn from(volumes: &m::NodeVolumes) -> Self {
         let with = |wanted| {
-            let found = volumes.iter().filter(|(_, content)| **content == wanted);
+            let found = volumes.iter().filter(|(_, volume)| volume.content == wanted);
             found.map(|(name, _)| name.clone()).collect()
         };
         Self {
             files: with(m::VolumeContent::Files),
             mounts: with(m::VolumeContent::Mount),
+            owners: (volumes.iter())
+                .filter_map(|(name, volume)| Some((name.clone(), volume.owner.as_ref()?.to_string())))
+                .collect(),
         }
     }
 }
@@ -47,6 +53,11 @@ impl From<w::NodeVolumes> for m::NodeVolumes {
         let valid = files
             .chain(mounts)
             .filter(|(name, _)| check_name("volume", name).is_ok());
-        valid.take(NODE_VOLUMES_MAX).collect()
+        let owners = volumes.owners;
+        let with_owner = |(name, content): (String, m::VolumeContent)| {
+            let owner = (owners.get(&name)).map(|text| text.parse().unwrap_or(m::VolumeOwner::Nobody));
+            (name, m::ReportedVolume { content, owner })
+        };
+        valid.take(NODE_VOLUMES_MAX).map(with_owner).collect()
     }
 }

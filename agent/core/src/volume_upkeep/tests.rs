@@ -55,6 +55,8 @@ fn node(home: NodeId) -> Node {
                 updated_at: Timestamp(WORK),
             },
             name: name.into(),
+            owner: None,
+            is_reassigned: false,
             scope: VolumeScope::Cluster,
             home: Some(home),
             epoch: 2,

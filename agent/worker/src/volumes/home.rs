@@ -8,7 +8,7 @@ use std::{fs, io};
 use agent_core::volume_home::{Folder, HomeStep, next};
 use causes::chain;
 use model::Timestamp;
-use model::object::{NodeVolumes, VolumeClaim, VolumeContent, VolumeRole};
+use model::object::{NodeVolumes, ReportedVolume, VolumeClaim, VolumeContent, VolumeOwner, VolumeRole};
 use model::spec::NODE_VOLUMES_MAX;
 use tokio::sync::watch;
 
@@ -293,12 +293,14 @@ impl Volumes {
         let named = self.list()?.into_iter().filter(|v| v.anonymous_of.is_none());
         let servers = FileServers::of_host();
         let content = |v: VolumeRecord| {
+            let owner = VolumeOwner::of_labels(&v.labels).map(VolumeOwner::owned);
+            let reported = |content| ReportedVolume { content, owner };
             if v.is_mount() {
-                return Some((v.name, VolumeContent::Mount));
+                return Some((v.name, reported(VolumeContent::Mount)));
             }
             let path = [self.path(&v.name)];
             let is_silent = servers.check(&path, SHORT_PATIENCE).is_err();
-            (is_silent || !is_empty(&path[0])).then_some((v.name, VolumeContent::Files))
+            (is_silent || !is_empty(&path[0])).then_some((v.name, reported(VolumeContent::Files)))
         };
         Ok(named.filter_map(content).take(NODE_VOLUMES_MAX).collect())
     }
@@ -347,7 +349,7 @@ mod tests {
         claim(1, VolumeRole::Create).unwrap();
         assert!(volumes.contents().unwrap().is_empty());
         fs::write(volumes.path("data").join("rows"), "1").unwrap();
-        assert_eq!(volumes.contents().unwrap()["data"], VolumeContent::Files);
+        assert_eq!(volumes.contents().unwrap()["data"].content, VolumeContent::Files);
 
         fs::write(volumes.home_file("data"), "").unwrap();
         assert!(chain(claim(1, VolumeRole::Home).unwrap_err()).contains("home.json is damaged"));

@@ -1,12 +1,12 @@
 //! Keeps the tasks of a confined stack out of volumes that only seem to be theirs by name.
 
+use model::object::VolumeOwner;
 use model::policy::VOLUME_OWNER_LABEL;
-use model::spec::STACK_LABEL;
 
 use super::VolumeRecord;
 
-/// Checks that a mount which names an owner may use the volume that this host has under its name. The managers do not know who
-/// created a volume, and a template can give any name.
+/// Checks that a mount which names an owner may use the volume that this host has under its name. The managers do not know an
+/// empty or new folder, and a template can give any name.
 ///
 /// # Errors
 /// One sentence with the exception that permits the mount.
@@ -14,10 +14,8 @@ pub(super) fn check(wanted: &VolumeRecord, stored: Option<&VolumeRecord>) -> Res
     let (Some(stack), Some(stored)) = (wanted.labels.get(VOLUME_OWNER_LABEL), stored) else {
         return Ok(());
     };
-    let mut owners = [VOLUME_OWNER_LABEL, STACK_LABEL, "com.docker.compose.project"].into_iter();
-    let is_own = owners
-        .find_map(|label| stored.labels.get(label))
-        .is_none_or(|owner| owner == stack);
+    let is_own =
+        VolumeOwner::of_labels(&stored.labels).is_none_or(|owner| owner.stack() == Some(stack.as_str()));
     // A mount without a driver and options would get those of the volume, which no policy has seen.
     let is_plain = |record: &VolumeRecord| record.driver.is_empty() && record.options.is_empty();
     if is_own && (is_plain(stored) || !is_plain(wanted)) {
@@ -31,6 +29,8 @@ pub(super) fn check(wanted: &VolumeRecord, stored: Option<&VolumeRecord>) -> Res
 
 #[cfg(test)]
 mod tests {
+    use model::spec::STACK_LABEL;
+
     use super::*;
 
     #[test]

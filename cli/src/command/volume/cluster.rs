@@ -100,7 +100,7 @@ fn described(v: &ClusterVolume) -> Value {
         "Copies": Vec::from_iter(copies), "CopiesWanted": details.copies_wanted, "Late": details.is_late, "PauseMs": ms(details.pause_ns),
         "LastBackup": time(details.last_backup_ms), "NextBackup": time(details.next_backup_ms), "BackupError": details.backup_error,
         "Diverged": details.diverged, "Problems": details.problems, "Work": volumes::work(v), "Handover": handover, "Progress": progress,
-        "Outcomes": Vec::from_iter(outcomes), "BackupsOff": details.are_backups_off,
+        "Outcomes": Vec::from_iter(outcomes), "Owner": v.owner, "BackupsOff": details.are_backups_off,
     })
 }
 

@@ -95,17 +95,20 @@ it keeps its files as a diverged copy.")]
         /// Node with the copy [default: the one with the newest copy]
         node: Option<String>,
     },
-    /// Change the standbys and backups of a volume whose services do not set them
+    /// Change the standbys and backups of a volume whose services do not set them, or its owner
     #[command(after_help = "\
 Keys: max_pause, standby.copies, standby.interval, standby.failover, standby.max_loss, backup.to, backup.secret, backup.schedule, \
 backup.timezone, and backup.keep.last, .hourly, .daily, .weekly, .monthly and .yearly. They are the keys of a volume in a stack file.
 
 An empty value unsets a key. standby= and backup= unset all keys below them.")]
     Update {
+        /// Give the volume to stack:NAME, to project:NAME or to none; only an administrator may
+        #[arg(long, value_name = "OWNER", conflicts_with = "settings")]
+        owner: Option<String>,
         /// Volume to change
         volume: String,
         /// Settings, such as standby.copies=1
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = setting)]
+        #[arg(required_unless_present = "owner", value_name = "KEY=VALUE", value_parser = setting)]
         settings: Vec<(String, String)>,
     },
 }
@@ -352,10 +355,15 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             };
             follow(client, &work, wait, result).await
         }
-        CopyCommand::Update { volume, settings } => {
+        CopyCommand::Update {
+            owner,
+            volume,
+            settings,
+        } => {
             let request = UpdateVolumeRequest {
                 name: volume.clone(),
                 settings: settings.into_iter().collect(),
+                owner,
             };
             let reply = calls.update_volume(request).await?.into_inner();
             reply.warnings.iter().for_each(|text| render::warn(text));

@@ -1,17 +1,17 @@
-//! Decides which places and secrets a user may name for the backups of a volume.
+//! Decides where a user may put the copies of a volume, with which secrets, and how many backups must stay.
 
 use model::access::Rights;
-use model::object::{Object, Volume};
+use model::object::{NodeRole, Volume, VolumeOwner};
+use model::policy::PolicySetting as S;
 use model::spec::BackupSpec;
 
 use super::neighbours::Neighbourhood;
-use super::policy::is_confined;
+use super::policy::{allows, is_confined, loses_backups};
 use super::verdict::PolicyVerdict;
 use super::violations;
-use super::visible::stack_by_name;
 use crate::admit::Refusal;
 use crate::state::State;
-use crate::txn::Change;
+use crate::volumes::{self, owner};
 
 /// Checks that a user may let nodes use a place and a secret for the volume `name`. Those that the volume has already pass, even if an
 /// administrator has set them.
@@ -19,7 +19,7 @@ use crate::txn::Change;
 /// # Errors
 /// [`Refusal`] with the exception that the policy of the volume's stack lacks.
 pub fn check_backup(state: &State, rights: &Rights, name: &str, backup: &BackupSpec) -> Result<(), Refusal> {
-    let stack = stack_by_name(state, name);
+    let stack = owner::of(state, name).stack();
     let known = state
         .volume(name)
         .and_then(|volume| volume.upkeep.protection.backup.as_ref());
@@ -36,11 +36,9 @@ pub fn check_backup(state: &State, rights: &Rights, name: &str, backup: &BackupS
     verdict.close(stack, "use S3 with TLS and a secret of the stack")
 }
 
-/// Checks the backups that a change gives to a volume, and those that its new restore reads.
-pub(super) fn check_change(before: &State, rights: &Rights, change: &Change) -> Result<(), Refusal> {
-    let Some(Object::Volume(volume)) = &change.after else {
-        return Ok(());
-    };
+/// Checks the backups that a change gives to a volume, those that its new restore reads, and its next home.
+pub(super) fn check_change(before: &State, rights: &Rights, volume: &Volume) -> Result<(), Refusal> {
+    check_copies(before, rights, volume)?;
     let source = |volume: &Volume| volume.upkeep.handover.as_ref()?.restore.clone();
     let old = before.volume(&volume.name).and_then(|old| source(old));
     let read = source(volume)
@@ -54,4 +52,41 @@ pub(super) fn check_change(before: &State, rights: &Rights, change: &Change) -> 
         .map(|backup| (volume.name.clone(), backup));
     (written.into_iter().chain(read))
         .try_for_each(|(name, backup)| check_backup(before, rights, &name, &backup))
+}
+
+/// Refuses a change that removes backups, or that brings a volume to a manager.
+fn check_copies(before: &State, rights: &Rights, volume: &Volume) -> Result<(), Refusal> {
+    let name = &volume.name;
+    let stack = (volume.owner.as_ref())
+        .map_or_else(|| owner::of(before, name), VolumeOwner::borrowed)
+        .stack();
+    if !is_confined(before, rights, stack) {
+        return Ok(());
+    }
+    let refuse = |setting: S, instead: &str| {
+        let mut verdict = PolicyVerdict::default();
+        let violation = (!allows(before, stack, setting, "")).then(|| (setting, String::new()));
+        verdict.add(&format!("volume {name}"), violation);
+        verdict.close(stack, instead)
+    };
+    let (old, backup) = (before.volume(name), volume.upkeep.protection.backup.as_ref());
+    if old
+        .zip(backup)
+        .is_some_and(|(old, backup)| loses_backups(old, backup))
+    {
+        refuse(S::LowerKeep, "leave backup.keep as it is")?;
+    }
+    let is_new = old.is_none_or(|old| old.upkeep.handover.is_none());
+    let Some(handover) = volume.upkeep.handover.as_ref().filter(|_| is_new) else {
+        return Ok(());
+    };
+    let source = before.volume(handover.restore.as_ref().map_or(name, |source| &source.volume));
+    let is_there = source.is_some_and(|source| source.home == Some(handover.target));
+    let is_manager = (before.node(handover.target)).is_some_and(|node| node.spec.role == NodeRole::Manager);
+    // The constraints of its services decide about a volume in use.
+    let is_unused = || volumes::tasks_with(before, name).next().is_none();
+    if is_manager && !is_there && Neighbourhood::new(before, before, stack).has_workers() && is_unused() {
+        refuse(S::Managers, "choose a worker as the node")?;
+    }
+    Ok(())
 }

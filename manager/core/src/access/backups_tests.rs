@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use model::access::Role;
+use model::object::{NodeRole, Object};
 use model::policy::PolicySetting as S;
 use model::{NodeId, Timestamp};
 
-use super::check_write_tests::{cluster, pairs, stack, volume};
+use super::check_write_tests::{cluster, pairs, stack};
+use super::volume_owner_tests::declared;
 use crate::admit::{
     self, Admitted, BackupChoice, Refusal, RestoreRequest, SavedKind, SavedVolume, VolumeHistory,
 };
@@ -23,6 +25,14 @@ fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refu
         ["snapshot"] => admit::snapshot_volume(state, reports, name, "one", &VolumeHistory::default(), now),
         ["move"] => admit::move_volume(state, reports, name, "", now),
         ["cancel"] => admit::cancel_handover(state, reports, name, now),
+        ["keep", count] => {
+            let settings = [
+                ("backup.to", "s3://s3.test/b"),
+                ("backup.secret", "shop_key"),
+                ("backup.keep.daily", count),
+            ];
+            return admit::update_volume(state, reports, name, &pairs(&settings), now);
+        }
         ["update", to, secret] => {
             return admit::update_volume(
                 state,
@@ -32,7 +42,7 @@ fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refu
                 now,
             );
         }
-        ["restore", from, secret, to] => {
+        ["restore", from, secret, to, ref node @ ..] => {
             let backups = BackupChoice {
                 from: from.into(),
                 secret: secret.into(),
@@ -41,6 +51,7 @@ fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refu
                 name: name.into(),
                 id: "b1".into(),
                 to: to.into(),
+                node: node.concat(),
                 backups,
                 ..RestoreRequest::default()
             };
@@ -101,12 +112,12 @@ fn a_token_needs_its_role_for_the_volume_and_an_exception_for_a_folder() {
         ("operate:shop", "move", "deploy:shop"),
         ("deploy:shop", "move", ""),
         ("deploy:shop", "update s3://s3.test/b shop_key", ""),
-        ("deploy:shop", "update s3://s3.test/b blog_key", "--secret blog_key"),
+        ("deploy:shop", "update s3://s3.test/b blog_key", "--backup-secret blog_key"),
         ("deploy:shop", "update /backups/ shop_key", "rswarm policy allow shop --backup-target /backups"),
         ("deploy:shop", "restore s3://s3.test/b shop_key ", ""),
         ("deploy:shop", "restore s3://s3.test/b shop_key shop_new", ""),
         ("deploy:shop", "restore s3://s3.test/b shop_key blog_new", "deploy:blog"),
-        ("deploy:shop", "restore s3://s3.test/b blog_key shop_new", "--secret blog_key"),
+        ("deploy:shop", "restore s3://s3.test/b blog_key shop_new", "--backup-secret blog_key"),
         ("deploy:shop", "restore /backups shop_key ", "--backup-target /backups"),
     ]);
     sim.admit(decide(&sim.state, "update /backups blog_key", sim.now));
@@ -115,7 +126,7 @@ fn a_token_needs_its_role_for_the_volume_and_an_exception_for_a_folder() {
         ("deploy:shop", "restore   shop_new", ""),
         ("deploy:shop", "update /other shop_key", ""),
         ("deploy:shop", "update /other/below shop_key", "--backup-target"),
-        ("deploy:shop", "update s3://s3.test/b blog_key", "--secret blog_key"),
+        ("deploy:shop", "update s3://s3.test/b blog_key", "--backup-secret blog_key"),
     ]);
 }
 
@@ -125,7 +136,7 @@ fn a_group_that_reaches_into_a_foreign_stack_needs_the_role_there() {
     let mounts = &mut both.services[0].task.container.mounts;
     mounts.push(model::spec::Mount {
         target: "/more".into(),
-        ..volume("blog_more")
+        ..declared("blog_more", "blog")
     });
     assert_eq!(sim.deploy_as("admin", &both), "");
     sim.run(10);
@@ -177,4 +188,58 @@ fn the_audit_log_names_the_command_and_its_work() {
         assert!(said.ends_with(&wanted), "{said}");
         sim.admit(Ok(made));
     }
+}
+
+fn put(sim: &mut Sim, object: Object) {
+    sim.commit(crate::Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(object)],
+    });
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_token_keeps_the_earlier_backups_also_by_way_of_no_settings() {
+    let mut sim = shop();
+    sim.admit(decide(&sim.state, "keep 7", sim.now));
+    check(&mut sim, &[("deploy:shop", "keep 1", "")]);
+    let mut data = (**sim.state.volume("shop_data").unwrap()).clone();
+    data.upkeep.had_backup = true;
+    put(&mut sim, Object::Volume(data.clone().into()));
+    check(&mut sim, &[("deploy:shop", "keep 8", ""), ("deploy:shop", "keep 6", "--lower-keep"), ("admin", "keep 6", "")]);
+    data.upkeep.protection.backup = None;
+    put(&mut sim, Object::Volume(data.into()));
+    check(&mut sim, &[("deploy:shop", "keep 6", "--lower-keep")]);
+    sim.allow("shop", vec![S::LowerKeep.with("")]);
+    check(&mut sim, &[("deploy:shop", "keep 6", "")]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_secret_for_backups_goes_to_one_place_and_into_no_task() {
+    let (mut sim, mut reading) = (shop(), stack("shop"));
+    sim.allow("shop", vec![S::BackupSecret.with("blog_key"), S::BackupTarget.with("s3://s3.test/b")]);
+    check(&mut sim, &[
+        ("deploy:shop", "update s3://s3.test/b blog_key", ""),
+        ("deploy:shop", "update s3://other.test/b blog_key", "--backup-target"),
+    ]);
+    reading.services[0].task.container.secrets[0].name = "blog_key".into();
+    assert!(sim.deploy_as("deploy:shop", &reading).contains("--secret blog_key"));
+}
+
+#[test]
+fn a_restore_to_a_manager_needs_the_exception() {
+    let (mut sim, mut manager) = (shop(), crate::orchestrate_tests::node(7, "boss"));
+    manager.spec.role = NodeRole::Manager;
+    put(&mut sim, Object::Node(manager.into()));
+    let restore = "restore s3://s3.test/b shop_key shop_new boss";
+    check(
+        &mut sim,
+        &[
+            ("deploy:shop", restore, "allow shop --managers"),
+            ("admin", restore, ""),
+        ],
+    );
+    sim.allow("shop", vec![S::Managers.with("")]);
+    check(&mut sim, &[("deploy:shop", restore, "")]);
 }

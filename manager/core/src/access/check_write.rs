@@ -10,12 +10,13 @@ use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, is_confined};
 use super::verdict::PolicyVerdict;
-use super::visible::{lacks_role, stack_of, stack_of_service};
+use super::visible::{lacks_role, stack_of};
 use super::{backups, violations};
 use crate::admit::Refusal;
 use crate::routes;
-use crate::state::State;
+use crate::state::{State, stack_of_service};
 use crate::txn::{Action, Change, Entry, Txn};
+use crate::volumes::owner;
 
 /// Checks that a user with `rights` may change `before` by `txn`. `needs` is the least role for the call. The refusal may name a
 /// foreign stack, so users get it only through [`decide_as`](super::decide_as).
@@ -50,7 +51,11 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
             Err(refusal) if is_restart(change) => outside.push((change.key, refusal)),
             checked => checked.map_err(|refusal| with_advice(refusal, change))?,
         }
-        backups::check_change(before, rights, change)?;
+        if let Some(Object::Volume(volume)) = &change.after {
+            // A new volume must not take a name that is reserved for another stack.
+            require(rights, role, owner::of(before, &volume.name).stack())?;
+            backups::check_change(before, rights, volume)?;
+        }
         if let Some(object) = change.after.as_ref().filter(|object| object.heading().is_some()) {
             stacks.entry(owner_of(object)).or_default().push(change);
         }
@@ -164,7 +169,9 @@ fn role_for_volume(old: &Volume, new: &Volume) -> Role {
         group: new.upkeep.group.clone(),
         ..old.upkeep.clone()
     };
-    if is_all(ordered) {
+    if (&old.owner, old.is_reassigned) != (&new.owner, new.is_reassigned) {
+        Role::Admin
+    } else if is_all(ordered) {
         Role::Operate
     } else if is_all(new.upkeep.clone()) || new.upkeep.origin.is_some() {
         Role::Deploy

@@ -9,10 +9,9 @@ use super::check_write::is_variant_of;
 use super::neighbours::Neighbourhood;
 use super::policy::{allows, is_confined};
 use super::violations::{OFF_MANAGERS, avoids_managers};
-use super::visible::stack_of_service;
 use crate::routes::service_named;
 use crate::schedule::filter::suits;
-use crate::state::State;
+use crate::state::{State, stack_of_service};
 use crate::volumes;
 
 /// Completes a spec that a user sends for `stack`; without one, for the stack of the service or of its label. It comes before
@@ -33,7 +32,8 @@ pub fn confine(state: &State, rights: &Rights, stack: Option<&str>, spec: &mut S
     let around = Neighbourhood::new(state, state, stack);
     for mount in &mut spec.task.container.mounts {
         if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
-            && around.has_template(&spec.name, name).is_ok()
+            && around.has_volume(&spec.name, name).is_ok()
+            && !volumes::owner::is_reassigned(state, name)
             && !allows(state, Some(stack), PolicySetting::Volume, name)
         {
             labels.insert(VOLUME_OWNER_LABEL.to_owned(), stack.to_owned());

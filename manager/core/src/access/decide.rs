@@ -8,9 +8,9 @@ use model::spec::PortSpec;
 use super::check_write::{check_write, require_for};
 use super::neighbours::owner_of;
 use super::policy::allows;
-use super::visible::{Sight, stack_of_service};
+use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind};
-use crate::state::State;
+use crate::state::{State, stack_of_service};
 use crate::txn::Action;
 use crate::volumes::on_disk;
 

@@ -8,8 +8,8 @@ use model::NetworkId;
 use model::object::{Key, NodeRole, Object, Service};
 use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX};
 
-use super::visible::{stack_by_name, stack_of_service};
-use crate::state::{Kind, State};
+use crate::state::{Kind, State, stack_by_name, stack_of_service};
+use crate::volumes::owner;
 
 /// One stack in a state. Each fact that needs a look at all services is found once, and only if a spec asks for it.
 pub(super) struct Neighbourhood<'a> {
@@ -74,6 +74,11 @@ pub(super) fn is_of_host(registry: &str) -> bool {
     }
 }
 
+/// Fills in the one field of a template that all tasks of a service have in common.
+pub(super) fn with_service_name(template: &str, service: &str) -> String {
+    (template.replace("{{.Service.Name}}", service)).replace("{{ .Service.Name }}", service)
+}
+
 impl<'a> Neighbourhood<'a> {
     pub(super) fn new(before: &'a State, state: &'a State, stack: Option<&'a str>) -> Self {
         Self {
@@ -112,10 +117,7 @@ impl<'a> Neighbourhood<'a> {
     /// # Errors
     /// The name that an exception must cover. A `*` stands for the template.
     pub(super) fn has_template(&self, service: &str, template: &str) -> Result<(), String> {
-        let mut text = template.to_owned();
-        for field in ["{{.Service.Name}}", "{{ .Service.Name }}"] {
-            text = text.replace(field, service);
-        }
+        let text = with_service_name(template, service);
         let Some((start, _)) = text.split_once("{{") else {
             return if self.has_name(&text) { Ok(()) } else { Err(text) };
         };
@@ -124,6 +126,28 @@ impl<'a> Neighbourhood<'a> {
             return Ok(());
         }
         Err(format!("{start}*"))
+    }
+
+    /// Whether the stack owns, or may create, each volume that a mount in the spec of `service` can mean.
+    ///
+    /// # Errors
+    /// As for [`Self::has_template`].
+    pub(super) fn has_volume(&self, service: &str, template: &str) -> Result<(), String> {
+        let is_own =
+            |name: &str| owner::find(self.before, name, None).map(|owner| owner.stack() == self.stack);
+        let text = with_service_name(template, service);
+        if let Some((start, _)) = text.split_once("{{") {
+            let mut meant = self
+                .before
+                .volumes()
+                .filter(|volume| volume.name.starts_with(start));
+            if meant.any(|volume| is_own(&volume.name) == Some(false)) {
+                return Err(format!("{start}*"));
+            }
+        } else if let Some(is_own) = is_own(&text) {
+            return if is_own { Ok(()) } else { Err(text) };
+        }
+        self.has_template(service, template)
     }
 
     /// Whether a name means an object of the stack: now, or else when somebody creates it.

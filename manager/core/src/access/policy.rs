@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use model::access::Rights;
-use model::object::Object;
+use model::object::{Object, Volume};
 use model::policy::{Allowance, NO_STACK, PolicySetting as S};
+use model::spec::BackupSpec;
 
 use crate::state::State;
 
@@ -62,6 +63,7 @@ fn covers(setting: S, given: &str, wanted: &str) -> bool {
         S::Privileged | S::SecurityOpt | S::Device | S::GenericResource => given == wanted,
         S::CgroupParent | S::LogTarget | S::Label | S::RestartDependents | S::Precedence => given == wanted,
         S::BackupTarget | S::Ulimit | S::Managers | S::Everything => given == wanted,
+        S::BackupSecret | S::LowerKeep => given == wanted,
     }
 }
 
@@ -162,6 +164,8 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
         | S::Ulimit
         | S::Managers
         | S::Everything
+        | S::BackupSecret
+        | S::LowerKeep
         | S::BackupTarget => Ok(value.into()),
     }
 }
@@ -179,6 +183,7 @@ pub(super) const fn opens_a_way_out(setting: S) -> bool {
             false
         }
         S::BackupTarget | S::Ulimit | S::Managers | S::Tasks | S::Objects => false,
+        S::BackupSecret | S::LowerKeep => false,
     }
 }
 
@@ -213,6 +218,7 @@ pub(super) fn gives_root(given: &Allowance) -> bool {
 pub(super) fn is_shared(state: &State, stack: &str, object: &Object) -> bool {
     let setting = match object {
         Object::Network(_) => S::Network,
+        Object::Secret(_) if allows(state, Some(stack), S::BackupSecret, object.name()) => return true,
         Object::Secret(_) => S::Secret,
         Object::Config(_) => S::Config,
         Object::Volume(_) => S::Volume,
@@ -225,4 +231,13 @@ pub(super) fn is_shared(state: &State, stack: &str, object: &Object) -> bool {
 /// Whether the policy of a stack lets it mount the volume with this name from outside.
 pub(super) fn is_shared_volume(state: &State, stack: &str, name: &str) -> bool {
     allows(state, Some(stack), S::Volume, name)
+}
+
+/// Whether new settings can remove a backup of a volume that its present settings keep. Without settings, all backups stay.
+pub(super) fn loses_backups(volume: &Volume, backup: &BackupSpec) -> bool {
+    let (upkeep, all) = (&volume.upkeep, [0; 6]);
+    let old = (upkeep.protection.backup.as_ref()).map_or(all, |old| old.keep.counts());
+    let new = backup.keep.counts();
+    let is_lower = old == all || new.iter().zip(&old).any(|(new, old)| new < old);
+    (upkeep.had_backup || upkeep.last_backup.is_some()) && new != all && is_lower
 }

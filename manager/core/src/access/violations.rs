@@ -14,8 +14,8 @@ use model::spec::{
     Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec, Ulimit, is_local_driver, volume_mount,
 };
 
-use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
-use super::policy::{allows, spelled};
+use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository, with_service_name};
+use super::policy::{allows, loses_backups, spelled};
 use crate::state::Kind;
 
 /// A setting, and its value in the spelling of an exception.
@@ -195,10 +195,26 @@ impl<'a> Inspection<'a> {
         self.ports(ports);
         spec.effective_routes().iter().for_each(|route| self.route(route));
         // They are not among the settings of the task, because no container gets the secret.
-        let protections = task.container.mounts.iter().filter_map(Mount::protection);
-        protections
-            .filter_map(|own| own.backup)
-            .for_each(|backup| self.backup(&backup));
+        for mount in &task.container.mounts {
+            if let MountKind::Volume { name, .. } = &mount.kind
+                && let Some(backup) = mount.protection().and_then(|own| own.backup)
+            {
+                self.backup(&backup);
+                self.keep(name, &backup);
+            }
+        }
+    }
+
+    /// A lower `keep` removes backups of each volume that the template of a mount can mean.
+    fn keep(&mut self, template: &str, backup: &BackupSpec) {
+        let (state, text) = (self.around.state, with_service_name(template, self.name));
+        let is_lower = match text.split_once("{{") {
+            Some((start, _)) => {
+                (state.volumes()).any(|v| v.name.starts_with(start) && loses_backups(v, backup))
+            }
+            None => state.volume(&text).is_some_and(|v| loses_backups(v, backup)),
+        };
+        self.need_if(is_lower, S::LowerKeep, "");
     }
 
     /// The daemon writes into the folder as root, or connects to the server. Only a certificate shows that a name does not lead to a
@@ -211,11 +227,11 @@ impl<'a> Inspection<'a> {
             timezone: _,
             keep: _,
         } = backup;
-        self.need_if(
-            !self.around.has_named(Kind::Secret, secret) || secret.contains(LOGIN_PREFIX),
-            S::Secret,
-            secret,
-        );
+        let is_own = self.around.has_named(Kind::Secret, secret) && !secret.contains(LOGIN_PREFIX);
+        let is_readable = is_own || allows(self.around.state, self.around.stack, S::Secret, secret);
+        self.need_if(!is_readable, S::BackupSecret, secret);
+        // A server of the user's choice would learn a part of the secret.
+        self.need_if(!is_readable, S::BackupTarget, to);
         let is_plain =
             |server: &str| (server.chars()).all(|c| c.is_ascii_alphanumeric() || "-.:[]".contains(c));
         self.need_if(
@@ -522,7 +538,7 @@ impl<'a> Inspection<'a> {
                 } else if !options.is_empty() {
                     self.file_system(options);
                 }
-                if let Err(name) = self.around.has_template(self.name, name) {
+                if let Err(name) = self.around.has_volume(self.name, name) {
                     self.need_if(!name.is_empty(), S::Volume, &name);
                 }
                 // A mount without options gets those that the volume has on its node.

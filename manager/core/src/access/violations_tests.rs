@@ -112,7 +112,7 @@ const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|s| s.task.container.options.device_rules = vec!["b 8:* r".into()], "--device 'b 8:* r'"),
     (|s| s.task.resources.reservations.generic = [("gpu".into(), 1)].into(), "--generic-resource gpu"),
     (|s| backup(s, "s3://s3.test/b", "shop_key"), ""),
-    (|s| backup(s, "s3:https://s3.test:9000/b", "blog_key"), "--secret blog_key"),
+    (|s| backup(s, "s3:https://s3.test:9000/b", "blog_key"), "--backup-target s3:https://s3.test:9000/b --backup-secret blog_key"),
     (|s| backup(s, "/mnt/backups/", "shop_key"), "--backup-target /mnt/backups"),
     (|s| backup(s, "s3:http://s3.test/b", "shop_key"), "--backup-target s3:http://s3.test/b"),
     (|s| backup(s, "s3:localhost:9000/b", "shop_key"), "--backup-target s3:localhost:9000/b"),

@@ -9,18 +9,8 @@ use model::spec::STACK_LABEL;
 
 use super::policy::{is_shared, is_shared_volume};
 use crate::admit::Refusal;
-use crate::state::{FindError, Kind, State};
-
-/// The stack to which a name such as `shop_data` belongs. If the stacks `shop` and `shop_db` exist, `shop_db_data` belongs to the
-/// second. It is for volumes, which have no owner, and for objects that no longer exist.
-pub fn stack_by_name<'a>(state: &State, name: &'a str) -> Option<&'a str> {
-    let mut prefixes = name.rmatch_indices('_').map(|(end, _)| &name[..end]);
-    prefixes.find(|prefix| !prefix.contains('_') || state.stack(prefix).is_some())
-}
-
-pub(super) fn stack_of_service(service: &Service) -> Option<&str> {
-    (service.owner.as_ref().or(service.spec.labels.get(STACK_LABEL))).map(String::as_str)
-}
+use crate::state::{FindError, Kind, State, stack_by_name, stack_of_service};
+use crate::volumes::owner;
 
 pub(super) fn stack_of_task<'a>(state: &'a State, task: &'a Task) -> Option<&'a str> {
     let Some(service) = state.service(task.service) else {
@@ -37,7 +27,7 @@ pub fn stack_of<'a>(state: &'a State, object: &'a Object) -> Option<&'a str> {
     match object {
         Object::Service(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_) => object.stack(),
         Object::Task(task) => stack_of_task(state, task),
-        Object::Volume(volume) => stack_by_name(state, &volume.name),
+        Object::Volume(volume) => owner::of(state, &volume.name).stack(),
         Object::Stack(stack) => Some(&stack.name),
         Object::Cluster(_)
         | Object::Node(_)
@@ -137,7 +127,7 @@ impl<'a> Sight<'a> {
 
     /// Whether the user sees the volume with this name.
     pub fn sees_volume(&self, name: &str) -> bool {
-        self.sees_stack(stack_by_name(self.state, name)) || self.borrows_volume(name)
+        self.sees_all() || self.sees_stack(owner::of(self.state, name).stack()) || self.borrows_volume(name)
     }
 
     /// Whether a policy lets a stack of the user mount this volume from outside.
@@ -175,7 +165,7 @@ impl<'a> Sight<'a> {
         }
         // The managers know some volumes only from the reports of nodes.
         if kind == Kind::Volume && self.sees_volume(reference) {
-            self.require(role, stack_by_name(self.state, reference))?;
+            self.require(role, owner::of(self.state, reference).stack())?;
             return Ok(reference.to_owned());
         }
         let key = self.find(kind, reference)?;

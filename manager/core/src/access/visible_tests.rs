@@ -8,7 +8,8 @@ use model::spec::{STACK_LABEL, ServiceSpec, TaskSpec};
 use model::task_state::TaskState;
 use model::{NodeId, ServiceId, TaskId};
 
-use super::visible::{Sight, stack_by_name};
+use super::stack_by_name;
+use super::visible::Sight;
 use crate::{FindError, Kind, RefusalKind, State};
 
 const NODE: NodeId = NodeId(1);

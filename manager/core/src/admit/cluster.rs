@@ -196,9 +196,13 @@ pub(super) fn edit_cluster(
     edit(&mut cluster)?;
     let mut scratch = Scratch::new(state);
     let gets_homes = known.level < Level::HOMES && cluster.level >= Level::HOMES;
+    let gets_owners = known.level < Level::VOLUME_OWNERS && cluster.level >= Level::VOLUME_OWNERS;
     scratch.put(Object::Cluster(Arc::new(cluster)));
     if gets_homes {
         crate::schedule::survey::record_all(&mut scratch);
+    }
+    if gets_owners {
+        crate::volumes::owner::record_all(&mut scratch);
     }
     Ok(Admitted::new(scratch, vec![Key::Cluster]))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::object::{Key, Secret};
 use model::spec::{BackupSpec, VolumeScope, check_name};
-use model::{Bytes, Level, NodeId, Timestamp};
+use model::{Level, NodeId, Timestamp};
 
 use super::volume_home::missing;
 use super::{Refusal, RefusalKind, level, volume_settings};
@@ -240,8 +240,8 @@ pub fn history_sources(
         volume.upkeep.last_backup.is_some() && own.is_some_and(|own| own.to == backup.to)
     });
     let successor = || {
-        let group = Group::of(state, reports, name, now)
-            .or_else(|_| Group::of_new(state, reports, name, Bytes(0), now));
+        let group =
+            Group::of(state, reports, name, now).or_else(|_| Group::of_new(state, reports, name, name, now));
         group.and_then(|group| group.choose_node()).ok()
     };
     let reader = (named.filter(is_up).or(home.filter(is_up)).or_else(successor))

@@ -166,6 +166,8 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
             id,
             meta: known.map_or_else(Meta::default, |v| v.meta),
             name: name.to_owned(),
+            owner: volumes::owner::to_record(state, name, None),
+            is_reassigned: known.is_some_and(|v| v.is_reassigned),
             scope: VolumeScope::Cluster,
             home,
             epoch: known.map_or(1, |v| v.epoch + 1),

@@ -239,8 +239,7 @@ pub fn restore_volume(
             &format!("volume {name}: a restore"),
             "not do it",
         )?;
-        let size = state.volume(name).map(|volume| volume.size).unwrap_or_default();
-        Group::of_new(state, reports, target, size, now)
+        Group::of_new(state, reports, target, name, now)
             .map_err(|why| Refusal::new(RefusalKind::AlreadyExists, why))?
     } else {
         group(state, reports, name, "a restore", now)?

@@ -187,6 +187,7 @@ fn of_volume(volume: &Volume) -> Settings {
             format!("{} of {}{}", source.id, source.volume, place.unwrap_or_default())
         });
     let mut all = named([
+        ("owner", joined(volume.owner.as_slice())),
         ("home", joined(volume.home.as_slice())),
         (
             "next home",

@@ -10,7 +10,7 @@ use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
 use crate::state::{Scratch, State, volume_id};
-use crate::volumes::{is_bound, of_task, services_with, shared_by, writes_to};
+use crate::volumes::{is_bound, of_task, owner, services_with, shared_by, writes_to};
 
 /// A volume as it will be stored when a task that uses it gets a node.
 #[derive(Debug, Clone)]
@@ -85,6 +85,8 @@ pub(crate) fn survey(
             .size
             .unwrap_or_else(|| size_by_others(users.iter().copied(), &name)),
         meta: known.map_or_else(Meta::default, |v| v.meta),
+        owner: owner::to_record(state, &name, Some(task)),
+        is_reassigned: known.is_some_and(|v| v.is_reassigned),
         name,
         scope,
         home,
@@ -109,6 +111,7 @@ fn upkeep_of_other_contents(old: &Upkeep) -> Upkeep {
         orders: old.orders.clone(),
         outcomes: old.outcomes.clone(),
         last_work: old.last_work,
+        had_backup: old.had_backup,
         ..Upkeep::default()
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::object::{Availability, Node, NodeState, SlotKey, Task, Volume};
+use model::object::{Availability, Node, NodeRole, NodeState, SlotKey, Task, Volume};
 use model::task_state::{DesiredState, TaskState};
 use model::volume_duty::FolderState;
 use model::{Bytes, NodeId, TaskId};
@@ -68,6 +68,8 @@ impl Group<'_> {
                     .map(|outcome| outcome.at),
                 !upkeep.standbys.contains(&node.id),
                 Reverse(left.map(|left| left.until)),
+                // No constraint keeps a volume without services off the managers.
+                self.users.is_empty() && node.spec.role == NodeRole::Manager,
                 self.state.volumes_kept_by(node.id).count(),
                 self.state.node_load(node.id).fullness,
                 node.id,

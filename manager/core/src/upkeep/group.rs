@@ -11,7 +11,7 @@ use model::object::{
 use model::spec::VolumeScope;
 use model::task_state::DesiredState;
 use model::volume_duty::{FolderState, VolumeReport};
-use model::{Bytes, NodeId, ServiceId, TaskId, Timestamp};
+use model::{Bytes, Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
 use crate::state::{Scratch, State, has_upkeep, is_closed, volume_id};
@@ -102,7 +102,7 @@ impl<'a> Group<'a> {
         Ok(Self::around(state, reports, &Users::of(state), volume, now))
     }
 
-    /// A new volume that a restore will fill. Until then it has no home, and its tasks wait.
+    /// A new volume that a restore will fill from the volume `source`. Until then it has no home, and its tasks wait.
     ///
     /// # Errors
     /// One sentence if the volume exists, unless a restore has failed to fill it.
@@ -110,19 +110,21 @@ impl<'a> Group<'a> {
         state: &'a State,
         reports: &'a VolumeReports,
         name: &str,
-        size: Bytes,
+        source: &str,
         now: Timestamp,
     ) -> Result<Self, String> {
         let new = Volume {
             id: volume_id(name),
             meta: Meta::default(),
             name: name.to_owned(),
+            owner: volumes::owner::of_copy(state, name, source),
+            is_reassigned: false,
             scope: VolumeScope::Cluster,
             home: None,
             epoch: 1,
             role: VolumeRole::Take,
             may_have_data: false,
-            size,
+            size: state.volume(source).map(|volume| volume.size).unwrap_or_default(),
             upkeep: Upkeep::default(),
         };
         let volume = state.volume(name).map_or(&new, |known| known);
@@ -439,6 +441,8 @@ impl Decision {
         let mut has_reopened = false;
         for mut volume in self.volumes {
             let old = scratch.volume_by_id(volume.id).cloned();
+            volume.upkeep.had_backup |=
+                volume.upkeep.last_backup.is_some() && scratch.level() >= Level::VOLUME_OWNERS;
             scratch.require_unchanged(Key::Volume(volume.id));
             for known in old.as_deref().into_iter().chain([&volume]) {
                 let nodes = known.home.into_iter().chain(known.upkeep.other_nodes());

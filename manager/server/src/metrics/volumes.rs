@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use manager_core::upkeep::{self, VolumeDetails, VolumeReports};
-use manager_core::{State, access};
+use manager_core::{State, volumes};
 use model::Timestamp;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -57,7 +57,9 @@ pub(super) fn add(registry: &mut Registry, state: &State, reports: &VolumeReport
     };
     for (row, details) in upkeep::describe(state, Some(reports), &[], now) {
         let Some(details) = details else { continue };
-        let stack = access::stack_by_name(state, &row.name).filter(|stack| state.stack(stack).is_some());
+        let stack = volumes::owner::of(state, &row.name)
+            .stack()
+            .filter(|stack| state.stack(stack).is_some());
         let labels = vec![
             ("volume", row.name.clone()),
             ("stack", stack.unwrap_or_default().to_owned()),

@@ -3,7 +3,7 @@
 use manager_core::State;
 use manager_core::access::Sight;
 use manager_core::upkeep::{self, VolumeDetails};
-use manager_core::volumes::host_name;
+use manager_core::volumes::{host_name, owner};
 use model::{NodeId, Timestamp};
 use proto::{control as wire, types};
 
@@ -27,6 +27,7 @@ pub(super) fn describe(
             .map(|(id, host)| (id.to_string(), host))
             .unwrap_or_default();
         wire::ClusterVolume {
+            owner: owner::of(sight.state, &row.name).to_string(),
             name: row.name,
             scope: row.scope.as_str().into(),
             home,

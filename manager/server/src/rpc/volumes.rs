@@ -449,12 +449,24 @@ impl Volumes for VolumesRpc {
         &self,
         request: Request<wire::UpdateVolumeRequest>,
     ) -> RpcResult<wire::UpdateReply> {
-        let (call, wire::UpdateVolumeRequest { name, settings }) =
-            self.call(request, |r| vec![&r.name]).await?;
+        let (
+            call,
+            wire::UpdateVolumeRequest {
+                name,
+                settings,
+                owner,
+            },
+        ) = self.call(request, |r| vec![&r.name]).await?;
         let (volumes, rights) = (call.cluster.dispatcher.volumes.clone(), call.rights);
         let written = self.manager.write(call.origin, move |state, now, _| {
             permit(Sight::new(state, &rights), &name, Role::Deploy)?;
-            admit::update_volume(state, &volumes.reports(), &name, &settings, now)
+            match &owner {
+                None => admit::update_volume(state, &volumes.reports(), &name, &settings, now),
+                Some(owner) if settings.is_empty() => admit::reassign_volume(state, &name, owner),
+                Some(_) => Err(Refusal::invalid(format!(
+                    "volume {name:.80}: change the owner and the settings in two requests"
+                ))),
+            }
         });
         let (admitted, version) = written.await?;
         Ok(Response::new(wire::UpdateReply {

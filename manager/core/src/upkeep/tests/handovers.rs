@@ -464,7 +464,7 @@ fn a_restore_of_one_volume_keeps_the_group_together_and_its_failure_ends_the_sea
 fn tasks_wait_for_a_new_volume_and_never_start_empty_after_its_restore_has_failed() {
     for (fails, is_used) in [(false, true), (true, true), (true, false)] {
         let mut hosts = Hosts::with(2, database(""));
-        let mut group = Group::of_new(&hosts.state, &hosts.reports, "new", Bytes(0), hosts.now).unwrap();
+        let mut group = Group::of_new(&hosts.state, &hosts.reports, "new", "data", hosts.now).unwrap();
         group.begin_restore(&sources(&["new"]), Some(NodeId(2))).unwrap();
         let txn = group.into_scratch().into_txn();
         hosts.commit(txn);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use manager_core::access::{self, Sight};
+use manager_core::volumes::owner;
 use manager_core::{Refusal, State};
 use model::NodeId;
 use model::access::Role;
@@ -278,17 +279,20 @@ impl HostCall<'_> {
     }
 
     fn check_volumes(&self, names: &[String]) -> Result<(), Status> {
+        let state = self.sight.state;
         for name in names {
-            let mut on_host = self.volumes.iter().filter(|volume| volume.name == *name);
-            let is_foreign = |volume| host_replies::role_for_volume(self.sight, volume) < Some(self.needs);
-            if !self.sight.sees_volume(name) {
+            let folder = self.volumes.iter().find(|volume| volume.name == *name);
+            let stack = folder
+                .map_or_else(
+                    || owner::of(state, name),
+                    |folder| owner::of_folder(state, name, &folder.labels),
+                )
+                .stack();
+            if !self.sight.sees_stack(stack) && !self.sight.borrows_volume(name) {
                 return Err(Status::not_found(format!("get {name:.200}: no such volume")));
             }
             if self.needs > Role::Read {
-                self.require(self.needs, access::stack_by_name(self.sight.state, name))?;
-            }
-            if on_host.any(is_foreign) {
-                return Err(Status::not_found(format!("get {name:.200}: no such volume")));
+                self.require(self.needs, stack)?;
             }
         }
         Ok(())
@@ -383,7 +387,7 @@ fn audited_object(state: &State, node: NodeId, kind: &str, name: &str) -> Audite
         ("volume", _) => (
             kind,
             format!("{name:.200}"),
-            access::stack_by_name(state, name).map(str::to_owned),
+            owner::of(state, name).stack().map(str::to_owned),
         ),
         _ => (kind, format!("{name:.200}"), None),
     };

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use manager_core::Kind;
-use manager_core::access::{self, Sight};
+use manager_core::access::Sight;
+use manager_core::volumes::owner;
 use model::access::{Rights, Role};
-use model::policy::VOLUME_OWNER_LABEL;
-use model::spec::{ImageRef, STACK_LABEL};
+use model::spec::ImageRef;
 use prost::{DecodeError, Message};
 use proto::authz::HideSecrets;
 use proto::host as w;
@@ -83,18 +83,8 @@ fn role_for_task(sight: Sight<'_>, id: &str) -> Option<Role> {
     sight.role_for_task(sight.state.task(id.parse().ok()?)?)
 }
 
-/// The role of a user for a volume of a host. Its name may fit the stack `shop`, although a removed stack `shop_db` has made it.
-pub(super) fn role_for_volume(sight: Sight<'_>, volume: &w::Volume) -> Option<Role> {
-    let by_name = access::stack_by_name(sight.state, &volume.name);
-    let maker = [VOLUME_OWNER_LABEL, STACK_LABEL]
-        .iter()
-        .find_map(|label| volume.labels.get(*label));
-    let maker = maker.map(String::as_str).or(by_name);
-    sight.rights.role_in(by_name).min(sight.rights.role_in(maker))
-}
-
 fn shown_volume(sight: Sight<'_>, volume: w::Volume) -> Option<w::Volume> {
-    let role = role_for_volume(sight, &volume);
+    let role = (sight.rights).role_in(owner::of_folder(sight.state, &volume.name, &volume.labels).stack());
     if role >= Some(Role::Deploy) {
         return Some(volume);
     }

@@ -1,0 +1,127 @@
+//! Who gets a volume, and that its name gives no right.
+
+use model::Level;
+use model::access::{Rights, Role};
+use model::object::{ReportedVolume, VolumeContent, VolumeOwner};
+use model::policy::{PolicySetting as S, VOLUME_OWNER_LABEL};
+use model::spec::{Mount, MountKind, STACK_LABEL, StackSpec};
+
+use super::Sight;
+use super::check_write_tests::{cluster, pairs, stack, volume};
+use crate::admit::{self, ClusterChanges};
+use crate::orchestrate_tests::Sim;
+use crate::routes::service_named;
+use crate::state::Kind;
+
+/// The mount of a volume that the file of a stack declares.
+pub(super) fn declared(name: &str, stack: &str) -> Mount {
+    let mut mount = volume(name);
+    if let MountKind::Volume { labels, .. } = &mut mount.kind {
+        *labels = pairs(&[(STACK_LABEL, stack)]);
+    }
+    mount
+}
+
+fn with(name: &str, mount: Mount) -> StackSpec {
+    let mut wanted = stack(name);
+    wanted.services[0].task.container.mounts = vec![mount];
+    wanted
+}
+
+fn may_change(sim: &Sim, stack: &str, name: &str) -> bool {
+    let rights = Rights(vec![format!("deploy:{stack}").parse().unwrap()]);
+    Sight::new(&sim.state, &rights)
+        .target(Kind::Volume, name, Role::Deploy)
+        .is_ok()
+}
+
+fn recorded(sim: &Sim, name: &str) -> Option<String> {
+    sim.state
+        .volume(name)
+        .unwrap()
+        .owner
+        .as_ref()
+        .map(ToString::to_string)
+}
+
+#[test]
+fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_level_rises() {
+    let mut sim = Sim::new(2);
+    sim.write_at(Level::COPIES);
+    for node in [1, 2] {
+        sim.describes(node, |about| about.level = Level::OURS);
+    }
+    let rows = [
+        (
+            "stats",
+            declared("shop_stats", "stats"),
+            "shop_stats",
+            "stack:stats",
+        ),
+        ("shop", declared("pgdata", "shop"), "pgdata", "stack:shop"),
+        ("blog", volume("blog_{{.Task.Slot}}"), "blog_1", "stack:blog"),
+        ("wiki", volume("shop_external"), "shop_external", "none"),
+    ];
+    for (stack, mount, ..) in &rows {
+        assert_eq!(sim.deploy_as("admin", &with(stack, mount.clone())), "");
+    }
+    sim.run(10);
+    for is_raised in [false, true] {
+        for (stack, _, name, owner) in &rows {
+            assert_eq!(recorded(&sim, name).as_deref(), is_raised.then_some(*owner));
+            assert_eq!(may_change(&sim, stack, name), *owner != "none", "{name}");
+            assert_eq!(may_change(&sim, "shop", name), *stack == "shop", "{name}");
+        }
+        let changes = ClusterChanges {
+            level: Some(Level::VOLUME_OWNERS),
+            ..ClusterChanges::default()
+        };
+        sim.admit(admit::update_cluster(&sim.state, None, &changes));
+    }
+}
+
+#[test]
+fn the_files_of_a_project_stay_with_it_until_an_administrator_gives_them_away() {
+    let (mut sim, name) = (cluster(), "shop_hr_data");
+    let folder = ReportedVolume {
+        content: VolumeContent::Files,
+        owner: Some(VolumeOwner::Project("shop_hr".into())),
+    };
+    sim.describes(1, |about| about.volumes.extend([(name.into(), folder)]));
+    let wanted = with("shop", volume(name));
+    for (mount, flag) in [
+        (name, "--volume shop_hr_data"),
+        ("blog_data", "--volume blog_data"),
+    ] {
+        assert!(
+            sim.deploy_as("deploy:shop", &with("shop", volume(mount)))
+                .ends_with(flag)
+        );
+    }
+    sim.allow("shop", vec![S::Volume.with(name)]);
+    assert_eq!(sim.deploy_as("deploy:shop", &wanted), "");
+    sim.run(10);
+    assert_eq!(recorded(&sim, name).as_deref(), Some("project:shop_hr"));
+    assert!(!may_change(&sim, "shop", name));
+
+    let mut give = |grants: &str, owner: &str| {
+        sim.ask_as(grants, Role::Deploy, |state, _, _| {
+            admit::reassign_volume(state, name, owner)
+        })
+    };
+    assert!(give("deploy:*", "stack:wiki").contains("needs the role admin"));
+    assert!(give("admin", "wiki").contains("write stack:NAME"));
+    assert_eq!(give("admin", "stack:wiki"), "");
+    assert!(may_change(&sim, "wiki", name));
+    assert_eq!(sim.deploy_as("deploy:wiki", &with("wiki", volume(name))), "");
+    let mounts = &service_named(&sim.state, "wiki_web")
+        .unwrap()
+        .spec
+        .task
+        .container
+        .mounts;
+    assert!(
+        !format!("{mounts:?}").contains(VOLUME_OWNER_LABEL),
+        "the node would compare this label with that of the project"
+    );
+}

@@ -1,0 +1,127 @@
+//! Finds the owner of a volume. All rights for a volume follow from it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::Level;
+use model::object::{Object, Service, Task, Volume, VolumeOwner};
+use model::spec::{Labels, MountKind, TaskSpec};
+
+use super::of_task;
+use crate::state::{Scratch, State, stack_by_name, stack_of_service};
+
+/// The owner of the volume with this name. If the cluster knows nothing of the volume, this is the stack that may create it.
+pub fn of<'a>(state: &'a State, name: &'a str) -> VolumeOwner<&'a str> {
+    find(state, name, None).unwrap_or_else(|| by_name(state, name))
+}
+
+/// As [`of`], for a folder of a node with these labels. Nobody owns a folder whose labels contradict the managers.
+pub fn of_folder<'a>(state: &'a State, name: &'a str, labels: &'a Labels) -> VolumeOwner<&'a str> {
+    let labelled = VolumeOwner::of_labels(labels).filter(|_| !is_reassigned(state, name));
+    match (find(state, name, None), labelled) {
+        (Some(known), Some(labelled)) if known.stack() != labelled.stack() => VolumeOwner::Nobody,
+        (known, _) => known.or(labelled).unwrap_or_else(|| by_name(state, name)),
+    }
+}
+
+/// Whether an administrator has chosen the owner of a volume.
+pub(crate) fn is_reassigned(state: &State, name: &str) -> bool {
+    state.volume(name).is_some_and(|volume| volume.is_reassigned)
+}
+
+fn by_name<'a>(state: &State, name: &'a str) -> VolumeOwner<&'a str> {
+    stack_by_name(state, name).map_or(VolumeOwner::Nobody, VolumeOwner::Stack)
+}
+
+/// The owner in the record of a volume. Without one, the labels of its folders decide, and then the services that mount it. `task`
+/// may mount it by a template.
+pub(crate) fn find<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
+    let recorded = state.volume(name).and_then(|volume| volume.owner.as_ref());
+    (recorded.map(VolumeOwner::borrowed))
+        .or_else(|| by_folders(state, name))
+        .or_else(|| by_services(state, name, task))
+}
+
+fn by_folders<'a>(state: &'a State, name: &str) -> Option<VolumeOwner<&'a str>> {
+    let nodes = state.nodes_with_files(name).chain(state.nodes_that_mount(name));
+    let owners = nodes.filter_map(|node| state.node(node)?.description.volumes.get(name)?.owner.as_ref());
+    owners.map(VolumeOwner::borrowed).reduce(|first, other| {
+        if first.stack() == other.stack() {
+            first
+        } else {
+            VolumeOwner::Nobody
+        }
+    })
+}
+
+/// A stack that declares a volume labels its mounts. Without a label, a service makes a volume for its stack only under a name that is
+/// reserved for the stack. Among several stacks, such a name wins, and then the oldest service.
+fn by_services<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
+    let is_prefix = |stack: &&str| {
+        name.strip_prefix(*stack)
+            .is_some_and(|rest| rest.starts_with('_'))
+    };
+    let claim = |service: &'a Service, spec: &'a TaskSpec, written: &str| {
+        let labels = spec.container.mounts.iter().find_map(|mount| match &mount.kind {
+            MountKind::Volume { name, labels, .. } if !name.is_empty() && name == written => Some(labels),
+            MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
+        })?;
+        let own = stack_of_service(service)
+            .filter(is_prefix)
+            .map(VolumeOwner::Stack);
+        let owner = VolumeOwner::of_labels(labels)
+            .or(own)
+            .unwrap_or(VolumeOwner::Nobody);
+        let prefix = owner.stack().filter(is_prefix).map(str::len);
+        Some((
+            (owner.stack().is_some(), prefix, Reverse(service.meta.created_at)),
+            owner,
+        ))
+    };
+    let by_task = task.and_then(|task| {
+        let (_, volume) = of_task(task).find(|(own, _)| own == name)?;
+        claim(state.service(task.service)?, &task.spec, volume.name)
+    });
+    let all = state
+        .services()
+        .filter_map(|service| claim(service, &service.spec.task, name));
+    all.chain(by_task)
+        .max_by_key(|(rank, _)| *rank)
+        .map(|(_, owner)| owner)
+}
+
+/// The owner to store in a record for the volume `name`, which `task` may be about to use.
+pub(crate) fn to_record(state: &State, name: &str, task: Option<&Task>) -> Option<VolumeOwner> {
+    (state.level() >= Level::VOLUME_OWNERS).then(|| {
+        find(state, name, task)
+            .unwrap_or_else(|| by_name(state, name))
+            .owned()
+    })
+}
+
+/// As [`to_record`], for a volume that a restore fills from the volume `source`. A copy belongs to the owner of the original, unless
+/// its name is in use.
+pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> Option<VolumeOwner> {
+    to_record(state, find(state, name, None).map_or(source, |_| name), None)
+}
+
+/// Gives each stored volume its owner, when the cluster reaches the level that has owners.
+pub(crate) fn record_all(scratch: &mut Scratch) {
+    let mut tasks: BTreeMap<String, &Task> = BTreeMap::new();
+    for task in scratch.tasks() {
+        for (name, _) in of_task(task) {
+            tasks.insert(name, task);
+        }
+    }
+    let migrate = |old: &Arc<Volume>| {
+        let mut volume = (**old).clone();
+        volume.owner = to_record(scratch, &old.name, tasks.get(&old.name).copied());
+        volume.upkeep.had_backup = old.upkeep.last_backup.is_some();
+        volume
+    };
+    let migrated: Vec<Volume> = scratch.volumes().map(migrate).collect();
+    for volume in migrated {
+        scratch.put(Object::Volume(Arc::new(volume)));
+    }
+}
