@@ -24,7 +24,7 @@ mod outcome;
 mod remove;
 mod shown_plan;
 pub use outcome::{ServiceAddress, addresses, last_lines};
-pub use remove::{StackVolumes, declared_volumes, remove_on_node, remove_volumes, wait_until_gone};
+pub use remove::{StackVolumes, declared_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
 pub use shown_plan::ShownPlan;
 
 use std::sync::Arc;

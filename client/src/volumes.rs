@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::Bytes;
 use model::units::{format_duration, rough_duration};
-use proto::control::{ClusterVolume, VolumeCopy, VolumeDetails};
+use proto::control::{ClusterVolume, PendingRemoval, VolumeCopy, VolumeDetails};
 use proto::types::{HandoverPhase, SavedKind, WorkKind};
 
 /// Prints an amount of data, such as `4.8MB`.
@@ -125,6 +125,22 @@ pub fn step(details: &VolumeDetails, number: u64) -> Option<String> {
         WorkKind::Removal => format!("removing {}", order.id),
         _ => format!("taking snapshot {}", order.id),
     })
+}
+
+/// Why a node still has the files of a removed volume, and what happens next.
+pub fn pending_removal(pending: &PendingRemoval) -> String {
+    let PendingRemoval {
+        node,
+        is_away,
+        problem,
+    } = pending;
+    match (*is_away, problem.as_str()) {
+        (true, _) => {
+            format!("its files stay on {node}, which does not answer: the node deletes them when it is back")
+        }
+        (false, "") => format!("{node} is still deleting its files"),
+        (false, _) => format!("its files stay on {node}, which keeps trying to delete them: {problem}"),
+    }
 }
 
 /// The noun for a kind of work.

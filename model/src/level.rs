@@ -106,6 +106,10 @@ impl Level {
     pub const LIVES: Self = Self(6);
     /// Lowest level at which a volume has an owner, and remembers that it had a backup. An older manager would lose both.
     pub const VOLUME_OWNERS: Self = Self(6);
+    /// Lowest level at which the managers have the files of a removed volume deleted. An older agent would confirm, and keep them.
+    pub const REMOVALS: Self = Self(6);
+    /// Lowest level at which nodes report the volumes of images to which nothing was written. An older manager would lose the report.
+    pub const UNWRITTEN: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

@@ -63,6 +63,8 @@ pub struct VolumeReport {
     pub problem: String,
     /// Number of copies with writes that the home lacks.
     pub diverged: u32,
+    /// Whether a node without a duty for the volume has snapshots of it.
+    pub has_snapshots: bool,
 }
 
 /// What a node has at the place where tasks use a volume.

@@ -240,7 +240,7 @@ classify! {
     types::Issuers { id, meta, authority: nothing, acme: nothing, generation, account: nothing, failure: nothing, paused_until_ms }
     types::Volume { id, meta, name, owner, is_reassigned, scope, home, epoch, role, may_have_data, size_bytes, upkeep: nothing }
     types::VolumeClaim { name, epoch, role }
-    types::NodeVolumes { files, mounts, owners }
+    types::NodeVolumes { files, mounts, owners, unwritten }
     types::Object { object }
     types::Key { kind, id }
     control::Info {
@@ -255,7 +255,8 @@ classify! {
     control::CompareStackReply { revision, objects }
     control::ObjectVersions { before, after }
     control::ListClusterVolumesReply { volumes }
-    control::ClusterVolume { name, owner, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details }
+    control::ClusterVolume { name, owner, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details, removals }
+    control::PendingRemoval { node, is_away, problem }
     control::VolumeDetails {
         now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,
         next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost, are_backups_off

@@ -125,13 +125,6 @@ const KNOWN: &[Known] = &[
         during: &["project-up absolute-folder"],
         after: &[],
     },
-    Known {
-        name: "an unused volume of an image ties a replica to its host",
-        symptoms: &["not-replaced"],
-        subjects: &["notes_front"],
-        during: &["power-cut", "network-cut"],
-        after: &[],
-    },
     // Access.
     Known {
         name: "a token owns each volume whose name begins like its stack",

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use manager_core::access::{self, PolicyChanges};
 use manager_core::admit::{self, Steer};
+use manager_core::upkeep::VolumeReports;
 use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, State};
 use model::access::{Grant, Rights, Role};
 use model::object::{NodeSpec, Object};
@@ -95,7 +96,9 @@ impl TenantRequest {
             Self::CreateSecret(spec) => admit::create_file::<SecretId, true>(state, spec, now, ids),
             Self::Remove(Kind::Service, name) => admit::remove_services(state, &[name]),
             Self::Remove(Kind::Network, name) => admit::remove_networks(state, &[name]),
-            Self::Remove(Kind::Volume, name) => admit::remove_volumes(state, &[name]),
+            Self::Remove(Kind::Volume, name) => {
+                admit::remove_volumes(state, &VolumeReports::new(now), &[name])
+            }
             Self::Remove(kind, name) => admit::remove_unused(state, kind, &[name]),
             Self::Scale(name, replicas) => admit::scale_services(state, &[(name, replicas)]),
             Self::RollBack(name) => admit::rollback_service(state, &name, None, None, now),

@@ -378,11 +378,14 @@ impl Agent {
             }
             let _ = ended.wait_for(|ended| *ended).await;
         };
+        let host = self.parts.host_api.clone();
+        let delete = move |name: &str, at: model::Timestamp| host.delete_removed_volume(name, at);
         tokio::select! {
             () = sessions => {}
             () = tasks.leases.run() => {}
             () = images.run() => {}
             () = session.keeper.run() => {}
+            () = session.keeper.delete_removed(delete, session.volumes.clone()) => {}
             () = network.run() => {}
             () = tasks.ingress.run() => {}
             () = tasks.cache.run() => {}

@@ -7,6 +7,7 @@ mod group;
 mod last_round;
 mod link;
 mod pull;
+mod removal;
 mod reports;
 mod room;
 mod running;
@@ -128,7 +129,7 @@ impl VolumeKeeper {
     /// Gives the groups their duties, and ends those whose volumes are no group any more. Returns the new groups that can begin.
     fn assign(&self, duties: &[VolumeDuty]) -> Vec<Arc<[VolumeDuty]>> {
         let mut by_group: BTreeMap<&str, BTreeMap<&str, &VolumeDuty>> = BTreeMap::new();
-        for duty in duties {
+        for duty in duties.iter().filter(|duty| !duty.volume.is_removed()) {
             by_group
                 .entry(duty.volume.group())
                 .or_default()

@@ -12,6 +12,7 @@ mod mount;
 mod owner;
 mod plugin;
 pub(crate) mod saved;
+mod unwritten;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -491,7 +492,13 @@ impl Volumes {
     /// `work` has finished.
     pub(crate) fn fill<E>(&self, name: &str, work: impl FnOnce(&Path) -> Result<(), E>) -> Result<(), E> {
         let path = self.path(name);
-        self.alone(name, || if is_empty(&path) { work(&path) } else { Ok(()) })
+        self.alone(name, || {
+            if is_empty(&path) {
+                work(&path)?;
+                self.note_fill(name);
+            }
+            Ok(())
+        })
     }
 
     /// Removes the anonymous volumes of a task.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use deploy::ProjectVolumes;
 use model::NodeId;
 use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
-use proto::control::{ClusterVolume, RemoveRequest};
+use proto::control::{ClusterVolume, DescribeVolumesRequest, PendingRemoval, RemoveRequest};
 use proto::host::RemoveVolumesRequest;
 use proto::types::Kind;
 use tokio::time::{Instant, sleep};
@@ -18,6 +18,8 @@ use crate::calls::{CallError, Client};
 
 /// Longest wait for the nodes to remove the last containers of a volume, or to report that a volume is gone.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
+/// Longest wait for a node that deletes the files of a volume. It goes on afterwards.
+const DELETE_LIMIT: Duration = Duration::from_mins(30);
 
 /// Waits until the tasks of a removed stack are gone. Tasks of a node that is down get a warning instead.
 ///
@@ -138,28 +140,7 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
             }
         }
     }
-    known
-        .iter()
-        .for_each(|volume| add_copies(&mut plan, volume, nodes));
     plan
-}
-
-/// Adds the standbys and former homes of a volume that goes. They do not list their copies as volumes.
-fn add_copies(plan: &mut VolumePlan, volume: &ClusterVolume, nodes: &[NodeVolumeList]) {
-    let name = &volume.name;
-    let Some(numbers) = plan.remove.get_mut(name) else {
-        return;
-    };
-    for copy in volume.details.iter().flat_map(|details| &details.copies) {
-        match nodes.iter().position(|node| node.id.to_string() == copy.node_id && node.volumes.is_some()) {
-            Some(number) if numbers.contains(&number) => {}
-            Some(number) => numbers.push(number),
-            None => plan.stay.push(format!(
-                "volume {name} keeps a copy on {}, which does not answer: run `rswarm volume rm {name}` there when it is back",
-                copy.node
-            )),
-        }
-    }
 }
 
 /// What is known about the volumes of a stack, apart from the labels that they have on their nodes.
@@ -186,19 +167,29 @@ pub async fn remove_volumes<E: CallError>(
     mut removed: impl FnMut(&str),
 ) -> Result<Vec<String>, E> {
     let nodes = node_volumes(client).await?;
+    let known = cluster_volumes(client).await?;
     let VolumePlan {
         remove,
         mut stay,
         notes,
-    } = plan(stack, names, &nodes, &cluster_volumes(client).await?);
+    } = plan(stack, names, &nodes, &known);
     let mut gone = BTreeSet::new();
     let deadline = Instant::now() + SETTLE_LIMIT;
     for (name, numbers) in remove {
-        match remove_volume(client, &name, numbers.iter().map(|n| &nodes[*n]), deadline).await {
-            Ok(()) => {
+        let volume = known.iter().find(|volume| volume.name == name);
+        match remove_volume(
+            client,
+            (&name, volume),
+            numbers.iter().map(|n| &nodes[*n]),
+            deadline,
+        )
+        .await
+        {
+            Ok(left) if left.is_empty() => {
                 removed(&name);
                 gone.insert(name);
             }
+            Ok(left) => stay.extend(left),
             Err(why) => stay.push(format!("volume {name} stays: {why}")),
         }
     }
@@ -216,23 +207,20 @@ pub async fn remove_volumes<E: CallError>(
     Ok(stay)
 }
 
-/// Removes one volume. A node may need until `deadline` to remove the containers of ended tasks.
+/// Removes one volume, also on the `nodes` that list it. A node may need until `deadline` to remove the containers of ended tasks.
+/// Returns a sentence for each node that still has files.
 async fn remove_volume<E: CallError>(
     client: &Client<E>,
-    name: &str,
+    (name, known): (&str, Option<&ClusterVolume>),
     nodes: impl Iterator<Item = &NodeVolumeList>,
     deadline: Instant,
-) -> Result<(), String> {
+) -> Result<Vec<String>, String> {
     // The managers first, because they refuse a volume that another service uses.
-    let request = RemoveRequest {
-        kind: Kind::Volume.into(),
-        references: vec![name.to_owned()],
-        force: false,
+    let left = match remove_from_cluster(client, name, known).await {
+        Ok(left) => left,
+        Err(status) if status.code() == Code::NotFound => Vec::new(),
+        Err(status) => return Err(status.message().to_owned()),
     };
-    match client.control().remove(request).await {
-        Err(status) if status.code() != Code::NotFound => return Err(status.message().to_owned()),
-        Ok(_) | Err(_) => {}
-    }
     for node in nodes {
         let request = RemoveVolumesRequest {
             names: vec![name.to_owned()],
@@ -241,21 +229,94 @@ async fn remove_volume<E: CallError>(
         let removed = remove_until(client, node.id, request, deadline).await;
         removed.map_err(|status| format!("on {}: {}", node.host, status.message()))?;
     }
-    Ok(())
+    Ok(left)
+}
+
+/// Removes a volume that the managers know, and waits until its nodes have deleted the files. `known` is its line in the list. Returns a
+/// sentence for each node that still has files.
+///
+/// # Errors
+/// The managers refuse, or do not answer.
+pub async fn remove_from_cluster<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+    known: Option<&ClusterVolume>,
+) -> Result<Vec<String>, Status> {
+    let request = RemoveRequest {
+        kind: Kind::Volume.into(),
+        references: vec![name.to_owned()],
+        force: false,
+    };
+    let reply = client.control().remove(request).await?.into_inner();
+    match known {
+        Some(volume) if !reply.deletes_files => Ok(delete_files(client, volume).await),
+        Some(_) | None => wait_for_deletion(client, name).await,
+    }
+}
+
+/// Waits until each node has deleted the files of a removed volume, is away, or keeps failing.
+async fn wait_for_deletion<E: CallError>(client: &Client<E>, name: &str) -> Result<Vec<String>, Status> {
+    let began = Instant::now();
+    loop {
+        let names = vec![name.to_owned()];
+        let pending = match client
+            .volumes()
+            .describe_volumes(DescribeVolumesRequest { names })
+            .await
+        {
+            Ok(reply) => Vec::from_iter(reply.into_inner().volumes.into_iter().flat_map(|v| v.removals)),
+            Err(status) if status.code() == Code::NotFound => Vec::new(),
+            Err(status) => return Err(status),
+        };
+        let is_awaited = |node: &PendingRemoval| {
+            let limit = if node.problem.is_empty() {
+                DELETE_LIMIT
+            } else {
+                SETTLE_LIMIT
+            };
+            !node.is_away && began.elapsed() < limit
+        };
+        if !pending.iter().any(is_awaited) {
+            let words = |node| {
+                format!(
+                    "volume {name} is removed, but {}",
+                    crate::volumes::pending_removal(node)
+                )
+            };
+            return Ok(pending.iter().map(words).collect());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Deletes the files of a volume in a cluster below [`model::Level::REMOVALS`], whose managers only forget it.
+async fn delete_files<E: CallError>(client: &Client<E>, volume: &ClusterVolume) -> Vec<String> {
+    let (name, deadline) = (&volume.name, Instant::now() + SETTLE_LIMIT);
+    let mut holders = vec![(&volume.home_id, &volume.home)];
+    if let Some(details) = &volume.details {
+        for copy in &details.copies {
+            holders.push((&copy.node_id, &copy.node));
+        }
+    }
+    let mut left = Vec::new();
+    for (id, host) in holders {
+        let request = RemoveVolumesRequest {
+            names: vec![name.clone()],
+            force: true,
+            local_only: true,
+        };
+        let Ok(node) = id.parse::<NodeId>() else { continue };
+        if let Err(status) = remove_until(client, node, request, deadline).await {
+            left.push(format!(
+                "the cluster has forgotten volume {name}, but its files are still on {host}: {}: run `rswarm volume rm {name}` there",
+                status.message()
+            ));
+        }
+    }
+    left
 }
 
 /// Removes volumes on one node, which may need some seconds to learn that nothing uses them any more. A missing volume is no error.
-///
-/// # Errors
-/// The node refuses, or does not answer.
-pub async fn remove_on_node<E: CallError>(
-    client: &Client<E>,
-    node: NodeId,
-    request: RemoveVolumesRequest,
-) -> Result<(), Status> {
-    remove_until(client, node, request, Instant::now() + SETTLE_LIMIT).await
-}
-
 async fn remove_until<E: CallError>(
     client: &Client<E>,
     node: NodeId,
@@ -276,7 +337,6 @@ async fn remove_until<E: CallError>(
 
 #[cfg(test)]
 mod tests {
-    use proto::control::{VolumeCopy, VolumeDetails};
     use proto::host::Volume;
 
     use super::*;
@@ -297,10 +357,6 @@ mod tests {
             name: name.into(),
             home: home.into(),
             ..ClusterVolume::default()
-        };
-        let copy = |number| VolumeCopy {
-            node_id: NodeId(number).to_string(),
-            ..VolumeCopy::default()
         };
         let first = [
             ("shop_cache", "shop"),
@@ -328,25 +384,19 @@ mod tests {
         let known = [
             at("shop_far", "h3"),
             at("other", "h3"),
-            ClusterVolume {
-                details: Some(VolumeDetails {
-                    copies: vec![copy(2), copy(3)],
-                    ..VolumeDetails::default()
-                }),
-                ..at("shop_new", "h1")
-            },
+            at("shop_new", "h1"),
             at("shop_old", "h1"),
         ];
         let plan = plan("shop", &names, &nodes, &known);
         let wanted = [
             ("shop_cache".to_owned(), vec![0, 1]),
-            ("shop_new".to_owned(), vec![1]),
+            ("shop_new".to_owned(), vec![]),
         ];
         assert_eq!(plan.remove, wanted.into());
         let named = |lines: &[String]| {
             Vec::from_iter(lines.iter().filter_map(|line| line.split(' ').nth(1))).join(" ")
         };
-        assert_eq!(named(&plan.stay), "shop_far shop_new");
+        assert_eq!(named(&plan.stay), "shop_far");
         assert_eq!(named(&plan.notes), "shop_old shop_other");
     }
 }

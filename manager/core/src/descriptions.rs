@@ -60,8 +60,12 @@ impl DescriptionChanges {
             let is_short = *is_short.unwrap_or(&known.disk_is_short);
             // A home does not change its node's description, so a node with many volumes writes little to the log.
             let is_unknown = |(name, volume): &(&String, &ReportedVolume)| {
-                volume.content == VolumeContent::Mount
-                    || state.volume(name).is_none_or(|v| v.home != Some(id))
+                let is_news = match volume.content {
+                    VolumeContent::Files => state.volume(name).is_none_or(|v| v.home != Some(id)),
+                    VolumeContent::Mount => true,
+                    VolumeContent::Unwritten => level >= Level::UNWRITTEN,
+                };
+                is_news && !state.is_deleting(id, name)
             };
             let volumes = self.volumes.get(&id).filter(|_| level >= Level::HOMES);
             let volumes = volumes.unwrap_or(&known.volumes).iter().filter(is_unknown);

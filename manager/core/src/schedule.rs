@@ -102,14 +102,16 @@ fn record_reasons(
 fn no_node(state: &State, closed: ClosedNodes<'_>, task: &Task) -> String {
     let asked = filter::Requirements::of(state, task);
     let at_home = |home: &Node| refusal(state, home, closed, (task, &asked));
+    let with_bars =
+        |why: String| (asked.volumes.barred.iter()).fold(why, |all, (_, bar)| format!("{all}; {bar}"));
     if let Some(why) = explain::waits_for_volume(state, task, &asked.volumes.rule, at_home) {
-        return why;
+        return with_bars(why);
     }
     let mut refused: BTreeMap<filter::ExclusionReason, usize> = BTreeMap::new();
     for reason in candidates(state, task).filter_map(|n| refusal(state, n, closed, (task, &asked))) {
         *refused.entry(reason).or_default() += 1;
     }
-    explain::no_node(&refused, task)
+    with_bars(explain::no_node(&refused, task))
 }
 
 /// The tasks that wait for a node, in a fixed order, so that equal input gives an equal result. Services are ordered by

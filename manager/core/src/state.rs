@@ -363,9 +363,9 @@ impl State {
             .range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
         ids.filter_map(|(_, id)| self.volumes.get(id))
     }
-    /// All volumes.
+    /// All volumes, without the records of removed ones.
     pub fn volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
-        self.volumes.values()
+        self.volumes.values().filter(|volume| !volume.is_removed())
     }
     /// The nodes that report files under the name of a volume. The home of the volume does not report them.
     pub fn nodes_with_files<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
@@ -384,7 +384,7 @@ impl State {
                     .volumes
                     .get(name)
                     .is_some_and(|v| v.content == content)
-            })
+            }) && !self.is_deleting(*id, name)
         };
         nodes.into_iter().flatten().map(|(_, node)| *node).filter(has)
     }

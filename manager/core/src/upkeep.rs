@@ -14,6 +14,7 @@ mod drain;
 mod handover;
 mod orders;
 mod promotion;
+mod removal;
 mod settings;
 mod standbys;
 
@@ -36,6 +37,8 @@ pub use duties::{duties, nodes_with_new_duties};
 pub(crate) use group::Group;
 pub use group::HomeLoss;
 pub use promotion::BestCopy;
+pub(crate) use removal::record_of_removal;
+pub use removal::{PendingRemoval, pending_removals};
 pub use reports::VolumeReports;
 pub(crate) use settings::{few_nodes, unfenced};
 pub use weakening::weakened;
@@ -66,10 +69,15 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
     }
     reports.observe(state);
     let mut open = candidates(state);
-    if open.is_empty() {
+    if open.is_empty() && state.removed_volumes().next().is_none() {
         return UpkeepPlan::default();
     }
     let (users, mut scratch, mut wake) = (Users::of(state), Scratch::new(state), None);
+    for record in state.removed_volumes() {
+        if scratch.touched() < CHANGES_MAX {
+            removal::confirm(&mut scratch, reports, record);
+        }
+    }
     while let Some(id) = open.pop_first().filter(|_| scratch.touched() < CHANGES_MAX) {
         let mut changed = BTreeSet::new();
         for _ in 0..STEPS_MAX {
@@ -153,7 +161,8 @@ fn must_leave_home(state: &State, volume: &Volume) -> bool {
 
 /// Whether [`plan`] must run after a log entry. `state` contains the entry.
 pub fn concerns(state: &State, changes: &Changes) -> bool {
-    let is_tended = |volume: &Volume| has_upkeep(volume) || must_leave_home(state, volume);
+    let is_tended =
+        |volume: &Volume| has_upkeep(volume) || volume.is_removed() || must_leave_home(state, volume);
     let task_matters = |task: &Task| {
         on_disk(&task.spec).next().is_some()
             && (state.protects(task.service)

@@ -142,7 +142,7 @@ fn a_task_waits_for_its_drained_lost_or_removed_home_and_says_so() {
     sim.node_seen(home, NodeState::Down);
     sim.run(30);
     assert!(sim.waits("web").contains("which is down"));
-    assert_eq!(listing::list(&sim.state)[0].state, "home down");
+    assert_eq!(listing::list(&sim.state, [])[0].state, "home down");
     let names = [format!("n{home}")];
     let refused = admit::remove_nodes(&sim.state, &names, false).unwrap_err();
     assert!(refused.to_string().contains("all writes of these volumes: data"));
@@ -161,12 +161,12 @@ fn a_volume_outlives_its_service_and_is_neither_reset_nor_forgotten_while_in_use
     let mut sim = Sim::new(3);
     sim.create(on(service("web", 1, &["data"]), "n3"));
     assert!(admit::rehome_volume(&sim.state, "data", None).is_err());
-    assert!(admit::remove_volumes(&sim.state, &["data".into()]).is_err());
+    assert!(admit::remove_volumes(&sim.state, &sim.reports, &["data".into()]).is_err());
     sim.remove_web();
     sim.create(service("web", 1, &["data"]));
     assert_eq!(sim.host_of("web"), 3);
     sim.remove_web();
-    let forgotten = admit::remove_volumes(&sim.state, &["data".into()]);
+    let forgotten = admit::remove_volumes(&sim.state, &sim.reports, &["data".into()]);
     sim.admit(forgotten);
     assert_eq!(sim.state.volumes().count(), 0);
 }
@@ -497,7 +497,7 @@ fn a_volume_reserves_its_size_until_it_is_removed() {
     assert_eq!(sim.host_of("web"), 2, "a volume with data stays on its home");
     sim.remove_web();
     sim.waits("other");
-    let gone = admit::remove_volumes(&sim.state, &["data".into()]);
+    let gone = admit::remove_volumes(&sim.state, &sim.reports, &["data".into()]);
     sim.admit(gone);
     sim.run(10);
     assert_eq!(sim.host_of("other"), 2);
@@ -651,4 +651,40 @@ fn a_host_that_was_installed_again_is_told_from_its_earlier_node() {
         "{why}"
     );
     assert!(why.contains(&format!("rswarm volume adopt data {new}")), "{why}");
+}
+
+#[test]
+fn a_volume_with_options_ties_its_task_to_the_nodes_that_have_it() {
+    let mut sim = Sim::new(3);
+    sim.reports(3, "photos", VolumeContent::Mount);
+    sim.create(service("web", 1, &["photos"]));
+    assert_eq!(sim.host_of("web"), 3);
+    sim.node_spec(3, |s| s.availability = Availability::Drain);
+    sim.run(30);
+    assert!(
+        sim.waits("web")
+            .contains("volume photos has a driver or options only on n3")
+    );
+    sim.reports(2, "photos", VolumeContent::Mount);
+    sim.run(30);
+    assert_eq!(sim.host_of("web"), 2);
+}
+
+#[test]
+fn a_volume_to_which_nothing_was_written_begins_again_when_its_home_is_lost() {
+    let mut sim = Sim::new(2);
+    sim.create(service("web", 1, &["data"]));
+    let home = sim.host_of("web");
+    sim.reports(home, "data", VolumeContent::Unwritten);
+    sim.update(|s| s.task.force_update += 1);
+    sim.run(30);
+    assert_eq!(
+        (sim.host_of("web"), sim.live("web")[0].volumes[0].epoch),
+        (home, 1)
+    );
+    sim.node_seen(home, NodeState::Down);
+    sim.run(30);
+    assert_ne!(sim.host_of("web"), home);
+    let claim = &sim.live("web")[0].volumes[0];
+    assert_eq!((claim.epoch, claim.role), (2, VolumeRole::Create));
 }

@@ -10,12 +10,14 @@ pub(crate) mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Key, Node, NodeState, Object, Service, Task, Volume, VolumeClaim, VolumeRole};
+use model::object::{
+    Key, Node, NodeState, Object, Service, Task, Volume, VolumeClaim, VolumeContent, VolumeRole,
+};
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
 use model::{Level, NodeId, ServiceId, template};
 
-use crate::state::{Scratch, State, is_closed, is_stranded};
+use crate::state::{Scratch, State, has_upkeep, is_closed, is_stranded};
 
 /// The volumes of a task spec whose files are on the disk of a node.
 pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
@@ -124,6 +126,20 @@ pub fn is_bound(state: &State, volume: &Volume) -> bool {
             && (t.volumes.iter()).any(|c| (&c.name, c.epoch) == (&volume.name, volume.epoch))
     };
     (volume.home).is_some_and(|home| volume.may_have_data || state.tasks_of_node(home).any(claims))
+}
+
+/// Whether the home of a volume is down, and has last reported that nothing was written to it. Then the volume may begin again on another
+/// node. A host that answers runs its tasks without a daemon, so nobody knows what they have written.
+pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
+    let says_so = |home: &Arc<Node>| {
+        home.status.state == NodeState::Down
+            && !home.status.host_answers
+            && (home.description.volumes.get(&volume.name))
+                .is_some_and(|v| v.content == VolumeContent::Unwritten)
+    };
+    matches!(volume.role, VolumeRole::Create | VolumeRole::Home)
+        && !has_upkeep(volume)
+        && volume.home.and_then(|home| state.node(home)).is_some_and(says_so)
 }
 
 /// Whether a task has run, or ended without proof that it has not.

@@ -68,6 +68,8 @@ pub struct Upkeep {
     pub restored_from: String,
     /// Whether the volume has fewer standbys than it should, or one that lacks more than `max_loss`.
     pub is_late: bool,
+    /// Only in the record of a removed volume: the nodes that have not confirmed the deletion of their files.
+    pub deleting: Vec<NodeId>,
 }
 
 impl Upkeep {

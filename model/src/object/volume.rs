@@ -36,6 +36,12 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Whether this is the record that a removed volume leaves until its files are deleted. Such a record has an id of its own, so
+    /// a new volume can have the same name.
+    pub fn is_removed(&self) -> bool {
+        !self.upkeep.deleting.is_empty()
+    }
+
     /// The name by which the volumes of one group find each other.
     pub fn group(&self) -> &str {
         if self.upkeep.group.is_empty() {
@@ -94,6 +100,8 @@ pub enum VolumeContent {
     Files,
     /// A driver or options, which mount something else, such as a folder of a file server.
     Mount,
+    /// The volume of an image, which is empty or has only the unchanged files of that image.
+    Unwritten,
 }
 
 /// A volume as a node reports it.

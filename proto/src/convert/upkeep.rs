@@ -9,7 +9,7 @@ use crate::{dispatch as d, types as w};
 checked_messages! {
     u: m::Upkeep, w::Upkeep {
         protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late,
-        had_backup, restored_from;
+        had_backup, restored_from, deleting;
         next_backup: next_backup_ms, last_backup: last_backup_ms
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
@@ -31,7 +31,7 @@ messages! {
     r: WorkResult, d::WorkResult { number, error, moment, bytes; pause: pause_ns };
     r: VolumeReport, d::VolumeReport {
         version, folder, folder_epoch, sealed_for, sealed, copy, has_copy, prepared_for, received, used, free, progress, results,
-        problem, diverged;
+        problem, diverged, has_snapshots;
         pause: pause_ns
     };
 }

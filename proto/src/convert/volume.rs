@@ -35,6 +35,7 @@ impl From<&m::NodeVolumes> for w::NodeVolumes {
             owners: (volumes.iter())
                 .filter_map(|(name, volume)| Some((name.clone(), volume.owner.as_ref()?.to_string())))
                 .collect(),
+            unwritten: with(m::VolumeContent::Unwritten),
         }
     }
 }
@@ -42,16 +43,14 @@ impl From<&m::NodeVolumes> for w::NodeVolumes {
 /// Leaves out names that no volume can have, and those beyond the limit.
 impl From<w::NodeVolumes> for m::NodeVolumes {
     fn from(volumes: w::NodeVolumes) -> Self {
-        let files = volumes
-            .files
+        let all = [
+            (volumes.files, m::VolumeContent::Files),
+            (volumes.mounts, m::VolumeContent::Mount),
+            (volumes.unwritten, m::VolumeContent::Unwritten),
+        ];
+        let valid = all
             .into_iter()
-            .map(|name| (name, m::VolumeContent::Files));
-        let mounts = volumes
-            .mounts
-            .into_iter()
-            .map(|name| (name, m::VolumeContent::Mount));
-        let valid = files
-            .chain(mounts)
+            .flat_map(|(names, content)| names.into_iter().map(move |name| (name, content)))
             .filter(|(name, _)| check_name("volume", name).is_ok());
         let owners = volumes.owners;
         let with_owner = |(name, content): (String, m::VolumeContent)| {

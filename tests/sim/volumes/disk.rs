@@ -121,6 +121,16 @@ impl VolumeDisk {
             .collect()
     }
 
+    /// Deletes the folders of a volume that a user has removed.
+    pub(super) fn delete(&mut self, node: NodeId, name: &str, ledger: &mut VolumeLedger) {
+        if let Some(stored) = self.volumes.get_mut(name) {
+            ledger.given_up.extend(std::mem::take(stored).files.into_values());
+        }
+        ledger
+            .epochs
+            .retain(|(own, _), (owner, _)| own != name || *owner != node);
+    }
+
     /// Tells the ledger about the folders that tasks have made.
     pub(super) fn tell_claims(&mut self, node: NodeId, ledger: &mut VolumeLedger) {
         for (name, role) in self.made.drain(..) {

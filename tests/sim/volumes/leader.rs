@@ -108,7 +108,8 @@ impl Cluster {
     /// # Errors
     /// An agent repeats steps for ever.
     pub(in crate::sim) fn volumes(&mut self, time: Duration) -> Result<(), String> {
-        if self.state.volumes().next().is_none() && self.ledger.epochs.is_empty() {
+        let has_duties = self.upkeep.duties.values().any(|(duties, _)| !duties.is_empty());
+        if self.state.volumes().next().is_none() && self.ledger.epochs.is_empty() && !has_duties {
             return Ok(());
         }
         let (now, log_now) = (self.now, self.managers.log_now(self.now));
@@ -123,6 +124,13 @@ impl Cluster {
                 host.disk.offset = log_now.0.cast_signed() - now.0.cast_signed();
                 if let Some((duties, is_new @ true)) = self.upkeep.duties.get_mut(&node) {
                     *is_new = false;
+                    for duty in duties.iter().filter(|duty| duty.volume.is_removed()) {
+                        let name = &duty.volume.name;
+                        let mut running = host.tasks.values().filter(|local| local.runs());
+                        if !running.any(|local| local.claims.iter().any(|claim| claim.name == *name)) {
+                            host.disk.delete(node, name, &mut self.ledger);
+                        }
+                    }
                     let cancelled = host.keeper.accept(node, duties.clone(), &mut host.disk);
                     self.counts
                         .extend((cancelled > 0).then_some(("steps cancelled", 1)));

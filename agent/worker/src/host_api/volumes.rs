@@ -1,5 +1,6 @@
 //! The command `volume`: creates, lists and removes the volumes of this host.
 
+use model::Timestamp;
 use proto::host as w;
 use tonic::Status;
 
@@ -195,6 +196,34 @@ pub(super) async fn remove(
 /// Whether this host has anything of a volume.
 fn exists(host: &HostService, name: &str) -> bool {
     host.volumes.get(name).is_some() || host.volumes.has_copies(name) || host.volumes.remembers_disk(name)
+}
+
+impl HostService {
+    /// Deletes the files, copies and snapshots of a volume that the managers have removed at the time `at`. Returns whether the name is
+    /// free: a later volume stays, and so does that of a plugin, which other hosts share. Blocks.
+    ///
+    /// # Errors
+    /// One sentence if a container has the volume, or if the disk fails.
+    pub(crate) fn delete_removed_volume(&self, name: &str, at: Timestamp) -> Result<bool, String> {
+        let name = &name.to_owned();
+        if self.volumes.stays_busy(name) {
+            return Err(format!("volume {name} is still being mounted, filled or removed"));
+        }
+        self.volumes.alone(name, || {
+            let is_plugin = self
+                .volumes
+                .get(name)
+                .is_some_and(|record| !record.driver.is_empty());
+            if is_plugin || self.volumes.is_newer_than(name, at) {
+                return Ok(false);
+            }
+            // If a folder without an epoch stands beside copies, the first call removes only that folder.
+            let removed = remove_one(self, name, true).and_then(|()| remove_one(self, name, true));
+            removed
+                .map(|()| true)
+                .map_err(|status| status.message().to_owned())
+        })
+    }
 }
 
 /// Removes a volume, unless another client has removed it, or has created a container with it in the meantime.

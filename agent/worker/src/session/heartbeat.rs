@@ -130,6 +130,11 @@ pub(super) async fn run(
                 ports_changed = true;
                 true
             }
+            // The managers decide by this list whether a task may start without its volume.
+            Ok(()) = volumes.changed() => {
+                volume_reports = VOLUME_REPORTS;
+                true
+            }
             () = tokio::time::sleep_until(due) => {
                 due = next(tracker.period());
                 true

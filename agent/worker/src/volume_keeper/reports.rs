@@ -1,10 +1,12 @@
 //! Tells the leader what this node has of each volume, also of those without a duty.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::volume_upkeep::report_without_duty;
 use model::Bytes;
+use model::object::Volume;
 use model::spec::NODE_VOLUMES_MAX;
 use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport};
 use parking_lot::Mutex;
@@ -33,6 +35,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct ReportBoard {
     /// Without `used` and `free`.
     reports: Mutex<NodeVolumeReports>,
+    /// How the deletions of removed volumes have ended. These reports hide others with the same name.
+    removals: Mutex<NodeVolumeReports>,
     used: Mutex<BTreeMap<String, Bytes>>,
     free: Mutex<Bytes>,
     /// The free space of the volumes whose own disk has more of it than the disk of the node.
@@ -68,6 +72,7 @@ impl ReportBoard {
         for name in own_free.keys() {
             all.entry(name.clone()).or_default();
         }
+        all.extend(self.removals.lock().clone());
         let mut all = Vec::from_iter(all);
         all.sort_by_key(|(_, report)| report.version == 0);
         let (used, free) = (self.used.lock(), *self.free.lock());
@@ -83,9 +88,15 @@ impl ReportBoard {
 /// The report about a volume without a duty. Snapshots count, so that `volume history` asks this node.
 fn plain_report(store: &Volumes, name: String) -> Option<(String, VolumeReport)> {
     let local = store.look(&name);
-    let report =
-        report_without_duty(&local).or_else(|| (!local.snapshots.is_empty()).then(VolumeReport::default))?;
-    Some((name, report))
+    let has_snapshots = !local.snapshots.is_empty();
+    let report = report_without_duty(&local).or_else(|| has_snapshots.then(VolumeReport::default))?;
+    Some((
+        name,
+        VolumeReport {
+            has_snapshots,
+            ..report
+        },
+    ))
 }
 
 impl VolumeKeeper {
@@ -96,6 +107,28 @@ impl VolumeKeeper {
             all.extend(reports);
             self.board.touch();
         }
+    }
+
+    /// Forgets the reports about other removals than these, and returns those whose files may still be here.
+    pub(super) fn unconfirmed(&self, mut records: Vec<Arc<Volume>>) -> Vec<Arc<Volume>> {
+        let mut posted = self.board.removals.lock();
+        let before = posted.len();
+        posted.retain(|name, _| records.iter().any(|record| record.name == *name));
+        if posted.len() < before {
+            self.board.touch();
+        }
+        records.retain(|record| {
+            (posted.get(&record.name))
+                .is_none_or(|r| r.version != record.meta.version || !r.problem.is_empty())
+        });
+        records
+    }
+
+    /// Reports how the deletion of a removed volume has ended.
+    pub(super) fn post_removal(&self, name: &str, report: VolumeReport) {
+        self.board.reports.lock().remove(name);
+        self.board.removals.lock().insert(name.to_owned(), report);
+        self.board.touch();
     }
 
     /// Keeps the reports of the volumes without a duty up to date. Never returns.

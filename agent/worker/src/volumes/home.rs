@@ -102,6 +102,17 @@ impl Volumes {
         records::write_json(&self.removal_file(name), &home)
     }
 
+    /// Whether the volume with this name was made after a time of the cluster, so that a removal of that time means an earlier one.
+    pub(crate) fn is_newer_than(&self, name: &str, time: Timestamp) -> bool {
+        if let Ok(Some(home)) = self.claimed(name) {
+            return Timestamp(home.since_ms) > time;
+        }
+        let age = self
+            .get(name)
+            .map(|record| now().since(Timestamp(record.created_ms)));
+        age.is_some_and(|age| age < self.clock.now().since(time))
+    }
+
     /// What this node has for a task that claims the epoch `wanted`.
     fn folder(&self, name: &str, wanted: u64) -> Result<Folder, String> {
         let has_folder =
@@ -288,7 +299,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// The named volumes of this node that have files, a driver or options.
+    /// The named volumes of this node that have files, a driver or options, and the volumes of images.
     pub(crate) fn contents(&self) -> io::Result<NodeVolumes> {
         let named = self.list()?.into_iter().filter(|v| v.anonymous_of.is_none());
         let servers = FileServers::of_host();
@@ -300,6 +311,9 @@ impl Volumes {
             }
             let path = [self.path(&v.name)];
             let is_silent = servers.check(&path, SHORT_PATIENCE).is_err();
+            if !is_silent && self.is_unwritten(&v) {
+                return Some((v.name, reported(VolumeContent::Unwritten)));
+            }
             (is_silent || !is_empty(&path[0])).then_some((v.name, reported(VolumeContent::Files)))
         };
         Ok(named.filter_map(content).take(NODE_VOLUMES_MAX).collect())
@@ -331,6 +345,28 @@ impl Volumes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_removal_does_not_mean_a_volume_that_was_made_after_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        let record = VolumeRecord {
+            name: "data".into(),
+            created_ms: now().0 - 60_000,
+            ..VolumeRecord::default()
+        };
+        volumes.ensure(&record).unwrap();
+        volumes.clock.set(Timestamp(100_000));
+        let is_newer = |ms| volumes.is_newer_than("data", Timestamp(ms));
+        assert_eq!([10_000, 70_000].map(is_newer), [true, false]);
+        let claim = VolumeClaim {
+            name: "data".into(),
+            epoch: 1,
+            role: VolumeRole::Create,
+        };
+        volumes.claim(&record, &claim, Timestamp(0)).unwrap();
+        assert_eq!([70_000, 900_000].map(is_newer), [true, false]);
+    }
 
     #[test]
     fn a_home_refuses_a_lost_folder_and_deletes_nothing_at_a_reset() {

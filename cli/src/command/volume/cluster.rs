@@ -3,11 +3,8 @@
 use client::volumes;
 use model::Timestamp;
 use model::object::Cluster;
-use proto::control::{
-    ClusterVolume, DescribeVolumesRequest, ListClusterVolumesRequest, RehomeVolumeRequest, RemoveRequest,
-};
-use proto::host::RemoveVolumesRequest;
-use proto::types::{HandoverPhase, Kind};
+use proto::control::{ClusterVolume, DescribeVolumesRequest, ListClusterVolumesRequest, RehomeVolumeRequest};
+use proto::types::HandoverPhase;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -101,6 +98,7 @@ fn described(v: &ClusterVolume) -> Value {
         "LastBackup": time(details.last_backup_ms), "NextBackup": time(details.next_backup_ms), "BackupError": details.backup_error,
         "Diverged": details.diverged, "Problems": details.problems, "Work": volumes::work(v), "Handover": handover, "Progress": progress,
         "Outcomes": Vec::from_iter(outcomes), "Owner": v.owner, "BackupsOff": details.are_backups_off,
+        "Removals": Vec::from_iter(v.removals.iter().map(volumes::pending_removal)),
     })
 }
 
@@ -112,65 +110,29 @@ pub(super) async fn rehome(client: &Client, name: &str, node: Option<String>) ->
     Ok(())
 }
 
-/// Makes the managers forget each volume, and removes its folder on its home and its copies on other nodes.
+/// Removes each volume, with its folder on its home and its copies on other nodes.
 pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), Fail> {
     let known = list(client, &[]).await?;
     for name in names {
         let volume = known.iter().find(|v| v.name == *name);
-        if force && volume.is_none() {
-            continue;
-        }
-        // The managers first, because they refuse a volume in use. A folder that stays is listed again.
-        let request = RemoveRequest {
-            kind: Kind::Volume.into(),
-            references: vec![name.clone()],
-            force,
-        };
-        client.control().remove(request).await?;
-        let problems = match volume {
-            Some(volume) => remove_files(client, volume).await,
-            None => Vec::new(),
+        let problems = match client::stack::remove_from_cluster(client, name, volume).await {
+            Err(status) if force && status.code() == tonic::Code::NotFound => continue,
+            removed => removed?,
         };
         if !force && !problems.is_empty() {
             return Err(Fail::new(problems.join("\n")));
         }
         problems.iter().for_each(|text| render::warn(text));
+        if let Some(volume) = volume.filter(|v| !v.copies.is_empty() && problems.is_empty()) {
+            let rest = list(client, &[]).await?;
+            let rest = rest.iter().filter(|v| v.name == *name).flat_map(|v| &v.copies);
+            for host in rest.filter(|host| volume.copies.contains(host)) {
+                render::warn(&format!(
+                    "{host} still has files under the name {name}, and a new service would use them: run `rswarm volume rm {name}` there"
+                ));
+            }
+        }
         render::line(name);
     }
     Ok(())
-}
-
-/// Removes the files of a volume that the managers have forgotten. Returns a sentence for each node that keeps them.
-async fn remove_files(client: &Client, volume: &ClusterVolume) -> Vec<String> {
-    let name = &volume.name;
-    let copies = volume.details.iter().flat_map(|details| &details.copies);
-    let holders = Vec::from_iter(
-        [(&volume.home_id, &volume.home)]
-            .into_iter()
-            .chain(copies.map(|copy| (&copy.node_id, &copy.node))),
-    );
-    let removals = holders.iter().map(|(id, host)| async move {
-        let request = RemoveVolumesRequest {
-            names: vec![name.clone()],
-            force: true,
-            local_only: true,
-        };
-        let status = client::stack::remove_on_node(client, id.parse().ok()?, request).await.err()?;
-        Some(format!(
-            "the cluster has forgotten volume {name}, but its files are still on {host}: {}: run `rswarm volume rm {name}` there",
-            status.message()
-        ))
-    });
-    let problems = futures::future::join_all(removals).await;
-    let strays = volume
-        .copies
-        .iter()
-        .filter(|stray| holders.iter().all(|(_, host)| host != stray));
-    let strays = Vec::from_iter(strays.map(String::as_str)).join(", ");
-    if !strays.is_empty() {
-        render::warn(&format!(
-            "{strays} still has files under the name {name}, and a new service would use them: run `rswarm volume rm {name}` there"
-        ));
-    }
-    problems.into_iter().flatten().collect()
 }

@@ -147,7 +147,9 @@ fn role_for(change: &Change) -> Role {
         // A rebalance marks tasks, and each change of a stack is a revision.
         (Some(Object::Task(_)), Some(_)) | (_, Some(Object::Stack(_))) => Role::Operate,
         (Some(Object::Volume(old)), Some(Object::Volume(new))) => role_for_volume(old, new),
-        (None, Some(Object::Volume(new))) if new.upkeep.handover.is_some() => Role::Deploy,
+        (None, Some(Object::Volume(new))) if new.upkeep.handover.is_some() || new.is_removed() => {
+            Role::Deploy
+        }
         // The user chooses no folder of a node as the contents of a volume.
         (_, Some(Object::Volume(_) | Object::Task(_))) => Role::Admin,
         _ => Role::Deploy,

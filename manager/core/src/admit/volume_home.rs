@@ -8,17 +8,19 @@ use model::object::{
     Key, LEFTOVER_TIME, Leftover, Meta, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole,
     WorkOutcome,
 };
-use model::spec::{UpdateOrder, VolumeScope, check_name};
+use model::spec::{NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
 use model::{Bytes, Level, NodeId};
 
 use super::{Admitted, Refusal, RefusalKind, level};
 use crate::state::{Kind, Scratch, State, has_upkeep, volume_id};
-use crate::upkeep::{Group, VolumeReports};
+use crate::upkeep::{Group, VolumeReports, pending_removals, record_of_removal};
 use crate::volumes::{self, host_name};
 
 /// Maximum number of volumes or services that one message names.
 const NAMED_MAX: usize = 10;
+/// Maximum number of removed volumes that wait for nodes. A node reports no more volumes, and each placement looks at all of them.
+const REMOVED_MAX: usize = NODE_VOLUMES_MAX;
 
 /// Tells what a drain means for the services that have volumes on the node.
 pub(super) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
@@ -243,15 +245,17 @@ fn check_no_handover(volume: &Volume) -> Result<(), Refusal> {
     Err(Refusal::new(RefusalKind::InUse, why))
 }
 
-/// Makes the managers forget volumes. If one of them is in use, none is forgotten.
+/// Removes volumes, and tells their nodes to delete the files. If one of them is in use, none is removed.
 ///
 /// # Errors
 /// [`Refusal`] if a volume is missing or moves, or if a service or a task uses it.
-pub fn remove_volumes(state: &State, names: &[String]) -> Result<Admitted, Refusal> {
+pub fn remove_volumes(state: &State, reports: &VolumeReports, names: &[String]) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
     let (mut keys, mut warnings) = (Vec::new(), Vec::new());
     for name in names {
-        let volume = state.volume(name).ok_or_else(|| missing(name))?;
+        let volume = state
+            .volume(name)
+            .ok_or_else(|| missing_or_removed(state, name))?;
         let key = Key::Volume(volume.id);
         let service = volumes::services_with(state, name).map(|s| &s.spec.name);
         if let Some(user) = service
@@ -267,7 +271,19 @@ pub fn remove_volumes(state: &State, names: &[String]) -> Result<Admitted, Refus
         }
         check_no_handover(volume)?;
         let hosts = BTreeSet::from_iter(volume.upkeep.other_nodes().map(|node| host_name(state, node)));
-        if !hosts.is_empty() {
+        if state.level() >= Level::REMOVALS {
+            if let Some(record) = record_of_removal(state, reports, volume) {
+                if scratch.removed_volumes().nth(REMOVED_MAX - 1).is_some() {
+                    return Err(Refusal::new(
+                        RefusalKind::InUse,
+                        format!(
+                            "volume {name} cannot be removed now, because {REMOVED_MAX} removed volumes wait for nodes: start these nodes, or remove them with `rswarm node rm`"
+                        ),
+                    ));
+                }
+                scratch.put(Object::Volume(Arc::new(record)));
+            }
+        } else if !hosts.is_empty() {
             let hosts = Vec::from_iter(hosts).join(", ");
             warnings.push(format!("the copies of volume {name} stay on {hosts}: `rswarm volume rm {name}` on each of these nodes deletes its copy"));
         }
@@ -278,6 +294,17 @@ pub fn remove_volumes(state: &State, names: &[String]) -> Result<Admitted, Refus
         warnings,
         ..Admitted::new(scratch, keys)
     })
+}
+
+fn missing_or_removed(state: &State, name: &str) -> Refusal {
+    let Some(pending) = pending_removals(state, None, name).into_iter().next() else {
+        return missing(name);
+    };
+    let message = format!(
+        "volume {name} is removed already, and {} has not deleted its files yet: start that node, or remove it with `rswarm node rm`",
+        pending.host
+    );
+    Refusal::new(RefusalKind::NotFound, message)
 }
 
 /// The refusal for a volume that the managers do not know.

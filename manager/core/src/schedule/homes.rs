@@ -21,6 +21,8 @@ pub(super) struct VolumeNeeds {
     pub(super) preferred: Option<NodeId>,
     /// The space that the volumes without a home will reserve on the node of the task.
     pub(super) space: Bytes,
+    /// The nodes that have the wrong thing under the name of a volume, with a sentence that says so.
+    pub(super) barred: Vec<(BTreeSet<NodeId>, String)>,
 }
 
 /// Where a task may run.
@@ -69,6 +71,7 @@ impl VolumeNeeds {
             .filter(|v| v.scope == VolumeScope::Cluster && v.home.is_none());
         Self {
             space: Bytes(new.fold(0, |sum, v| sum.saturating_add(v.size.0))),
+            barred: barred_nodes(state, task, &surveys),
             surveys,
             rule,
             preferred: last_node(task, earlier),
@@ -77,7 +80,10 @@ impl VolumeNeeds {
 
     /// Whether the volumes neither demand nor prefer a node.
     pub(super) fn is_free(&self) -> bool {
-        matches!(self.rule, HomeRule::Anywhere) && self.preferred.is_none() && self.space.0 == 0
+        matches!(self.rule, HomeRule::Anywhere)
+            && self.preferred.is_none()
+            && self.space.0 == 0
+            && self.barred.is_empty()
     }
 
     /// Whether the disk of a node has unreserved space for the new volumes. A node that tells no size has.
@@ -106,6 +112,9 @@ impl VolumeNeeds {
 
     /// Whether the volumes allow a node.
     pub(super) fn allow(&self, node: &Node) -> bool {
+        if self.barred.iter().any(|(nodes, _)| nodes.contains(&node.id)) {
+            return false;
+        }
         match &self.rule {
             HomeRule::Anywhere => true,
             HomeRule::Beside(services) => services
@@ -115,6 +124,40 @@ impl VolumeNeeds {
             HomeRule::Nowhere(_) => false,
         }
     }
+}
+
+/// The nodes that must still delete a removed volume with a name of the task, and those that lack the options which the task's volume
+/// has on other nodes. The former would delete the task's files, and the latter would give it an empty folder.
+fn barred_nodes(state: &State, task: &Task, surveys: &[Survey]) -> Vec<(BTreeSet<NodeId>, String)> {
+    let hosts =
+        |nodes: &BTreeSet<NodeId>| Vec::from_iter(nodes.iter().map(|n| host_name(state, *n))).join(", ");
+    let mut all = Vec::new();
+    for Survey { volume, .. } in surveys {
+        let name = &volume.name;
+        let deleting: BTreeSet<NodeId> = state.nodes_deleting(name).collect();
+        if !deleting.is_empty() {
+            let why = format!(
+                "the files of a removed volume {name} are not deleted yet on {:.200}: see `rswarm volume inspect --cluster {name}`",
+                hosts(&deleting)
+            );
+            all.push((deleting, why));
+        }
+        let mounting: BTreeSet<NodeId> = state.nodes_that_mount(name).collect();
+        let is_per_node =
+            || volumes::of_task(task).any(|(own, v)| own == *name && v.scope == Some(VolumeScope::Node));
+        if !mounting.is_empty() && volume.home.is_none() && !is_per_node() {
+            let why = format!(
+                "volume {name} has a driver or options only on {:.200}: create it with them on other nodes, or give them in the service",
+                hosts(&mounting)
+            );
+            // A node with files of its own has served the volume before.
+            let fit: BTreeSet<NodeId> = state.nodes_with_files(name).chain(mounting).collect();
+            let others = state.nodes().map(|n| n.id).filter(|id| !fit.contains(id));
+            let others: BTreeSet<NodeId> = others.collect();
+            all.extend((!others.is_empty()).then_some((others, why)));
+        }
+    }
+    all
 }
 
 /// The rule that follows from the volumes of the task itself.

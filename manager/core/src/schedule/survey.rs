@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use model::object::{Key, Meta, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeRole};
 use model::spec::{DiskVolume, ServiceMode, VolumeScope};
-use model::task_state::TaskState;
+use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
 use crate::state::{Scratch, State, volume_id};
-use crate::volumes::{is_bound, of_task, owner, services_with, shared_by, writes_to};
+use crate::volumes::{
+    is_bound, is_lost_unwritten, of_task, owner, services_with, shared_by, uses, writes_to,
+};
 
 /// A volume as it will be stored when a task that uses it gets a node.
 #[derive(Debug, Clone)]
@@ -50,6 +52,10 @@ pub(crate) fn survey(
     if let Some(known) = known.filter(stands) {
         let mut volume = (**known).clone();
         volume.home = volume.home.filter(|_| is_bound(state, known));
+        if is_lost_unwritten(state, known) {
+            (volume.home, volume.epoch) = (None, known.epoch + 1);
+            (volume.role, volume.may_have_data) = (VolumeRole::Create, false);
+        }
         if mount.size.is_some() || volume.size.0 > 0 {
             volume.size = mount
                 .size
@@ -131,8 +137,8 @@ pub(crate) fn earlier_tasks<'a>(state: &'a State, task: &Task) -> Vec<&'a Arc<Ta
 /// The nodes on which tasks write to a volume, each with whether a task has run there. If all tasks have ended, this is the
 /// node of the one that ran last.
 fn nodes_of_last_use<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>, name: &str) -> BTreeMap<NodeId, bool> {
-    let uses = |t: &&Arc<Task>| t.node.is_some() && writes_to(t, name);
-    let mut tasks: Vec<&Arc<Task>> = tasks.filter(uses).collect();
+    let writes = |t: &&Arc<Task>| t.node.is_some() && writes_to(t, name);
+    let mut tasks: Vec<&Arc<Task>> = tasks.filter(writes).collect();
     let has_run = |t: &Task| t.running_at.is_some() || t.status.state == TaskState::Complete;
     let runs = |t: &Task| has_run(t) && !t.status.state.is_terminal();
     if tasks.iter().any(|t| runs(t)) {
@@ -181,6 +187,17 @@ fn can_meet(state: &State, services: &[&Arc<Service>]) -> bool {
 pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -> Vec<VolumeClaim> {
     let mut claims = Vec::with_capacity(surveys.len());
     for Survey { mut volume, .. } in surveys {
+        let given_up = scratch
+            .volume_by_id(volume.id)
+            .filter(|old| is_lost_unwritten(scratch, old));
+        if let Some(home) = given_up.and_then(|old| old.home) {
+            // A lost task must not go on with its folder if its node returns.
+            let lost = scratch.tasks_of_node(home).filter(|t| uses(t, &volume.name));
+            for id in Vec::from_iter(lost.map(|t| t.id)) {
+                scratch.edit_task(id, |t| t.desired = t.desired.max(DesiredState::Shutdown));
+            }
+            scratch.require_unchanged(Key::Node(home));
+        }
         if volume.scope == VolumeScope::Cluster {
             volume.home = Some(node);
             volume.upkeep.standbys.retain(|standby| *standby != node);

@@ -49,6 +49,7 @@ pub(super) struct UpkeepIndex {
     closed: OrdSet<VolumeId>,
     /// The settings in the labels of each service that has some, by the target of their mount.
     given: OrdMap<ServiceId, Arc<[(String, Protection)]>>,
+    removed: OrdSet<VolumeId>,
 }
 
 impl UpkeepIndex {
@@ -65,6 +66,12 @@ impl UpkeepIndex {
 
     pub(super) fn replace(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
         let nodes = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
+        if let Some(old) = old.filter(|volume| volume.is_removed()) {
+            self.removed.remove(&old.id);
+        }
+        if let Some(new) = new.filter(|volume| volume.is_removed()) {
+            self.removed.insert(new.id);
+        }
         if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
             self.by_group.remove(&(volume_id(old.group()), old.id));
             self.closed.remove(&old.id);
@@ -98,6 +105,22 @@ impl State {
     /// The services that give settings to a volume.
     pub(crate) fn protecting_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.upkeep.given.keys().filter_map(|id| self.service(*id))
+    }
+
+    /// The records of removed volumes whose files some nodes still have.
+    pub(crate) fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        (self.upkeep.removed.iter()).filter_map(|id| self.volumes.get(id))
+    }
+
+    /// The nodes that must still delete the files of a removed volume with this name. A node may come more than once.
+    pub(crate) fn nodes_deleting<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
+        let records = self.removed_volumes().filter(move |volume| volume.name == name);
+        records.flat_map(|volume| volume.upkeep.deleting.iter().copied())
+    }
+
+    /// Whether the files that a node has under a name are those of a removed volume.
+    pub(crate) fn is_deleting(&self, node: NodeId, name: &str) -> bool {
+        self.nodes_deleting(name).any(|other| other == node)
     }
 
     /// Whether any volume has upkeep.

@@ -91,7 +91,8 @@ pub fn describe(
         let is_void = |v: &Volume| is_unfilled(v) && v.upkeep.handover.is_none() && row.services.is_empty();
         names.contains(&row.name) || names.is_empty() && !state.volume(&row.name).is_some_and(|v| is_void(v))
     };
-    let described = listing::list(state).into_iter().filter(is_wanted).map(|mut row| {
+    let rows = listing::list(state, reports.unwrap_or(&none).copies());
+    let described = rows.into_iter().filter(is_wanted).map(|mut row| {
         let Some(volume) = state
             .volume(&row.name)
             .filter(|v| v.scope == VolumeScope::Cluster)

@@ -50,8 +50,17 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
             is_first_life: lives.len() == 1,
         }
     };
-    let mut all: Vec<VolumeDuty> = state.volumes_kept_by(node).map(duty).collect();
+    // The files of a removed volume go before the node has a part in the group of a new one.
+    let waiting: BTreeSet<&str> = (state.volumes_kept_by(node))
+        .filter(|volume| state.is_deleting(node, &volume.name))
+        .map(|volume| volume.group())
+        .collect();
+    let kept = (state.volumes_kept_by(node)).filter(|volume| !waiting.contains(volume.group()));
+    let removed = (state.removed_volumes()).filter(|volume| volume.upkeep.deleting.contains(&node));
+    let mut all: Vec<VolumeDuty> = kept.chain(removed).map(duty).collect();
     all.sort_by(|a, b| a.volume.name.cmp(&b.volume.name));
+    // A node has one report for each name.
+    all.dedup_by(|a, b| a.volume.name == b.volume.name);
     all
 }
 
@@ -93,9 +102,10 @@ pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeI
     for change in &changes.items {
         for object in change.before.iter().chain(&change.after) {
             if let Object::Volume(volume) = object
-                && has_upkeep(volume)
+                && (has_upkeep(volume) || volume.is_removed())
             {
                 nodes.extend(nodes_of(volume));
+                nodes.extend(volume.upkeep.deleting.iter().copied());
             }
         }
         concerns_all |= state.has_upkeep()

@@ -142,7 +142,9 @@ impl Group<'_> {
     pub(super) fn has_no_stray_folder(&self, node: &Node) -> Result<(), String> {
         let is_taken = |v: &&Volume| match self.report(node.id, v) {
             None => {
-                node.description.volumes.contains_key(&v.name) && v.upkeep.other_nodes().all(|n| n != node.id)
+                let mut others =
+                    (self.state.nodes_with_files(&v.name)).chain(self.state.nodes_that_mount(&v.name));
+                others.any(|n| n == node.id) && v.upkeep.other_nodes().all(|n| n != node.id)
             }
             Some(report) => match report.folder {
                 FolderState::Missing => false,

@@ -235,7 +235,7 @@ impl<'a> Group<'a> {
     }
 
     pub(super) fn report(&self, node: NodeId, volume: &Volume) -> Option<&'a VolumeReport> {
-        self.reports.get(node, &volume.name)
+        (self.reports.get(node, &volume.name)).filter(|_| !self.state.is_deleting(node, &volume.name))
     }
 
     /// The report of a node that has acted on the present version of a volume.

@@ -90,6 +90,17 @@ impl VolumeReports {
         (self.nodes.iter()).filter_map(move |(node, own)| Some((*node, own.volumes.get(name)?)))
     }
 
+    /// The names and nodes of all copies, diverged copies and snapshots.
+    pub(super) fn copies(&self) -> impl Iterator<Item = (&String, NodeId)> {
+        self.nodes.iter().flat_map(|(node, own)| {
+            let kept = own
+                .volumes
+                .iter()
+                .filter(|(_, r)| r.has_copy || r.diverged > 0 || r.has_snapshots);
+            kept.map(move |(name, _)| (name, *node))
+        })
+    }
+
     /// When the leadership began.
     pub(super) fn since(&self) -> Timestamp {
         self.since

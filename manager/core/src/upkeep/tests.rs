@@ -4,6 +4,7 @@ mod commands;
 mod handovers;
 mod losses;
 mod protection;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -130,6 +131,13 @@ impl Hosts {
         for duty in duties(&self.state, NodeId(node)) {
             let report = disk.entry(duty.volume.name.clone()).or_default();
             report.version = duty.volume.meta.version;
+            if duty.volume.is_removed() {
+                *report = VolumeReport {
+                    version: report.version,
+                    ..VolumeReport::default()
+                };
+                continue;
+            }
             self.do_duty(NodeId(node), &duty.volume, report);
         }
         self.disks.insert(node, disk.clone());

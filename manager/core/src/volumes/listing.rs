@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::object::{Availability, NodeState, Volume, VolumeRole, WorkKind};
+use model::object::{Availability, NodeState, Volume, VolumeContent, VolumeRole, WorkKind};
 use model::spec::VolumeScope;
 use model::{Bytes, NodeId};
 
@@ -26,12 +26,13 @@ pub struct VolumeRow {
     pub is_blocked: bool,
     /// Names of the services that use the volume.
     pub services: Vec<String>,
-    /// Host names of the nodes other than the home that have files under this name.
+    /// Host names of the nodes other than the home that have files under this name, also copies and snapshots. Standbys have their own list.
     pub copies: Vec<String>,
 }
 
-/// Lists the volumes that the managers know, and those of which nodes report files, sorted by name.
-pub fn list(state: &State) -> Vec<VolumeRow> {
+/// Lists the volumes that the managers know, and those of which nodes report files, sorted by name. `held` has the names and nodes
+/// of the copies and snapshots that nodes report.
+pub fn list<'a>(state: &'a State, held: impl IntoIterator<Item = (&'a String, NodeId)>) -> Vec<VolumeRow> {
     let mut users: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for service in state.services() {
         for (name, _) in shared_by(service) {
@@ -53,18 +54,35 @@ pub fn list(state: &State) -> Vec<VolumeRow> {
     for task in tasks.filter(|t| t.is_running()) {
         in_use.extend(of_task(task).map(|(name, _)| name));
     }
-    let reported = state.nodes().flat_map(|n| n.description.volumes.keys());
-    let names: BTreeSet<&String> = state.volumes().map(|v| &v.name).chain(reported).collect();
+    let mut holders: BTreeMap<&String, BTreeSet<NodeId>> = BTreeMap::new();
+    for (name, node) in held {
+        holders.entry(name).or_default().insert(node);
+    }
+    for record in state.removed_volumes() {
+        let nodes = record.upkeep.deleting.iter().copied();
+        holders.entry(&record.name).or_default().extend(nodes);
+    }
+    let reported = (state.nodes().flat_map(|n| &n.description.volumes))
+        .filter(|(_, volume)| volume.content != VolumeContent::Unwritten)
+        .map(|(name, _)| name);
+    let known = state.volumes().map(|v| &v.name);
+    let names: BTreeSet<&String> = known.chain(reported).chain(holders.keys().copied()).collect();
     let row = |name: &String| {
         let volume = state.volume(name);
         let home = volume.and_then(|v| v.home);
         let services = Vec::from_iter(users.get(name).into_iter().flatten().map(|s| (*s).to_owned()));
-        let copies = state.nodes_with_files(name).filter(|node| Some(*node) != home);
+        let mut copies: BTreeSet<NodeId> = state.nodes_with_files(name).collect();
+        let is_contested = volume.is_none() && !services.is_empty() && copies.len() > 1;
+        let is_standby = |node: &NodeId| volume.is_some_and(|v| v.upkeep.standbys.contains(node));
+        let held = holders.get(name).into_iter().flatten().copied();
+        copies.extend(held.filter(|node| !is_standby(node)));
+        let copies = copies.into_iter().filter(|node| Some(*node) != home);
         let mut copies: Vec<String> = copies.map(|node| host_name(state, node)).collect();
         copies.sort();
-        let is_contested = volume.is_none() && !services.is_empty() && copies.len() > 1;
+        let is_removed = volume.is_none() && state.nodes_deleting(name).next().is_some();
         let usual = match (in_use.contains(name), services.is_empty()) {
             (true, _) => "in use",
+            (false, true) if is_removed => "removing",
             (false, true) => "unused",
             (false, false) if is_contested => "needs adopt",
             (false, false) => "not in use",

@@ -13,7 +13,11 @@ use crate::state::{Scratch, State, stack_by_name, stack_of_service};
 
 /// The owner of the volume with this name. If the cluster knows nothing of the volume, this is the stack that may create it.
 pub fn of<'a>(state: &'a State, name: &'a str) -> VolumeOwner<&'a str> {
-    find(state, name, None).unwrap_or_else(|| by_name(state, name))
+    let removed = || {
+        let record = state.removed_volumes().find(|volume| volume.name == name)?;
+        record.owner.as_ref().map(VolumeOwner::borrowed)
+    };
+    (find(state, name, None).or_else(removed)).unwrap_or_else(|| by_name(state, name))
 }
 
 /// As [`of`], for a folder of a node with these labels. Nobody owns a folder whose labels contradict the managers.

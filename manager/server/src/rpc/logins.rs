@@ -68,7 +68,11 @@ impl Applicant {
 fn removed((admitted, _): (Admitted, u64)) -> Response<wire::RemoveReply> {
     let ids = admitted.keys.iter().map(|key| key.id_text()).collect();
     let warnings = admitted.warnings;
-    Response::new(wire::RemoveReply { ids, warnings })
+    Response::new(wire::RemoveReply {
+        ids,
+        warnings,
+        deletes_files: false,
+    })
 }
 
 impl LoginsRpc {

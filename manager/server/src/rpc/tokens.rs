@@ -198,6 +198,7 @@ impl Tokens for TokensRpc {
         let decide = move |state: &State, _, _: &mut _| access::revoke_tokens(state, &references);
         let (admitted, _) = self.manager.write(origin, decide).await?;
         Ok(Response::new(wire::RemoveReply {
+            deletes_files: false,
             ids: admitted.keys.iter().map(|key| key.id_text()).collect(),
             warnings: admitted.warnings,
         }))

@@ -18,7 +18,6 @@ pub(super) fn describe(
     let (volumes, now) = (&cluster.dispatcher.volumes, cluster.log.now());
     let reports = volumes.has_reports().then(|| volumes.reports());
     let rows = upkeep::describe(sight.state, reports.as_deref(), names, now);
-    drop(reports);
     let seen = rows.into_iter().filter(|(row, _)| sight.sees_volume(&row.name));
     let all = seen.map(|(mut row, details)| {
         row.services.retain(|name| sight.sees_service(name));
@@ -26,8 +25,15 @@ pub(super) fn describe(
             .home
             .map(|(id, host)| (id.to_string(), host))
             .unwrap_or_default();
+        let pending = upkeep::pending_removals(sight.state, reports.as_deref(), &row.name);
+        let removals = pending.into_iter().map(|pending| wire::PendingRemoval {
+            node: pending.host,
+            is_away: pending.is_away,
+            problem: pending.problem,
+        });
         wire::ClusterVolume {
             owner: owner::of(sight.state, &row.name).to_string(),
+            removals: removals.collect(),
             name: row.name,
             scope: row.scope.as_str().into(),
             home,

@@ -309,6 +309,9 @@ impl Control for ControlRpc {
         };
         let (refs, force) = (request.references, request.force);
         let (rights, id) = (id.rights.clone(), id.naming(kind, &refs));
+        let cluster = self.manager.require_cluster()?;
+        let volumes = cluster.dispatcher.volumes.clone();
+        let deletes_files = kind == Kind::Volume && cluster.log.read().level() >= model::Level::REMOVALS;
         let (admitted, _) = self
             .write(id, move |state, _, _| match kind {
                 Kind::Node if !rights.is_admin() => Err(access::lacks_role(&rights, Role::Admin, None)),
@@ -316,7 +319,7 @@ impl Control for ControlRpc {
                 Kind::Service => admit::remove_services(state, &refs),
                 Kind::Network => admit::remove_networks(state, &refs),
                 Kind::Secret | Kind::Config => admit::remove_unused(state, kind, &refs),
-                Kind::Volume => admit::remove_volumes(state, &refs),
+                Kind::Volume => admit::remove_volumes(state, &volumes.reports(), &refs),
                 Kind::Task | Kind::Stack | Kind::Certificate | Kind::Issuers | Kind::Access => {
                     Ok(Admitted::default())
                 }
@@ -325,6 +328,7 @@ impl Control for ControlRpc {
         Ok(Response::new(wire::RemoveReply {
             ids: admitted.keys.into_iter().map(Key::id_text).collect(),
             warnings: admitted.warnings,
+            deletes_files,
         }))
     }
 

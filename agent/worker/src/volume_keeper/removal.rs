@@ -1,0 +1,72 @@
+//! Deletes the files of the volumes that the managers have removed, and confirms that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::Timestamp;
+use model::object::{NodeVolumes, Volume};
+use model::volume_duty::VolumeReport;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::VolumeKeeper;
+use crate::blocking::blocking;
+
+/// Pause after a deletion has failed. The container of an ended task may still be there.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Longest wait until the list of the node's volumes lacks a deleted one.
+const LIST_LIMIT: Duration = Duration::from_secs(3);
+
+impl VolumeKeeper {
+    /// Does the duties for removed volumes. `delete` gets the name and the time of the removal, may block, and tells whether the name
+    /// is free afterwards. `listed` is the list that heartbeats carry. Never returns.
+    pub(crate) async fn delete_removed(
+        &self,
+        delete: impl Fn(&str, Timestamp) -> Result<bool, String> + Clone + Send + 'static,
+        mut listed: watch::Receiver<Option<NodeVolumes>>,
+    ) {
+        let (mut duties, mut groups) = (self.duties.subscribe(), self.groups.subscribe());
+        loop {
+            let all = Vec::from_iter(
+                duties
+                    .borrow_and_update()
+                    .1
+                    .iter()
+                    .map(|duty| duty.volume.clone()),
+            );
+            let removed: Vec<Arc<Volume>> = all.into_iter().filter(|volume| volume.is_removed()).collect();
+            groups.mark_unchanged();
+            let mut is_open = false;
+            for record in self.unconfirmed(removed) {
+                is_open = true;
+                // The last step of the volume's group must have ended.
+                if groups.borrow().contains_key(&record.name) {
+                    continue;
+                }
+                let (delete, name, at) = (delete.clone(), record.name.clone(), record.meta.created_at);
+                let result = match blocking(move || delete(&name, at)).await {
+                    Ok(result) => result,
+                    Err(error) => Err(error.to_string()),
+                };
+                if result == Ok(true) {
+                    // After the confirmation, the managers would send a new volume to the files in that list.
+                    let lacks = |all: &Option<NodeVolumes>| {
+                        all.as_ref().is_none_or(|all| !all.contains_key(&record.name))
+                    };
+                    let _ = timeout(LIST_LIMIT, async { listed.wait_for(lacks).await.is_ok() }).await;
+                }
+                let report = VolumeReport {
+                    version: record.meta.version,
+                    problem: result.err().unwrap_or_default(),
+                    ..VolumeReport::default()
+                };
+                self.post_removal(&record.name, report);
+            }
+            tokio::select! {
+                _ = duties.changed() => {}
+                _ = groups.changed(), if is_open => {}
+                () = tokio::time::sleep(RETRY_AFTER), if is_open => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Tells whether anything was written to the volume of an image since it got the files of that image.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use model::spec::IMAGE_VOLUME_LABEL;
+use serde::{Deserialize, Serialize};
+
+use super::{VolumeRecord, Volumes, is_empty};
+use crate::records;
+
+/// A volume with more names counts as written. The node looks at all of them every few seconds.
+const NAMES_MAX: usize = 1_000;
+
+/// A sum over the names in a folder. Each write raises a ctime, and no program can set one back.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ChangeTimes {
+    names: usize,
+    bytes: u64,
+    nanoseconds: i64,
+}
+
+/// `None` if the folder has more than `most` names.
+fn change_times(root: &Path, most: usize) -> io::Result<Option<ChangeTimes>> {
+    let (mut sum, mut open) = (ChangeTimes::default(), vec![root.to_owned()]);
+    while let Some(folder) = open.pop() {
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            let facts = entry.metadata()?;
+            let ctime = (facts.ctime().wrapping_mul(1_000_000_000)).wrapping_add(facts.ctime_nsec());
+            sum.names += 1;
+            sum.bytes = sum.bytes.wrapping_add(facts.len());
+            sum.nanoseconds = sum.nanoseconds.wrapping_add(ctime);
+            if sum.names > most {
+                return Ok(None);
+            }
+            open.extend(facts.is_dir().then(|| entry.path()));
+        }
+    }
+    Ok(Some(sum))
+}
+
+impl Volumes {
+    fn fill_file(&self, name: &str) -> PathBuf {
+        self.root.join(name).join("filled.json")
+    }
+
+    /// Remembers the files that a volume has just got from its image. After an error, they count as written.
+    pub(super) fn note_fill(&self, name: &str) {
+        if !self.get(name).is_some_and(|record| is_of_image(&record)) {
+            return;
+        }
+        if let Ok(Some(sum)) = change_times(&self.path(name), NAMES_MAX)
+            && sum.names > 0
+            && let Err(error) = records::write_json(&self.fill_file(name), &sum)
+        {
+            tracing::warn!(volume = name, %error, "cannot record the files that a volume got from its image");
+        }
+        self.changes.send_replace(());
+    }
+
+    /// Whether this is the volume of an image, and certainly has nothing but the files of that image.
+    pub(super) fn is_unwritten(&self, record: &VolumeRecord) -> bool {
+        let path = self.path(&record.name);
+        let is_as_filled = || {
+            let filled = records::read_json::<ChangeTimes>(&self.fill_file(&record.name));
+            let filled = filled.ok().flatten();
+            filled.is_some_and(|sum| change_times(&path, sum.names).is_ok_and(|now| now == Some(sum)))
+        };
+        is_of_image(record) && (is_empty(&path) || is_as_filled())
+    }
+}
+
+fn is_of_image(record: &VolumeRecord) -> bool {
+    record.labels.contains_key(IMAGE_VOLUME_LABEL) && !record.is_mount()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::object::VolumeContent::{Files, Unwritten};
+
+    use super::*;
+
+    #[test]
+    fn the_files_of_an_image_are_no_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        let record = VolumeRecord {
+            name: "data".into(),
+            labels: [(IMAGE_VOLUME_LABEL.to_owned(), "web".to_owned())].into(),
+            ..VolumeRecord::default()
+        };
+        volumes.ensure(&record).unwrap();
+        assert_eq!(volumes.contents().unwrap()["data"].content, Unwritten);
+        let file = volumes.path("data").join("etc/settings");
+        let copy = |folder: &Path| fs::create_dir(folder.join("etc")).and_then(|()| fs::write(&file, "a"));
+        volumes.fill("data", copy).unwrap();
+        assert_eq!(volumes.contents().unwrap()["data"].content, Unwritten);
+        fs::write(&file, "ab").unwrap();
+        assert_eq!(volumes.contents().unwrap()["data"].content, Files);
+    }
+}

@@ -1,0 +1,54 @@
+//! Tests of the removal of volumes whose nodes are away.
+
+use model::{Level, NodeId};
+
+use super::{Hosts, assert_has, database};
+use crate::admit;
+use crate::upkeep::{describe, duties};
+use crate::volume_tests::{on, service};
+
+/// The volume `data` is removed while its standby on node 2 is down.
+fn removed_without_its_standby(level: Level) -> Hosts {
+    let mut hosts = Hosts::with(2, database("standby.copies=1"));
+    hosts.steps(10);
+    assert_eq!(hosts.standbys(), [2]);
+    hosts.remove_web();
+    hosts.down(2, 60);
+    hosts.write_at(level);
+    let removed = admit::remove_volumes(&hosts.state, &hosts.reports, &["data".into()]);
+    hosts.admit(removed);
+    hosts.steps(5);
+    hosts
+}
+
+#[test]
+fn a_removed_volume_is_listed_until_its_last_node_has_confirmed() {
+    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    let (row, _) = describe(&hosts.state, None, &["data".into()], hosts.now).remove(0);
+    assert_eq!((row.state, row.copies), ("removing", vec!["n2".to_owned()]));
+    assert!(duties(&hosts.state, NodeId(2))[0].volume.is_removed());
+    hosts.revive(2);
+    hosts.steps(5);
+    assert!(describe(&hosts.state, None, &["data".into()], hosts.now).is_empty());
+}
+
+#[test]
+fn a_new_volume_avoids_the_nodes_that_must_still_delete_its_name() {
+    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    hosts.revive(2);
+    hosts.silent.insert(2);
+    hosts.add(on(service("web", 1, &["data"]), "n2"));
+    assert_has(
+        hosts.waits("web"),
+        "removed volume data are not deleted yet on n2",
+    );
+    hosts.silent.clear();
+    hosts.steps(20);
+    assert_eq!(hosts.host_of("web"), 2);
+}
+
+#[test]
+fn older_agents_get_no_removal() {
+    let hosts = removed_without_its_standby(Level::COPIES);
+    assert_eq!(hosts.state.removed_volumes().count(), 0);
+}
