@@ -110,6 +110,8 @@ impl Level {
     pub const REMOVALS: Self = Self(6);
     /// Lowest level at which nodes report the volumes of images to which nothing was written. An older manager would lose the report.
     pub const UNWRITTEN: Self = Self(6);
+    /// Lowest level at which a volume goes back if its services do not start after a move. An older manager would lose the record.
+    pub const WAY_BACK: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

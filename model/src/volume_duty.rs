@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Bytes;
-use crate::object::{Moment, Secret, Volume};
+use crate::object::{Moment, Secret, Task, Volume};
 
 /// A volume in whose upkeep a node has a part. The node finds its part in the volume: it is the home, a standby, the target of the
 /// handover, a leftover, or named by an order. A node never deletes anything because a duty is missing.
@@ -19,6 +19,10 @@ pub struct VolumeDuty {
     pub secret: Option<Arc<Secret>>,
     /// The images of the volume's tasks, for the target of a handover and for standbys. With them, the tasks start there at once.
     pub images: Vec<String>,
+    /// One task of each service, with only its demands on the host. The node checks that it could start them.
+    pub tasks: Vec<Arc<Task>>,
+    /// Whether the home is silent or removed, so that the node must prove its copy for a promotion.
+    pub is_home_away: bool,
     /// The present life of the cluster, which new backups name; empty: the leader knows no lives.
     pub life: String,
     /// Whether the cluster was never restored. Then the backups that name no life are its own too.
@@ -65,6 +69,12 @@ pub struct VolumeReport {
     pub diverged: u32,
     /// Whether a node without a duty for the volume has snapshots of it.
     pub has_snapshots: bool,
+    /// Why the node could not start the tasks of the volume; empty: it knows no reason.
+    pub hindrance: String,
+    /// Whether the node, a standby, has failed to fetch an image of these tasks.
+    pub lacks_image: bool,
+    /// Whether the node will prove its copy when the home is away, and has not done so. An older agent never says this.
+    pub is_unproven: bool,
 }
 
 /// What a node has at the place where tasks use a volume.

@@ -19,27 +19,6 @@ struct Known {
 const KNOWN: &[Known] = &[
     // Volumes.
     Known {
-        name: "a damaged standby blocks the whole one",
-        symptoms: &["not-replaced", "port-is-dead"],
-        subjects: &["bank_db"],
-        during: &[
-            "power-cut",
-            "network-cut",
-            "daemon-away",
-            "reboots",
-            "ledger-without-daemon",
-            "removal-without-daemon",
-        ],
-        after: &["copy-damaged file"],
-    },
-    Known {
-        name: "a move ends on a node that cannot start the task",
-        symptoms: &["port-is-dead"],
-        subjects: &["bank_db"],
-        during: &["ledger-move path-is-missing"],
-        after: &[],
-    },
-    Known {
         name: "a database cannot leave a full disk",
         symptoms: &["cannot-leave-a-full-disk"],
         subjects: &["bank_db"],

@@ -42,6 +42,7 @@ pub use operations::given_files::GivenFile;
 pub use operations::hold::Hold;
 pub use operations::processes::Process;
 pub use privileges::apparmor::prepare_apparmor;
+pub use resources::device_nodes::check_devices;
 pub use resources::limits::HostFacts;
 pub use resources::stats::{InterfaceStats, Stats};
 pub use state::lease::Lease;

@@ -17,12 +17,18 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         let Some(id) = after.node.filter(|_| !had) else {
             continue;
         };
-        // The home of a volume takes its tasks also while it is paused.
+        // The home of a volume takes its tasks also while it is paused, or drained after a move has failed.
         let is_bound = !after.volumes.is_empty();
+        let mut known = after
+            .volumes
+            .iter()
+            .filter_map(|claim| seen.before.volume(&claim.name));
+        let has_failed = known.any(|v| v.upkeep.outcomes.iter().any(|o| !o.error.is_empty()));
         let fits = seen.before.node(id).is_some_and(|n| {
             n.status.state == NodeState::Ready
                 && (n.spec.availability == Availability::Active
-                    || (n.spec.availability == Availability::Pause && is_bound))
+                    || (n.spec.availability == Availability::Pause && is_bound)
+                    || has_failed)
                 && filter::suits(n, &after.spec)
         });
         let most = after.spec.placement.max_replicas_per_node;

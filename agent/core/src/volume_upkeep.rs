@@ -51,6 +51,9 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
             folders::clean(group)
                 .into_iter()
                 .for_each(|step| choice.want(step));
+            if let Some(step) = receiver::proof(group).filter(|_| receiver::is_home_away(group)) {
+                choice.want(step);
+            }
             receiver::standby(&mut choice);
         }
         (Err(why), work) => {
@@ -105,7 +108,7 @@ pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timest
         (Round { volumes, .. }, Round { volumes: wanted, .. }) => *volumes == wanted,
         // A report without a seal lets the managers end the duty, so no report may confirm the new duties before the seal has ended.
         (Seal { number, .. }, wanted) => matches!(wanted, Seal { number: own, .. } if own == *number),
-        (Round { .. } | Checksum(_) | Pull(_) | FetchImages { .. }, wanted) => *step == wanted,
+        (Round { .. } | Checksum(_) | Pull(_) | Prove(..) | FetchImages { .. }, wanted) => *step == wanted,
         (TakeStock { .. } | Restore { .. } | SaveSnapshot { .. }, wanted) => *step == wanted,
         (BackUp { .. }, _) => next_backup(group).as_ref() == Some(step),
         (LendMirrors { .. } | ReturnMirror(..) | DropLentMirror(..), _) => true,
@@ -121,7 +124,14 @@ pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timest
 /// `free` and `progress`.
 pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
     let problem = choose(group, now).1;
-    let is_in_order = group.restores_here() || urgent_step(&Choice::new(group, now)) == Ok(None);
+    let urgent = urgent_step(&Choice::new(group, now));
+    let is_in_order = group.restores_here() || urgent == Ok(None);
+    let proof = receiver::proof(group).filter(|_| urgent.is_ok());
+    // A copy that cannot be read must not keep a promotion from the next one.
+    let is_unreadable = receiver::is_home_away(group)
+        && proof
+            .as_ref()
+            .is_some_and(|step| group.memory.setback(step).is_some());
     let prepared_for = if is_in_order {
         receiver::prepared_for(group, now)
     } else {
@@ -146,6 +156,11 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
         let received = handover
             .filter(|number| counted.insert(*number))
             .map(|number| group.memory.transfer(number).received);
+        let hindrance = if group.is_home(*member) {
+            member.origin(group.me).and(urgent.as_ref().err())
+        } else {
+            member.local.hindrance.as_ref()
+        };
         let report = VolumeReport {
             version: volume.meta.version,
             prepared_for: if handover == Some(prepared_for) {
@@ -162,6 +177,10 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
                 }
                 Some(_) | None => problem.clone(),
             },
+            hindrance: hindrance.cloned().unwrap_or_default(),
+            lacks_image: group.is_standby(*member) && receiver::lacks_image(group),
+            is_unproven: proof.is_some(),
+            copy: member.local.copy.whole.clone().filter(|_| !is_unreadable),
             ..report_of_folders(member.local)
         };
         (member.name(), report)

@@ -211,7 +211,7 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
         let left = left_on(&tasks, node.id);
         let is_moving = moves.look(client).await?;
         if left.is_empty() && !is_moving {
-            return Ok(true);
+            return moves.failure.take().map_or(Ok(true), |why| Err(Fail::new(why)));
         }
         let text = format!("{} ({})", count(&left), describe_left(client, &left).await?);
         if text != last && !left.is_empty() {

@@ -17,6 +17,7 @@ mod promotion;
 mod removal;
 mod settings;
 mod standbys;
+mod way_back;
 
 // Which nodes can take a group.
 mod fit;
@@ -36,7 +37,7 @@ pub use details::{VolumeCopy, VolumeDetails, describe, why};
 pub use duties::{duties, nodes_with_new_duties};
 pub(crate) use group::Group;
 pub use group::HomeLoss;
-pub use promotion::BestCopy;
+pub use promotion::{BestCopy, is_being_proven};
 pub(crate) use removal::record_of_removal;
 pub use removal::{PendingRemoval, pending_removals};
 pub use reports::VolumeReports;
@@ -109,12 +110,13 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
 /// Takes the first step that changes a group. Returns whether there was one.
 fn step<'a>(group: &mut Group<'a>) -> bool {
     // Steps that need reports about the present version come before those that change it without haste.
-    let steps: [fn(&mut Group<'a>); 15] = [
+    let steps: [fn(&mut Group<'a>); 16] = [
         Group::find_home,
         Group::follow_services,
         Group::align,
         Group::confirm_home,
         Group::drive_handover,
+        Group::judge_start,
         Group::fail_over,
         Group::stop_stale_tasks,
         Group::end_orders,
@@ -181,7 +183,7 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
             matches!(object, Object::Node(_) | Object::Cluster(_))
         }
     };
-    let stage = |task: &Task| (task.node, task.is_live(), task.status.state.is_terminal());
+    let stage = |t: &Task| (t.node, t.is_live(), t.is_running(), t.status.state.is_terminal());
     changes
         .items
         .iter()

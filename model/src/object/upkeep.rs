@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::spec::{BackupSpec, Protection};
-use crate::{Bytes, NodeId, Timestamp};
+use crate::{Bytes, NodeId, ServiceId, Timestamp};
 
 /// Maximum length of [`Upkeep::ancestry`]. A copy from before so many epochs is set aside, and made again.
 pub const ANCESTRY_MAX: usize = 16;
@@ -52,6 +52,8 @@ pub struct Upkeep {
     pub origin: Option<Origin>,
     /// The move or restore in progress.
     pub handover: Option<Handover>,
+    /// Set from the stop of the tasks for a move, until they run on the target or the volume has gone back.
+    pub way_back: Option<WayBack>,
     /// Work that nodes have not finished yet, oldest first.
     pub orders: Vec<VolumeOrder>,
     /// How the last moves, restores, promotions and orders ended, oldest first.
@@ -131,6 +133,17 @@ pub struct Handover {
     pub began_at: Timestamp,
     /// When the managers told the tasks to stop.
     pub stopped_at: Option<Timestamp>,
+}
+
+/// The services that a move has stopped, and the node to which their volumes return if they do not start on the target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WayBack {
+    /// Number of the move.
+    pub number: u64,
+    /// The home before the move.
+    pub node: NodeId,
+    /// The services that ran there.
+    pub services: Vec<ServiceId>,
 }
 
 /// The steps of a handover, in their order.

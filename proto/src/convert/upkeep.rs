@@ -9,14 +9,15 @@ use crate::{dispatch as d, types as w};
 checked_messages! {
     u: m::Upkeep, w::Upkeep {
         protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late,
-        had_backup, restored_from, deleting;
+        had_backup, restored_from, deleting, way_back;
         next_backup: next_backup_ms, last_backup: last_backup_ms
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
     h: m::Handover, w::Handover { number, kind, target, phase, restore; began_at: began_at_ms, stopped_at: stopped_at_ms };
+    b: m::WayBack, w::WayBack { number, node, services };
     o: m::VolumeOrder, w::VolumeOrder { number, kind, id, node };
     o: m::WorkOutcome, w::WorkOutcome { number, kind, error, id, node, bytes; at: at_ms, time: time_ns };
-    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, life, is_first_life };
+    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, tasks, is_home_away, life, is_first_life };
 }
 
 messages! {
@@ -31,7 +32,7 @@ messages! {
     r: WorkResult, d::WorkResult { number, error, moment, bytes; pause: pause_ns };
     r: VolumeReport, d::VolumeReport {
         version, folder, folder_epoch, sealed_for, sealed, copy, has_copy, prepared_for, received, used, free, progress, results,
-        problem, diverged, has_snapshots;
+        problem, diverged, has_snapshots, hindrance, lacks_image, is_unproven;
         pause: pause_ns
     };
 }

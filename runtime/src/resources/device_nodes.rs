@@ -54,6 +54,14 @@ pub(crate) fn find(config: &ContainerConfig) -> Result<Vec<DeviceNode>, String> 
     Ok(nodes)
 }
 
+/// Checks that this host has the device files that a configuration names.
+///
+/// # Errors
+/// A sentence that names the path on the host without a device.
+pub fn check_devices(config: &ContainerConfig) -> Result<(), String> {
+    (config.devices.iter()).try_for_each(|device| find_device(device, &mut Vec::new()))
+}
+
 fn find_device(device: &DeviceConfig, nodes: &mut Vec<DeviceNode>) -> Result<(), String> {
     let host = device.host.display();
     let path = match device.container.as_str() {

@@ -124,7 +124,7 @@ impl Cluster {
                 fails("No such image", false)
             }
             FetchImages { .. } if part == 0 => StepProgress::GoesOn,
-            FetchImages { .. } => DONE,
+            FetchImages { .. } | Prove(..) => DONE,
             TakeStock { .. } => DONE,
             Restore {
                 volume,

@@ -48,6 +48,10 @@ pub(super) fn seals(choice: &mut Choice) {
     if let Some(why) = members.iter().find_map(|member| member.disk_in_the_way()) {
         return choice.give_up(number, why);
     }
+    let hindered = members.iter().find_map(|member| member.local.hindrance.clone());
+    if let Some(why) = hindered.filter(|_| handover.phase == HandoverPhase::Copying) {
+        return choice.give_up(number, why);
+    }
     if handover.phase != HandoverPhase::Finishing {
         return;
     }

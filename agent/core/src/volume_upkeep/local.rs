@@ -24,6 +24,8 @@ pub struct LocalVolume {
     pub diverged: BTreeSet<String>,
     /// Whether another node reads the mirror now.
     pub is_read: bool,
+    /// Why the home could not seal its folder after the tasks have stopped, or why another node could not start them.
+    pub hindrance: Option<String>,
 }
 
 /// What a node has at the place where tasks use a volume.

@@ -29,6 +29,8 @@ pub struct UpkeepMemory {
     transfer: Transfer,
     /// The last step [`VolumeStep::FetchImages`] that succeeded.
     pub(super) fetched: Option<VolumeStep>,
+    /// The last step [`VolumeStep::Prove`] that succeeded.
+    pub(super) proven: Option<VolumeStep>,
     /// The size of the last snapshot.
     pub(super) saved: Bytes,
     /// By the name of the volume: the warning of its last backup.
@@ -82,6 +84,7 @@ fn subject(step: &VolumeStep) -> u64 {
         | BackUp { number, .. }
         | RemoveSaved { number, .. }
         | Take { epoch: number, .. } => *number,
+        Prove(_, at) => at.0,
         Pull(request) => match request.source {
             PullSource::Mirror(_) => request.volumes.first().map_or(0, |(_, epoch)| *epoch),
             PullSource::Live(number) => number,
@@ -159,6 +162,7 @@ impl UpkeepMemory {
             },
             TakeStock { number, .. } => self.receive(*number, bytes).stock_taken_at = Some(now),
             Restore { number, .. } => _ = self.receive(*number, bytes),
+            Prove(..) => self.proven = Some(step.clone()),
             FetchImages { .. } => self.fetched = Some(step.clone()),
             Seal { .. } => drop(self.setbacks.remove(Checksum(Vec::new()).name())),
             SaveSnapshot { .. } => self.saved = bytes,

@@ -37,6 +37,24 @@ fn fetch(group: &VolumeGroup, number: u64) -> Option<VolumeStep> {
     (group.memory.fetched.as_ref() != Some(&step)).then_some(step)
 }
 
+/// Whether a standby has failed to fetch its images, for a reason that lasts.
+pub(super) fn lacks_image(group: &VolumeGroup) -> bool {
+    let setback = fetch(group, 0).and_then(|step| group.memory.setback(&step));
+    setback.is_some_and(|setback| !setback.failure.is_transient)
+}
+
+/// The proof that a promotion needs. One that has succeeded counts only while the home is away.
+pub(super) fn proof(group: &VolumeGroup) -> Option<VolumeStep> {
+    let copies = group.those(|member| !group.is_home(member));
+    let at = common_time(&copies, |member| Some(member.local.copy_moment()?.at))?;
+    let step = VolumeStep::Prove(names(&copies), at);
+    (!is_home_away(group) || group.memory.proven.as_ref() != Some(&step)).then_some(step)
+}
+
+pub(super) fn is_home_away(group: &VolumeGroup) -> bool {
+    group.members.iter().any(|member| member.duty.is_home_away)
+}
+
 /// The time of the copies, if the node is a standby that could be promoted.
 fn standby_time(group: &VolumeGroup, members: &[GroupMember]) -> Option<Timestamp> {
     common_time(members, |member| {
@@ -67,7 +85,10 @@ fn refusal(group: &VolumeGroup, handover: &Handover, member: GroupMember) -> Opt
         | DataFolder::Claimed(_)
         | DataFolder::Missing
         | DataFolder::Arriving
-        | DataFolder::Unreadable(_) => member.disk_in_the_way(),
+        | DataFolder::Unreadable(_) => {
+            let hindrance = member.local.hindrance.clone().filter(|_| !group.is_home(member));
+            member.disk_in_the_way().or(hindrance)
+        }
     }
 }
 

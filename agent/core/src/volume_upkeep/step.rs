@@ -73,6 +73,8 @@ pub enum VolumeStep {
     /// Read from the home into the copies. Except in a live pass: check the offer with [`super::VolumeGroup::check_offer`], stage the
     /// journals of all volumes, and only then apply them. If the home has nothing within [`PULL_WAIT`], the step succeeds without a moment.
     Pull(PullRequest),
+    /// Compare the copies, which have this time, with their manifests. A damaged one is not whole afterwards.
+    Prove(Vec<String>, Timestamp),
     /// Fetch the images that the node lacks.
     FetchImages {
         /// The images.
@@ -217,6 +219,7 @@ impl VolumeStep {
             Self::Unseal(_) => "unseal",
             Self::Round { .. } => ROUND,
             Self::Pull(_) => "pull",
+            Self::Prove(..) => "prove",
             Self::FetchImages { .. } => "fetch images",
             Self::TakeStock { .. } => "take stock",
             Self::Restore { .. } => "restore",

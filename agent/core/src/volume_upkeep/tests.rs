@@ -73,6 +73,8 @@ fn node(home: NodeId) -> Node {
         home_address: "192.0.2.1:2377".into(),
         secret: None,
         images: Vec::new(),
+        tasks: Vec::new(),
+        is_home_away: false,
         life: String::new(),
         is_first_life: true,
     };
@@ -708,4 +710,41 @@ fn a_node_without_a_duty_reports_only_folders_of_the_cluster() {
     assert_eq!(report(node(ME).place(DataFolder::Stray)), None);
     assert_eq!(report(node(ME).sealed(2, 95)), Some((0, 2, WORK, false)));
     assert_eq!(report(node(ME).restored(WORK, false)), Some((0, 0, 0, true)));
+}
+
+#[test]
+#[rustfmt::skip]
+fn both_nodes_end_a_move_before_the_stop_if_they_could_not_go_on() {
+    let hindered = |node: Node| node.disk(|l| l.hindrance = Some("no way".into()));
+    let target = || hindered(node(PEER).moves(ME, Copying).does(4));
+    check([
+        ("the target", target(), "Conclude…no way"),
+        ("the home", hindered(home().moves(PEER, Copying)), "Conclude…no way"),
+        ("a standby keeps the data all the same", hindered(standby()), "Pull"),
+    ]);
+    assert_eq!(target().report("a").prepared_for, 0);
+    assert_eq!(hindered(standby()).report("a").hindrance, "no way");
+    assert!(standby().copy(2, 80).images().fails(false).report("a").lacks_image);
+    assert!(node(ME).take(Origin::Copy(moment(1, 50))).report("a").hindrance.contains("lacks the contents"));
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_copy_is_proven_as_soon_as_its_home_is_away() {
+    let away = || {
+        let mut node = standby().copy(2, 80);
+        node.duties.iter_mut().for_each(|duty| duty.is_home_away = true);
+        node
+    };
+    for (name, node, pattern, wanted) in [
+        ("the home is there", standby().copy(2, 80), "Pull", (true, true)),
+        ("it is away", away(), "Prove([a, b]", (true, true)),
+        ("once", away().does(0), "Pull", (false, true)),
+        ("for each moment", away().does(0).copy(2, 90), "Prove", (true, true)),
+        ("an unreadable copy is not offered", away().fails(false), "Pull", (true, false)),
+    ] {
+        let report = node.report("a");
+        assert_eq!((report.is_unproven, report.copy.is_some()), wanted, "{name}");
+        check([(name, node, pattern)]);
+    }
 }

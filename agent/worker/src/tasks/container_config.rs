@@ -2,7 +2,7 @@
 //! rules of Docker apply.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use image::{Image, ImageConfig};
@@ -349,12 +349,49 @@ pub(crate) fn container(
         labels: labels(of, image, facts),
         ..limits
     };
+    add_devices(&mut config, of)?;
+    Ok(config)
+}
+
+/// The checks of [`container`] that depend on the host and change nothing: limits, files of the log driver, binds and devices.
+///
+/// # Errors
+/// One sentence, as from a start.
+pub(super) fn check_host(of: &Described, facts: &HostFacts<'_>) -> Result<(), String> {
+    let mut config = limited(&of.spec)?;
+    log_delivery::check_files(&of.spec.log)?;
+    for mount in &of.spec.container.mounts {
+        if let MountKind::Bind {
+            source,
+            create_source: false,
+            ..
+        } = &mount.kind
+        {
+            check_bind_source(Path::new(&of.expand(source, facts)?))?;
+        }
+    }
+    add_devices(&mut config, of)?;
+    runtime::check_devices(&config)
+}
+
+fn check_bind_source(path: &Path) -> Result<(), String> {
+    if path.exists() {
+        return Ok(());
+    }
+    let path = path.display();
+    Err(format!(
+        "invalid mount config: the bind source {path} does not exist on this node"
+    ))
+}
+
+fn add_devices(config: &mut ContainerConfig, of: &Described) -> Result<(), String> {
+    let options = &of.spec.container.options;
     let granted = of
         .task()
         .into_iter()
         .flat_map(|task| task.granted.values().flatten());
     let names = granted.chain(options.devices.iter().map(|device| &device.host));
-    cdi::add_devices(&mut config, names.map(String::as_str))?;
+    cdi::add_devices(config, names.map(String::as_str))?;
     let files = options
         .devices
         .iter()
@@ -364,7 +401,7 @@ pub(crate) fn container(
         container: device.container.clone(),
         access: device.access.clone(),
     }));
-    Ok(config)
+    Ok(())
 }
 
 /// Creates the configuration of the container that runs a pre_start hook. It is the same as for the container of the
@@ -568,14 +605,9 @@ fn translate_mount(
             propagation,
         } => {
             let path = PathBuf::from(of.expand(source, facts)?);
-            if !path.exists() {
-                if !create_source {
-                    return Err(format!(
-                        "invalid mount config: the bind source {} does not exist on this node",
-                        path.display()
-                    )
-                    .into());
-                }
+            if !create_source {
+                check_bind_source(&path)?;
+            } else if !path.exists() {
                 std::fs::create_dir_all(&path)
                     .map_err(|e| format!("cannot create the bind source {}: {e}", path.display()))?;
             }

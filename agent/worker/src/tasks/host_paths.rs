@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::object::Task;
 use model::spec::MountKind;
 use parking_lot::Mutex;
 
@@ -83,6 +84,17 @@ impl TaskContext {
         let others = others.filter(|path| path.starts_with('/')).map(PathBuf::from);
         let mounted = self.mounted_paths(of).into_iter().map(|(path, _)| path);
         mounted.chain(others).collect()
+    }
+
+    /// Checks that this host has all that the start of a task reads. Changes nothing, and may block for a moment.
+    ///
+    /// # Errors
+    /// One sentence that names the service.
+    pub(crate) fn check_start(&self, task: &Task) -> Result<(), String> {
+        let of = Described::of_task(task);
+        (file_servers::check(&self.host_paths(&of), SHORT_PATIENCE).map_err(chain))
+            .and_then(|()| container_config::check_host(&of, &self.facts()))
+            .map_err(|why| format!("service {} cannot start there: {why}", task.service_name))
     }
 
     /// Waits until all [`Self::host_paths`] answer, however long that takes. Holds no thread meanwhile.

@@ -9,7 +9,7 @@ use runtime::{ContainerInfo, Hold};
 
 use super::context::TaskContext;
 use crate::clock::boottime;
-use crate::container_labels::NAME_LABEL;
+use crate::container_labels::{NAME_LABEL, SERVICE_ID_LABEL};
 use crate::mount_table::{MountKinds, contains, read_mounts};
 use crate::volume_gates::{VolumeWriters, WriterGate};
 
@@ -108,6 +108,19 @@ impl TaskContext {
         let running = self.containers_that_mount(volumes, MountKinds::All)?.into_iter();
         let names = running.map(|mut c| c.labels.remove(NAME_LABEL).unwrap_or(c.id));
         Ok(names.chain(arriving).collect())
+    }
+
+    /// Checks that a volume will be free when the managers have stopped its tasks. May block.
+    ///
+    /// # Errors
+    /// One sentence that names a single container, or the part that cannot be read.
+    pub(crate) fn check_only_tasks_use(&self, volume: &str) -> Result<(), String> {
+        let users = self.containers_that_mount(&[volume.to_owned()], MountKinds::All)?;
+        let single = users.iter().find(|c| !c.labels.contains_key(SERVICE_ID_LABEL));
+        single.map_or(Ok(()), |c| {
+            let name = c.labels.get(NAME_LABEL).unwrap_or(&c.id);
+            Err(format!("it is still in use by {name}: stop that container"))
+        })
     }
 
     /// Pauses all containers that can write to these volumes, for at most `limit`. May block.

@@ -43,6 +43,7 @@ pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
         Seal { volumes, .. } => (volumes.clone(), "seal"),
         Checksum(volumes) => (volumes.clone(), "compute the checksum of"),
         Unseal(volumes) => (volumes.clone(), "unseal"),
+        Prove(volumes, _) => (volumes.clone(), "use the copy of"),
         TakeStock { volumes, .. } => (volumes.clone(), "check the copy of"),
         Round { volumes, .. } => (volumes.clone(), "take a snapshot of"),
         Pull(request) => (
@@ -185,6 +186,10 @@ impl RunningStep {
             }),
             FinishTake(name) => each(&[name], |name| store.finish_take(name)),
             Seal { volumes, number, at } => self.seal(volumes, *number, *at),
+            Prove(volumes, _) => each(volumes, |name| {
+                self.begin("checking the copy");
+                self.with_copy(name, |copy| copy.prove(&self.progress).map(drop))
+            }),
             Checksum(volumes) => each(volumes, |name| self.checksum(name)),
             TakeStock { volumes, .. } => each(volumes, |name| {
                 self.begin("checking the copy");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::volume_upkeep::{self as upkeep, LocalVolume, PullSource, VolumeStep};
-use model::object::VolumeRole;
+use model::object::{HandoverPhase, VolumeRole};
 use model::volume_duty::VolumeDuty;
 use model::{Bytes, NodeId, Timestamp};
 use tokio::sync::watch;
@@ -51,12 +51,13 @@ pub(super) async fn run(keeper: Arc<VolumeKeeper>, group: Arc<KeptGroup>) {
     while !worker.duties.borrow().is_empty() {
         changes.mark_unchanged();
         released.mark_unchanged();
-        let (store, names) = (worker.keeper.store().clone(), worker.group.names());
-        let Ok(locals) = blocking(move || names.iter().map(|name| store.look(name)).collect()).await else {
+        let duties = worker.duties.borrow_and_update().clone();
+        let (keeper, own) = (worker.keeper.clone(), duties.clone());
+        let Ok(locals) = blocking(move || own.iter().map(|duty| look(&keeper, duty)).collect()).await else {
             break;
         };
         let now = worker.now();
-        let Some((step, view)) = worker.choose(locals, now) else {
+        let Some((step, view)) = worker.choose(duties, locals, now) else {
             break;
         };
         if worker.end_unwanted_backup(&view, now).await {
@@ -94,6 +95,20 @@ impl Drop for GroupWorker {
             .groups
             .send_modify(|all| all.retain(|_, group| !Arc::ptr_eq(group, &self.group)));
     }
+}
+
+/// Reads the folders of a volume, and checks that this node could do its part after the tasks have stopped. Blocks.
+fn look(keeper: &VolumeKeeper, duty: &VolumeDuty) -> LocalVolume {
+    let (volume, tasks) = (&duty.volume, &keeper.tasks);
+    let mut local = keeper.store().look(&volume.name);
+    let is_copying = (volume.upkeep.handover.as_ref()).is_some_and(|h| h.phase == HandoverPhase::Copying);
+    if volume.home != tasks.host.keychain.node() {
+        local.hindrance = duty.tasks.iter().find_map(|task| tasks.check_start(task).err());
+    } else if is_copying && local.home().is_some() {
+        let refused = tasks.check_only_tasks_use(&volume.name).err();
+        local.hindrance = refused.map(|why| format!("cannot seal volume {}: {why}", volume.name));
+    }
+    local
 }
 
 /// Why `volume rm` must leave the folders of this node alone.
@@ -140,8 +155,15 @@ impl GroupWorker {
     }
 
     /// Chooses the next step; `None`: the group has ended. No reader of the mirrors can begin between the look at them and the step.
-    fn choose(&mut self, mut locals: Vec<LocalVolume>, now: Timestamp) -> Option<(VolumeStep, GroupView)> {
-        let duties = Some(self.duties.borrow_and_update().clone()).filter(|duties| !duties.is_empty())?;
+    fn choose(
+        &self,
+        duties: Arc<[VolumeDuty]>,
+        mut locals: Vec<LocalVolume>,
+        now: Timestamp,
+    ) -> Option<(VolumeStep, GroupView)> {
+        if duties.is_empty() {
+            return None;
+        }
         for ((duty, local), kept) in duties.iter().zip(&locals).zip(self.group.volumes.values()) {
             if duty.volume.upkeep.handover.is_none() && local.seal().is_none() {
                 kept.forget_scans();

@@ -118,6 +118,7 @@ impl Volumes {
                 snapshots: snapshots.map(|(id, at)| (id, Moment { epoch, at })).collect(),
                 diverged: saved.shelf(Shelf::Diverged)?.into_keys().collect(),
                 is_read: false,
+                hindrance: None,
             })
         };
         read().unwrap_or_else(|why| LocalVolume {

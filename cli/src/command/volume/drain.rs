@@ -14,10 +14,12 @@ use crate::render;
 pub(crate) struct DrainedVolumes {
     node: String,
     display: WorkDisplay,
-    /// The volumes that were on the node at the last look.
+    /// The volumes that have been on the node during the wait.
     at_home: BTreeSet<String>,
-    /// The failures that were shown.
+    /// The ends of moves that were shown.
     told: BTreeSet<String>,
+    /// A move that had failed at the last look.
+    pub(crate) failure: Option<String>,
 }
 
 impl DrainedVolumes {
@@ -27,6 +29,7 @@ impl DrainedVolumes {
             display: WorkDisplay::new(),
             at_home: BTreeSet::new(),
             told: BTreeSet::new(),
+            failure: None,
         }
     }
 
@@ -39,13 +42,12 @@ impl DrainedVolumes {
     pub(crate) async fn look(&mut self, client: &Client) -> Result<bool, Fail> {
         let (mut steps, mut shown, mut will_retry) = (Vec::new(), None, false);
         let all = client::stack::cluster_volumes(client).await?;
+        self.failure = None;
         for volume in &all {
             let name = &volume.name;
             let Some(details) = &volume.details else { continue };
-            if volume.home_id != self.node {
-                if self.at_home.remove(name) {
-                    self.suspend(|| render::progress(&format!("{name}: moved to {}", volume.home)));
-                }
+            let has_left = volume.home_id != self.node;
+            if has_left && !self.at_home.contains(name) {
                 continue;
             }
             self.at_home.insert(name.clone());
@@ -64,11 +66,16 @@ impl DrainedVolumes {
                 last.filter(|last| !last.error.is_empty() && !volume.services.is_empty())
             {
                 // Without a node, no node could take the volume.
-                will_retry |= !failure.node.is_empty() && !volume.is_blocked;
+                will_retry |= !failure.node.is_empty() && !volume.is_blocked && !has_left;
                 let text = format!("volume {name} did not move: {}", failure.error);
                 if self.told.insert(text.clone()) {
                     self.suspend(|| render::warn(&text));
                 }
+                self.failure = Some(text);
+            } else if has_left && !details.is_taken && !details.is_lost {
+                steps.push(format!("{name}: waiting for {} to take over", volume.home));
+            } else if has_left && self.told.insert(name.clone()) {
+                self.suspend(|| render::progress(&format!("{name}: moved to {}", volume.home)));
             }
         }
         if !steps.is_empty() {

@@ -71,9 +71,16 @@ fn standing(volumes: &[ClusterVolume], number: u64) -> Standing {
             own.kind(),
             WorkKind::Move | WorkKind::Restore | WorkKind::Promotion
         );
-        // A home that is lost again will never take the folder.
-        if own.error.is_empty() && has_new_home && !details.is_taken && !volume.is_blocked {
-            return Standing::Busy(format!("waiting for {} to take the folder", volume.home));
+        if own.error.is_empty() && has_new_home && !details.is_taken {
+            if details.is_lost {
+                let error = format!(
+                    "its new home {} is lost: `rswarm volume inspect --cluster {}` shows the way out",
+                    volume.home, volume.name
+                );
+                return Standing::Ended(WorkOutcome { error, ..own.clone() });
+            } else if !volume.is_blocked {
+                return Standing::Busy(format!("waiting for {} to take over", volume.home));
+            }
         }
         errors.extend((!own.error.is_empty() && !errors.contains(&&own.error)).then_some(&own.error));
         match &mut ended {
@@ -302,11 +309,7 @@ mod tests {
                 "10 bytes, error \"full\"",
             ),
             ([backup(Some("")), backup(None)], 8, "unknown"),
-            (
-                [moved(true), moved(false)],
-                7,
-                "waiting for h3 to take the folder",
-            ),
+            ([moved(true), moved(false)], 7, "waiting for h3 to take over"),
         ] {
             let found = match standing(&volumes, number) {
                 Standing::Busy(step) => step,

@@ -175,6 +175,8 @@ pub fn promote_volume(
             copy.at.rfc3339()
         )));
     }
+    (group.check_proven(&copy))
+        .map_err(|why| not_now(format!("volume {name}: {why}: try again in a moment")))?;
     let number = group.promote(&copy);
     Ok(begun(group, name, work(number, String::new(), Some(copy.node))))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::NodeId;
 use model::object::{Availability, Node, NodeState, PortInUse, Task};
-use model::spec::{Platform, TaskSpec};
+use model::spec::{Platform, TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
 
 use super::affinity::Neighbours;
@@ -97,12 +97,19 @@ impl Requirements {
     }
 
     /// The reason why a node takes no new task. A pause or a short disk does not keep a task from the home of its
-    /// volume, because the task can run nowhere else.
+    /// volume, because the task can run nowhere else. Neither does a drain after a move has failed, if it lets tasks wait for their data.
     fn closed(&self, node: &Node) -> Option<ExclusionReason> {
         let is_home = self.volumes.home() == Some(node.id);
-        let is_paused =
-            node.status.state == NodeState::Ready && node.spec.availability == Availability::Pause;
-        if !(takes(node) || is_home && is_paused) {
+        let keeps_own = || match node.spec.availability {
+            Availability::Active | Availability::Pause => true,
+            Availability::Drain => {
+                let drain = node.spec.drain.unwrap_or_default();
+                drain.order == UpdateOrder::StartFirst
+                    && drain.deadline_at.is_none()
+                    && self.volumes.has_failed_to_move()
+            }
+        };
+        if !(takes(node) || is_home && node.status.state == NodeState::Ready && keeps_own()) {
             return Some(ExclusionReason::NotReady);
         }
         (node.description.disk_is_short && !is_home).then_some(ExclusionReason::Disk)

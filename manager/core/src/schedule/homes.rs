@@ -9,7 +9,7 @@ use model::{Bytes, Level, NodeId};
 
 use super::constraint::all_hold;
 use super::survey::{Survey, earlier_tasks, has_one_task, survey};
-use crate::state::{State, is_closed};
+use crate::state::{State, is_closed, is_stranded};
 use crate::volumes::{self, host_name};
 
 /// The nodes that the volumes of a task allow. The default allows every node.
@@ -108,6 +108,16 @@ impl VolumeNeeds {
             HomeRule::At(node, _) => Some(node),
             HomeRule::Anywhere | HomeRule::Beside(_) | HomeRule::Nowhere(_) => None,
         }
+    }
+
+    /// Whether a move of the volumes has failed, and the managers will try another one if their home is drained.
+    pub(super) fn has_failed_to_move(&self) -> bool {
+        let has_failed = |v: &Volume| {
+            let mut failures = v.upkeep.outcomes.iter().filter(|o| !o.error.is_empty());
+            v.may_have_data && failures.any(|o| matches!(o.kind, WorkKind::Move | WorkKind::Drain))
+        };
+        let all = || self.surveys.iter().map(|s| &s.volume);
+        all().any(|v| v.home == self.home() && has_failed(v)) && !all().any(is_stranded)
     }
 
     /// Whether the volumes allow a node.

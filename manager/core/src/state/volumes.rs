@@ -21,6 +21,7 @@ pub(crate) fn has_work(volume: &Volume) -> bool {
     upkeep.is_set_by_services
         || upkeep.protection != Protection::default()
         || !upkeep.orders.is_empty()
+        || upkeep.way_back.is_some()
         || upkeep.other_nodes().next().is_some()
         || volume.role == VolumeRole::Take
         || is_stranded(volume)

@@ -57,7 +57,7 @@ pub struct VolumeDetails {
     pub problems: Vec<String>,
     /// Number of copies with writes that the home lacks.
     pub diverged: u32,
-    /// Whether the home has the folder of this epoch.
+    /// Whether the home has the folder of this epoch, and runs the services that a move has stopped.
     pub is_taken: bool,
     /// Whether the volume may have data, and its home is down, removed or without the folder.
     pub is_lost: bool,
@@ -189,6 +189,13 @@ impl Group<'_> {
                 upkeep.standbys.len()
             ));
         }
+        all.extend(upkeep.standbys.iter().filter_map(|node| {
+            let why = self.unfitness(*node)?;
+            Some(format!(
+                "the standby on {} cannot replace the home: {why}",
+                self.host(*node)
+            ))
+        }));
         let away = upkeep.standbys.iter().filter(|node| self.is_away(**node));
         all.extend(away.map(|node| {
             format!(
@@ -289,7 +296,7 @@ impl Group<'_> {
             problems: self.problems(volume, has_reports),
             diverged: diverged.fold(0, u32::saturating_add),
             is_lost: volume.may_have_data && self.loss_of_home().is_some(),
-            is_taken: volume.home.is_some() && volume.role != VolumeRole::Take,
+            is_taken: volume.home.is_some() && volume.role != VolumeRole::Take && upkeep.way_back.is_none(),
         }
     }
 }

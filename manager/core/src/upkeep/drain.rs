@@ -73,7 +73,9 @@ impl Group<'_> {
     }
 
     fn is_retry_due(&mut self) -> bool {
+        // The way back from a failed move does not end a row of failures.
         let moves = self.first().upkeep.outcomes.iter().rev();
+        let moves = moves.filter(|o| o.node != self.home());
         let moves = moves.filter(|o| matches!(o.kind, WorkKind::Drain | WorkKind::Move) && !says_stranded(o));
         let mut failures = moves.take_while(|o| o.kind == WorkKind::Drain && !o.error.is_empty());
         let Some(last) = failures.next() else { return true };

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::object::{Key, Kind, NodeState, Object, Secret, Volume, WorkKind};
+use model::object::{Key, Kind, NodeState, Object, Secret, Service, SlotKey, Task, Volume, WorkKind};
+use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
 
 use crate::state::{State, has_upkeep};
@@ -13,8 +14,24 @@ use crate::txn::Changes;
 use crate::volumes::on_disk;
 use crate::volumes::users::Users;
 
-/// Maximum number of images in one duty.
+/// Maximum number of images, and of tasks, in one duty.
 const IMAGES_MAX: usize = 16;
+
+/// A task of a service with only its demands on a host. A node that may never run it gets no variable and no command.
+fn demands(service: &Service, slot: Option<u32>) -> Task {
+    let (own, mut spec) = (&service.spec.task, TaskSpec::default());
+    spec.container.mounts.clone_from(&own.container.mounts);
+    spec.container.options.clone_from(&own.container.options);
+    spec.log.clone_from(&own.log);
+    Task {
+        service: service.id,
+        service_name: service.spec.name.clone(),
+        service_labels: service.spec.labels.clone().into(),
+        slot: SlotKey::Replica(slot.unwrap_or(1)),
+        spec: Arc::new(spec),
+        ..Task::default()
+    }
+}
 
 /// The duties of a node, sorted by the names of their volumes.
 pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
@@ -30,10 +47,14 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
         // A missing image ends a handover, so that the tasks run on. Without a home none runs, and the data must come back anyway.
         let is_rescue = is_target && home.is_none_or(|home| home.status.state == NodeState::Down);
         let may_get_tasks = !is_rescue && (is_target || upkeep.standbys.contains(&node));
-        let users = may_get_tasks.then(|| users.of_volume(state, &volume.name));
+        let may_become_standby =
+            upkeep.protection.standby.is_some() && volume.home != Some(node) && !is_rescue;
+        let users = (may_get_tasks || may_become_standby).then(|| users.of_volume(state, &volume.name));
+        let tasks = users.iter().flatten().take(IMAGES_MAX);
         let images = users
             .iter()
             .flatten()
+            .filter(|_| may_get_tasks)
             .map(|user| &user.service.spec.task.container.image);
         VolumeDuty {
             volume: volume.clone(),
@@ -41,6 +62,10 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
                 .map(|home| home.description.address.clone())
                 .unwrap_or_default(),
             secret: secret_for(state, volume, node).cloned(),
+            tasks: tasks
+                .map(|user| Arc::new(demands(&user.service, user.slot)))
+                .collect(),
+            is_home_away: volume.home.is_some() && home.is_none_or(|home| home.status.is_away()),
             images: BTreeSet::from_iter(images)
                 .into_iter()
                 .take(IMAGES_MAX)
@@ -88,14 +113,14 @@ pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeI
         Some(Object::Node(node)) => Some((
             node.description.address.clone(),
             node.status.state == NodeState::Down,
+            node.status.is_away(),
         )),
         _ => None,
     };
     let image = |object: &Option<Object>| match object {
-        Some(Object::Service(s)) if on_disk(&s.spec.task).next().is_some() => Some((
-            s.spec.task.container.image.clone(),
-            s.spec.task.container.mounts.clone(),
-        )),
+        Some(Object::Service(s)) if on_disk(&s.spec.task).next().is_some() => {
+            Some((s.spec.task.container.image.clone(), demands(s, None)))
+        }
         _ => None,
     };
     let (mut nodes, mut concerns_all) = (BTreeSet::new(), false);

@@ -63,7 +63,7 @@ impl Group<'_> {
                 .rfind(|outcome| outcome.node == Some(node.id));
             let left = upkeep.leftovers.iter().find(|left| left.node == node.id);
             (
-                !filter::takes(node),
+                !filter::takes(node) || self.hindrance(node.id).is_some(),
                 last.filter(|outcome| !outcome.error.is_empty())
                     .map(|outcome| outcome.at),
                 !upkeep.standbys.contains(&node.id),
@@ -79,6 +79,35 @@ impl Group<'_> {
         let mut ranks: Vec<_> = others.map(rank).collect();
         ranks.sort_unstable();
         ranks.into_iter().map(|(.., node)| node).collect()
+    }
+
+    /// Why a node has last said that it could not start the tasks. A move does not rely on this: its target looks again.
+    pub(super) fn hindrance(&self, node: NodeId) -> Option<&str> {
+        let reports = self.volumes.iter().filter_map(|v| self.report(node, v));
+        reports
+            .map(|report| report.hindrance.as_str())
+            .find(|why| !why.is_empty())
+    }
+
+    /// Whether the users could run on a node that has a copy.
+    pub(super) fn can_serve(&self, node: NodeId) -> Result<(), String> {
+        self.suits_users(self.open_node(node)?)?;
+        self.has_room_for_tasks(node)?;
+        self.hindrance(node).map_or(Ok(()), |why| Err(why.to_owned()))
+    }
+
+    /// Why a standby that is up could not run the users.
+    pub(super) fn unfitness(&self, id: NodeId) -> Option<String> {
+        self.state
+            .node(id)
+            .filter(|n| n.status.state == NodeState::Ready)?;
+        self.can_serve(id).err()
+    }
+
+    /// Whether a standby has failed to fetch an image. Other nodes would probably fail too, so none replaces it.
+    pub(super) fn lacks_image(&self, node: NodeId) -> bool {
+        self.report(node, self.first())
+            .is_some_and(|report| report.lacks_image)
     }
 
     pub(super) fn can_become_home(&self, node: NodeId) -> Result<(), String> {

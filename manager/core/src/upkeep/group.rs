@@ -256,7 +256,7 @@ impl<'a> Group<'a> {
             (_, VolumeRole::Adopt) if is_missing => HomeFolder::Gone,
             (_, VolumeRole::Take)
                 if is_missing
-                    && !report.has_copy
+                    && (!report.has_copy || !report.hindrance.is_empty())
                     && matches!(volume.upkeep.origin, Some(Origin::Copy(_))) =>
             {
                 HomeFolder::Gone
@@ -376,8 +376,11 @@ impl<'a> Group<'a> {
         let (home, now) = (self.home(), self.now);
         let is_other = |node: NodeId| Some(node) != home && self.state.node(node).is_some();
         let (mut standbys, mut leftovers) = (Vec::new(), Vec::<Leftover>::new());
+        // A standby that has left the cluster with its home may have replaced it since: see `find_home`.
+        let is_removed = home.is_some_and(|home| self.state.node(home).is_none());
         for node in self.volumes.iter().flat_map(|v| &v.upkeep.standbys) {
-            standbys.extend(Some(*node).filter(|node| is_other(*node) && !standbys.contains(node)));
+            let stays = (is_other(*node) || is_removed) && !standbys.contains(node);
+            standbys.extend(stays.then_some(*node));
         }
         for left in self.volumes.iter().flat_map(|v| &v.upkeep.leftovers) {
             match leftovers.iter_mut().find(|known| known.node == left.node) {

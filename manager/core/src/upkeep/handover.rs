@@ -193,6 +193,7 @@ impl Group<'_> {
         let (number, now) = (self.take_number(), self.now);
         self.edit(|v| {
             let restore = sources.and_then(|all| all.get(&v.name).cloned());
+            v.upkeep.way_back = None;
             if v.upkeep.leftovers.iter().any(|left| left.node == target) {
                 leave_copy(v, target, now);
             }
@@ -279,7 +280,7 @@ impl Group<'_> {
         let target = handover.target;
         // Tasks that have stopped already are better off on a drained node than back on the home.
         let needs_open_node = handover.phase == HandoverPhase::Copying && self.home() != Some(target);
-        if needs_open_node || self.is_away(target) {
+        if needs_open_node && !self.goes_back(handover) || self.is_away(target) {
             self.open_node(target)
                 .map_err(|why| format!("{}: {why}", self.host(target)))?;
         }
@@ -320,15 +321,18 @@ impl Group<'_> {
             (HandoverPhase::Copying, _) if !self.is_prepared(handover) => return Ok(()),
             (HandoverPhase::Copying, _) if self.awaited_home().is_some() => return Ok(()),
             (HandoverPhase::Copying, _) => {
-                if self.home() != Some(target) {
-                    if let Some(other) = &self.outsider {
-                        return Err(format!(
-                            "volume {other} has got a common user with it meanwhile: try again"
-                        ));
-                    }
+                if let Some(other) = self.outsider.as_ref().filter(|_| self.home() != Some(target)) {
+                    return Err(format!(
+                        "volume {other} has got a common user with it meanwhile: try again"
+                    ));
+                }
+                if self.home() != Some(target) && !self.goes_back(handover) {
                     let suits = self.open_node(target).and_then(|node| self.suits_users(node));
                     (suits.and_then(|()| self.has_room_for_tasks(target)))
                         .map_err(|why| format!("{}: {why}", self.host(target)))?;
+                    if handover.kind != WorkKind::Restore {
+                        self.keep_way_back(handover.number);
+                    }
                 }
                 HandoverPhase::Stopping
             }

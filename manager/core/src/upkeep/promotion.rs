@@ -14,9 +14,8 @@ use model::{NodeId, Timestamp};
 
 use super::group::{Group, HomeLoss};
 use super::handover::change_home;
-
-/// Time after the first report of a host, in which others may join with a later epoch of the same volume.
-pub(super) const JOIN_WAIT: Duration = Duration::from_secs(10);
+use super::reports::VolumeReports;
+use crate::state::State;
 
 /// A whole copy of all volumes of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +35,16 @@ pub(super) fn in_seconds(time: Duration) -> String {
     format_duration(Duration::from_secs(
         time.as_secs() + u64::from(time.subsec_nanos() > 0),
     ))
+}
+
+/// Whether a promotion of a volume should wait a moment, because a node is checking its copy.
+pub fn is_being_proven(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> bool {
+    Group::of(state, reports, name, now).is_ok_and(|group| {
+        group
+            .usable_copies()
+            .iter()
+            .any(|copy| group.is_proving(copy.node))
+    })
 }
 
 impl Group<'_> {
@@ -108,14 +117,29 @@ impl Group<'_> {
         let nodes =
             nodes.filter(|node| self.is_ready(*node) && Some(*node) != self.home() && !may_be_changed(*node));
         let mut copies: Vec<BestCopy> = nodes.filter_map(|node| self.copy_on(node)).collect();
-        copies.sort_by_cached_key(|copy| (Reverse(copy.at), self.can_serve(copy.node).is_err(), copy.node));
+        let flaws = |node: NodeId| (self.can_serve(node).is_err(), self.lacks_image(node));
+        copies.sort_by_cached_key(|copy| (Reverse(copy.at), flaws(copy.node), copy.node));
         copies
     }
 
-    /// Whether the users could run on a node that has a copy.
-    fn can_serve(&self, node: NodeId) -> Result<(), String> {
-        self.suits_users(self.open_node(node)?)?;
-        self.has_room_for_tasks(node)
+    /// Whether a node is still to compare its copy with the manifest. Its duty asks for that while the home is away.
+    fn is_proving(&self, node: NodeId) -> bool {
+        let is_unproven = |v: &Volume| self.report(node, v).is_some_and(|report| report.is_unproven);
+        self.home().is_some_and(|home| self.is_away(home)) && self.volumes.iter().any(is_unproven)
+    }
+
+    /// Checks that a copy may become the home. A damaged copy is not whole after its proof, so the next one gets its turn.
+    ///
+    /// # Errors
+    /// One sentence while the proof is in progress.
+    pub(crate) fn check_proven(&self, copy: &BestCopy) -> Result<(), String> {
+        if self.is_proving(copy.node) {
+            return Err(format!(
+                "{} is still checking the files of its copy",
+                self.host(copy.node)
+            ));
+        }
+        Ok(())
     }
 
     /// The newest copy, or that of `node`.
@@ -317,15 +341,40 @@ impl Group<'_> {
             } else if let Err(why) = self.can_serve(copy.node) {
                 format!("{host}: {why}")
             } else {
-                return Ok(copy);
+                return self.check_proven(&copy).map(|()| copy);
             };
             first_reason.get_or_insert(why);
         }
         Err(first_reason.unwrap_or_else(|| "no standby that is up has a whole copy".into()))
     }
 
+    /// Whether another host may have newer data than a folder of this epoch. Each standby that has left the cluster may have been
+    /// promoted, until a host has joined in its place: with a copy of this epoch, or with an older folder.
+    fn may_have_rival(&self, volume: &Volume, epoch: u64) -> bool {
+        let standbys = &volume.upkeep.standbys;
+        let mut missing = standbys
+            .iter()
+            .filter(|node| self.state.node(**node).is_none())
+            .count();
+        for (node, report) in self.reports.nodes_with(&volume.name) {
+            let copied = report.copy.as_ref().map(|copy| copy.moment.epoch);
+            let is_behind = match report.folder {
+                _ if copied > Some(epoch) => return true,
+                FolderState::Unreadable => return true,
+                FolderState::Claimed => report.folder_epoch < epoch,
+                FolderState::Missing | FolderState::Stray => {
+                    report.has_copy && copied.is_none_or(|own| own == epoch)
+                }
+            };
+            missing = missing.saturating_sub(usize::from(is_behind && !standbys.contains(&node)));
+        }
+        let mut with_files = self.state.nodes_with_files(&volume.name);
+        missing > 0 || with_files.any(|node| self.report(node, volume).is_none())
+    }
+
     /// Gives the volumes of a home that is not in the cluster to the node that has their folders: the same host with a new id. The
-    /// highest epoch wins. If two nodes have it, or its folder is sealed for a move that may have succeeded, an operator decides.
+    /// highest epoch wins. If two nodes have it, or its folder is sealed for a move that may have succeeded, an operator decides. So
+    /// does one while another node [may have newer data](Self::may_have_rival).
     pub(super) fn find_home(&mut self) {
         if self.loss_of_home() != Some(HomeLoss::Removed) || self.handover().is_some() {
             return;
@@ -340,12 +389,11 @@ impl Group<'_> {
             let [(node, report)] = folders[..] else {
                 return None;
             };
-            let since = self.reports.first_at(node)?;
-            (report.sealed_for == 0 && self.is_ready(node)).then_some((volume.id, node, epoch, since))
+            let is_sure = report.sealed_for == 0 && !self.may_have_rival(volume, epoch);
+            (is_sure && self.is_ready(node)).then_some((volume.id, node, epoch))
         };
-        let mut found: Vec<_> = self.volumes.iter().filter_map(holder).collect();
-        found.retain(|(.., since)| self.has_come(*since + JOIN_WAIT));
-        for (id, node, epoch, _) in found {
+        let found: Vec<_> = self.volumes.iter().filter_map(holder).collect();
+        for (id, node, epoch) in found {
             self.edit(|v| {
                 if v.id == id {
                     v.upkeep.ancestry.retain(|_| epoch == v.epoch);

@@ -21,7 +21,6 @@ pub struct VolumeReports {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NodeReports {
-    first_at: Timestamp,
     volumes: NodeVolumeReports,
     /// For each volume: since when the node has the same state of the folder, and has or lacks a whole copy.
     unchanged_since: BTreeMap<String, Timestamp>,
@@ -62,11 +61,9 @@ impl VolumeReports {
         let is_news = old.as_ref().is_none_or(|old| old.volumes.len() != volumes.len())
             || (volumes.iter())
                 .any(|(name, new)| before(name).is_none_or(|(was, _)| facts(was) != facts(new)));
-        let first_at = old.map_or(now, |old| old.first_at);
         self.nodes.insert(
             node,
             NodeReports {
-                first_at,
                 volumes,
                 unchanged_since,
             },
@@ -109,11 +106,6 @@ impl VolumeReports {
     /// Since when this leader has no news from a node. A new session alone does not make a standby late.
     pub(super) fn unreported_since(&self, node: NodeId) -> Timestamp {
         self.last_at.get(&node).copied().unwrap_or(self.since)
-    }
-
-    /// When a node first reported in its session.
-    pub(super) fn first_at(&self, node: NodeId) -> Option<Timestamp> {
-        Some(self.nodes.get(&node)?.first_at)
     }
 
     /// Since when a node has the same state of a volume's folder, and has or lacks a whole copy.

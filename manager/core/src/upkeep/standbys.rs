@@ -13,6 +13,8 @@ use crate::volumes::is_unfilled;
 
 /// A standby that is down is replaced after `max_loss`, but within these bounds. A reboot must not cost a new copy.
 const PATIENCE: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(600));
+/// The search for a better standby ends when so many nodes have said that they cannot start the tasks.
+const HINDERED_MAX: usize = 8;
 
 impl Group<'_> {
     /// Whether a standby can stay.
@@ -54,11 +56,25 @@ impl Group<'_> {
             .copied()
             .filter(|node| self.is_lasting(*node, spec))
             .collect();
-        if good.len() < wanted {
-            self.add_standby(&old);
-            return self.wait_for_room();
+        let unfit = Vec::from_iter(
+            good.iter()
+                .copied()
+                .filter(|node| self.unfitness(*node).is_some()),
+        );
+        if good.len() - unfit.len() < wanted {
+            self.wait_for_room();
+            self.add_standby(&old, good.len() < wanted);
+            if good.len() < wanted || self.is_changed() {
+                return;
+            }
         }
-        good.sort_by_key(|node| (self.is_away(*node), self.copy_on(*node).is_none()));
+        good.sort_by_key(|node| {
+            (
+                self.is_away(*node),
+                unfit.contains(node),
+                self.copy_on(*node).is_none(),
+            )
+        });
         good.truncate(wanted);
         let is_replaced = good.iter().all(|node| self.copy_on(*node).is_some());
         let may_have_copy = |node: NodeId| {
@@ -72,16 +88,21 @@ impl Group<'_> {
         }
     }
 
-    /// Adds the best node as a standby. A node that is full at the moment is better than none.
-    fn add_standby(&mut self, old: &[NodeId]) {
+    /// Adds the best node as a standby. If one `is_missing`, a node that cannot run the tasks is better than none: it keeps the data.
+    fn add_standby(&mut self, old: &[NodeId], is_missing: bool) {
+        let reports = self.reports.nodes_with(self.name());
+        let hindered = reports.filter(|(_, r)| !r.hindrance.is_empty()).count();
+        if !is_missing && hindered >= HINDERED_MAX {
+            return;
+        }
         let target = self.handover().map(|handover| handover.target);
         let others = self
             .ranked_nodes()
             .into_iter()
             .filter(|node| !old.contains(node) && Some(*node) != target);
         let mut fit = others.filter(|node| self.can_get_copy(*node).is_ok()).peekable();
-        let first = fit.peek().copied();
-        if let Some(node) = fit.find(|node| self.has_room_for_tasks(*node).is_ok()).or(first) {
+        let first = fit.peek().copied().filter(|_| is_missing);
+        if let Some(node) = fit.find(|node| self.can_serve(*node).is_ok()).or(first) {
             self.edit(|v| {
                 v.upkeep.leftovers.retain(|left| left.node != node);
                 v.upkeep.standbys.push(node);
@@ -101,7 +122,11 @@ impl Group<'_> {
         let target = self.handover().map(|handover| handover.target);
         let old = self.first().upkeep.leftovers.clone();
         let mut leftovers = old.clone();
-        leftovers.retain(|left| Some(left.node) == target || !self.has_nothing_left(left.node));
+        // Without its duty, a node would forget its hindrance, and be chosen as a standby again.
+        leftovers.retain(|left| {
+            let is_hindered = !left.is_expired && self.hindrance(left.node).is_some();
+            Some(left.node) == target || is_hindered || !self.has_nothing_left(left.node)
+        });
         for left in leftovers.iter_mut().filter(|_| !is_unknown) {
             let is_due = self.has_come(left.until) || is_unfilled(self.first());
             left.is_expired = is_due && is_needless && Some(left.node) != target;
@@ -143,8 +168,11 @@ impl Group<'_> {
         self.volumes.iter().all(is_clean)
     }
 
-    /// Whether a standby lacks more than `max_loss`; `None` while it has time for its first report or its first copy.
+    /// Whether a standby lacks more than `max_loss`, or could not run the tasks; `None` while it has time for its first report or its first copy.
     fn lags(&mut self, node: NodeId, max_loss: Duration) -> Option<bool> {
+        if self.unfitness(node).is_some() || self.lacks_image(node) {
+            return Some(true);
+        }
         let just_after = max_loss + Duration::from_millis(1);
         if let Some(copy) = self.copy_on(node) {
             return Some(

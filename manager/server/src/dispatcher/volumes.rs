@@ -101,7 +101,7 @@ fn bounded(
         let texts = (report.results.iter_mut().map(|result| &mut result.error))
             .chain(report.progress.iter_mut().map(|progress| &mut progress.activity))
             .chain(checksums)
-            .chain([&mut report.problem]);
+            .chain([&mut report.problem, &mut report.hindrance]);
         for text in texts.filter(|text| text.len() > TEXT_MAX) {
             *text = text[..text.floor_char_boundary(TEXT_MAX)].to_owned();
         }

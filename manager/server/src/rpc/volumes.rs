@@ -3,6 +3,7 @@
 mod history;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use manager_core::access::{self, Sight};
@@ -10,7 +11,7 @@ use manager_core::admit::{
     self, BackupChoice, BegunWork, HistorySources, RestoreRequest, VolumeHistories, VolumeHistory,
     WorkDecision,
 };
-use manager_core::upkeep::VolumeReports;
+use manager_core::upkeep::{self, VolumeReports};
 use manager_core::{Kind, Refusal, State};
 use model::Timestamp;
 use model::access::{Rights, Role};
@@ -29,6 +30,8 @@ use history::HistoryReader;
 
 /// Maximum number of names in one call of `DescribeVolumes`.
 const NAMES_MAX: usize = 4_096;
+/// How often a promotion looks whether the nodes have checked their copies, and the time between two looks.
+const PROOF_WAIT: (u32, Duration) = (50, Duration::from_millis(100));
 
 /// The service `Volumes`.
 pub(crate) struct VolumesRpc {
@@ -284,6 +287,13 @@ impl Volumes for VolumesRpc {
             },
         ) = self.call(request, |r| vec![&r.name]).await?;
         let needs = (Role::Deploy, name.clone());
+        for _ in 0..PROOF_WAIT.0 {
+            let (volumes, now) = (&call.cluster.dispatcher.volumes, call.cluster.log.now());
+            if !(accept_loss && upkeep::is_being_proven(&call.state, &volumes.reports(), &name, now)) {
+                break;
+            }
+            tokio::time::sleep(PROOF_WAIT.1).await;
+        }
         let decide = move |state: &State, reports: &VolumeReports, now| {
             admit::promote_volume(state, reports, &name, &node, accept_loss, now)
         };

@@ -525,3 +525,33 @@ fn a_volume_is_in_use_while_no_daemon_can_stop_its_task() {
     hosts.steps(2);
     assert_eq!(hosts.described().0, "in use");
 }
+
+#[test]
+fn a_volume_goes_back_if_its_task_does_not_start_on_the_target_also_to_a_drained_node() {
+    for kind in [WorkKind::Move, WorkKind::Drain] {
+        let mut spec = database("");
+        spec.task.restart.delay = Duration::ZERO;
+        let mut hosts = Hosts::with(2, spec);
+        if kind == WorkKind::Move {
+            hosts.move_to(2).unwrap();
+        } else {
+            hosts.drain(1);
+        }
+        for _ in 0..12 {
+            let is_there = hosts.home() == 2;
+            hosts.steps(u32::from(!is_there));
+        }
+        assert!(hosts.home() == 2 && !hosts.described().1.is_taken);
+        let mut task = hosts.live("web")[0].clone();
+        (task.status.state, task.status.error) = (TaskState::Rejected, "no such user".into());
+        hosts.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(model::object::Object::Task(task.into()))],
+        });
+        hosts.steps(24);
+        hosts.assert_at(1, 3);
+        let moved = &hosts.upkeep().outcomes[0];
+        assert_eq!((moved.kind, &hosts.upkeep().way_back), (kind, &None));
+        assert_has(&moved.error, "no such user; the volume goes back to n1");
+    }
+}

@@ -4,7 +4,6 @@ use model::Timestamp;
 use model::object::{Object, WorkKind};
 
 use super::*;
-use crate::upkeep::promotion::JOIN_WAIT;
 
 const AUTO: &str = "standby.interval=10s,standby.max_loss=30s,standby.failover=auto";
 
@@ -218,18 +217,21 @@ fn a_leftover_keeps_its_copy_while_the_home_is_lost() {
 
 #[test]
 fn a_volume_finds_its_folder_on_a_host_that_has_joined_again() {
-    // The epochs and seals of the folders on nodes 2 and 3; the next home and its epoch.
+    // The epochs and seals of the folders on nodes 3 and 4, which join in place of the home and its standby; the next home and its epoch.
     let rows = [
-        ([(1, 0), (0, 0)], Some((2, 1))),
-        ([(1, 0), (4, 0)], Some((3, 4))),
+        ([(1, 0), (0, 0)], Some((3, 1))),
+        ([(1, 0), (4, 0)], Some((4, 4))),
         ([(2, 0), (2, 0)], None),
         ([(1, 0), (2, 77)], None),
     ];
     for (folders, found) in rows {
-        let mut hosts = Hosts::with(3, database(""));
-        hosts.remove_node(1, true).unwrap();
+        let mut hosts = Hosts::with(4, database("standby.copies=1"));
+        (1..=2).for_each(|node| hosts.remove_node(node, true).unwrap());
+        hosts.disks.clear();
         hosts.new_leader();
-        for (node, (folder_epoch, sealed_for)) in (2..).zip(folders) {
+        for (node, (folder_epoch, sealed_for)) in (3..).zip(folders) {
+            hosts.skip(600);
+            assert_eq!(hosts.home(), 1, "time chooses no home");
             let report = VolumeReport {
                 folder: FolderState::Claimed,
                 folder_epoch,
@@ -244,14 +246,24 @@ fn a_volume_finds_its_folder_on_a_host_that_has_joined_again() {
             );
             hosts.steps(2);
         }
-        hosts.skip(JOIN_WAIT.as_secs());
-        hosts.steps(5);
+        hosts.steps(12);
         match found {
             Some((node, epoch)) => hosts.assert_at(node, epoch),
             None => assert_has(
                 &hosts.described().1.problems.concat(),
-                "rswarm volume adopt data n3",
+                "rswarm volume adopt data n4",
             ),
         }
     }
+}
+
+#[test]
+fn a_failover_waits_for_the_proof_and_passes_over_a_damaged_copy() {
+    let mut hosts = Hosts::with(3, database(&format!("{AUTO},standby.copies=2")));
+    hosts.fault = |_, report| report.is_unproven = true;
+    hosts.lose(1, 13);
+    assert_has(&hosts.why(), "is still checking");
+    hosts.fault = |node, report| report.copy = report.copy.take().filter(|_| node != 2);
+    hosts.steps(12);
+    hosts.assert_at(3, 2);
 }

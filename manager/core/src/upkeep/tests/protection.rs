@@ -341,3 +341,27 @@ fn one_entry_changes_a_bounded_number_of_volumes_and_the_next_one_the_rest() {
         assert_eq!(txn.actions.len(), count);
     }
 }
+
+#[test]
+fn a_standby_that_cannot_start_the_tasks_is_replaced_or_makes_the_volume_late() {
+    for (nodes, standby, is_late) in [(2, 2, true), (3, 3, false)] {
+        let mut hosts = Hosts::with(nodes, database("standby.copies=1"));
+        hosts.fault = |node, report| report.hindrance = if node == 2 { "no bind" } else { "" }.into();
+        hosts.steps(6);
+        assert_eq!(
+            (hosts.standbys(), hosts.upkeep().is_late),
+            (vec![standby], is_late)
+        );
+        assert_eq!(hosts.described().1.problems.concat().contains("no bind"), is_late);
+    }
+}
+
+#[test]
+fn a_standby_leaves_a_node_that_has_no_room_for_its_task() {
+    let mut spec = database("standby.copies=1");
+    spec.task.resources.reservations.memory = Bytes(1 << 20);
+    let mut hosts = Hosts::with(3, spec);
+    hosts.describes(2, |about| about.memory = Bytes(1024));
+    hosts.steps(6);
+    assert_eq!((hosts.standbys(), hosts.upkeep().is_late), (vec![3], false));
+}
