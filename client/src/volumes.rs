@@ -74,15 +74,19 @@ pub fn pause(volume: &ClusterVolume) -> String {
     time.filter(|time| !time.is_zero()).map(span).unwrap_or_default()
 }
 
+fn age(details: &VolumeDetails, at_ms: u64) -> String {
+    match at_ms {
+        0 => "never".to_owned(),
+        at => format!("{} ago", rough_duration(details.now_ms.saturating_sub(at) / 1000)),
+    }
+}
+
 /// The age of the last backup that succeeded, such as `5 hours ago` or `never`.
 pub fn backup(volume: &ClusterVolume) -> String {
     let Some(details) = volume.details.as_ref().filter(|details| details.has_backups) else {
         return String::new();
     };
-    let age = match details.last_backup_ms {
-        0 => "never".to_owned(),
-        at => format!("{} ago", rough_duration(details.now_ms.saturating_sub(at) / 1000)),
-    };
+    let age = age(details, details.last_backup_ms);
     let failure = if details.are_backups_off {
         ", now OFF"
     } else if details.backup_error.is_empty() {
@@ -91,6 +95,30 @@ pub fn backup(volume: &ClusterVolume) -> String {
         ", last one failed"
     };
     format!("{age}{failure}")
+}
+
+/// When each standby and the newest backup were last proven, such as `h3 2 hours ago; backup never`.
+pub fn proven(volume: &ClusterVolume) -> String {
+    let Some(details) = &volume.details else {
+        return String::new();
+    };
+    let standbys = details
+        .copies
+        .iter()
+        .filter(|copy| copy.is_standby && details.has_reports);
+    let mut all = Vec::from_iter(standbys.map(|copy| match copy.proven_at_ms {
+        0 if copy.damaged_at_ms > 0 => format!("{} damaged {}", copy.node, age(details, copy.damaged_at_ms)),
+        at => format!("{} {}", copy.node, age(details, at)),
+    }));
+    all.extend(
+        details
+            .has_backups
+            .then(|| match details.read_back_error.as_str() {
+                "" => format!("backup {}", age(details, details.last_read_back_ms)),
+                _ => "backup failed".to_owned(),
+            }),
+    );
+    all.join("; ")
 }
 
 /// The step of the work in progress, such as `copying to h3`.
@@ -123,6 +151,8 @@ pub fn step(details: &VolumeDetails, number: u64) -> Option<String> {
     Some(match order.kind() {
         WorkKind::Backup => format!("making backup {}", order.id),
         WorkKind::Removal => format!("removing {}", order.id),
+        WorkKind::Verification => "verifying the standbys".into(),
+        WorkKind::ReadBack => format!("verifying backup {}", order.id),
         _ => format!("taking snapshot {}", order.id),
     })
 }
@@ -154,6 +184,8 @@ pub fn work_kind(kind: WorkKind) -> &'static str {
         WorkKind::Restore => "restore",
         WorkKind::Promotion => "promotion",
         WorkKind::Failover => "failover",
+        WorkKind::Verification => "verification",
+        WorkKind::ReadBack => "backup verification",
     }
 }
 
@@ -218,5 +250,13 @@ mod tests {
         assert_eq!(usage(&volume), "1.2MB/20GiB");
         assert_eq!(standbys(&volume), "h3, 12s behind; h4, not ready; 1 missing");
         assert_eq!(backup(&volume), "5 hours ago, last one failed");
+        assert_eq!(proven(&volume), "h3 never; h4 never; backup never");
+        let details = volume.details.as_mut().unwrap();
+        (details.copies[0].proven_at_ms, details.copies[1].damaged_at_ms) = (3_600_000, 3_600_000);
+        details.read_back_error = "a pack is missing".into();
+        assert_eq!(
+            proven(&volume),
+            "h3 5 hours ago; h4 damaged 5 hours ago; backup failed"
+        );
     }
 }

@@ -90,6 +90,9 @@ tests:
       - {series: 'rswarm_volume_standbys_late{job="rswarm", instance="h1", volume="good"}', values: 0x12}
       - {series: 'rswarm_volume_backup_failed{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
       - {series: 'rswarm_volume_backup_failed{job="rswarm", instance="h1", volume="good"}', values: 0x12}
+      - {series: 'rswarm_volume_backup_verify_failed{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
+      - {series: 'rswarm_volume_backup_verify_failed{job="rswarm", instance="h1", volume="good"}', values: 0x12}
+      - {series: 'rswarm_volume_standby_damaged_timestamp_seconds{job="rswarm", instance="h1", volume="bad", node="h3"}', values: 9x12}
       - {series: 'rswarm_volume_diverged_copies{job="rswarm", instance="h1", volume="bad"}', values: 1x12}
       - {series: 'rswarm_volume_diverged_copies{job="rswarm", instance="h1", volume="good"}', values: 0x12}
       - {series: 'rswarm_volume_blocked{job="rswarm", instance="h2", volume="good"}', values: 1x12}
@@ -126,6 +129,20 @@ tests:
             exp_annotations:
               summary: The last backup of bad has failed
               description: "Run: rswarm volume inspect --cluster bad"
+      - eval_time: 12m
+        alertname: VolumeBackupNotProven
+        exp_alerts:
+          - exp_labels: {volume: bad, severity: critical}
+            exp_annotations:
+              summary: The newest backup of bad could not be read back
+              description: "Run: rswarm volume verify --backup bad"
+      - eval_time: 12m
+        alertname: VolumeStandbyDamaged
+        exp_alerts:
+          - exp_labels: {volume: bad, node: h3, severity: warning}
+            exp_annotations:
+              summary: A check found damage in the standby of bad on h3
+              description: "Check the disk of that node, and run: rswarm volume verify bad"
       - eval_time: 12m
         alertname: VolumeBackupOld
         exp_alerts:

@@ -103,6 +103,22 @@ groups:
         annotations:
           summary: "The last backup of {{ $labels.volume }} has failed"
           description: "Run: rswarm volume inspect --cluster {{ $labels.volume }}"
+      - alert: VolumeBackupNotProven
+        expr: max by (volume, stack) (rswarm_volume_backup_verify_failed and on (job, instance) rswarm_manager_leader == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The newest backup of {{ $labels.volume }} could not be read back"
+          description: "Run: rswarm volume verify --backup {{ $labels.volume }}"
+      - alert: VolumeStandbyDamaged
+        expr: >-
+          time() - max by (volume, stack, node)
+          (rswarm_volume_standby_damaged_timestamp_seconds and on (job, instance) rswarm_manager_leader == 1) < 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A check found damage in the standby of {{ $labels.volume }} on {{ $labels.node }}"
+          description: "Check the disk of that node, and run: rswarm volume verify {{ $labels.volume }}"
       # Use a longer time if your schedules are not daily.
       - alert: VolumeBackupOld
         expr: >-

@@ -15,7 +15,7 @@ pub struct VolumeDuty {
     pub volume: Arc<Volume>,
     /// Address of the home, as `IP:port`; empty: the home is not in the cluster.
     pub home_address: String,
-    /// The secret of the repository, only while this node must write a backup or restore one.
+    /// The secret of the repository, only while this node must write a backup or read one.
     pub secret: Option<Arc<Secret>>,
     /// The images of the volume's tasks, for the target of a handover and for standbys. With them, the tasks start there at once.
     pub images: Vec<String>,
@@ -75,6 +75,10 @@ pub struct VolumeReport {
     pub lacks_image: bool,
     /// Whether the node will prove its copy when the home is away, and has not done so. An older agent never says this.
     pub is_unproven: bool,
+    /// When the last check began that found all bytes of the copy right.
+    pub proven_at: Option<Timestamp>,
+    /// When a check last found the copy damaged, since the daemon started. It is at least the number of the order for that check.
+    pub damaged_at: Option<Timestamp>,
 }
 
 /// What a node has at the place where tasks use a volume.

@@ -259,14 +259,15 @@ classify! {
     control::PendingRemoval { node, is_away, problem }
     control::VolumeDetails {
         now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,
-        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost, are_backups_off
+        next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost,
+        last_read_back_ms, next_read_back_ms, read_back_error, are_backups_off
     }
-    control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms }
+    control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms, proven_at_ms, damaged_at_ms }
     control::VolumeHistoryReply { saved, repository, problems }
     types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note, life }
     types::Handover { number, kind, target, phase, restore, began_at_ms, stopped_at_ms }
     types::RestoreSource { volume, id, backup }
-    types::BackupSpec { to, secret, schedule, timezone, keep }
+    types::BackupSpec { to, secret, schedule, verify, timezone, keep }
     types::KeepRules { last, hourly, daily, weekly, monthly, yearly }
     types::VolumeOrder { number, kind, id, node }
     types::WorkOutcome { number, kind, at_ms, error, id, node, bytes, time_ns }

@@ -1,7 +1,7 @@
 //! What the copies of volumes cost, with real daemons and PostgreSQL, beside rsync, cmp and restic.
 //!
 //! `cargo bench --bench volume [-- PART...]` prints each figure, and one JSON object at the end. The parts are `copy`, `delta`, `backup`,
-//! `pause`, `move`, `pgbench`, `failover`, `bytes` and `files`; `backup-memory` adds a backup to the last two, and runs only by name. Needs
+//! `pause`, `move`, `pgbench`, `verify`, `failover`, `bytes` and `files`; `backup-memory` adds a backup to the last two, and runs only by name. Needs
 //! root, PostgreSQL, rsync, sshd, restic, and 35 GB in the temporary folder. `RSWARM=PATH` names another program. `PERCENT=2` shrinks all
 //! sizes and times, to try the bench itself. All hosts share the processors and the disk of this machine.
 #![allow(
@@ -25,13 +25,14 @@ use site::Site;
 /// A name, and what it measures with a database of 1 GB.
 type DatabasePart = (&'static str, fn(&Site));
 
-const DATABASE_PARTS: [DatabasePart; 7] = [
+const DATABASE_PARTS: [DatabasePart; 8] = [
     ("copy", database::first_copy),
     ("delta", database::delta),
     ("move", database::downtime),
     ("backup", database::backup),
     ("pause", database::pause),
     ("pgbench", database::speed),
+    ("verify", database::speed_beside_check),
     // It comes last, because it loses a host.
     ("failover", database::failover),
 ];

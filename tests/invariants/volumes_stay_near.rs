@@ -1,6 +1,4 @@
-//! Only standbys and the target of a move read a volume. A node has the secret of its backups only while it writes or restores one (I64).
-
-use model::object::WorkKind;
+//! Only standbys and the target of a move read a volume. A node has the secret of its backups only while it writes or reads one (I64).
 
 use super::Seen;
 use crate::sim::cluster::Cluster;
@@ -15,7 +13,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
                         .upkeep
                         .orders
                         .iter()
-                        .any(|order| order.kind == WorkKind::Backup);
+                        .any(|order| order.kind.uses_repository());
                 let handover = volume
                     .upkeep
                     .handover

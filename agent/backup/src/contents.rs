@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustic_core::{FileType, Id, RusticProgress};
+use rustic_core::{DataId, FileType, Id, IndexedFullStatus, Repository, RusticProgress};
 
 use crate::activity::damaged;
 use crate::backend::{cut, name_of};
@@ -26,13 +26,35 @@ const BLOCK: usize = 4096;
 
 /// A part of a file, and its blob in the repository.
 pub(crate) struct FilePiece {
-    pub(crate) file: Arc<File>,
+    /// Absent: the data is only checked.
+    pub(crate) file: Option<Arc<File>>,
     pub(crate) offset: u64,
     pub(crate) blob: Id,
     pub(crate) pack: Id,
     pub(crate) in_pack: Range<u64>,
     /// The size of the data, if it is compressed.
     pub(crate) unpacked: Option<NonZeroU32>,
+}
+
+impl FilePiece {
+    /// Looks a blob up in the index. Returns its piece, which has no file yet, and the length of its data.
+    pub(crate) fn of(
+        repository: &OpenRepository,
+        rustic: &Repository<IndexedFullStatus>,
+        blob: &DataId,
+    ) -> Result<(Self, u64), String> {
+        let entry = repository.activity.judge(rustic.get_index_entry(blob))?;
+        let start = u64::from(entry.location.offset);
+        let piece = Self {
+            file: None,
+            offset: 0,
+            blob: **blob,
+            pack: *entry.pack,
+            in_pack: start..start + u64::from(entry.location.length),
+            unpacked: entry.location.uncompressed_length,
+        };
+        Ok((piece, u64::from(entry.data_length())))
+    }
 }
 
 /// The error for a failed write.
@@ -76,7 +98,9 @@ fn fill_near(repository: &OpenRepository, pieces: &[FilePiece]) -> Result<(), St
         };
         let data = unpack(&uses[0]).ok_or_else(|| damaged(&format!("{name} was changed")))?;
         for piece in uses {
-            write_sparse(&piece.file, piece.offset, &data).map_err(|error| unwritable("a file", &error))?;
+            if let Some(file) = &piece.file {
+                write_sparse(file, piece.offset, &data).map_err(|error| unwritable("a file", &error))?;
+            }
             repository.activity.inc(data.len() as u64);
         }
     }

@@ -32,6 +32,7 @@ mod space;
 mod back_up;
 mod operation;
 mod process;
+mod read_back;
 mod restore;
 mod retention;
 

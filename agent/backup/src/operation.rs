@@ -4,7 +4,7 @@ use crate::activity::Activity;
 use crate::lock::RepositoryLock;
 use crate::repository::RepositoryPlace;
 use crate::request::{RepositoryAnswer, RepositoryOperation, RepositoryRequest};
-use crate::{back_up, restore, retention, tags};
+use crate::{back_up, read_back, restore, retention, tags};
 
 /// Maximum number of backups in an answer, so that it fits into one message between nodes.
 const LISTED_MAX: usize = 10_000;
@@ -39,6 +39,14 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
             // A restore checks all that it reads. So it does without a lock if its key may not write, or if a lost host has left one.
             let _lock = RepositoryLock::take(&repository, false);
             (vec![restore::restore(&repository, id, into)?], 0)
+        }
+        RepositoryOperation::ReadBack { id, lineage } => {
+            let repository = existing()?;
+            let _lock = RepositoryLock::take(&repository, false);
+            (
+                vec![read_back::read_back(&repository, id.as_deref(), *lineage)?],
+                0,
+            )
         }
     };
     backups.drain(..backups.len().saturating_sub(LISTED_MAX));

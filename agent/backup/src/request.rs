@@ -31,6 +31,13 @@ pub enum RepositoryOperation {
         /// The folder to create.
         into: PathBuf,
     },
+    /// Reads and checks all data of a backup, stores none, and returns the backup.
+    ReadBack {
+        /// The ID of the backup, or the start of restic's ID; absent: the newest backup, of `lineage` if that has one.
+        id: Option<String>,
+        /// See [`NewBackup::lineage`].
+        lineage: u64,
+    },
 }
 
 /// A volume in one life of its cluster. It replaces and removes only its own backups.

@@ -136,18 +136,11 @@ impl Restoration<'_> {
             .open(place);
         let (file, mut offset) = (Arc::new(file.map_err(failed(path))?), 0);
         for blob in node.content.iter().flatten() {
-            let entry = self
-                .repository
-                .activity
-                .judge(self.rustic.get_index_entry(blob))?;
-            let (start, length) = (u64::from(entry.location.offset), u64::from(entry.data_length()));
+            let (piece, length) = FilePiece::of(self.repository, &self.rustic, blob)?;
             self.pieces.push(FilePiece {
-                file: file.clone(),
+                file: Some(file.clone()),
                 offset,
-                blob: **blob,
-                pack: *entry.pack,
-                in_pack: start..start + u64::from(entry.location.length),
-                unpacked: entry.location.uncompressed_length,
+                ..piece
             });
             offset += length;
             self.batch_bytes += length;
@@ -215,7 +208,7 @@ impl Restoration<'_> {
     }
 }
 
-fn find(repository: &OpenRepository, id: &str) -> Result<SnapshotFile, String> {
+pub(crate) fn find(repository: &OpenRepository, id: &str) -> Result<SnapshotFile, String> {
     let (mut all, damaged_count) = repository.snapshots()?;
     if let Some(index) = all.iter().rposition(|snapshot| tags::describe(snapshot).id == id) {
         return Ok(all.swap_remove(index));

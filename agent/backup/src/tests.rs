@@ -349,6 +349,14 @@ fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
     let bench = Bench::new();
     let mut repository = bench.open();
     back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
+    assert_eq!(
+        read_back::read_back(again(&mut repository), None, 1).unwrap().id,
+        "one"
+    );
+    fails(
+        read_back::read_back(again(&mut repository), Some("none"), 1),
+        "no backup none",
+    );
     let packs = repository.store.list("data").unwrap();
     assert_eq!(packs.len(), 2, "one with data, and one with trees");
     for (name, _) in packs {
@@ -357,6 +365,10 @@ fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
         let mut changed = whole.clone();
         changed[20] ^= 1;
         fs::write(&path, changed).unwrap();
+        fails(
+            read_back::read_back(again(&mut repository), Some("one"), 1),
+            "is damaged",
+        );
         fails(
             restore::restore(again(&mut repository), "one", &bench.path(&name)),
             "is damaged",

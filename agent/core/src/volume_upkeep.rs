@@ -16,6 +16,7 @@ mod receiver;
 mod step;
 #[cfg(test)]
 mod tests;
+mod verification;
 
 use std::collections::BTreeSet;
 
@@ -97,6 +98,7 @@ fn waiting_work(group: &VolumeGroup) -> Option<u64> {
     handover
         .map(|(handover, _)| handover.number)
         .or_else(|| Some(orders::next_order(group)?.0.number))
+        .or_else(|| Some(verification::order(group)?.0.number))
 }
 
 /// Whether a running step goes on after the duties have changed. `group` has the new duties, with the folders and the memory from
@@ -109,8 +111,8 @@ pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timest
         // A report without a seal lets the managers end the duty, so no report may confirm the new duties before the seal has ended.
         (Seal { number, .. }, wanted) => matches!(wanted, Seal { number: own, .. } if own == *number),
         (Round { .. } | Checksum(_) | Pull(_) | Prove(..) | FetchImages { .. }, wanted) => *step == wanted,
-        (TakeStock { .. } | Restore { .. } | SaveSnapshot { .. }, wanted) => *step == wanted,
-        (BackUp { .. }, _) => next_backup(group).as_ref() == Some(step),
+        (TakeStock { .. } | Restore { .. } | SaveSnapshot { .. } | Verify { .. }, wanted) => *step == wanted,
+        (BackUp { .. } | ReadBack { .. }, _) => next_backup(group).as_ref() == Some(step),
         (LendMirrors { .. } | ReturnMirror(..) | DropLentMirror(..), _) => true,
         (
             Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_),
@@ -170,6 +172,7 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
             },
             received: received.unwrap_or_default(),
             pause: group.memory.pause(),
+            damaged_at: group.memory.damages.get(&volume.name).map(|damage| damage.at),
             results,
             problem: match group.memory.warnings.get(&volume.name) {
                 Some(warning) if problem.is_empty() && volume.upkeep.protection.backup.is_some() => {
@@ -207,6 +210,7 @@ fn report_of_folders(local: &LocalVolume) -> VolumeReport {
         sealed_for: local.seal().map_or(0, |seal| seal.number),
         sealed: local.seal().map(|seal| seal.contents.clone()),
         copy: local.copy.whole.clone(),
+        proven_at: local.copy.proven_at,
         // The managers keep a node's duty as long as it has files that a step must deal with.
         has_copy: local.copy.has_files
             || local.lent.is_some()

@@ -37,6 +37,7 @@ mod wire;
 // The operations.
 mod copy;
 mod mirror;
+mod proof;
 mod pull;
 mod replica;
 mod state;
@@ -49,6 +50,7 @@ pub use entry::FolderTotals;
 pub use error::CopyError;
 pub use mirror::{Freezer, RenewReport, renew_mirrors};
 pub use progress::CopyProgress;
+pub use proof::ProofCursor;
 pub use pull::PullReport;
 pub use replica::Replica;
 pub use source::{CopySource, FolderScanner};

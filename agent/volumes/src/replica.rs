@@ -44,7 +44,7 @@ pub struct Replica {
     pub(crate) surveyed: Option<FolderManifest>,
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }

@@ -57,7 +57,7 @@ pub(crate) fn scan(
 }
 
 /// Drops the clean pages of a range from the kernel's cache; a `length` of 0 reaches to the end.
-fn uncache(file: &File, offset: u64, length: u64) {
+pub(crate) fn uncache(file: &File, offset: u64, length: u64) {
     // A file system that refuses this has no such cache.
     let _ = fadvise(file, offset, NonZeroU64::new(length), Advice::DontNeed);
 }

@@ -27,6 +27,17 @@ impl ClusterTime {
         *self.0.lock() = Some((sent, boottime()));
     }
 
+    /// The time of the cluster for a past time of the wall clock; `None` for a future one, which comes from a wrong clock. The two clocks
+    /// are compared in whole seconds, so that the next call has the same result.
+    pub(crate) fn of_wall(&self, at_ms: u64) -> Option<Timestamp> {
+        let (cluster, wall) = (self.now().0, now().0);
+        let offset = (cluster.abs_diff(wall) + 500) / 1000 * 1000;
+        (at_ms <= wall).then(|| match cluster > wall {
+            true => Timestamp(at_ms + offset),
+            false => Timestamp(at_ms.saturating_sub(offset)),
+        })
+    }
+
     /// The wall clock stands in until a manager has answered.
     pub(crate) fn now(&self) -> Timestamp {
         (self.0.lock()).map_or_else(now, |(sent, heard)| sent + boottime().since(heard))

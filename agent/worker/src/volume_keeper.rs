@@ -13,6 +13,7 @@ mod room;
 mod running;
 mod serve;
 mod steps;
+mod verify;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -49,6 +50,8 @@ pub(crate) struct VolumeKeeper {
     receives: Semaphore,
     saves: Semaphore,
     backups: Semaphore,
+    /// One scheduled check runs at a time, so that its rate is that of the node.
+    checks: Semaphore,
 }
 
 /// Ends all groups when it is dropped.
@@ -74,6 +77,7 @@ impl VolumeKeeper {
             receives: Semaphore::new(RECEIVES_MAX),
             saves: Semaphore::new(SAVES_MAX),
             backups: Semaphore::new(BACKUPS_MAX),
+            checks: Semaphore::new(1),
         })
     }
 

@@ -163,7 +163,10 @@ fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
     };
     let has = |page: &str, texts: &[&str]| assert!(texts.iter().all(|text| page.contains(text)), "{page}");
     let (list, overview) = pages(details.clone());
-    has(&list, &["1.2MB", "h3, 12s behind", "171ms", "5 hours ago"]);
+    has(
+        &list,
+        &["1.2MB", "h3, 12s behind", "171ms", "5 hours ago", "backup never"],
+    );
     has(&overview, &["No problems"]);
     let (list, overview) = pages(VolumeDetails {
         is_late: true,

@@ -1,6 +1,6 @@
 //! The table of volumes, and what needs attention about each.
 
-use client::volumes::{backup, pause, standbys, usage, work};
+use client::volumes::{backup, pause, proven, standbys, usage, work};
 use maud::{Markup, html};
 use proto::control::ClusterVolume;
 
@@ -22,6 +22,16 @@ pub(crate) fn concerns(volume: &ClusterVolume) -> Vec<((Tone, &'static str), Vec
     if details.are_backups_off {
         let advice = model::object::Cluster::DRILL_ADVICE.to_owned();
         all.push(((Tone::Warn, "Backups off"), vec![advice]));
+    }
+    if details.has_backups && !details.read_back_error.is_empty() {
+        all.push((
+            (Tone::Warn, "Backup not proven"),
+            vec![details.read_back_error.clone()],
+        ));
+    }
+    if (details.copies.iter()).any(|copy| copy.is_standby && copy.damaged_at_ms > 0 && copy.proven_at_ms == 0)
+    {
+        all.push(((Tone::Warn, "Standby damaged"), vec![proven(volume)]));
     }
     if details.is_late {
         let why = [&[standbys(volume)], &details.problems[..]].concat();
@@ -78,6 +88,7 @@ pub(crate) fn list(volumes: &[ClusterVolume]) -> Markup {
                 td { (cut(&standbys(volume))) }
                 td.num { (pause(volume)) }
                 td.wrap[!error.is_empty()] { (backup(volume)) @if !error.is_empty() { div.muted { (cut(error)) } } }
+                td.wrap { (cut(&proven(volume))) }
                 td.wrap { @for service in &volume.services { (link("services", service)) " " } }
                 td { (cut(&volume.copies.join(", "))) }
             }
@@ -93,6 +104,7 @@ pub(crate) fn list(volumes: &[ClusterVolume]) -> Markup {
             "Standbys",
             ">Pause",
             "Last backup",
+            "Proven",
             "Services",
             "Other files on",
         ],

@@ -597,11 +597,12 @@ services: {a: {image: x, volumes: ["v:/v"]}}
 volumes:
   v:
     max_pause: 5s
-    standby: {copies: 2, interval: 30s, failover: auto, max_loss: 5m}
+    standby: {copies: 2, interval: 30s, failover: auto, max_loss: 5m, verify: 12h}
     backup:
       to: s3://s3.example.com/shop
       secret: s
       schedule: "0 3 * * *"
+      verify: "0 5 * * 0"
       timezone: Europe/Berlin
       keep: {last: 3, hourly: 24, daily: 7, weekly: 4, monthly: 12, yearly: 2}
 secrets: {s: {file: key.txt}}
@@ -610,8 +611,8 @@ services: {a: {image: x}}
 volumes:
   v: {max_pause: long, standby: true, backup: /mnt, backing: btrfs}
   w:
-    standby: {copies: 5, interval: often, failover: yes, max_loss: little}
-    backup: {to: [a], secret: [a], schedule: [a], timezone: [a], keep: 7}
+    standby: {copies: 5, interval: often, failover: yes, max_loss: little, verify: rarely}
+    backup: {to: [a], secret: [a], schedule: [a], timezone: [a], keep: 7, verify: [a]}
   x: {backup: {keep: {last: -1, hourly: a, daily: a, weekly: a, monthly: a, yearly: a}}}
 --- # refused: another backing of a volume
 services: {a: {image: x}}

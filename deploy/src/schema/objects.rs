@@ -87,6 +87,7 @@ const STANDBY: Shape = Shape::Object(&[
     used("interval", Shape::Duration),
     used("failover", Shape::Word(&["manual", "auto"])),
     used("max_loss", Shape::Duration),
+    used("verify", Shape::Duration),
 ]);
 
 const KEPT: Shape = Shape::Int(0, u16::MAX as i64);
@@ -95,6 +96,7 @@ const BACKUP: Shape = Shape::Object(&[
     used("to", Shape::Text),
     used("secret", Shape::Text),
     used("schedule", Shape::Text),
+    used("verify", Shape::Text),
     used("timezone", Shape::Text),
     used(
         "keep",

@@ -70,8 +70,8 @@ pub use volume_owner::reassign_volume;
 pub use volume_restore::{RestoreRequest, VolumeHistories, restore_volume};
 pub use volume_settings::check_sizes;
 pub use volume_work::{
-    BegunWork, WorkDecision, back_up_volume, cancel_backups, cancel_handover, move_volume, promote_volume,
-    remove_snapshot, snapshot_volume, update_volume,
+    BegunWork, WorkDecision, back_up_volume, cancel_backups, cancel_handover, cancel_verifications,
+    move_volume, promote_volume, remove_snapshot, snapshot_volume, update_volume, verify_volume,
 };
 
 pub use crate::txn::{StackChange, StackVerdict};

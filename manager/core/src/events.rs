@@ -173,6 +173,8 @@ fn volume_events(change: &Change) -> Vec<ClusterEvent> {
             WorkKind::Snapshot => "snapshot",
             WorkKind::Backup => "backup",
             WorkKind::Removal => "remove-snapshot",
+            WorkKind::Verification => "verify",
+            WorkKind::ReadBack => "verify-backup",
         };
         let facts = vec![
             (

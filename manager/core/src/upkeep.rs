@@ -17,6 +17,7 @@ mod promotion;
 mod removal;
 mod settings;
 mod standbys;
+mod verification;
 mod way_back;
 
 // Which nodes can take a group.
@@ -110,7 +111,7 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
 /// Takes the first step that changes a group. Returns whether there was one.
 fn step<'a>(group: &mut Group<'a>) -> bool {
     // Steps that need reports about the present version come before those that change it without haste.
-    let steps: [fn(&mut Group<'a>); 16] = [
+    let steps: [fn(&mut Group<'a>); 18] = [
         Group::find_home,
         Group::follow_services,
         Group::align,
@@ -120,11 +121,13 @@ fn step<'a>(group: &mut Group<'a>) -> bool {
         Group::fail_over,
         Group::stop_stale_tasks,
         Group::end_orders,
+        Group::end_verification,
         Group::forget_failed_restore,
         Group::leave_drained_home,
         Group::choose_standbys,
         Group::expire_leftovers,
         Group::order_due_backup,
+        Group::order_due_read_back,
         Group::judge_lateness,
         Group::release_home,
     ];

@@ -12,6 +12,8 @@ pub const ANCESTRY_MAX: usize = 16;
 pub const ORDERS_MAX: usize = 8;
 /// Maximum length of [`Upkeep::outcomes`].
 pub const OUTCOMES_MAX: usize = 12;
+/// The ID that means the newest backup.
+pub const LATEST: &str = "latest";
 /// Time for which a node keeps a copy that the volume does not need any more.
 pub const LEFTOVER_TIME: Duration = Duration::from_secs(24 * 3600);
 /// Longest time in which a host that shuts down sends the standbys a last round, after the users of a volume have stopped.
@@ -64,6 +66,12 @@ pub struct Upkeep {
     pub next_backup: Option<Timestamp>,
     /// The time of the contents in the last backup that succeeded.
     pub last_backup: Option<Timestamp>,
+    /// When the newest backup is read back next; absent: the volume has no schedule for that.
+    pub next_read_back: Option<Timestamp>,
+    /// When the newest backup was last read back without a fault.
+    pub last_read_back: Option<Timestamp>,
+    /// Why the last attempt to read the newest backup back has failed; empty: it has not.
+    pub read_back_error: String,
     /// Whether a backup has ever succeeded, also with earlier settings.
     pub had_backup: bool,
     /// The repository with that backup, if it has filled a volume that had no settings for backups yet; otherwise empty.
@@ -187,6 +195,17 @@ pub enum WorkKind {
     Backup,
     /// The removal of a snapshot or a diverged copy.
     Removal,
+    /// Each standby compares all bytes of its copy with the manifest.
+    Verification,
+    /// The home reads all data of a backup, and stores none.
+    ReadBack,
+}
+
+impl WorkKind {
+    /// Whether an order of this kind needs the repository of the volume, and its secret.
+    pub fn uses_repository(self) -> bool {
+        matches!(self, Self::Backup | Self::ReadBack)
+    }
 }
 
 /// Work that one node does while the tasks run.
@@ -194,11 +213,11 @@ pub enum WorkKind {
 pub struct VolumeOrder {
     /// Number of the work.
     pub number: u64,
-    /// [`WorkKind::Snapshot`], [`WorkKind::Backup`] or [`WorkKind::Removal`].
+    /// [`WorkKind::Snapshot`], [`WorkKind::Backup`], [`WorkKind::Removal`], [`WorkKind::Verification`] or [`WorkKind::ReadBack`].
     pub kind: WorkKind,
-    /// The ID in `volume history` that the work makes or removes.
+    /// The ID in `volume history` that the work makes, reads or removes.
     pub id: String,
-    /// The node that does the work; absent: the home.
+    /// The node that does the work; absent: the home, or for a verification the standbys.
     pub node: Option<NodeId>,
 }
 

@@ -23,6 +23,8 @@ pub const STANDBY_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 pub const STANDBY_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Longest `standby.interval` and `standby.max_loss`.
 pub const STANDBY_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Default of `standby.verify`. A move or a promotion trusts a proof for a day.
+const STANDBY_VERIFY_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 /// Highest `standby.copies`.
 pub const STANDBY_COPIES_MAX: u32 = 4;
 /// The default of `standby.max_loss` is this many intervals.
@@ -54,6 +56,15 @@ pub struct StandbySpec {
     pub failover: Failover,
     /// The managers promote no copy that lacks more than this time of writes. It is at least `interval`.
     pub max_loss: Duration,
+    /// Time between two checks of all bytes of a copy; absent: the default of [`Self::verify_period`].
+    pub verify: Option<Duration>,
+}
+
+impl StandbySpec {
+    /// Time between two checks of all bytes of a copy.
+    pub fn verify_period(self) -> Duration {
+        self.verify.unwrap_or(STANDBY_VERIFY_DEFAULT)
+    }
 }
 
 /// Who decides that a standby replaces a lost home.
@@ -75,7 +86,9 @@ pub struct BackupSpec {
     pub secret: String,
     /// The times of backups, as for jobs; empty: only on request.
     pub schedule: String,
-    /// Time zone of the schedule; empty: UTC.
+    /// The times at which the newest backup is read back, as for jobs; empty: only on request.
+    pub verify: String,
+    /// Time zone of both schedules; empty: UTC.
     pub timezone: String,
     /// Which backups stay.
     pub keep: KeepRules,
@@ -140,7 +153,12 @@ impl BackupSpec {
         })
     }
 
-    /// Checks the place, the name of the secret and the schedule.
+    /// The first time after `after` at which the newest backup is read back; `None` if that happens only on request.
+    pub fn next_read_back(&self, after: Timestamp) -> Option<Timestamp> {
+        (!self.verify.is_empty()).then(|| cron::next_run(&self.verify, &self.timezone, after).ok())?
+    }
+
+    /// Checks the place, the name of the secret and the schedules.
     ///
     /// # Errors
     /// One sentence with the key and the way out. It never contains the place, which might have a password.
@@ -150,12 +168,16 @@ impl BackupSpec {
             return Err("backup.secret is missing: name a secret with the line RESTIC_PASSWORD=…".into());
         }
         check_name("secret", &self.secret).map_err(|e| format!("backup.secret: {e}"))?;
+        if !self.verify.is_empty() {
+            cron::next_run(&self.verify, &self.timezone, Timestamp(0))
+                .map_err(|why| format!("backup.verify: {why}"))?;
+        }
         match self.times() {
             Some(times) => drop(
                 cron::next_run(&times.cron, &times.timezone, Timestamp(0))
                     .map_err(|why| format!("backup.schedule: {why}"))?,
             ),
-            None if self.timezone.is_empty() => {}
+            None if self.timezone.is_empty() || !self.verify.is_empty() => {}
             None => {
                 return Err(
                     "backup.timezone needs backup.schedule: add it, or leave out the time zone".into(),
@@ -227,9 +249,10 @@ fn standby(settings: &mut BTreeMap<&str, &str>) -> Result<Option<StandbySpec>, S
         "standby.interval",
         "standby.failover",
         "standby.max_loss",
+        "standby.verify",
     ]
     .map(|key| settings.remove(key));
-    let [copies, interval, failover, max_loss] = values;
+    let [copies, interval, failover, max_loss, verify] = values;
     if values.iter().all(Option::is_none) {
         return Ok(None);
     }
@@ -255,11 +278,13 @@ fn standby(settings: &mut BTreeMap<&str, &str>) -> Result<Option<StandbySpec>, S
         "auto" => Failover::Auto,
         other => return Err(format!("standby.failover is {other:.40}: use manual or auto")),
     };
+    let verify = (verify.map(|text| time("standby.verify", text, bounds))).transpose()?;
     Ok((copies > 0).then_some(StandbySpec {
         copies,
         interval,
         failover,
         max_loss,
+        verify,
     }))
 }
 
@@ -273,9 +298,14 @@ fn backup(settings: &mut BTreeMap<&str, &str>) -> Result<Option<BackupSpec>, Str
             .map_err(|_| format!("{key} is {text:.40}: use a number from 0 to {}", u16::MAX))?;
     }
     let [last, hourly, daily, weekly, monthly, yearly] = counts;
-    let [to, secret, schedule, timezone] =
-        ["backup.to", "backup.secret", "backup.schedule", "backup.timezone"]
-            .map(|key| settings.remove(key).unwrap_or_default().to_owned());
+    let [to, secret, schedule, verify, timezone] = [
+        "backup.to",
+        "backup.secret",
+        "backup.schedule",
+        "backup.verify",
+        "backup.timezone",
+    ]
+    .map(|key| settings.remove(key).unwrap_or_default().to_owned());
     let keep = KeepRules {
         last,
         hourly,
@@ -288,6 +318,7 @@ fn backup(settings: &mut BTreeMap<&str, &str>) -> Result<Option<BackupSpec>, Str
         to,
         secret,
         schedule,
+        verify,
         timezone,
         keep,
     }))
@@ -315,7 +346,7 @@ impl Protection {
         };
         if let Some(key) = settings.keys().next() {
             return Err(format!(
-                "there is no setting {key:.60}: use max_pause, standby.copies, .interval, .failover, .max_loss, or backup.to, .secret, .schedule, .timezone, .keep.PERIOD"
+                "there is no setting {key:.60}: use max_pause, standby.copies, .interval, .failover, .max_loss, .verify, or backup.to, .secret, .schedule, .verify, .timezone, .keep.PERIOD"
             ));
         }
         protection.backup.as_ref().map_or(Ok(()), BackupSpec::check)?;
@@ -348,6 +379,10 @@ impl Protection {
             add("standby.interval", format_duration(standby.interval));
             add("standby.max_loss", format_duration(standby.max_loss));
             add(
+                "standby.verify",
+                standby.verify.map(format_duration).unwrap_or_default(),
+            );
+            add(
                 "standby.failover",
                 if self.fails_over() { "auto" } else { "manual" }.into(),
             );
@@ -356,6 +391,7 @@ impl Protection {
             add("backup.to", backup.to.clone());
             add("backup.secret", backup.secret.clone());
             add("backup.schedule", backup.schedule.clone());
+            add("backup.verify", backup.verify.clone());
             add("backup.timezone", backup.timezone.clone());
             for (period, count) in KEEP_PERIODS
                 .into_iter()
@@ -366,6 +402,15 @@ impl Protection {
             }
         }
         all
+    }
+
+    /// Whether `standby.verify` or `backup.verify` is set.
+    pub fn sets_verify(&self) -> bool {
+        self.standby.is_some_and(|standby| standby.verify.is_some())
+            || self
+                .backup
+                .as_ref()
+                .is_some_and(|backup| !backup.verify.is_empty())
     }
 
     /// Whether the managers promote a standby by themselves.
@@ -419,6 +464,8 @@ mod tests {
             "max_pause=500ms",
             "standby.copies=2",
             "standby.copies=0",
+            "standby.verify=168h",
+            "backup.to=/b,backup.secret=key,backup.verify=@daily,backup.timezone=Europe/Berlin",
             "standby.interval=10s,standby.failover=Auto,standby.max_loss=10s",
             "backup.to=/mnt/backups,backup.secret=key",
             "backup.to=s3://s3.example.com/shop,backup.secret=key,backup.schedule=@daily,backup.timezone=Europe/Berlin,backup.keep.daily=7",
@@ -441,6 +488,11 @@ mod tests {
             ("standby.interval=9s", "standby.interval is 9s: use 10s to"),
             ("standby.interval=1m,standby.max_loss=30s", "raise max_loss"),
             ("standby.copies=5", "from 0 to 4"),
+            ("standby.verify=1s", "standby.verify is 1s: use 10s to"),
+            (
+                "backup.to=/b,backup.secret=k,backup.verify=often",
+                "backup.verify: ",
+            ),
             ("standby.failover=yes", "use manual or auto"),
             ("standby.copys=1", "no setting standby.copys"),
             ("max_pause=0s", "max_pause is 0s"),

@@ -9,8 +9,8 @@ use crate::{dispatch as d, types as w};
 checked_messages! {
     u: m::Upkeep, w::Upkeep {
         protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late,
-        had_backup, restored_from, deleting, way_back;
-        next_backup: next_backup_ms, last_backup: last_backup_ms
+        had_backup, restored_from, deleting, way_back, read_back_error;
+        next_backup: next_backup_ms, last_backup: last_backup_ms, next_read_back: next_read_back_ms, last_read_back: last_read_back_ms
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
     h: m::Handover, w::Handover { number, kind, target, phase, restore; began_at: began_at_ms, stopped_at: stopped_at_ms };
@@ -22,8 +22,8 @@ checked_messages! {
 
 messages! {
     p: Protection, w::Protection { standby, backup; max_pause: max_pause_ns };
-    s: StandbySpec, w::StandbySpec { copies; interval: interval_ns, failover: fails_over, max_loss: max_loss_ns };
-    b: BackupSpec, w::BackupSpec { to, secret, schedule, timezone, keep };
+    s: StandbySpec, w::StandbySpec { copies; interval: interval_ns, failover: fails_over, max_loss: max_loss_ns, verify: verify_ns };
+    b: BackupSpec, w::BackupSpec { to, secret, schedule, verify, timezone, keep };
     k: KeepRules, w::KeepRules { last, hourly, daily, weekly, monthly, yearly };
     o: m::Moment, w::Moment { epoch; at: at_ms };
     r: m::RestoreSource, w::RestoreSource { volume, id, backup };
@@ -33,7 +33,7 @@ messages! {
     r: VolumeReport, d::VolumeReport {
         version, folder, folder_epoch, sealed_for, sealed, copy, has_copy, prepared_for, received, used, free, progress, results,
         problem, diverged, has_snapshots, hindrance, lacks_image, is_unproven;
-        pause: pause_ns
+        pause: pause_ns, proven_at: proven_at_ms, damaged_at: damaged_at_ms
     };
 }
 
@@ -52,7 +52,7 @@ enums! {
     m::HandoverPhase, w::HandoverPhase { Copying: Copying, Stopping: Stopping, Finishing: Finishing }
     m::WorkKind, w::WorkKind {
         Move: Move, Drain: Drain, Restore: Restore, Promotion: Promotion, Failover: Failover, Snapshot: Snapshot, Backup: Backup,
-        Removal: Removal
+        Removal: Removal, Verification: Verification, ReadBack: ReadBack
     }
     FolderState, d::FolderState { Missing: Missing, Stray: Stray, Claimed: Claimed, Unreadable: Unreadable }
 }

@@ -289,6 +289,15 @@ pub(crate) fn pause(site: &Site) {
 
 /// A minute with one round of a standby, between two halves of a minute without.
 pub(crate) fn speed(site: &Site) {
+    speed_with_standby(site, "pgbench", "");
+}
+
+/// The same, while the standby checks its bytes all the time, because the period is shorter than a pass.
+pub(crate) fn speed_beside_check(site: &Site) {
+    speed_with_standby(site, "pgbench_verify", " standby.verify=10s");
+}
+
+fn speed_with_standby(site: &Site, name: &str, verify: &str) {
     let interval = scaled(60).max(10);
     let rate = |time: u64| {
         let text = run(&mut pgbench(site, &format!("-n -c 4 -T {time}")));
@@ -300,17 +309,23 @@ pub(crate) fn speed(site: &Site) {
     // The first seconds after a checkpoint write whole pages.
     rate(interval / 6);
     let before = rate(interval / 2);
-    site.add_standby(&format!("standby.interval={interval}s"));
+    site.add_standby(&format!("standby.interval={interval}s{verify}"));
+    site.wait("a scheduled check has ended", || {
+        verify.is_empty() || site.volume()["Copies"][0]["ProvenAt"].is_string()
+    });
     let ours = rate(interval);
     let volume = site.volume();
     assert!(
         volume["Problems"].as_array().is_none_or(Vec::is_empty),
         "{volume}"
     );
-    site.note("pgbench_pause_s", volume["PauseMs"].as_f64().unwrap() / 1000.0);
+    site.note(
+        &format!("{name}_pause_s"),
+        volume["PauseMs"].as_f64().unwrap() / 1000.0,
+    );
     site.set("standby=");
     site.compare(
-        "pgbench_tps",
+        &format!("{name}_tps"),
         ours,
         "plain",
         f64::midpoint(before, rate(interval / 2)),

@@ -146,6 +146,7 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
          --mount src=data,dst=/www,volume-standby.copies=1,volume-backup.to={folder},volume-backup.secret=restic web:v1"
     ))?;
     bed.ok(1, "volume backup data")?;
+    bed.ok(1, "volume verify data --backup")?;
     bed.ok(
         1,
         "service create -d --name checkout --restart-delay 0s --restart-max-attempts 2 web:v1 cat /missing",

@@ -177,6 +177,14 @@ fn wipe_a_home(bed: &Bed) -> Result<Instant, Failed> {
         let said = bed.ok(1, "volume ls --cluster --filter name=notes --format {{.Standby}}")?;
         Ok(is(said.starts_with("h1, ") && said.contains("behind"), true).map_err(|_| said))
     })?;
+    let copied = folder(bed, 1, "notes").join("copy/files/rows");
+    contains(&bed.ok(1, "volume verify notes")?, "every byte is right")?;
+    // A round may mend this change before the check finds it, so only the result is certain.
+    fs::write(&copied, "rotten")?;
+    contains(&bed.ok(1, "volume verify notes")?, "standby of notes on h1")?;
+    equal("the mended copy", fs::read_to_string(&copied)?.as_str(), "orders")?;
+    let proven = bed.ok(1, "volume ls --cluster --filter name=notes --format {{.Proven}}")?;
+    contains(&proven, " ago")?;
     bed.host(3).stop();
     fs::remove_dir_all(folder(bed, 3, "notes"))?;
     bed.host(3).start()?;

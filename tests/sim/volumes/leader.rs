@@ -88,6 +88,7 @@ impl Cluster {
                     WorkKind::Snapshot => "snapshots",
                     WorkKind::Backup => "backups",
                     WorkKind::Removal => "snapshots removed",
+                    WorkKind::Verification | WorkKind::ReadBack => "verifications",
                 };
                 self.note(
                     kind,

@@ -80,8 +80,16 @@ impl VolumeLedger {
             let mut kinds = outcomes
                 .map(|outcome| outcome.kind)
                 .filter(|_| volume.role == VolumeRole::Take);
-            let kind = kinds
-                .find(|kind| !matches!(kind, WorkKind::Snapshot | WorkKind::Backup | WorkKind::Removal))?;
+            let kind = kinds.find(|kind| {
+                !matches!(
+                    kind,
+                    WorkKind::Snapshot
+                        | WorkKind::Backup
+                        | WorkKind::Removal
+                        | WorkKind::Verification
+                        | WorkKind::ReadBack
+                )
+            })?;
             Some((kind, &**volume, &earlier.1.1, &self.epochs.get(key)?.1))
         })
     }

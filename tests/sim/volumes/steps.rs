@@ -32,6 +32,7 @@ const DONE: StepProgress = StepProgress::Ends(Ok(StepSuccess {
     bytes: Bytes(0),
     pause: Duration::ZERO,
     pulled: None,
+    is_proven: false,
     warning: None,
 }));
 
@@ -139,7 +140,20 @@ impl Cluster {
                     .extend(stored.local.copy_moment().map(|moment| (id.clone(), moment)));
                 hands.put(name, VolumePlace::Saved(id.clone()), writes);
             }),
-            BackUp { volume, .. } if !hands.has_secret(volume) => fails("the duty has no secret", false),
+            BackUp { volume, .. } | ReadBack { volume, .. } if !hands.has_secret(volume) => {
+                fails("the duty has no secret", false)
+            }
+            ReadBack { .. } | Verify { .. } if part == 0 => StepProgress::GoesOn,
+            ReadBack { .. } => DONE,
+            // Some checks need several parts.
+            Verify { .. } if hands.cluster.rng.percent(25) => DONE,
+            Verify { volume, .. } => {
+                hands.stored(volume).local.copy.proven_at = Some(hands.clock());
+                StepProgress::Ends(Ok(StepSuccess {
+                    is_proven: true,
+                    ..StepSuccess::default()
+                }))
+            }
             // Some backups outlast several rounds.
             BackUp { .. } if part == 0 => {
                 running.due = running.due + Duration::from_secs(hands.cluster.rng.below(2) * 25);

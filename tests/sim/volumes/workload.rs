@@ -176,6 +176,13 @@ impl Cluster {
                 "snapshots asked",
                 admit::snapshot_volume(state, reports, name, "mine", &history, now),
             ),
+            12 if self.rng.percent(40) => {
+                let backup = if self.rng.percent(50) { admit::LATEST } else { "" };
+                (
+                    "verifications asked",
+                    admit::verify_volume(state, reports, name, backup, now),
+                )
+            }
             11 | 12 => ("backups asked", admit::back_up_volume(state, reports, name, now)),
             13 => (
                 "removals asked",

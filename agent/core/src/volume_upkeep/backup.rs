@@ -14,9 +14,16 @@ use super::step::VolumeStep;
 /// Time after a round in which the waiting standbys begin to read, before a backup gets the mirrors.
 const STANDBYS_FIRST: Duration = Duration::from_millis(500);
 
-/// The backup that should run now, beside the step of [`super::next`]. The executor ends any other backup before it does that step.
+/// The backup that should be made or read now, beside the step of [`super::next`]. The executor ends any other backup before it does that step.
 pub fn next_backup(group: &VolumeGroup) -> Option<VolumeStep> {
-    let (order, members) = open_order(group, |order| order.kind == WorkKind::Backup)?;
+    let (order, members) = open_order(group, |order| order.kind.uses_repository())?;
+    if order.kind == WorkKind::ReadBack {
+        return Some(VolumeStep::ReadBack {
+            volume: members[0].name(),
+            number: order.number,
+            id: order.id.clone(),
+        });
+    }
     let moment = |member: GroupMember| {
         member
             .local

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::Timestamp;
 use model::object::Moment;
 use model::volume_duty::Contents;
 
@@ -75,6 +76,10 @@ pub struct LocalCopy {
     pub whole: Option<Contents>,
     /// The moment of a journal that is complete and on disk, and not yet applied to its end.
     pub staged: Option<Moment>,
+    /// When the last check began that found all bytes right.
+    pub proven_at: Option<Timestamp>,
+    /// When the node began the copy; absent: no check is due before the first one on request.
+    pub made_at: Option<Timestamp>,
 }
 
 /// A mirror under the name of a backup. Nothing changes it.

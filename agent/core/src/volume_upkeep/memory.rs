@@ -35,6 +35,19 @@ pub struct UpkeepMemory {
     pub(super) saved: Bytes,
     /// By the name of the volume: the warning of its last backup.
     pub(super) warnings: BTreeMap<String, String>,
+    /// The number of the last [`VolumeStep::Verify`], until a pull has followed it.
+    pub(super) checked_for: Option<u64>,
+    /// By the name of the volume: the last damage that a check has found.
+    pub(super) damages: BTreeMap<String, FoundDamage>,
+}
+
+/// Damage in a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FoundDamage {
+    /// The number of the check.
+    number: u64,
+    pub(super) at: Timestamp,
+    pub(super) why: String,
 }
 
 /// Failures in a row of one kind of step.
@@ -82,6 +95,8 @@ fn subject(step: &VolumeStep) -> u64 {
         | SaveSnapshot { number, .. }
         | LendMirrors { number, .. }
         | BackUp { number, .. }
+        | ReadBack { number, .. }
+        | Verify { number, .. }
         | RemoveSaved { number, .. }
         | Take { epoch: number, .. } => *number,
         Prove(_, at) => at.0,
@@ -111,7 +126,8 @@ impl UpkeepMemory {
             }
             Err(failure) => {
                 // A damaged mirror is made anew, and gets one more attempt.
-                if let VolumeStep::BackUp { volume, number, .. } = step
+                if let VolumeStep::BackUp { volume, number, .. } | VolumeStep::ReadBack { volume, number, .. } =
+                    step
                     && (!failure.is_transient || self.setback(step).is_some())
                 {
                     // The other volumes of the group have repositories of their own.
@@ -138,6 +154,7 @@ impl UpkeepMemory {
             bytes,
             pause,
             pulled,
+            is_proven,
             warning,
         } = success;
         match step {
@@ -150,7 +167,7 @@ impl UpkeepMemory {
                 })
             }
             Pull(request) => match request.source {
-                PullSource::Mirror(_) => {}
+                PullSource::Mirror(_) => self.checked_for = None,
                 PullSource::Live(number) => {
                     let transfer = self.receive(number, bytes);
                     let has_shrunk = transfer.passes == 0 || bytes.0 < transfer.last_pass.0 / 4 * 3;
@@ -166,6 +183,15 @@ impl UpkeepMemory {
             FetchImages { .. } => self.fetched = Some(step.clone()),
             Seal { .. } => drop(self.setbacks.remove(Checksum(Vec::new()).name())),
             SaveSnapshot { .. } => self.saved = bytes,
+            ReadBack { volume, number, .. } => self.conclude(volume, passed(*number)),
+            Verify { volume, number } => {
+                self.checked_for = Some(*number);
+                if let Some(why) = warning {
+                    self.note_damage(volume, *number, why, now);
+                } else if is_proven && *number > 0 {
+                    self.conclude(volume, passed(*number));
+                }
+            }
             BackUp {
                 volume,
                 number,
@@ -190,6 +216,18 @@ impl UpkeepMemory {
             DropRestoring(..) | Take { .. } | FinishTake(_) | Checksum(_) | Unseal(_) => {}
             RemoveSaved { .. } | ReturnMirror(..) | LendMirrors { .. } | DropLentMirror(..) => {}
         }
+    }
+
+    /// An order fails when its copy is damaged again after it was mended.
+    fn note_damage(&mut self, volume: &str, number: u64, why: String, now: Timestamp) {
+        if number > 0 && self.damages.get(volume).is_some_and(|last| last.number == number) {
+            let error =
+                format!("{why}, also after it was mended: check the disk of this node, or drain the node");
+            self.conclude(volume, failed(number, error));
+        }
+        let at = now.max(Timestamp(number));
+        self.damages
+            .insert(volume.to_owned(), FoundDamage { number, at, why });
     }
 
     fn receive(&mut self, number: u64, bytes: Bytes) -> &mut Transfer {
@@ -234,6 +272,13 @@ impl UpkeepMemory {
 
     pub(super) fn pause(&self) -> Duration {
         self.round.map_or(Duration::ZERO, |round| round.pause)
+    }
+}
+
+fn passed(number: u64) -> WorkResult {
+    WorkResult {
+        number,
+        ..WorkResult::default()
     }
 }
 

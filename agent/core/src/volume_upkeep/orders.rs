@@ -1,16 +1,21 @@
-//! Finds the snapshots, backups and removals that a node still has to do.
+//! Finds the snapshots, backups, verifications and removals that a node still has to do.
 
 use model::object::{VolumeOrder, WorkKind};
 
 use super::group::{GroupMember, VolumeGroup};
 
 /// An order without a result, and the volumes for which it lacks one.
-type OpenOrder<'a> = (&'a VolumeOrder, Vec<GroupMember<'a>>);
+pub(super) type OpenOrder<'a> = (&'a VolumeOrder, Vec<GroupMember<'a>>);
 
-/// The order that gets the next step. Backups need none while one has the mirrors.
+/// The order that gets the next step. Backups need none while one has the mirrors, or while an earlier one is read back.
 pub(super) fn next_order<'a>(group: &VolumeGroup<'a>) -> Option<OpenOrder<'a>> {
     let is_lent = group.members.iter().any(|member| member.local.lent.is_some());
-    open_order(group, |order| !is_lent || order.kind != WorkKind::Backup)
+    let is_reading = open_order(group, |order| order.kind.uses_repository())
+        .is_some_and(|(order, _)| order.kind == WorkKind::ReadBack);
+    open_order(group, |order| {
+        let must_wait = order.kind == WorkKind::Backup && (is_lent || is_reading);
+        !must_wait && !matches!(order.kind, WorkKind::Verification | WorkKind::ReadBack)
+    })
 }
 
 /// The oldest open order for this node that passes `is_meant`.
@@ -22,9 +27,11 @@ pub(super) fn open_order<'a>(
         let volume = member.volume();
         volume.upkeep.orders.iter().filter(move |order| {
             let has_part = order.kind != WorkKind::Backup || volume.upkeep.protection.backup.is_some();
-            has_part
-                && order.node.or(volume.home) == Some(group.me)
-                && group.memory.result(order.number, &volume.name).is_none()
+            let is_mine = match order.kind == WorkKind::Verification {
+                true => group.is_standby(member),
+                false => order.node.or(volume.home) == Some(group.me),
+            };
+            has_part && is_mine && group.memory.result(order.number, &volume.name).is_none()
         })
     };
     let order = group

@@ -10,6 +10,7 @@ use super::folders::mounted;
 use super::group::{GroupMember, VolumeGroup, common_time, names};
 use super::local::DataFolder;
 use super::step::{PullRequest, PullSource, VolumeStep};
+use super::verification;
 
 /// A standby that is the target of a move waits so long for a new moment. If the rounds fail, the move goes on with a longer stop.
 pub(super) const ROUND_PATIENCE: Duration = Duration::from_secs(30);
@@ -213,9 +214,14 @@ pub(super) fn standby(choice: &mut Choice) {
             .into_iter()
             .for_each(|step| choice.want(step)),
     }
+    verification::before_pull(choice);
     if members.iter().all(|member| !member.duty.home_address.is_empty()) {
         // Copies with different times must all advance, so the latest one counts.
         let after = members.iter().filter_map(|member| member.copy_time()).max();
+        // A damaged copy is mended from the moment of the others, and does not wait for the next round.
+        let is_damaged = members.iter().any(|member| group.damage(*member).is_some());
+        let after = after.map(|at| at - Duration::from_millis(is_damaged.into()));
         choice.want(pull(&members, PullSource::Mirror(after)));
     }
+    verification::after_pull(choice);
 }

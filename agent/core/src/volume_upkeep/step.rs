@@ -130,6 +130,23 @@ pub enum VolumeStep {
         /// The moment of the mirror.
         moment: Moment,
     },
+    /// Read all data of a backup, with the settings and the secret in the duty. Only [`super::next_backup`] gives this step.
+    ReadBack {
+        /// The volume.
+        volume: String,
+        /// Number of the order.
+        number: u64,
+        /// The ID of the backup, or [`model::object::LATEST`].
+        id: String,
+    },
+    /// Compare the next bytes of a whole copy with its manifest, for a few seconds. Another number begins a new pass. Damage is a success
+    /// with a warning, after which the copy is not whole.
+    Verify {
+        /// The volume.
+        volume: String,
+        /// Number of the order; 0: the schedule wants the check, and its rate is bounded.
+        number: u64,
+    },
     /// Delete the snapshots or diverged copies with an ID.
     RemoveSaved {
         /// The volumes that have one.
@@ -187,7 +204,9 @@ pub struct StepSuccess {
     pub pause: Duration,
     /// The time of the moments that a pull has brought.
     pub pulled: Option<Timestamp>,
-    /// Why a backup has left the old ones in place, for people.
+    /// Whether a check has come to the end of its copy.
+    pub is_proven: bool,
+    /// For people: why a backup has left the old ones in place, or the damage that a check has found.
     pub warning: Option<String>,
 }
 
@@ -228,6 +247,8 @@ impl VolumeStep {
             Self::ReturnMirror(..) => "return mirror",
             Self::DropLentMirror(..) => "drop lent mirror",
             Self::BackUp { .. } => "back up",
+            Self::ReadBack { .. } => "read back",
+            Self::Verify { .. } => "verify",
             Self::RemoveSaved { .. } => "remove saved",
         }
     }

@@ -748,3 +748,51 @@ fn a_copy_is_proven_as_soon_as_its_home_is_away() {
         check([(name, node, pattern)]);
     }
 }
+
+#[test]
+#[rustfmt::skip]
+fn checks_take_turns_with_pulls_and_damage_is_mended_once() {
+    let made = |seconds: u64| {
+        let node = standby().settings(&[("standby.interval", "20s"), ("standby.verify", "1m")]).copy(2, 95);
+        node.disk(|l| l.copy.made_at = Some(Timestamp(seconds * 1000)))
+    };
+    let ordered = || made(90).order(WorkKind::Verification);
+    let proven = |node: Node| node.ends(Ok(StepSuccess { is_proven: true, ..StepSuccess::default() }));
+    let rotten = |node: Node| node.ends(Ok(StepSuccess { warning: Some("rotten".into()), ..StepSuccess::default() }));
+    let broken = || {
+        let mut node = rotten(ordered());
+        node.locals[0].copy.whole = None;
+        node
+    };
+    check([
+        ("a new standby waits for one period", made(90), "Pull"),
+        ("then it is checked", made(40), "Verify { volume: a, number: 0"),
+        ("unless it was proven lately", made(40).disk(|l| l.copy.proven_at = Some(Timestamp(80_000))), "Pull"),
+        ("a pull follows each part", made(40).does(0), "Pull"),
+        ("and a part each pull", made(40).does(0).does(0), "Verify"),
+        ("also one that fails", made(40).does(0).fails(true), "Verify"),
+        ("a move comes first", made(40).moves(NodeId(3), Copying), "Pull"),
+        ("an order waits for no period", ordered(), "Verify { volume: a, number: 90000"),
+        ("it concerns the group", proven(ordered()).does(0), "Verify { volume: b"),
+        ("and not the home", home().order(WorkKind::Verification), REST),
+        ("damage is mended at once", broken(), "Mirror(Some(94999ms))"),
+        ("and checked again", broken().does(0).copy(2, 95), "Verify { volume: a"),
+        ("a disk that fails", ordered().fails_often(3, false), "Conclude…broken"),
+    ]);
+    assert_eq!(proven(ordered()).report("a").results[0].error, "");
+    let report = broken().report("a");
+    assert!(report.results.is_empty() && report.damaged_at == Some(NOW) && report.problem.contains("rotten"));
+    assert!(rotten(broken().does(0).copy(2, 95)).report("a").results[0].error.contains("also after it was mended"));
+    let is_hasty = |node: Node| node.group().pull_patience(node.now).is_some();
+    assert_eq!([made(40), made(40).later(20), made(90)].map(is_hasty), [true, false, false]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_backup_waits_until_an_earlier_one_is_read_back() {
+    let read = VolumeOrder { number: WORK - 1, kind: WorkKind::ReadBack, id: "t".into(), node: None };
+    let node = home().order(WorkKind::Backup).duty(|v| v.upkeep.orders.insert(0, read.clone()));
+    assert!(matches!(next_backup(&node.group()), Some(VolumeStep::ReadBack { .. })));
+    let done = node.clone().backs_up(Ok(StepSuccess::default())).backs_up(Ok(StepSuccess::default()));
+    check([("while it is read", node, REST), ("afterwards", done, "Round")]);
+}

@@ -6,4 +6,5 @@ mod crashes;
 mod file_systems;
 mod hostile;
 mod mirrors;
+mod proofs;
 mod transfers;

@@ -8,7 +8,7 @@ use model::volume_duty::VolumeDuty;
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use volume_copies::{CopyError, CopyProgress, CopySource, FolderScanner, Replica};
+use volume_copies::{CopyError, CopyProgress, CopySource, FolderScanner, ProofCursor, Replica};
 
 use crate::volumes::Volumes;
 
@@ -71,6 +71,7 @@ impl KeptGroup {
             store: store.clone(),
             copy_turn: Mutex::default(),
             scans: Mutex::default(),
+            proof: Mutex::default(),
         };
         let view = GroupView {
             me,
@@ -138,6 +139,8 @@ pub(super) struct KeptVolume {
     store: Arc<Volumes>,
     copy_turn: Mutex<()>,
     scans: Mutex<FolderScans>,
+    /// The number of the last check of the copy, and how far it is.
+    pub(super) proof: Mutex<(u64, ProofCursor)>,
 }
 
 impl KeptVolume {

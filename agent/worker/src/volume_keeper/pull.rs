@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_core::volume_upkeep::{PullRequest, PullSource, StepFailure, StepSuccess};
 use model::Bytes;
@@ -33,7 +34,9 @@ impl RunningStep {
             let looked = blocking(move || step.look_ahead(&request)).await;
             opened = looked.map_err(lasting)?.map_err(copy_failure)?;
         }
-        let (call, Some(offer)) = self.unless_cancelled(self.call_home(&request)).await?? else {
+        let patience = self.view.group().pull_patience(self.store().clock.now());
+        let called = tokio::time::timeout(patience.unwrap_or(Duration::MAX), self.call_home(&request));
+        let Some((call, Some(offer))) = self.unless_cancelled(called).await?.ok().transpose()? else {
             return Ok(StepSuccess::default());
         };
         let (link, asked) = HomeLink::new();

@@ -55,6 +55,8 @@ pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
         LendMirrors { volumes, .. } => (volumes.clone(), "back up"),
         ReturnMirror(volume, _) | DropLentMirror(volume, _) => (one(volume), "clean up after the backup of"),
         BackUp { volume, .. } => (one(volume), "back up"),
+        ReadBack { volume, .. } => (one(volume), "read a backup of"),
+        Verify { volume, .. } => (one(volume), "verify the standby of"),
         RemoveSaved { volumes, .. } => (volumes.clone(), "remove a snapshot of"),
     }
 }
@@ -98,11 +100,17 @@ impl RunningStep {
                     .await
                     .map_err(|failure| blame(&step, failure));
             }
+            VolumeStep::Verify { volume, number } => {
+                let verified = self.verify(volume.clone(), *number).await;
+                return verified.map_err(|failure| blame(&step, failure));
+            }
             FetchImages { images, number } => {
                 return self.unless_cancelled(self.fetch(images, *number == 0)).await?;
             }
             Round { .. } => Some(self.unless_cancelled(keeper.rounds.acquire()).await?),
-            BackUp { .. } => Some(self.unless_cancelled(keeper.backups.acquire()).await?),
+            BackUp { .. } | VolumeStep::ReadBack { .. } => {
+                Some(self.unless_cancelled(keeper.backups.acquire()).await?)
+            }
             Restore { .. } | SaveSnapshot { .. } => {
                 Some(self.unless_cancelled(keeper.saves.acquire()).await?)
             }
@@ -125,6 +133,7 @@ impl RunningStep {
             BackUp {
                 volume, number, id, ..
             } => self.back_up(volume, *number, id, &blame),
+            VolumeStep::ReadBack { volume, id, .. } => self.read_back(volume, id, &blame),
             DropRestoring(name, number) => each(&[name], |name| {
                 store.give_up_source(name, || store.saved(name).discard_restore(*number))
             }),
@@ -225,13 +234,15 @@ impl RunningStep {
             | Restore { .. }
             | SaveSnapshot { .. }
             | BackUp { .. }
+            | ReadBack { .. }
+            | Verify { .. }
             | DropRestoring(..)
             | RemoveSaved { .. } => Ok(StepSuccess::default()),
         }
     }
 
     /// Adds a line to the log and an event of the host.
-    fn note(&self, volume: &str, action: &str, words: &str, (key, value): (&str, String)) {
+    pub(super) fn note(&self, volume: &str, action: &str, words: &str, (key, value): (&str, String)) {
         tracing::info!(volume, "{words} ({key} {value})");
         let attributes = BTreeMap::from([
             ("driver".into(), model::spec::LOCAL_DRIVER.into()),
@@ -459,16 +470,27 @@ impl RunningStep {
             .map(|secret| secret.spec.data.as_slice()))
     }
 
+    fn backup_secret(&self, name: &str) -> StepResult<&[u8]> {
+        let missing = "the secret in backup.secret does not exist: create it with `rswarm secret create`";
+        self.secret(name)
+            .map_err(lasting)?
+            .ok_or_else(|| lasting(missing))
+    }
+
+    fn read_back(&self, name: &str, id: &str, blame: Blame) -> StepResult {
+        self.begin("reading the backup");
+        let volume = &self.view.member(name).map_err(lasting)?.0.volume;
+        let secret = self.backup_secret(name).map_err(blame)?;
+        let read =
+            (self.store().saved(name)).read_back(volume, secret, id, &|done, total| self.count(done, total));
+        read.map(|()| StepSuccess::default()).map_err(lasting)
+    }
+
     fn back_up(&self, name: &str, number: u64, id: &str, blame: Blame) -> StepResult {
         self.begin("backing up");
         let (duty, _) = self.view.member(name).map_err(lasting)?;
         let saved = self.store().saved(name);
-        let missing = || {
-            blame(lasting(
-                "the secret in backup.secret does not exist: create it with `rswarm secret create`",
-            ))
-        };
-        let secret = self.secret(name).map_err(lasting)?.ok_or_else(missing)?;
+        let secret = self.backup_secret(name).map_err(blame)?;
         let mirror = Replica::open(&self.store().lent_folder(name, number));
         let mut mirror = mirror.map_err(copy_failure).map_err(blame)?;
         let whole = mirror

@@ -152,8 +152,16 @@ impl Volumes {
         // A crash may have come after the files got another name.
         let files = self.folder_of(name).join(COPY_FILES);
         let is_there = files.try_exists().map_err(failed("read", &files))?;
+        // Without a time of birth, the first check comes at once.
+        let born = fs::metadata(self.copy_folder(name)).and_then(|folder| folder.created());
+        let born = born
+            .ok()
+            .and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+        let born = born.and_then(|since| self.clock.of_wall(u64::try_from(since.as_millis()).ok()?));
         Ok(LocalCopy {
             has_files: true,
+            proven_at: status.proven_at_ms.and_then(|at| self.clock.of_wall(at)),
+            made_at: Some(born.unwrap_or_default()),
             whole: status.whole.filter(|_| is_there).map(contents_of),
             staged: status
                 .staged

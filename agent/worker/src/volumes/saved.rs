@@ -433,6 +433,25 @@ impl SavedFolders {
         })
     }
 
+    /// Reads and checks all data of the backup `id`, and stores none.
+    pub(crate) fn read_back(
+        &self,
+        volume: &Volume,
+        secret: &[u8],
+        id: &str,
+        watcher: Watcher<'_>,
+    ) -> Result<(), String> {
+        self.attempt("read a backup of", || {
+            let spec =
+                (volume.upkeep.protection.backup.as_ref()).ok_or("it has no backup settings any more")?;
+            VolumeRepository::new(spec, &self.volume, secret)?.read_back(
+                id,
+                volume.meta.created_at.0,
+                watcher,
+            )
+        })
+    }
+
     /// Removes the backups that the rules of the volume do not keep. `id` is the one that was just made.
     pub(crate) fn thin_out(
         &self,

@@ -27,6 +27,7 @@ pub(crate) fn print(all: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> 
             "Services": v.services.join(","), "Copies": v.copies.join(","),
             "Size": volumes::limit(v), "Used": volumes::used(v), "Usage": volumes::usage(v),
             "Standby": volumes::standbys(v), "Pause": volumes::pause(v), "Backup": volumes::backup(v), "Work": volumes::work(v),
+            "Proven": volumes::proven(v),
         })
     };
     let rows: Vec<Value> = all.iter().map(row).collect();
@@ -38,13 +39,15 @@ pub(crate) fn print(all: &[ClusterVolume], args: &ListArgs) -> Result<(), Fail> 
         ("STANDBY", "Standby"),
         ("PAUSE", "Pause"),
         ("BACKUP", "Backup"),
+        ("PROVEN", "Proven"),
         ("STATE", "State"),
         ("WORK", "Work"),
         ("SERVICES", "Services"),
         ("FILES ON OTHER NODES", "Copies"),
     ];
     columns.retain(|(_, field)| {
-        !["Standby", "Pause", "Backup", "Work"].contains(field) || rows.iter().any(|row| row[field] != "")
+        !["Standby", "Pause", "Backup", "Proven", "Work"].contains(field)
+            || rows.iter().any(|row| row[field] != "")
     });
     render::list(&rows, &columns, args)?;
     if all
@@ -72,7 +75,10 @@ fn described(v: &ClusterVolume) -> Value {
     let time = |ms: u64| (ms > 0).then(|| Timestamp(ms).rfc3339());
     let ms = |ns: u64| ns.div_ceil(1_000_000);
     let copies = details.copies.iter().map(|copy| {
-        json!({"Node": copy.node, "NodeID": copy.node_id, "Standby": copy.is_standby, "LagMs": copy.lag_ms, "Until": time(copy.until_ms)})
+        json!({
+            "Node": copy.node, "NodeID": copy.node_id, "Standby": copy.is_standby, "LagMs": copy.lag_ms, "Until": time(copy.until_ms),
+            "ProvenAt": time(copy.proven_at_ms), "DamagedAt": time(copy.damaged_at_ms),
+        })
     });
     let handover = details.handover.as_ref().map(|handover| {
         let phase = match handover.phase() {
@@ -90,6 +96,7 @@ fn described(v: &ClusterVolume) -> Value {
             "Bytes": end.bytes, "TimeMs": ms(end.time_ns),
         })
     });
+    let proof = json!({"ProvenAt": time(details.last_read_back_ms), "Next": time(details.next_read_back_ms), "Error": details.read_back_error});
     json!({
         "Name": v.name, "Scope": v.scope, "Home": v.home, "HomeID": v.home_id, "State": v.state, "Blocked": v.is_blocked,
         "Services": v.services, "FilesOnOtherNodes": v.copies, "Epoch": details.epoch, "Taken": details.is_taken,
@@ -98,7 +105,7 @@ fn described(v: &ClusterVolume) -> Value {
         "LastBackup": time(details.last_backup_ms), "NextBackup": time(details.next_backup_ms), "BackupError": details.backup_error,
         "Diverged": details.diverged, "Problems": details.problems, "Work": volumes::work(v), "Handover": handover, "Progress": progress,
         "Outcomes": Vec::from_iter(outcomes), "Owner": v.owner, "BackupsOff": details.are_backups_off,
-        "Removals": Vec::from_iter(v.removals.iter().map(volumes::pending_removal)),
+        "Removals": Vec::from_iter(v.removals.iter().map(volumes::pending_removal)), "BackupVerification": proof,
     })
 }
 

@@ -1,13 +1,15 @@
-//! The commands for the copies of a volume: `move`, `snapshot`, `backup`, `history`, `restore`, `promote` and `update`.
+//! The commands for the copies of a volume: `move`, `snapshot`, `backup`, `verify`, `history`, `restore`, `promote` and `update`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::time;
 use client::volumes::{saved_kind, size, span};
+use model::object::LATEST;
 use proto::control::{
     BackUpVolumeRequest, ClusterVolume, MoveVolumeRequest, PromoteVolumeRequest, RemoveSnapshotRequest,
-    RestoreVolumeRequest, SnapshotVolumeRequest, UpdateVolumeRequest, VolumeHistoryRequest,
+    RestoreVolumeRequest, SnapshotVolumeRequest, UpdateVolumeRequest, VerifyVolumeRequest,
+    VolumeHistoryRequest,
 };
 use proto::types::{SavedContents, SavedKind};
 use serde_json::{Value, json};
@@ -69,6 +71,25 @@ so it does not survive the loss of the node: use backups for that.")]
         /// Volume to back up
         volume: String,
     },
+    /// Check every byte of the standbys of a volume, or of a backup
+    #[command(after_help = "\
+A damaged standby is reported, mended from the home and checked again. The exit code is 1 if it stays damaged. A backup is read on \
+the home, and needs no disk space. The settings standby.verify and backup.verify do the same on a schedule.")]
+    Verify {
+        /// Read a backup back, and leave the standbys alone
+        #[arg(long)]
+        backup: bool,
+        /// End the verifications of the volume that are in progress
+        #[arg(long, conflicts_with = "backup")]
+        cancel: bool,
+        #[command(flatten)]
+        wait: WaitArgs,
+        /// Volume to verify
+        volume: String,
+        /// ID of the backup in `rswarm volume history` [default: the newest backup]
+        #[arg(requires = "backup")]
+        id: Option<String>,
+    },
     /// List the snapshots, backups and diverged copies of a volume, oldest first
     #[command(after_help = "Keys of --filter: kind (snapshot, backup or diverged)")]
     History {
@@ -97,8 +118,8 @@ it keeps its files as a diverged copy.")]
     },
     /// Change the standbys and backups of a volume whose services do not set them, or its owner
     #[command(after_help = "\
-Keys: max_pause, standby.copies, standby.interval, standby.failover, standby.max_loss, backup.to, backup.secret, backup.schedule, \
-backup.timezone, and backup.keep.last, .hourly, .daily, .weekly, .monthly and .yearly. They are the keys of a volume in a stack file.
+Keys: max_pause, standby.copies, standby.interval, standby.failover, standby.max_loss, standby.verify, backup.to, backup.secret, \
+backup.schedule, backup.verify, backup.timezone, and backup.keep.last, .hourly, .daily, .weekly, .monthly and .yearly. They are the keys of a volume in a stack file.
 
 An empty value unsets a key. standby= and backup= unset all keys below them.")]
     Update {
@@ -315,6 +336,33 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             };
             follow(client, &work, wait, |done| id_or(quiet, done, sentence(done))).await
         }
+        CopyCommand::Verify {
+            backup,
+            cancel,
+            wait,
+            volume,
+            id,
+        } => {
+            let id = id.filter(|id| !id.is_empty()).unwrap_or_else(|| LATEST.into());
+            let request = VerifyVolumeRequest {
+                name: volume.clone(),
+                backup: if backup { id } else { String::new() },
+                cancel,
+            };
+            let work = calls.verify_volume(request).await?.into_inner();
+            if cancel {
+                render::line(format!("Cancelled the verification of {volume}."));
+                return Ok(0);
+            }
+            follow(client, &work, wait, |done| match backup {
+                true => format!(
+                    "Verified backup {} of {volume}: all its data can be read.",
+                    work.id
+                ),
+                false => verified(done),
+            })
+            .await
+        }
         CopyCommand::History { place, list, volume } => history(client, volume, place, &list).await,
         CopyCommand::Restore(args) if args.lost => restore_lost(client, &args).await,
         CopyCommand::Restore(args) => {
@@ -371,6 +419,24 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             Ok(0)
         }
     }
+}
+
+/// A line for each standby of each volume.
+fn verified(done: &Done) -> String {
+    let mut lines = Vec::new();
+    for volume in &done.volumes {
+        let copies = volume.details.iter().flat_map(|details| &details.copies);
+        for copy in copies.filter(|copy| copy.is_standby) {
+            let (name, node) = (&volume.name, &copy.node);
+            lines.push(match copy.damaged_at_ms >= done.outcome.number {
+                true => format!(
+                    "The standby of {name} on {node} was damaged, and is mended from the home: check the disk of {node}."
+                ),
+                false => format!("Verified the standby of {name} on {node}: every byte is right."),
+            });
+        }
+    }
+    lines.join("\n")
 }
 
 fn restored(done: &Done, id: &str, node: &str) -> String {

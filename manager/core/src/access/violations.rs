@@ -224,6 +224,7 @@ impl<'a> Inspection<'a> {
             to,
             secret,
             schedule: _,
+            verify: _,
             timezone: _,
             keep: _,
         } = backup;

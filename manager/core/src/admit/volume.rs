@@ -33,6 +33,16 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
             );
             level::require(state, Level::COPIES, &what, "make no copy")?;
         }
+        if mount
+            .protection()
+            .is_some_and(|protection| protection.sets_verify())
+        {
+            let what = format!(
+                "service {}: volume {volume}: standby.verify or backup.verify",
+                spec.name
+            );
+            level::require(state, Level::VERIFY, &what, "make no copy")?;
+        }
         if labels.contains_key(VOLUME_SIZE_LABEL) {
             require("a size", "ignore it")?;
         }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use model::object::LATEST;
 use model::object::{Key, Secret};
 use model::spec::{BackupSpec, VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
@@ -16,8 +17,6 @@ use crate::state::{Kind, State};
 use crate::upkeep::{Group, VolumeReports};
 use crate::volumes::host_name;
 
-/// The ID that means the newest backup.
-pub const LATEST: &str = "latest";
 /// Maximum number of nodes that are asked for the history of one volume. A volume with standbys and former homes has about ten.
 const NODES_MAX: usize = 32;
 /// Minimum length of the start of restic's ID, so that a typing error selects no backup.

@@ -14,7 +14,7 @@ use crate::state::{State, volume_id};
 use crate::upkeep::{Group, VolumeReports};
 use crate::volumes::host_name;
 
-/// Maximum number of keys in one `volume update`. A volume has 15 settings.
+/// Maximum number of keys in one `volume update`. A volume has 17 settings.
 const SETTINGS_MAX: usize = 32;
 
 /// The work that a request has begun. It ends with an outcome of the same number.
@@ -280,6 +280,60 @@ pub fn cancel_backups(state: &State, reports: &VolumeReports, name: &str, now: T
     Ok(begun(group, name, work(order.number, order.id, home)))
 }
 
+/// Orders the standbys of a group to check all their bytes. With the ID of a `backup`, the home reads that backup of this volume back.
+///
+/// # Errors
+/// [`Refusal`] if the volume has no such copies, if the secret is missing, or if a node cannot take the order.
+pub fn verify_volume(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    backup: &str,
+    now: Timestamp,
+) -> WorkDecision {
+    let mut group = group(state, reports, name, "a verification", now)?;
+    let what = format!("volume {name}: a verification");
+    level::require(state, Level::VERIFY, &what, "not do it")?;
+    if backup.is_empty() {
+        let number = group.order_verification(name).map_err(not_now)?;
+        return Ok(begun(group, name, work(number, String::new(), None)));
+    }
+    check_name("backup", backup).map_err(|error| Refusal::invalid(format!("volume {name}: {error}")))?;
+    let place = (state.volume(name)).and_then(|volume| volume.upkeep.protection.backup.as_ref());
+    let place = place.ok_or_else(|| {
+        not_now(format!(
+            "volume {name} has no place for backups: leave out --backup to verify its standbys"
+        ))
+    })?;
+    volume_settings::check_secret(state, name, place)?;
+    let number = group.order_read_back(name, backup).map_err(not_now)?;
+    let ordered = BegunWork {
+        volumes: vec![name.to_owned()],
+        ..work(number, backup.to_owned(), group.home())
+    };
+    Ok(begun(group, name, ordered))
+}
+
+/// Ends the verifications of the standbys and backups of a group that users or `backup.verify` have ordered.
+///
+/// # Errors
+/// [`Refusal`] if there is none.
+pub fn cancel_verifications(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    now: Timestamp,
+) -> WorkDecision {
+    let mut group = group(state, reports, name, "a verification", now)?;
+    let kinds = [WorkKind::Verification, WorkKind::ReadBack];
+    let order = group.fail_orders(&kinds, "an operator has cancelled it").ok_or_else(|| {
+        not_now(format!(
+            "volume {name} has no verification in progress: `rswarm volume inspect --cluster {name}` lists the finished ones"
+        ))
+    })?;
+    Ok(begun(group, name, work(order.number, String::new(), None)))
+}
+
 /// Orders the removal of a snapshot or a diverged copy from all volumes of a group. `node` chooses among the nodes that have the ID; it
 /// may be empty if there is only one.
 ///
@@ -374,6 +428,10 @@ pub fn update_volume(
         .unwrap_or_default();
     let (protection, unset) = changed(&old, changes);
     let protection = protection.map_err(|why| Refusal::invalid(format!("volume {name}: {why}")))?;
+    if protection.sets_verify() {
+        let what = format!("volume {name}: standby.verify or backup.verify");
+        level::require(state, Level::VERIFY, &what, "lose the setting")?;
+    }
     group.set_protection(name, protection.clone()).map_err(not_now)?;
     if let Some(backup) = protection
         .backup

@@ -200,6 +200,8 @@ fn of_volume(volume: &Volume) -> Settings {
         let kind = match order.kind {
             WorkKind::Backup => "backup",
             WorkKind::Removal => "removal of",
+            WorkKind::Verification => "verification of",
+            WorkKind::ReadBack => "verification of backup",
             WorkKind::Snapshot
             | WorkKind::Move
             | WorkKind::Drain

@@ -34,6 +34,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("PromoteVolume", "volume promote"),
     ("SnapshotVolume", "volume snapshot"),
     ("BackUpVolume", "volume backup"),
+    ("VerifyVolume", "volume verify"),
     ("RestoreVolume", "volume restore"),
     ("RemoveSnapshot", "volume snapshot --rm"),
     ("UpdateVolume", "volume update"),
@@ -163,6 +164,9 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
         }
         ("BackUpVolume", [Some(Object::Volume(old)), Some(Object::Volume(new))]) => {
             (new.upkeep.orders.len() < old.upkeep.orders.len()).then_some("volume backup --cancel")
+        }
+        ("VerifyVolume", [Some(Object::Volume(old)), Some(Object::Volume(new))]) => {
+            (new.upkeep.orders.len() < old.upkeep.orders.len()).then_some("volume verify --cancel")
         }
         ("SteerRollout", [Some(Object::Service(old)), Some(Object::Service(new))]) => {
             let (was, is) = (old.update.as_ref()?, new.update.as_ref()?);

@@ -45,6 +45,12 @@ pub struct VolumeDetails {
     pub next_backup: Option<Timestamp>,
     /// Why the last backup failed; empty: it did not.
     pub backup_error: String,
+    /// When the newest backup was last read back without a fault.
+    pub last_read_back: Option<Timestamp>,
+    /// When the newest backup is read back next.
+    pub next_read_back: Option<Timestamp>,
+    /// Why the last attempt to read it back failed; empty: it did not.
+    pub read_back_error: String,
     /// The move or restore in progress.
     pub handover: Option<Handover>,
     /// Work that nodes have not finished yet, oldest first.
@@ -76,6 +82,10 @@ pub struct VolumeCopy {
     pub lag: Option<Duration>,
     /// When a copy that is no standby is deleted.
     pub until: Option<Timestamp>,
+    /// When all bytes of the copy were last found right.
+    pub proven_at: Option<Timestamp>,
+    /// When a check last found damage in the copy.
+    pub damaged_at: Option<Timestamp>,
 }
 
 /// Describes the volumes with these names, or without names all of them. Unknown names are left out. A volume with the scope `node`
@@ -237,6 +247,8 @@ impl Group<'_> {
                 .filter(|_| !self.is_away(node))
                 .map(|copy| copy.loss),
             until,
+            proven_at: self.report(node, volume).and_then(|report| report.proven_at),
+            damaged_at: self.report(node, volume).and_then(|report| report.damaged_at),
         };
         let standbys = upkeep.standbys.iter().map(|node| copy(*node, None));
         let leftovers = upkeep
@@ -248,6 +260,7 @@ impl Group<'_> {
             .iter()
             .rfind(|outcome| outcome.kind == WorkKind::Backup);
         let last_backup = last_backup.filter(|_| upkeep.protection.backup.is_some());
+        let is_verification = |order: &VolumeOrder| order.kind == WorkKind::Verification;
         let workers = upkeep
             .handover
             .iter()
@@ -258,7 +271,7 @@ impl Group<'_> {
             .chain(
                 upkeep
                     .other_nodes()
-                    .filter(|_| upkeep.handover.is_none() && upkeep.orders.is_empty()),
+                    .filter(|_| upkeep.handover.is_none() && upkeep.orders.iter().all(is_verification)),
             );
         let mut workers = workers.filter(|node| !self.is_away(*node));
         let diverged = self
@@ -286,6 +299,9 @@ impl Group<'_> {
             has_backups: upkeep.protection.backup.is_some(),
             last_backup: upkeep.last_backup,
             next_backup: upkeep.next_backup,
+            last_read_back: upkeep.last_read_back,
+            next_read_back: upkeep.next_read_back,
+            read_back_error: upkeep.read_back_error.clone(),
             backup_error: last_backup
                 .map(|outcome| outcome.error.clone())
                 .unwrap_or_default(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::object::{Key, Kind, NodeState, Object, Secret, Service, SlotKey, Task, Volume, WorkKind};
+use model::object::{Key, Kind, NodeState, Object, Secret, Service, SlotKey, Task, Volume};
 use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
 
@@ -92,8 +92,7 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
 /// The secret of the repository that a node must read or write now.
 fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a Arc<Secret>> {
     let upkeep = &volume.upkeep;
-    let writes =
-        volume.home == Some(node) && upkeep.orders.iter().any(|order| order.kind == WorkKind::Backup);
+    let writes = volume.home == Some(node) && upkeep.orders.iter().any(|order| order.kind.uses_repository());
     let restore = upkeep
         .handover
         .as_ref()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::cron;
 use model::object::{
-    Cluster, HandoverPhase, ORDERS_MAX, RestoreSource, Volume, VolumeOrder, WorkKind, WorkOutcome,
+    Cluster, HandoverPhase, LATEST, ORDERS_MAX, RestoreSource, Volume, VolumeOrder, WorkKind, WorkOutcome,
 };
 use model::spec::BackupSpec;
 use model::volume_duty::WorkResult;
@@ -20,7 +20,7 @@ pub(super) const RETRY_FIRST: Duration = Duration::from_secs(120);
 pub(super) const RETRIES_MAX: usize = 4;
 /// Time by which the calendar must go back before a schedule follows it. The clocks of two leaders differ by less, so a change of the
 /// leader repeats no backup.
-const SET_BACK_MIN: Duration = Duration::from_secs(300);
+pub(super) const SET_BACK_MIN: Duration = Duration::from_secs(300);
 
 fn is_part_of(order: &VolumeOrder, volume: &Volume) -> bool {
     volume.upkeep.orders.contains(order)
@@ -65,11 +65,17 @@ fn close(
             .next_backup
             .map(|at| at.min(offset.calendar(outcome.at) + RETRY_FIRST * (1 << failures)));
     }
+    if order.kind == WorkKind::ReadBack && order.id == LATEST {
+        upkeep.read_back_error.clone_from(&outcome.error);
+        if outcome.error.is_empty() {
+            upkeep.last_read_back = Some(outcome.at);
+        }
+    }
     upkeep.record(outcome.clone());
 }
 
 impl Group<'_> {
-    fn orders(&self) -> Vec<VolumeOrder> {
+    pub(super) fn orders(&self) -> Vec<VolumeOrder> {
         let all = self.volumes.iter().flat_map(|v| &v.upkeep.orders);
         let by_number: BTreeMap<_, _> = all.map(|order| ((order.number, &order.id), order)).collect();
         by_number.into_values().cloned().collect()
@@ -99,6 +105,10 @@ impl Group<'_> {
         }
         if kind == WorkKind::Backup && self.state.is_drill() {
             return Some(format!("volume {name}: {}", Cluster::DRILL_ADVICE));
+        }
+        // A standby is worth a check most of all when the home is lost.
+        if kind == WorkKind::Verification {
+            return None;
         }
         let Some(node) = node.or(self.home()) else {
             return Some(format!(
@@ -138,7 +148,7 @@ impl Group<'_> {
         let (name, orders) = (self.name(), self.orders());
         if orders.len() >= ORDERS_MAX {
             return Err(format!(
-                "volume {name} has {ORDERS_MAX} snapshots, backups and removals to do: wait until one has ended"
+                "volume {name} has {ORDERS_MAX} snapshots, backups, verifications and removals to do: wait until one has ended"
             ));
         }
         if orders.iter().any(|order| order.id == id) {
@@ -167,8 +177,13 @@ impl Group<'_> {
             error: format!("{error:.1000}"),
             ..self.outcome(order.number, order.kind, order.node.or(self.home()))
         };
+        self.end_order(order, &outcome);
+    }
+
+    /// Ends an order that has saved no contents.
+    pub(super) fn end_order(&mut self, order: &VolumeOrder, outcome: &WorkOutcome) {
         let offset = self.state.calendar_offset();
-        self.edit(|v| close(v, order, &outcome, outcome.at, offset));
+        self.edit(|v| close(v, order, outcome, outcome.at, offset));
     }
 
     /// Ends all backups, and returns the oldest. The next one comes at its time in the schedule.
@@ -178,7 +193,7 @@ impl Group<'_> {
     pub(crate) fn cancel_backups(&mut self) -> Result<VolumeOrder, String> {
         let due = BTreeMap::from_iter(self.volumes.iter().map(|v| (v.id, v.upkeep.next_backup)));
         let name = self.name().to_owned();
-        let oldest = self.fail_backups("an operator has cancelled it").ok_or_else(|| {
+        let oldest = self.fail_orders(&[WorkKind::Backup], "an operator has cancelled it").ok_or_else(|| {
             format!("volume {name} has no backup in progress: `rswarm volume history {name}` lists the finished ones")
         })?;
         self.edit(|v| v.upkeep.next_backup = due[&v.id]);
@@ -203,12 +218,12 @@ impl Group<'_> {
         });
     }
 
-    /// Ends all backups with an error, and returns the oldest.
-    pub(super) fn fail_backups(&mut self, error: &str) -> Option<VolumeOrder> {
-        let mut backups = self.orders();
-        backups.retain(|order| order.kind == WorkKind::Backup);
-        backups.iter().for_each(|order| self.fail_order(order, error));
-        backups.into_iter().next()
+    /// Ends all orders of these kinds with an error, and returns the oldest.
+    pub(crate) fn fail_orders(&mut self, kinds: &[WorkKind], error: &str) -> Option<VolumeOrder> {
+        let mut orders = self.orders();
+        orders.retain(|order| kinds.contains(&order.kind));
+        orders.iter().for_each(|order| self.fail_order(order, error));
+        orders.into_iter().next()
     }
 
     /// Ends the orders that the home has not finished.
@@ -221,6 +236,9 @@ impl Group<'_> {
     /// Ends the orders that have a result for all volumes, have failed for one, or cannot be done.
     pub(super) fn end_orders(&mut self) {
         for order in self.orders() {
+            if order.kind == WorkKind::Verification {
+                continue;
+            }
             let node = order.node.or(self.home());
             let result = |v: &Volume| {
                 self.report(node?, v)?

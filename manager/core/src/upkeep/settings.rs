@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::cron;
-use model::object::{Availability, NodeState, Volume};
+use model::object::{Availability, NodeState, Volume, WorkKind};
 use model::spec::{BackupSpec, Failover, Mount, OnDisconnect, Protection, StandbySpec, VolumeScope};
 
 use super::group::Group;
@@ -23,6 +23,11 @@ fn strictest<'a>(all: impl Iterator<Item = &'a Protection> + Clone) -> SharedSet
         copies: a.copies.max(b.copies),
         interval: a.interval.min(b.interval),
         max_loss: a.max_loss.min(b.max_loss),
+        verify: if b.verify_period() < a.verify_period() {
+            b.verify
+        } else {
+            a.verify
+        },
         failover: if a.failover == b.failover {
             a.failover
         } else {
@@ -41,7 +46,12 @@ fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timesta
         volume.upkeep.next_backup =
             times.and_then(|times| cron::next_run(&times.cron, &times.timezone, calendar).ok());
     }
+    if new.map(|b| (&b.verify, &b.timezone)) != old.as_ref().map(|b| (&b.verify, &b.timezone)) {
+        volume.upkeep.next_read_back = new.and_then(|backup| backup.next_read_back(calendar));
+    }
     if new.map(|b| &b.to) != old.as_ref().map(|b| &b.to) {
+        volume.upkeep.last_read_back = None;
+        volume.upkeep.read_back_error.clear();
         let restored_from = std::mem::take(&mut volume.upkeep.restored_from);
         if new.is_none_or(|new| new.repository(&volume.name) != restored_from) {
             volume.upkeep.last_backup = None;
@@ -126,7 +136,10 @@ impl<'a> Group<'a> {
         let (had_any, old_places) = (has_any(self), places(self));
         self.edit(change);
         if places(self) != old_places {
-            self.fail_backups("the place for backups was changed or removed meanwhile");
+            self.fail_orders(
+                &[WorkKind::Backup, WorkKind::ReadBack],
+                "the place for backups was changed or removed meanwhile",
+            );
         }
         if had_any && !has_any(self) {
             self.take_number();

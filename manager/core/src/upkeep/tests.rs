@@ -5,6 +5,7 @@ mod handovers;
 mod losses;
 mod protection;
 mod removals;
+mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -163,10 +164,13 @@ impl Hosts {
         let at_home = volume.home.filter(|home| !self.silent.contains(&home.0));
         let at_home = at_home.and_then(|home| self.reports.get(home, &volume.name));
         let at_home = at_home.filter(|home| home.folder == FolderState::Claimed);
-        let mine = upkeep
-            .orders
-            .iter()
-            .filter(|order| order.node.or(volume.home) == Some(node));
+        let mine =
+            upkeep.orders.iter().filter(
+                |order| match order.kind == model::object::WorkKind::Verification {
+                    true => upkeep.standbys.contains(&node),
+                    false => order.node.or(volume.home) == Some(node),
+                },
+            );
         let result = |number| WorkResult {
             number,
             moment: Some(moment),

@@ -118,6 +118,10 @@ fn weaker_settings(old: &Protection, new: &Protection) -> Vec<String> {
             !old.schedule.is_empty() && new.schedule.is_empty(),
             "its backups have no schedule any more",
         );
+        say(
+            !old.verify.is_empty() && new.verify.is_empty(),
+            "its backups are read back only on request",
+        );
         // Without any rule, all backups stay.
         let (was, is) = (old.keep.counts(), new.keep.counts());
         let is_lower = was == [0; 6] || was.iter().zip(is).any(|(was, is)| is < *was);
@@ -141,6 +145,13 @@ fn weaker_settings(old: &Protection, new: &Protection) -> Vec<String> {
         say(
             is.max_loss > was.max_loss,
             &format!("its standbys may lack {} of writes", format_duration(is.max_loss)),
+        );
+        say(
+            is.verify_period() > was.verify_period(),
+            &format!(
+                "its standbys are verified only every {}",
+                format_duration(is.verify_period())
+            ),
         );
         say(
             old.fails_over() && !new.fails_over(),

@@ -23,7 +23,7 @@ fn number(value: u64) -> f64 {
 }
 
 #[rustfmt::skip]
-fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 10] {
+fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 12] {
     let standby = |value: u64| (details.copies_wanted > 0).then(|| number(value));
     let backup = |value: Option<f64>| value.filter(|_| details.has_backups);
     let time = |at: Option<Timestamp>| backup(at.map(|at| number(at.0 / 1000)));
@@ -40,6 +40,18 @@ fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 10] {
         ("next_backup_timestamp_seconds", "Time when the next backup is due, in seconds since 1970", time(details.next_backup)),
         ("backup_age_seconds", "Age of the contents in the last backup", backup(details.last_backup.map(|at| now.since(at).as_secs_f64()))),
         ("backup_failed", "Whether the last backup has failed", backup(Some((!details.backup_error.is_empty()).into()))),
+        ("backup_proven_timestamp_seconds", "Time when the newest backup was last read back without a fault, in seconds since 1970", time(details.last_read_back)),
+        ("backup_verify_failed", "Whether the last attempt to read the newest backup back has failed", backup(Some((!details.read_back_error.is_empty()).into()))),
+    ]
+}
+
+#[rustfmt::skip]
+fn of_standby(copy: &upkeep::VolumeCopy) -> [VolumeMetric; 3] {
+    let time = |at: Option<Timestamp>| at.map(|at| number(at.0 / 1000));
+    [
+        ("standby_lag_seconds", "Time of writes that a standby lacks at most", copy.lag.map(|lag| lag.as_secs_f64())),
+        ("standby_proven_timestamp_seconds", "Time when all bytes of a standby were last found right, in seconds since 1970", time(copy.proven_at)),
+        ("standby_damaged_timestamp_seconds", "Time when a check last found damage in a standby, in seconds since 1970", time(copy.damaged_at)),
     ]
 }
 
@@ -78,16 +90,11 @@ pub(super) fn add(registry: &mut Registry, state: &State, reports: &VolumeReport
             .into_iter()
             .for_each(|metric| set(&labels, metric));
         for copy in details.copies.into_iter().filter(|copy| copy.is_standby) {
+            let metrics = of_standby(&copy);
             let labels = [&labels[..], &[("node", copy.host)]].concat();
-            let lag = copy.lag.map(|lag| lag.as_secs_f64());
-            set(
-                &labels,
-                (
-                    "standby_lag_seconds",
-                    "Time of writes that a standby lacks at most",
-                    lag,
-                ),
-            );
+            for metric in metrics {
+                set(&labels, metric);
+            }
         }
     }
     for ((name, help), family) in families {

@@ -65,6 +65,8 @@ fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::Volu
             .lag
             .map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
         until_ms: millis(copy.until),
+        proven_at_ms: millis(copy.proven_at),
+        damaged_at_ms: millis(copy.damaged_at),
     };
     let (orders, outcomes) = (details.orders.iter(), details.outcomes.iter());
     wire::VolumeDetails {
@@ -87,6 +89,9 @@ fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::Volu
         last_backup_ms: millis(details.last_backup),
         next_backup_ms: millis(details.next_backup),
         backup_error: details.backup_error,
+        last_read_back_ms: millis(details.last_read_back),
+        next_read_back_ms: millis(details.next_read_back),
+        read_back_error: details.read_back_error,
         handover: details.handover.as_ref().map(|h| types::Handover {
             target: host(Some(h.target)),
             ..h.into()

@@ -354,6 +354,21 @@ impl Volumes for VolumesRpc {
         self.begin(call, needs, &[WorkKind::Backup], decide).await
     }
 
+    async fn verify_volume(
+        &self,
+        request: Request<wire::VerifyVolumeRequest>,
+    ) -> RpcResult<wire::VolumeWork> {
+        let (call, wire::VerifyVolumeRequest { name, backup, cancel }) =
+            self.call(request, |r| vec![&r.name]).await?;
+        let needs = (Role::Operate, name.clone());
+        let decide = move |state: &State, reports: &VolumeReports, now| match cancel {
+            true => admit::cancel_verifications(state, reports, &name, now),
+            false => admit::verify_volume(state, reports, &name, &backup, now),
+        };
+        self.begin(call, needs, &[WorkKind::Verification, WorkKind::ReadBack], decide)
+            .await
+    }
+
     async fn restore_volume(
         &self,
         request: Request<wire::RestoreVolumeRequest>,

@@ -188,6 +188,7 @@ fn of_volumes(aim: &Aim) -> Vec<Row> {
         failing("PromoteVolume", In(Deploy), m!(c::PromoteVolumeRequest { name: name }), InvalidArgument),
         failing("SnapshotVolume", In(Operate), m!(c::SnapshotVolumeRequest { name: name, id: "one" }), InvalidArgument),
         failing("BackUpVolume", In(Operate), m!(c::BackUpVolumeRequest { name: name }), InvalidArgument),
+        failing("VerifyVolume", In(Operate), m!(c::VerifyVolumeRequest { name: name }), InvalidArgument),
         failing("RemoveSnapshot", In(Deploy), m!(c::RemoveSnapshotRequest { name: name, id: "one" }), InvalidArgument),
         failing("UpdateVolume", In(Deploy), m!(c::UpdateVolumeRequest { name: name }), InvalidArgument),
         failing("RestoreVolume", In(Deploy), restore(), InvalidArgument),

@@ -87,6 +87,12 @@ impl<'a> VolumeRepository<'a> {
         ))
     }
 
+    pub(super) fn read_back(&self, id: &str, lineage: u64, watcher: Watch<'_>) -> Result<(), String> {
+        let id = (id != model::object::LATEST).then(|| id.to_owned());
+        self.ask_for_one(RepositoryOperation::ReadBack { id, lineage }, watcher)
+            .map(drop)
+    }
+
     /// Adds the backups to `all`. After an error, it may have added those that can be read.
     pub(super) fn list(&self, all: &mut Vec<SavedContents>) -> Result<(), String> {
         let deadline = Instant::now() + LIST_LIMIT;

@@ -1,0 +1,60 @@
+//! Reads every tree and every blob of a snapshot as a restore would, and writes nothing.
+
+use rustic_core::RusticProgress;
+use rustic_core::repofile::SnapshotFile;
+
+use crate::activity::damaged;
+use crate::contents::{self, FilePiece};
+use crate::open_folder::DEPTH_MAX;
+use crate::repository::OpenRepository;
+use crate::request::StoredBackup;
+use crate::{restore, tags};
+
+/// Number of blobs that are fetched together. The list takes about 1 MiB.
+const BATCH_BLOBS: usize = 10_000;
+
+fn newest(repository: &OpenRepository, lineage: u64) -> Result<SnapshotFile, String> {
+    let (mut all, damaged_count) = repository.snapshots()?;
+    // The damaged one may be the newest.
+    if damaged_count > 0 {
+        return Err(damaged("a snapshot cannot be read"));
+    }
+    let is_own = |snapshot: &SnapshotFile| tags::number(snapshot, tags::LINEAGE) == Some(lineage);
+    if all.iter().any(is_own) {
+        all.retain(is_own);
+    }
+    (all.pop()).ok_or_else(|| "the repository has no backup: make one with `rswarm volume backup`".into())
+}
+
+pub(crate) fn read_back(
+    repository: &OpenRepository,
+    id: Option<&str>,
+    lineage: u64,
+) -> Result<StoredBackup, String> {
+    let snapshot = match id {
+        Some(id) => restore::find(repository, id)?,
+        None => newest(repository, lineage)?,
+    };
+    let (backup, activity) = (tags::describe(&snapshot), &repository.activity);
+    activity.set_length(backup.bytes);
+    let rustic = activity.judge(repository.rustic(false)?.to_indexed())?;
+    let (mut trees, mut pieces) = (vec![(snapshot.tree, 0)], Vec::new());
+    while let Some((tree, depth)) = trees.pop() {
+        for node in activity.judge(rustic.get_tree(&tree))?.nodes {
+            if node.is_dir() {
+                // The folders above the volume count too, so the bound is wider than that of a restore.
+                let below = node.subtree.filter(|_| depth <= 2 * DEPTH_MAX);
+                let below = below.ok_or_else(|| damaged("a folder has no tree, or is nested too deeply"))?;
+                trees.push((below, depth + 1));
+            }
+            for blob in node.content.iter().flatten() {
+                pieces.push(FilePiece::of(repository, &rustic, blob)?.0);
+                if pieces.len() >= BATCH_BLOBS {
+                    contents::fill(repository, std::mem::take(&mut pieces))?;
+                }
+            }
+        }
+    }
+    contents::fill(repository, pieces)?;
+    Ok(backup)
+}

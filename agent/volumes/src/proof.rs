@@ -1,0 +1,119 @@
+//! Compares all bytes of a replica with its manifest in short parts, between which pulls may change the replica.
+//!
+//! A pull hashes what it writes. So a pass has proven all bytes, although the contents at its end are not those at its beginning.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use rustix::fs::OFlags;
+
+use crate::blocks::{CHUNK, SEGMENT, hash_segment, segment_hash, segment_length, segments_with_data};
+use crate::entry::{Entry, order};
+use crate::error::{Attempt, CopyError, Result, below};
+use crate::progress::CopyProgress;
+use crate::replica::{Replica, now_ms};
+use crate::scan::uncache;
+use crate::state::DAMAGE_MARK;
+use crate::tree::open_file;
+
+/// How far a pass of [`Replica::verify_part`] is. The default is its beginning.
+#[derive(Debug, Default)]
+pub struct ProofCursor {
+    began_ms: Option<u64>,
+    /// The next segment to read, and its file.
+    segment: u64,
+    path: Vec<u8>,
+    done: u64,
+}
+
+impl Replica {
+    /// Goes on with the work of [`Self::verify`] for about `time`, and returns whether the pass has ended. After its end and after
+    /// damage, the cursor is at the beginning again.
+    ///
+    /// # Errors
+    /// Those of [`Self::check`].
+    pub fn verify_part(
+        &mut self,
+        cursor: &mut ProofCursor,
+        time: Duration,
+        progress: &CopyProgress,
+    ) -> Result<bool> {
+        self.status().whole.ok_or(CopyError::NotWhole)?;
+        if cursor.began_ms.is_none() {
+            self.check(progress)?;
+            cursor.began_ms = Some(now_ms());
+        }
+        let compared = self.compare_from(cursor, time, progress);
+        match compared {
+            Ok(true) => {
+                let began_ms = std::mem::take(cursor).began_ms;
+                self.save(None, |state| state.status.proven_at_ms = began_ms)?;
+            }
+            Err(CopyError::Damaged(_)) => {
+                *cursor = ProofCursor::default();
+                // With the mark, the next pull reads all bytes, and fetches those that differ.
+                File::create(self.folder.join(DAMAGE_MARK)).at(
+                    "create",
+                    &self.folder,
+                    DAMAGE_MARK.as_bytes(),
+                )?;
+            }
+            Ok(false) | Err(_) => {}
+        }
+        compared
+    }
+
+    fn compare_from(
+        &self,
+        cursor: &mut ProofCursor,
+        time: Duration,
+        progress: &CopyProgress,
+    ) -> Result<bool> {
+        let (manifest, tree) = (self.stored_manifest()?, self.tree()?);
+        let mut entries = manifest.entries.read_from(0);
+        progress.begin_step(manifest.totals.used);
+        progress.advance(cursor.done);
+        // The time begins with the first read, so that each part reads something, however long the way to the cursor is.
+        let mut first_read = None;
+        while let Some(entry) = entries.next::<Entry>()? {
+            let (path, position) = (&entry.path, order(&entry.path, &cursor.path));
+            if !entry.is_file() || entry.size == 0 || position.is_lt() {
+                continue;
+            }
+            let damaged =
+                || CopyError::Damaged(format!("{:?} differs from its manifest", below(&tree.path, path)));
+            let opened = open_file(tree.root.as_fd(), path, OFlags::RDONLY).at("open", &tree.path, path)?;
+            let (file, _) = opened.ok_or_else(damaged)?;
+            let stored = segments_with_data(&file, entry.size).at("read", &tree.path, path)?;
+            let segments = BTreeSet::from_iter(entry.segments().map(|(number, _)| number).chain(stored));
+            let first = if position.is_eq() { cursor.segment } else { 0 };
+            // The cache may have the right bytes long after the disk has lost them.
+            uncache(&file, 0, 0);
+            for &segment in segments.range(first..) {
+                progress.check()?;
+                let began = Instant::now();
+                match hash_segment(&file, entry.size, segment) {
+                    Ok(blocks) if segment_hash(&blocks) == entry.hash_of(segment) => {}
+                    Err(error) if error.raw_os_error() != Some(libc::EIO) => {
+                        return Err(error).at("read", &tree.path, path);
+                    }
+                    Ok(_) | Err(_) => return Err(damaged()),
+                }
+                // A check must not push the files of the tasks out of the cache.
+                uncache(&file, segment * SEGMENT, SEGMENT);
+                let length = segment_length(entry.size, segment);
+                cursor.path.clone_from(path);
+                (cursor.segment, cursor.done) = (segment + 1, cursor.done + length as u64);
+                progress.advance(length as u64);
+                // A small file costs the disk a whole request.
+                progress.pace(length.max(CHUNK) as u64, began)?;
+                if first_read.get_or_insert(began).elapsed() >= time {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+}
