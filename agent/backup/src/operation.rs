@@ -40,13 +40,10 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
             let _lock = RepositoryLock::take(&repository, false);
             (vec![restore::restore(&repository, id, into)?], 0)
         }
-        RepositoryOperation::ReadBack { id, lineage } => {
+        RepositoryOperation::ReadBack { id, author } => {
             let repository = existing()?;
             let _lock = RepositoryLock::take(&repository, false);
-            (
-                vec![read_back::read_back(&repository, id.as_deref(), *lineage)?],
-                0,
-            )
+            (vec![read_back::read_back(&repository, id.as_deref(), author)?], 0)
         }
     };
     backups.drain(..backups.len().saturating_sub(LISTED_MAX));

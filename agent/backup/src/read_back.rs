@@ -7,19 +7,19 @@ use crate::activity::damaged;
 use crate::contents::{self, FilePiece};
 use crate::open_folder::DEPTH_MAX;
 use crate::repository::OpenRepository;
-use crate::request::StoredBackup;
+use crate::request::{BackupAuthor, StoredBackup};
 use crate::{restore, tags};
 
 /// Number of blobs that are fetched together. The list takes about 1 MiB.
 const BATCH_BLOBS: usize = 10_000;
 
-fn newest(repository: &OpenRepository, lineage: u64) -> Result<SnapshotFile, String> {
+fn newest(repository: &OpenRepository, author: &BackupAuthor) -> Result<SnapshotFile, String> {
     let (mut all, damaged_count) = repository.snapshots()?;
     // The damaged one may be the newest.
     if damaged_count > 0 {
         return Err(damaged("a snapshot cannot be read"));
     }
-    let is_own = |snapshot: &SnapshotFile| tags::number(snapshot, tags::LINEAGE) == Some(lineage);
+    let is_own = |snapshot: &SnapshotFile| author.has_made(&tags::describe(snapshot));
     if all.iter().any(is_own) {
         all.retain(is_own);
     }
@@ -29,11 +29,11 @@ fn newest(repository: &OpenRepository, lineage: u64) -> Result<SnapshotFile, Str
 pub(crate) fn read_back(
     repository: &OpenRepository,
     id: Option<&str>,
-    lineage: u64,
+    author: &BackupAuthor,
 ) -> Result<StoredBackup, String> {
     let snapshot = match id {
         Some(id) => restore::find(repository, id)?,
-        None => newest(repository, lineage)?,
+        None => newest(repository, author)?,
     };
     let (backup, activity) = (tags::describe(&snapshot), &repository.activity);
     activity.set_length(backup.bytes);

@@ -33,10 +33,10 @@ pub enum RepositoryOperation {
     },
     /// Reads and checks all data of a backup, stores none, and returns the backup.
     ReadBack {
-        /// The ID of the backup, or the start of restic's ID; absent: the newest backup, of `lineage` if that has one.
+        /// The ID of the backup, or the start of restic's ID; absent: the newest backup, of `author` if that has made one.
         id: Option<String>,
-        /// See [`NewBackup::lineage`].
-        lineage: u64,
+        /// The volume and the life that ask.
+        author: BackupAuthor,
     },
 }
 

@@ -350,11 +350,13 @@ fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
     let mut repository = bench.open();
     back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
     assert_eq!(
-        read_back::read_back(again(&mut repository), None, 1).unwrap().id,
+        read_back::read_back(again(&mut repository), None, &author(1, ""))
+            .unwrap()
+            .id,
         "one"
     );
     fails(
-        read_back::read_back(again(&mut repository), Some("none"), 1),
+        read_back::read_back(again(&mut repository), Some("none"), &author(1, "")),
         "no backup none",
     );
     let packs = repository.store.list("data").unwrap();
@@ -366,7 +368,7 @@ fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
         changed[20] ^= 1;
         fs::write(&path, changed).unwrap();
         fails(
-            read_back::read_back(again(&mut repository), Some("one"), 1),
+            read_back::read_back(again(&mut repository), Some("one"), &author(1, "")),
             "is damaged",
         );
         fails(

@@ -479,10 +479,10 @@ impl RunningStep {
 
     fn read_back(&self, name: &str, id: &str, blame: Blame) -> StepResult {
         self.begin("reading the backup");
-        let volume = &self.view.member(name).map_err(lasting)?.0.volume;
+        let (duty, _) = self.view.member(name).map_err(lasting)?;
         let secret = self.backup_secret(name).map_err(blame)?;
         let read =
-            (self.store().saved(name)).read_back(volume, secret, id, &|done, total| self.count(done, total));
+            (self.store().saved(name)).read_back(duty, secret, id, &|done, total| self.count(done, total));
         read.map(|()| StepSuccess::default()).map_err(lasting)
     }
 

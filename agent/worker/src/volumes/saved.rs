@@ -436,19 +436,15 @@ impl SavedFolders {
     /// Reads and checks all data of the backup `id`, and stores none.
     pub(crate) fn read_back(
         &self,
-        volume: &Volume,
+        duty: &VolumeDuty,
         secret: &[u8],
         id: &str,
         watcher: Watcher<'_>,
     ) -> Result<(), String> {
         self.attempt("read a backup of", || {
-            let spec =
-                (volume.upkeep.protection.backup.as_ref()).ok_or("it has no backup settings any more")?;
-            VolumeRepository::new(spec, &self.volume, secret)?.read_back(
-                id,
-                volume.meta.created_at.0,
-                watcher,
-            )
+            let backup = duty.volume.upkeep.protection.backup.as_ref();
+            let spec = backup.ok_or("it has no backup settings any more")?;
+            VolumeRepository::new(spec, &self.volume, secret)?.read_back(id, author(duty), watcher)
         })
     }
 

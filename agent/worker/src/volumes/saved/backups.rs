@@ -87,9 +87,9 @@ impl<'a> VolumeRepository<'a> {
         ))
     }
 
-    pub(super) fn read_back(&self, id: &str, lineage: u64, watcher: Watch<'_>) -> Result<(), String> {
+    pub(super) fn read_back(&self, id: &str, author: BackupAuthor, watcher: Watch<'_>) -> Result<(), String> {
         let id = (id != model::object::LATEST).then(|| id.to_owned());
-        self.ask_for_one(RepositoryOperation::ReadBack { id, lineage }, watcher)
+        self.ask_for_one(RepositoryOperation::ReadBack { id, author }, watcher)
             .map(drop)
     }
 
