@@ -404,15 +404,6 @@ impl Protection {
         all
     }
 
-    /// Whether `standby.verify` or `backup.verify` is set.
-    pub fn sets_verify(&self) -> bool {
-        self.standby.is_some_and(|standby| standby.verify.is_some())
-            || self
-                .backup
-                .as_ref()
-                .is_some_and(|backup| !backup.verify.is_empty())
-    }
-
     /// Whether the managers promote a standby by themselves.
     pub fn fails_over(&self) -> bool {
         self.standby

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::object::Service;
 use model::spec::{
     Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL,
-    VolumeScope,
+    VolumeScope, protection_key,
 };
 use model::{Bytes, Level, ServiceId};
 
@@ -33,10 +33,9 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
             );
             level::require(state, Level::COPIES, &what, "make no copy")?;
         }
-        if mount
-            .protection()
-            .is_some_and(|protection| protection.sets_verify())
-        {
+        // An older manager drops all settings of a mount with an unknown key, also if that key has no effect.
+        let mut keys = labels.keys().filter_map(|label| protection_key(label));
+        if keys.any(|key| key.ends_with(".verify")) {
             let what = format!(
                 "service {}: volume {volume}: standby.verify or backup.verify",
                 spec.name

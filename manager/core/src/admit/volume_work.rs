@@ -428,7 +428,7 @@ pub fn update_volume(
         .unwrap_or_default();
     let (protection, unset) = changed(&old, changes);
     let protection = protection.map_err(|why| Refusal::invalid(format!("volume {name}: {why}")))?;
-    if protection.sets_verify() {
+    if protection.settings().keys().any(|key| key.ends_with(".verify")) {
         let what = format!("volume {name}: standby.verify or backup.verify");
         level::require(state, Level::VERIFY, &what, "lose the setting")?;
     }
