@@ -65,13 +65,6 @@ fn release(store: &dyn Store, name: &str) {
     let _ = store.remove(name).or_else(|_| store.write(name, Vec::new()));
 }
 
-/// Checks that the store removes files. If it does not, an exclusive lock would be of no use, and might stay.
-pub(crate) fn check_removals(store: &dyn Store) -> Result<(), String> {
-    let name = format!("locks/{}", id_of(b"").to_hex().as_str());
-    let removed = store.write(&name, Vec::new()).and_then(|()| store.remove(&name));
-    removed.map_err(|why| format!("{why}. If this place must not remove files, leave out backup.keep"))
-}
-
 /// Describes a lock that forbids ours. It removes the locks that killed processes of rswarm have left, because restic obeys them.
 fn obstacle(repository: &OpenRepository, is_exclusive: bool, own: &str) -> Result<Option<String>, String> {
     let store = &repository.store;

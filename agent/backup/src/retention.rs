@@ -6,7 +6,7 @@ use rustic_core::repofile::SnapshotFile;
 use rustic_core::{KeepOptions, LimitOption, PruneOptions};
 
 use crate::activity::damaged;
-use crate::lock::{self, RepositoryLock};
+use crate::lock::RepositoryLock;
 use crate::repository::OpenRepository;
 use crate::request::{Retention, StoredBackup};
 use crate::tags;
@@ -52,14 +52,14 @@ pub(crate) fn thin_out(repository: &OpenRepository, rules: &Retention) -> Result
     if rules.counts == [0; 6] || unwanted(repository, rules)?.is_empty() {
         return Ok(Vec::new());
     }
-    lock::check_removals(&*repository.store)?;
     let Ok(lock) = RepositoryLock::take(repository, true)? else {
         return Ok(Vec::new());
     };
     let (activity, rustic) = (&repository.activity, repository.rustic(false)?);
     let unwanted = unwanted(repository, rules)?;
     let ids: Vec<_> = unwanted.iter().map(|snapshot| snapshot.id).collect();
-    activity.judge(rustic.delete_snapshots(&ids))?;
+    let removed = activity.judge(rustic.delete_snapshots(&ids));
+    removed.map_err(|why| format!("{why}. If this place must not remove files, leave out backup.keep"))?;
     let options = PruneOptions::default()
         .keep_delete(Span::new().hours(MARKED_HOURS))
         .max_unused(LimitOption::Percentage(UNUSED_PERCENT))

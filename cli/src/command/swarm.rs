@@ -459,9 +459,15 @@ async fn restore(
         reply.node_id
     ));
     join_line("worker", &reply.token, &reply.address);
-    if let Some(info) = client.info().await.ok().filter(|i| i.level < i.level_known) {
+    // The restore may have raised the level, so that hosts of the old cluster need an upgrade.
+    if let Ok(info) = client.info().await {
+        let advice = if info.level < info.level_known {
+            " `rswarm swarm update --level newest` raises it."
+        } else {
+            ""
+        };
         render::progress(&format!(
-            "The restored cluster uses level {0}, so hosts need a version of rswarm that knows level {0}. `rswarm swarm update --level newest` raises it.",
+            "The restored cluster uses level {0}, so hosts need a version of rswarm that knows level {0}.{advice}",
             info.level
         ));
     }

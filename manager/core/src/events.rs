@@ -147,7 +147,7 @@ fn event(change: &Change) -> Option<ClusterEvent> {
     })
 }
 
-/// The events of a volume: it becomes late or stops being late, or work on it ends. As in Docker, the ID is the name.
+/// The events of a volume: it becomes late or stops being late, loses protection, or work on it ends. As in Docker, the ID is the name.
 fn volume_events(change: &Change) -> Vec<ClusterEvent> {
     let (Some(Object::Volume(was)), Some(Object::Volume(is))) = (&change.before, &change.after) else {
         return Vec::new();
@@ -205,12 +205,16 @@ fn volume_events(change: &Change) -> Vec<ClusterEvent> {
             ],
         )
     };
+    // An automatic rollback has no user who could get a warning.
+    let losses = crate::upkeep::weaker_settings(&was.protection, &is.protection);
+    let weakened = (!losses.is_empty()).then(|| event("update", vec![("weakened", losses.join("; "))]));
     let new = is
         .outcomes
         .iter()
         .filter(|outcome| !was.outcomes.contains(outcome));
     new.map(ended)
         .chain((was.is_late != is.is_late).then(late))
+        .chain(weakened)
         .collect()
 }
 

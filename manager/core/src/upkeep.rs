@@ -44,6 +44,7 @@ pub use removal::{PendingRemoval, pending_removals};
 pub use reports::VolumeReports;
 pub(crate) use settings::{few_nodes, unfenced};
 pub use weakening::weakened;
+pub(crate) use weakening::weaker_settings;
 
 use crate::state::{Scratch, State, has_upkeep, volume_id};
 use crate::txn::{Changes, Txn};

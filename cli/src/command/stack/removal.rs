@@ -23,7 +23,7 @@ pub(super) async fn remove(client: &Client, stacks: &[String], args: &PurgeArgs)
     Ok(())
 }
 
-/// Removes the objects of stacks, and returns the sentences about the way back.
+/// Removes the objects of stacks, and returns the sentences about the way back and about backups that end.
 async fn remove_objects(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<Vec<String>, Fail> {
     let request = RemoveStacksRequest {
         namespaces: stacks.to_vec(),
@@ -43,19 +43,17 @@ pub(crate) async fn down(
 ) -> Result<(), Fail> {
     let services = stack::services_on_manager(client, name).await?;
     let declared = stack::declared_volumes(name, services.iter().map(|service| &*service.spec));
-    let way_back = match remove_objects(client, &[name.to_owned()], args).await {
+    let notes = match remove_objects(client, &[name.to_owned()], args).await {
         Err(error) if error.code == Some(tonic::Code::NotFound) => {
             render::progress(&format!("Stack {name} is not deployed"));
             Vec::new()
         }
         removed => removed?,
     };
-    let but = if volumes.is_some() {
-        ". A rollback does not bring back the data of removed volumes"
-    } else {
-        ""
-    };
-    (way_back.iter()).for_each(|text| render::progress(&format!("{text}{but}")));
+    notes.iter().for_each(|text| render::progress(text));
+    if volumes.is_some() && !args.purge && !notes.is_empty() {
+        render::progress("A rollback does not bring back the data of removed volumes");
+    }
     stack::wait_until_gone(client, name, &Terminal::default()).await?;
     let Some(volumes) = volumes else {
         if !declared.is_empty() {

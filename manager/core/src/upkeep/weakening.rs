@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::object::{Key, Object, Volume};
+use model::object::{Key, Volume};
 use model::spec::{Protection, VolumeScope};
 use model::units::format_duration;
 
@@ -20,18 +20,25 @@ const WARNINGS_MAX: usize = 20;
 /// A warning for each protection that a transaction ends, weakens or keeps from working. The manager calls this for every request.
 pub fn weakened(before: &State, txn: &Txn) -> Vec<String> {
     let keys = txn.actions.iter().filter_map(|action| match action {
-        Action::Put(Object::Task(_)) => None,
         Action::Put(object) => Some(object.key()),
         Action::Delete(key) => Some(*key),
         Action::Answer(_) | Action::Audit(_) | Action::TaskStatus { .. } | Action::NodeSeen { .. } => None,
     });
-    let keys = BTreeSet::from_iter(keys);
+    let keys = BTreeSet::from_iter(keys.filter(|key| {
+        matches!(
+            key,
+            Key::Service(_) | Key::Volume(_) | Key::Node(_) | Key::Secret(_)
+        )
+    }));
+    if keys.is_empty() {
+        return Vec::new();
+    }
     let is_at_stake = |v: &Volume| {
         v.upkeep.protection != Protection::default()
             || v.home.is_some_and(|home| keys.contains(&Key::Node(home)))
     };
     let volumes = Vec::from_iter(before.volumes().map(|v| &**v).filter(|v| is_at_stake(v)));
-    if keys.is_empty() || volumes.is_empty() {
+    if volumes.is_empty() {
         return Vec::new();
     }
     let mut after = before.clone();
@@ -101,7 +108,7 @@ fn in_effect(state: &State, volumes: &[&Volume]) -> BTreeMap<String, (Protection
 }
 
 /// The ways in which `new` protects less than `old`.
-fn weaker_settings(old: &Protection, new: &Protection) -> Vec<String> {
+pub(crate) fn weaker_settings(old: &Protection, new: &Protection) -> Vec<String> {
     let mut all = Vec::new();
     let mut say = |is_so: bool, words: &str| all.extend(is_so.then(|| words.to_owned()));
     say(
