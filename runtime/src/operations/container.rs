@@ -254,16 +254,25 @@ impl Runtime {
 
     /// Returns the containers whose IDs are wanted. The files of the others are not read.
     pub fn list_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ContainerInfo> {
-        let Ok(entries) = fs::read_dir(&self.inner.config.root) else {
-            return Vec::new();
-        };
-        let mut found: Vec<ContainerInfo> = entries
-            .flatten()
+        self.read_list(is_wanted).unwrap_or_default()
+    }
+
+    /// [`Self::list`] for a caller that must not miss a container.
+    ///
+    /// # Errors
+    /// The folder of the containers cannot be read.
+    pub fn try_list(&self) -> io::Result<Vec<ContainerInfo>> {
+        self.read_list(|_| true)
+    }
+
+    fn read_list(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<ContainerInfo>> {
+        let mut found: Vec<ContainerInfo> = files::entries_in(&self.inner.config.root)?
+            .into_iter()
             .filter_map(|e| e.file_name().into_string().ok().filter(|id| is_wanted(id)))
             .filter_map(|id| self.inspect(&id))
             .collect();
         found.sort_by(|a, b| a.id.cmp(&b.id));
-        found
+        Ok(found)
     }
 
     /// Returns information about one container; `None` if it does not exist. A container with a damaged identity has no

@@ -300,7 +300,7 @@ fn check_unused(host: &HostService, names: &[String]) -> Result<(), Status> {
         .map(|name| host.volumes.location(name).map(|at| (name, at)))
         .collect::<Result<_, _>>()
         .map_err(unknown)?;
-    for user in host.runtime.list() {
+    for user in host.runtime.try_list().map_err(unknown)? {
         let mounts = mount_table::mounts_of(&user).map_err(unknown)?;
         let mut locations = locations.iter();
         if let Some((name, _)) = locations.find(|(_, at)| mount_table::contains(&mounts, at.as_ref())) {

@@ -86,7 +86,8 @@ impl TaskContext {
         };
         let locations = volumes.iter().map(locate).collect::<Result<Vec<_>, _>>()?;
         let mut users = Vec::new();
-        for container in self.runtime.list() {
+        let all = self.runtime.try_list();
+        for container in all.map_err(|error| format!("cannot list the containers: {error}"))? {
             let mounts = read_mounts(&container, kinds)
                 .map_err(|error| format!("cannot read the mounts of container {}: {error}", container.id))?;
             users.extend(

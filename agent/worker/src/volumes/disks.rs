@@ -4,15 +4,17 @@
 //! Each call blocks, and its error is a sentence without the name of the volume.
 
 use std::collections::BTreeSet;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use files::unless_missing;
 use parking_lot::Mutex;
 use runtime::boot_id;
+use rustix::mount::{OpenTreeFlags, open_tree};
 use serde::{Deserialize, Serialize};
 
-use super::saved::failed;
+use super::saved::{failed, names_in};
 use super::{DATA, Volumes};
 use crate::{mount_table, records};
 
@@ -27,6 +29,11 @@ static WRITING: Mutex<()> = Mutex::new(());
 struct DiskRecord {
     /// Relative to the folder of the volume.
     mount_points: BTreeSet<PathBuf>,
+}
+
+/// Whether a folder has more than a new file system has.
+fn has_files(folder: &Path) -> Result<bool, String> {
+    Ok(names_in(folder)?.iter().any(|name| name != "lost+found"))
 }
 
 impl Volumes {
@@ -97,7 +104,24 @@ impl Volumes {
         })
     }
 
-    /// Remembers the disks of a volume that has data on this node.
+    /// Refuses an empty disk at `_data` that hides the files of the volume.
+    fn check_nothing_hidden(&self, name: &str) -> Result<(), String> {
+        // Such a clone lacks the mounts in the folder. A kernel that refuses it shows nothing that is hidden.
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        let Ok(bare) = open_tree(rustix::fs::CWD, self.folder_of(name), flags) else {
+            return Ok(());
+        };
+        let hidden = PathBuf::from(format!("/proc/self/fd/{}/{DATA}", bare.as_raw_fd()));
+        if has_files(&hidden)? && !has_files(&self.path(name))? {
+            return Err(format!(
+                "the empty disk at {} hides its files: unmount the disk, move the files onto it, and mount it again",
+                self.path(name).display()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Remembers the disks of a volume that has data on this node, unless one hides that data.
     pub(super) fn remember_disks(&self, name: &str) -> Result<(), String> {
         let mut mount_points = self.disks(name)?;
         if mount_points.is_empty() {
@@ -106,6 +130,9 @@ impl Volumes {
         // The agent may have unmounted its own file system since the mounts were read.
         if self.get(name).is_some_and(|record| record.is_mount()) {
             mount_points.retain(|at| !at.starts_with(DATA));
+        }
+        if mount_points.contains(Path::new(DATA)) {
+            self.check_nothing_hidden(name)?;
         }
         let _turn = WRITING.lock();
         let (known, file) = (self.needed_disks(name)?, self.disk_file(name));
@@ -205,6 +232,24 @@ mod tests {
             volumes.remove("data", false).unwrap();
             assert!(disk.join("rows").exists() && !volumes.remembers_disk("data"));
         }
+    }
+
+    #[test]
+    fn an_empty_disk_over_the_files_is_no_empty_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"));
+        let (disk, data) = (dir.path().join("disk"), volumes.path("data"));
+        volumes.ensure(&record()).unwrap();
+        fs::write(data.join("rows"), "1").unwrap();
+        fs::create_dir_all(disk.join("lost+found")).unwrap();
+        rustix::mount::mount_bind(&disk, &data).expect("this test needs root");
+        let start = || volumes.mount(&record(), TaskId(1), &|_| false).map_err(chain);
+        let (empty, is_remembered) = (start(), volumes.remembers_disk("data"));
+        fs::write(disk.join("rows"), "1").unwrap();
+        let filled = start();
+        mount::unmount(&data).unwrap();
+        assert!(empty.unwrap_err().contains("hides its files") && !is_remembered);
+        assert_eq!(filled, Ok(()));
     }
 
     #[test]

@@ -50,7 +50,8 @@ impl Worker {
                 let id = id.parse::<TaskId>();
                 id.is_ok_and(|id| id != task.id && set.tasks.get(&id).is_none_or(|t| !t.is_live()))
             };
-            for container in context.runtime.list().into_iter().filter(|c| should_stop(&c.id)) {
+            let all = context.runtime.try_list().map_err(chain)?;
+            for container in all.into_iter().filter(|c| should_stop(&c.id)) {
                 let mounts = mounts_of(&container).map_err(chain)?;
                 for claim in &task.volumes {
                     let location = context.volumes.location(&claim.name).map_err(chain)?;
