@@ -124,6 +124,8 @@ mod volume_backups;
 mod volume_crashes;
 #[path = "cluster/volume_databases.rs"]
 mod volume_databases;
+#[path = "cluster/volume_disks.rs"]
+mod volume_disks;
 #[path = "cluster/volume_files.rs"]
 mod volume_files;
 #[path = "cluster/volume_moves.rs"]
@@ -556,6 +558,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         volumes::a_volume_keeps_its_size,
     ),
     (
+        volume_disks::SCENARIO,
+        Start::Cluster(1, 2),
+        volume_disks::a_volume_lives_on_its_own_disks,
+    ),
+    (
         "packets of networks are lost, and nothing else",
         Start::Cluster(3, 0),
         network::packets_of_networks_are_lost,
@@ -778,6 +785,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     "the notes of the example project outlive changes",
     "daemons die at each step of the work on a database",
     "no snapshot of a database is unsound",
+    // It waits for rounds, two moves and a restore.
+    volume_disks::SCENARIO,
 ];
 
 fn main() -> ExitCode {
