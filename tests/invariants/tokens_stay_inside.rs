@@ -8,12 +8,15 @@ use model::spec::{MountKind, STACK_LABEL};
 
 use super::Seen;
 
-/// The stack in the label of an object, or of a task's service.
+/// The stack in the label of an object or of a task's service, or the owner of a volume.
 fn stack(seen: &Seen<'_>, object: &Object) -> Option<String> {
     match object {
         Object::Stack(stack) => Some(stack.name.clone()),
         Object::Task(task) => stack(seen, &seen.before.object(Key::Service(task.service))?),
-        Object::Volume(volume) => Some(volume.name.split_once('_')?.0.to_owned()),
+        Object::Volume(volume) => match &volume.owner {
+            Some(owner) => owner.borrowed().stack().map(str::to_owned),
+            None => Some(volume.name.split_once('_')?.0.to_owned()),
+        },
         other => other.heading()?.labels.get(STACK_LABEL).cloned(),
     }
 }
@@ -28,7 +31,10 @@ fn way_out(seen: &Seen<'_>, service: &Service, own: &str) -> Option<&'static str
     };
     let is_outside = |kind: &MountKind| match kind {
         MountKind::Bind { .. } => true,
-        MountKind::Volume { name, .. } => !name.starts_with(&format!("{own}_")),
+        MountKind::Volume { name, .. } => match seen.before.volume(name) {
+            Some(volume) => stack(seen, &Object::Volume(volume.clone())).as_deref() != Some(own),
+            None => !name.starts_with(&format!("{own}_")),
+        },
         MountKind::Tmpfs(_) => false,
     };
     let ways = [

@@ -126,7 +126,8 @@ enum Weight {
 
 fn weight(object: &Object, was: Option<&Object>, after: Option<&Object>, at: Timestamp) -> Weight {
     let Object::Access(access) = object else {
-        let follows = matches!(object, Object::Task(_) | Object::Stack(_));
+        let follows = matches!(object, Object::Task(_) | Object::Stack(_))
+            || matches!(object, Object::Volume(volume) if volume.is_removed());
         return if follows { Weight::Side } else { Weight::Main };
     };
     match &access.entry {

@@ -126,6 +126,7 @@ impl VolumeDisk {
         if let Some(stored) = self.volumes.get_mut(name) {
             ledger.given_up.extend(std::mem::take(stored).files.into_values());
         }
+        ledger.removed.remove(&(name.to_owned(), node));
         ledger
             .epochs
             .retain(|(own, _), (owner, _)| own != name || *owner != node);
@@ -143,8 +144,11 @@ impl VolumeDisk {
                 .epochs
                 .insert((name.clone(), home.epoch), (node, writes.clone()));
             // A first task may begin again if its disk was lost before the managers learned that it ran.
-            let had_writes =
-                before.is_some_and(|(owner, writes)| !writes.is_empty() && !ledger.wiped.contains(&owner));
+            let had_writes = before.is_some_and(|(owner, writes)| {
+                !writes.is_empty()
+                    && !ledger.wiped.contains(&owner)
+                    && !ledger.removed.contains(&(name.clone(), owner))
+            });
             if writes.is_empty() {
                 ledger.events.push(VolumeEvent::Emptied {
                     name,

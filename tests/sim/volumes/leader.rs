@@ -60,6 +60,10 @@ impl Cluster {
             }
         }
         for change in &changes.items {
+            if let (None, Some(Object::Volume(new))) = (&change.before, &change.after) {
+                let folders = new.upkeep.deleting.iter().map(|node| (new.name.clone(), *node));
+                self.ledger.removed.extend(folders);
+            }
             let (Some(Object::Volume(before)), Some(Object::Volume(after))) = (&change.before, &change.after)
             else {
                 continue;

@@ -17,6 +17,8 @@ pub struct VolumeLedger {
     pub writes: Vec<(Timestamp, Duration)>,
     /// By volume and epoch: the node with the folder, and its last contents.
     pub epochs: BTreeMap<(String, u64), (NodeId, Writes)>,
+    /// The folders that a user has removed and their nodes still have, by volume and node.
+    pub removed: BTreeSet<(String, NodeId)>,
     /// The contents that the mirror or the sealed folder had at each moment.
     pub moments: BTreeMap<(String, Moment), Writes>,
     /// By volume and ID: the time and the contents of each backup.

@@ -68,7 +68,8 @@ impl Volumes {
             let filled = filled.ok().flatten();
             filled.is_some_and(|sum| change_times(&path, sum.names).is_ok_and(|now| now == Some(sum)))
         };
-        is_of_image(record) && (is_empty(&path) || is_as_filled())
+        // Without its disk, the folder of a volume looks empty.
+        is_of_image(record) && !self.remembers_disk(&record.name) && (is_empty(&path) || is_as_filled())
     }
 }
 

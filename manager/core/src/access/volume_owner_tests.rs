@@ -12,6 +12,7 @@ use crate::admit::{self, ClusterChanges};
 use crate::orchestrate_tests::Sim;
 use crate::routes::service_named;
 use crate::state::Kind;
+use crate::upkeep::VolumeReports;
 
 /// The mount of a volume that the file of a stack declares.
 pub(super) fn declared(name: &str, stack: &str) -> Mount {
@@ -124,4 +125,23 @@ fn the_files_of_a_project_stay_with_it_until_an_administrator_gives_them_away() 
         !format!("{mounts:?}").contains(VOLUME_OWNER_LABEL),
         "the node would compare this label with that of the project"
     );
+}
+
+#[test]
+fn only_its_owner_removes_a_volume_and_sees_the_removal() {
+    let (mut sim, name) = (Sim::new(2), "shop_stats");
+    let folder = ReportedVolume {
+        content: VolumeContent::Files,
+        owner: Some(VolumeOwner::Stack("stats".into())),
+    };
+    sim.describes(1, |about| about.volumes.extend([(name.into(), folder)]));
+    sim.admit(admit::rehome_volume(&sim.state, name, Some("n1")));
+    let mut remove = |grants: &str| {
+        sim.ask_as(grants, Role::Deploy, |state, now, _| {
+            admit::remove_volumes(state, &VolumeReports::new(now), &[name.to_owned()])
+        })
+    };
+    assert!(remove("deploy:shop").contains("not found"));
+    assert_eq!(remove("deploy:stats"), "");
+    assert!(may_change(&sim, "stats", name) && !may_change(&sim, "shop", name));
 }

@@ -195,16 +195,20 @@ pub(super) fn edit_cluster(
     let mut cluster = (**known).clone();
     edit(&mut cluster)?;
     let mut scratch = Scratch::new(state);
-    let gets_homes = known.level < Level::HOMES && cluster.level >= Level::HOMES;
-    let gets_owners = known.level < Level::VOLUME_OWNERS && cluster.level >= Level::VOLUME_OWNERS;
-    scratch.put(Object::Cluster(Arc::new(cluster)));
-    if gets_homes {
-        crate::schedule::survey::record_all(&mut scratch);
-    }
-    if gets_owners {
-        crate::volumes::owner::record_all(&mut scratch);
-    }
+    put_cluster(&mut scratch, cluster);
     Ok(Admitted::new(scratch, vec![Key::Cluster]))
+}
+
+/// Stores the cluster object, and migrates the stored volumes if its level rises.
+pub(super) fn put_cluster(scratch: &mut Scratch, cluster: Cluster) {
+    let (old, new) = (scratch.level(), cluster.level);
+    scratch.put(Object::Cluster(Arc::new(cluster)));
+    if old < Level::HOMES && new >= Level::HOMES {
+        crate::schedule::survey::record_all(scratch);
+    }
+    if old < Level::VOLUME_OWNERS && new >= Level::VOLUME_OWNERS {
+        crate::volumes::owner::record_all(scratch);
+    }
 }
 
 /// The port that a new cluster stores for its plain networks; `None` for the default one.

@@ -10,7 +10,7 @@ use model::object::{
 use model::spec::Labels;
 use model::{Level, NodeId, Timestamp};
 
-use super::cluster::edit_cluster;
+use super::cluster::{edit_cluster, put_cluster};
 use super::{Admitted, Refusal, RefusalKind, level, validate};
 use crate::members;
 use crate::state::{Scratch, State};
@@ -276,14 +276,7 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
     if !request.keep_nodes {
         begin_life(state, &mut cluster, request);
     }
-    let gets_owners = state.level() < Level::VOLUME_OWNERS && cluster.level >= Level::VOLUME_OWNERS;
-    scratch.put(Object::Cluster(Arc::new(cluster)));
-    if gets_homes {
-        crate::schedule::survey::record_all(&mut scratch);
-    }
-    if gets_owners {
-        crate::volumes::owner::record_all(&mut scratch);
-    }
+    put_cluster(&mut scratch, cluster);
     // A backup does not know which of its tokens were revoked later, and which of its invitations were used.
     for (id, _) in state.tokens().filter(|_| !request.keep_nodes) {
         scratch.delete(Key::Access(id));

@@ -169,6 +169,12 @@ impl Group<'_> {
 
     /// Whether the names are free on a node. The node itself sets aside a folder of an earlier epoch.
     pub(super) fn has_no_stray_folder(&self, node: &Node) -> Result<(), String> {
+        let is_deleting = |v: &&Volume| self.state.is_deleting(node.id, &v.name);
+        if let Some(Volume { name, .. }) = self.volumes.iter().find(is_deleting) {
+            return Err(format!(
+                "the node has not deleted the files of a removed volume {name} yet: see `rswarm volume inspect --cluster {name}`"
+            ));
+        }
         let is_taken = |v: &&Volume| match self.report(node.id, v) {
             None => {
                 let mut others =

@@ -4,7 +4,7 @@ use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
 use crate::admit;
-use crate::upkeep::{describe, duties};
+use crate::upkeep::{Group, describe, duties};
 use crate::volume_tests::{on, service};
 
 /// The volume `data` is removed while its standby on node 2 is down.
@@ -51,4 +51,20 @@ fn a_new_volume_avoids_the_nodes_that_must_still_delete_its_name() {
 fn older_agents_get_no_removal() {
     let hosts = removed_without_its_standby(Level::COPIES);
     assert_eq!(hosts.state.removed_volumes().count(), 0);
+}
+
+#[test]
+fn a_restore_avoids_the_nodes_that_must_still_delete_its_name() {
+    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    let check = |hosts: &Hosts| {
+        let group = Group::of_new(&hosts.state, &hosts.reports, "data", "data", hosts.now);
+        group.unwrap().check_node(NodeId(2))
+    };
+    hosts.revive(2);
+    hosts.silent.insert(2);
+    let why = check(&hosts).unwrap_err();
+    assert!(why.contains("has not deleted the files"), "{why}");
+    hosts.silent.clear();
+    hosts.steps(5);
+    assert_eq!(check(&hosts), Ok(()));
 }
