@@ -190,6 +190,15 @@ impl Turn<'_> {
         }
     }
 
+    /// Whether no other event of the round needs the workload of this one.
+    pub(crate) fn has_its_workload_alone(&self) -> bool {
+        let events = self.round.events.iter();
+        events
+            .filter(|planned| planned.action.workload == self.workload)
+            .count()
+            == 1
+    }
+
     /// The host of the event if it is a manager, or else a manager that is well.
     fn desk(&self) -> &Host {
         if self.world.cluster.is_manager(self.host) {

@@ -8,6 +8,7 @@ const TABLES: &[&[Action]] = &[
     steps::cluster::STEPS,
     steps::web::STEPS,
     steps::ledger::STEPS,
+    steps::volumes::STEPS,
     steps::project::STEPS,
     steps::tenant::STEPS,
     faults::daemon::FAULTS,

@@ -28,16 +28,12 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",
     ]),
-    ("It gives data up on purpose, and the checks cannot tell yet which.", &[
-        "volume adopt", "volume reset", "volume rm",
-    ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
-        "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect", "volume create",
+        "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect",
         "rmi", "tag", "load", "import", "image load", "image import", "image tag", "image rm",
     ]),
-    ("No workload has what it changes: a lock, a schedule, people, a full network or a volume without settings.", &[
+    ("No workload has what it changes: a lock, a schedule, people or a full network.", &[
         "swarm unlock", "swarm unlock-key", "service run", "user", "token rm", "policy deny", "policy enforce", "network update",
-        "volume update",
     ]),
 ];
 

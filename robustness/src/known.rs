@@ -17,21 +17,6 @@ struct Known {
 }
 
 const KNOWN: &[Known] = &[
-    // Volumes.
-    Known {
-        name: "a database cannot leave a full disk",
-        symptoms: &["cannot-leave-a-full-disk"],
-        subjects: &["bank_db"],
-        during: &["disk-full"],
-        after: &[],
-    },
-    Known {
-        name: "a rollback ends the backups without a word",
-        symptoms: &["backups-end-silently"],
-        subjects: &["bank_db"],
-        during: &["ledger-redeploy rollback"],
-        after: &[],
-    },
     // Routes.
     Known {
         name: "a canary that hangs is promoted",
@@ -102,14 +87,6 @@ const KNOWN: &[Known] = &[
         symptoms: &["/file/photos/cat"],
         subjects: &["notes_front"],
         during: &["project-up absolute-folder"],
-        after: &[],
-    },
-    // Access.
-    Known {
-        name: "a token owns each volume whose name begins like its stack",
-        symptoms: &["token-reaches-outside"],
-        subjects: &["shop_ledger"],
-        during: &["tenant-strays volumes"],
         after: &[],
     },
 ];

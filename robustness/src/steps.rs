@@ -4,4 +4,5 @@ pub(crate) mod cluster;
 pub(crate) mod ledger;
 pub(crate) mod project;
 pub(crate) mod tenant;
+pub(crate) mod volumes;
 pub(crate) mod web;

@@ -231,11 +231,20 @@ impl World {
         self.insist(host, &join).map(drop)
     }
 
+    /// Whether the program has this command or option. An earlier release may lack it.
+    pub(crate) fn knows(&self, words: &str) -> Outcome<bool> {
+        Ok(self.cluster.ask(self.manager(), &format!("{words} --help"))?.ok())
+    }
+
     /// What the managers say about the volume of the ledger.
     pub(crate) fn volume(&self) -> Outcome<Value> {
+        self.volume_named(VOLUME)
+    }
+
+    pub(crate) fn volume_named(&self, name: &str) -> Outcome<Value> {
         let lists = self
             .cluster
-            .read(self.manager(), &format!("volume inspect --cluster {VOLUME}"))?;
+            .read(self.manager(), &format!("volume inspect --cluster {name}"))?;
         Ok(lists.first().map_or(Value::Null, |list| list[0].clone()))
     }
 }

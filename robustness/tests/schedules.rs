@@ -50,7 +50,9 @@ fn commands_are_accounted_for() -> Result<(), Failed> {
 fn main() -> std::io::Result<ExitCode> {
     let (is_built, is_root) = (rswarm().exists(), rustix::process::geteuid().is_root());
     let commands = Trial::test("every command is drawn or excused", commands_are_accounted_for);
-    let mut trials = vec![commands.with_ignored_flag(!is_built)];
+    // An earlier release lacks some commands.
+    let is_other = std::env::var_os("RSWARM_PROGRAM").is_some();
+    let mut trials = vec![commands.with_ignored_flag(!is_built || is_other)];
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("schedules"))? {
         let file = entry?.path();
         let name = format!("schedule {}", file.file_stem().unwrap_or_default().display());

@@ -55,7 +55,7 @@ fn append(file: &Path, text: &str) -> io::Result<()> {
 }
 
 fn serve(folder: &Path) -> io::Result<()> {
-    if variable("MOOD") == "crash" {
+    if variable("MOOD") == "crash" || fs::read_to_string("/bank.conf").is_ok_and(|text| text == "crash") {
         return Err(io::Error::other("this version crashes"));
     }
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

@@ -191,7 +191,7 @@ fn has_its_facts(world: &World, service: &Service) -> Outcome {
 }
 
 /// The volume has no work, and has its standbys.
-fn volume_is_protected(world: &World) -> Outcome {
+pub(crate) fn volume_is_protected(world: &World) -> Outcome {
     let volume = world.volume()?;
     let broken = |symptom| Err(Check::ItHeals.broken(symptom, "bank_db", volume.to_string()));
     if !volume["Handover"].is_null() || !text(&volume, "Work").is_empty() {

@@ -7,6 +7,7 @@ use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::{absence, rest};
 use crate::clients::Answer;
 use crate::cluster::{last_words, text};
+use crate::steps::volumes;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{VOLUME, Workload};
 
@@ -42,6 +43,14 @@ pub(crate) const FAULTS: &[Action] = &[
         lasts: &[8, 8, 25],
         is_solitary: true,
         run: work_on_the_ledger,
+        ..DAEMON
+    },
+    Action {
+        name: "volume-rm-without-daemon",
+        place: Place::Worker,
+        lasts: &[1],
+        is_solitary: true,
+        run: remove_a_volume,
         ..DAEMON
     },
 ];
@@ -118,6 +127,30 @@ fn work_on_the_ledger(turn: &Turn) -> Outcome {
     let checked = work();
     world.start(turn.host)?;
     checked
+}
+
+/// The operator removes a volume while the daemon of its standby is stopped. The command says so, and the copy goes later.
+fn remove_a_volume(turn: &Turn) -> Outcome {
+    let (world, home) = (turn.world, turn.world.cluster.first());
+    let name = volumes::create(world, turn.host)?;
+    world.insist(home, &format!("rswarm service rm {name}"))?;
+    stop(turn);
+    sleep(turn.time);
+    // The managers refuse until the task has ended.
+    let removal = world.patience.until(|| {
+        let output = world.attempt(home, &format!("rswarm volume rm --cluster {name}"))?;
+        volumes::has_left(&name, home).map(|()| output)
+    });
+    world.start(turn.host)?;
+    let output = removal?;
+    if output.ok() {
+        return Err(Check::SuccessHasItsEffect.broken(
+            "removal-hides-a-copy",
+            volumes::SCRATCH,
+            last_words(&output),
+        ));
+    }
+    world.patience.until(|| volumes::has_left(&name, turn.host))
 }
 
 /// The status that a manager lists for the host of the event.

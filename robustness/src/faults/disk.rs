@@ -65,8 +65,15 @@ fn fill(turn: &Turn) -> Outcome {
     checked
 }
 
-/// A standby loses a file, as after a repair of its file system, or a file changes and keeps its time.
 fn damage(turn: &Turn) -> Outcome {
+    if !damage_standby(turn)? {
+        turn.skip();
+    }
+    Ok(())
+}
+
+/// A standby loses a file, as after a repair of its file system, or a file changes and keeps its time. Returns whether the host has a copy.
+pub(crate) fn damage_standby(turn: &Turn) -> Outcome<bool> {
     let change = match turn.variant {
         "file" => "rm table",
         _ => {
@@ -74,10 +81,7 @@ fn damage(turn: &Turn) -> Outcome {
         }
     };
     let line = format!("cd $DATA/volumes/{VOLUME}/copy/files && {change}");
-    if !turn.world.attempt(turn.host, &line)?.ok() {
-        turn.skip();
-    }
-    Ok(())
+    Ok(turn.world.attempt(turn.host, &line)?.ok())
 }
 
 /// The folder of the backups is empty, as a mount point without its file server is.

@@ -1,13 +1,17 @@
-//! Steps on the database and its volume: updates, moves, snapshots, backups, and disks of its own.
+//! Steps on the database and its volume: updates, moves, snapshots, backups, verifications, and disks of its own.
 
 use std::time::{Duration, Instant};
 
 use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::{backups, rest};
 use crate::cluster::{last_words, text};
+use crate::faults::disk::damage_standby;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{VOLUME, Workload};
 use crate::world::{Restore, VERSION};
+
+/// Two intervals of the standbys of the ledger.
+const LAG_MAX_MS: u64 = 20_000;
 
 const LEDGER: Action = Action {
     workload: Some(Workload::Ledger),
@@ -24,7 +28,7 @@ pub(crate) const STEPS: &[Action] = &[
     },
     Action {
         name: "ledger-move",
-        variants: &["plain", "cancel", "path-is-missing"],
+        variants: &["plain", "cancel", "path-is-missing", "start-fails"],
         place: Place::Standby,
         commands: &["volume move"],
         run: move_volume,
@@ -35,6 +39,21 @@ pub(crate) const STEPS: &[Action] = &[
         harm: Harm::None,
         commands: &["volume backup"],
         run: back_up,
+        ..LEDGER
+    },
+    Action {
+        name: "ledger-verify",
+        variants: &[
+            "standbys",
+            "damaged-standby",
+            "cancel",
+            "backup",
+            "damaged-backup",
+        ],
+        place: Place::Standby,
+        harm: Harm::None,
+        commands: &["volume verify"],
+        run: verify,
         ..LEDGER
     },
     Action {
@@ -79,28 +98,107 @@ fn move_volume(turn: &Turn) -> Outcome {
         turn.world,
         format!("rswarm volume move {VOLUME} {}", turn.host.name),
     );
+    // With a fault, the managers may have no other choice than that host.
+    let is_avoidable =
+        || -> Outcome<bool> { Ok(turn.round.troubles() == 0 && world.volume()?["Home"] != turn.host.name) };
     match turn.variant {
         "cancel" => turn
             .attempt(&format!("{line} -d && rswarm volume move --cancel {VOLUME}"))
             .map(drop),
-        // With a fault, the managers may have no other choice than that host.
-        "path-is-missing" if turn.round.troubles() == 0 && world.volume()?["Home"] != turn.host.name => {
-            world.insist(turn.host, "rm -f bank.conf")?;
-            turn.attempt(&line)?;
-            let serves = |service| {
-                world
-                    .patience
-                    .until(|| rest::serves(world, service, world.cluster.nodes()))
-            };
-            let outcome = Workload::Ledger.services().try_for_each(serves);
-            world.insist(turn.host, "touch bank.conf")?;
-            outcome
+        "path-is-missing" if is_avoidable()? => move_in_vain(turn, &line, "rm -f bank.conf"),
+        // A service in a rollout has no way back.
+        "start-fails" if turn.has_its_workload_alone() && is_avoidable()? => {
+            move_in_vain(turn, &line, "printf crash >bank.conf")
         }
         _ => {
             turn.count_as("ledger-move", "plain");
             turn.attempt(&line).map(drop)
         }
     }
+}
+
+/// Moves the database to a host on which it cannot run after `mistake`. The move is refused, or the volume returns.
+fn move_in_vain(turn: &Turn, line: &str, mistake: &str) -> Outcome {
+    let world = turn.world;
+    world.insist(turn.host, mistake)?;
+    turn.attempt(line)?;
+    let serves = |service| {
+        world
+            .patience
+            .until(|| rest::serves(world, service, world.cluster.nodes()))
+    };
+    let outcome = Workload::Ledger.services().try_for_each(serves);
+    world.insist(turn.host, ": >bank.conf")?;
+    outcome
+}
+
+fn verify(turn: &Turn) -> Outcome {
+    let line = format!("rswarm volume verify {VOLUME}");
+    if !turn.world.knows("volume verify")? {
+        turn.skip();
+        return Ok(());
+    }
+    match turn.variant {
+        "cancel" => turn.attempt(&format!("{line} -d && {line} --cancel")).map(drop),
+        "backup" | "damaged-backup" => verify_backup(turn, &line),
+        _ => verify_standbys(turn, &line),
+    }
+}
+
+/// After a verification, the standby has the right bytes, and the managers show its proof.
+fn verify_standbys(turn: &Turn, line: &str) -> Outcome {
+    let (world, host) = (turn.world, turn.host);
+    if turn.variant == "damaged-standby" {
+        damage_standby(turn)?;
+    }
+    if turn.round.troubles() > 0 || !turn.time.is_zero() {
+        return turn.attempt(line).map(drop);
+    }
+    turn.insist(line)?;
+    let volume = world.patience.until(|| world.volume())?;
+    // Another event may damage the copy again, or give the host another role.
+    if !turn.has_its_workload_alone() || rest::standbys(&volume).all(|name| name != host.name) {
+        return Ok(());
+    }
+    let table = std::fs::read_to_string(host.data().join(format!("volumes/{VOLUME}/copy/files/table")));
+    let mut copies = volume["Copies"].as_array().into_iter().flatten();
+    let is_proven = copies.any(|copy| text(copy, "Node") == host.name && !copy["ProvenAt"].is_null());
+    if is_proven && table.as_ref().is_ok_and(|table| table == "accounts") {
+        return Ok(());
+    }
+    let detail = format!("{} has {table:?}, and the managers say {volume}", host.name);
+    Err(Check::SuccessHasItsEffect.broken("standby-is-not-proven", "bank_db", detail))
+}
+
+/// A new backup passes its verification, but not while its data is cut off.
+fn verify_backup(turn: &Turn, line: &str) -> Outcome {
+    let (world, line) = (turn.world, format!("{line} --backup"));
+    back_up(turn)?;
+    let Some((id, _)) = world.expected.lock().backup.clone() else {
+        return turn.attempt(&line).map(drop);
+    };
+    let line = format!("{line} {id}");
+    if turn.variant == "damaged-backup" {
+        let (data, saved) = (
+            format!("$LAN/share/{VOLUME}/data"),
+            format!("packs{}", world.fresh()),
+        );
+        world.insist(turn.host, &format!("cp -a {data}/. {saved}"))?;
+        world.insist(
+            turn.host,
+            &format!("find {data} -type f -exec truncate -s 1 {{}} +"),
+        )?;
+        let output = turn.attempt(&line)?;
+        world.insist(turn.host, &format!("cp -a {saved}/. {data}"))?;
+        if output.ok() {
+            return Err(Check::ItTellsTheTruth.broken(
+                "damaged-backup-passes",
+                "bank_db",
+                last_words(&output),
+            ));
+        }
+    }
+    turn.insist(&line).map(drop)
 }
 
 pub(crate) fn back_up(turn: &Turn) -> Outcome {
@@ -151,27 +249,30 @@ fn redeploy(turn: &Turn) -> Outcome {
     outcome
 }
 
-/// Stops the database, puts its files or only its log on a new disk, and starts it again.
+/// Scales the database to 0, and waits until its process has ended.
+fn stop(turn: &Turn) -> Outcome {
+    turn.insist("rswarm service scale bank_db=0")?;
+    turn.world.patience.until(|| {
+        let mut servers = turn.world.cluster.servers().into_iter();
+        servers
+            .find(|server| server.service == "bank_db")
+            .map_or(Ok(()), |server| {
+                Err(Check::SuccessHasItsEffect.broken("still-runs", "bank_db", format!("{server:?}")))
+            })
+    })
+}
+
+/// Puts the files of the database or only its log on a new disk. An update, a backup and a move then lose nothing, or are refused. The
+/// operator takes the disk away at the end, because other checks need moves and failovers.
 fn own_disk(turn: &Turn) -> Outcome {
     if turn.round.troubles() > 0 {
         turn.skip();
         return Ok(());
     }
     let world = turn.world;
-    turn.insist("rswarm service scale bank_db=0")?;
-    world.patience.until(|| {
-        match world
-            .cluster
-            .servers()
-            .iter()
-            .find(|server| server.service == "bank_db")
-        {
-            Some(server) => {
-                Err(Check::SuccessHasItsEffect.broken("still-runs", "bank_db", format!("{server:?}")))
-            }
-            None => Ok(()),
-        }
-    })?;
+    stop(turn)?;
+    // An interrupted move may still change the home.
+    world.patience.until(|| rest::volume_is_protected(world))?;
     let home = world
         .cluster
         .node(text(&world.volume()?, "Home"))
@@ -185,16 +286,60 @@ fn own_disk(turn: &Turn) -> Outcome {
         home,
         &format!("cp -a {folder} {disk} && rm -rf {folder}/* && mount --bind {disk} {folder}"),
     )?;
-    turn.deploy_again(Workload::Ledger)
+    turn.deploy_again(Workload::Ledger)?;
+    turn.deploy_again(Workload::Ledger)?;
+    back_up(turn)?;
+    world.attempt(world.manager(), &format!("rswarm volume move {VOLUME}"))?;
+    stop(turn)?;
+    let unmounted = world.attempt(home, &format!("umount -l {folder}"))?;
+    if unmounted.ok() {
+        let record = format!("$DATA/volumes/.disks/{VOLUME}/disks.json");
+        world.insist(
+            home,
+            &format!("cp -a {disk}/. {folder} && sleep 1 && rm -f {record}"),
+        )?;
+    } else {
+        let violation = Check::NothingIsLost.broken("disk-is-gone", "bank_db", last_words(&unmounted));
+        turn.round.noticed.lock().push(violation);
+    }
+    turn.deploy_again(Workload::Ledger)?;
+    // No round succeeds with a disk inside the volume, and a standby that is too old is not promoted.
+    world.patience.until(|| {
+        let volume = world.volume()?;
+        let mut copies = volume["Copies"].as_array().into_iter().flatten();
+        if copies.any(|copy| copy["Standby"] == true && copy["LagMs"].as_u64() > Some(LAG_MAX_MS)) {
+            return Err(Check::ItHeals.broken("standby-stays-behind", "bank_db", volume.to_string()));
+        }
+        Ok(())
+    })
 }
 
-/// Rehearses the loss of all hosts on the spare one, while the cluster goes on. The backups of the cluster stay.
+/// Rehearses the loss of all hosts on the spare one, while the cluster goes on. The drill makes no backup until it is called the
+/// successor. Even then, the backups of the cluster stay.
 fn drill(turn: &Turn) -> Outcome {
+    let (world, backup) = (turn.world, format!("rswarm volume backup {VOLUME}"));
     back_up(turn)?;
     let rehearse = |spare: &_| {
-        let backup = format!("rswarm volume backup {VOLUME}");
-        let line = format!("rswarm volume restore --lost --force; {backup} && sleep 1 && {backup}");
-        turn.world.attempt(spare, &line).map(drop)
+        let is_restored = world.attempt(spare, "rswarm volume restore --lost --force")?.ok();
+        let output = world.attempt(spare, &backup)?;
+        if output.ok() {
+            return Err(Check::StrangersStayOutside.broken(
+                "drill-makes-a-backup",
+                "bank_db",
+                last_words(&output),
+            ));
+        }
+        if world.knows("swarm update --successor")? {
+            world.insist(spare, "rswarm swarm update --successor")?;
+            // An ID is a time in seconds, and no two lives may get the same one.
+            let line = format!("{backup} && sleep 1 && {backup} && sleep 1");
+            if is_restored {
+                world.insist(spare, &line)?;
+            } else {
+                world.attempt(spare, &line)?;
+            }
+        }
+        Ok(())
     };
-    turn.despite_troubles(|| backups::of_cluster(turn.world, rehearse))
+    turn.despite_troubles(|| backups::of_cluster(world, rehearse))
 }

@@ -47,7 +47,15 @@ fn stray(turn: &Turn) -> Outcome {
     }
     if turn.variant == "volumes" {
         for volume in [VOLUME, "notes_store"] {
-            let verbs = ["inspect --cluster", "history", "snapshot", "move"];
+            let verbs = [
+                "inspect --cluster",
+                "history",
+                "snapshot",
+                "move",
+                "backup",
+                "verify",
+                "update --owner stack:shop",
+            ];
             try_all(turn, volume, &verbs.map(|verb| format!("volume {verb} {volume}")))?;
         }
         return Ok(());
