@@ -52,10 +52,13 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
             folders::clean(group)
                 .into_iter()
                 .for_each(|step| choice.want(step));
-            if let Some(step) = receiver::proof(group).filter(|_| receiver::is_home_away(group)) {
+            // A home that shuts down is away before its last round, so a long proof takes turns with pulls.
+            let proof = receiver::due_proof(group);
+            if let Some(step) = proof.clone().filter(|_| !group.memory.is_proof_paused) {
                 choice.want(step);
             }
             receiver::standby(&mut choice);
+            proof.into_iter().for_each(|step| choice.want(step));
         }
         (Err(why), work) => {
             choice.complain(why.clone());
@@ -128,12 +131,9 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
     let problem = choose(group, now).1;
     let urgent = urgent_step(&Choice::new(group, now));
     let is_in_order = group.restores_here() || urgent == Ok(None);
-    let proof = receiver::proof(group).filter(|_| urgent.is_ok());
+    let is_unproven = urgent.is_ok() && receiver::proof(group).is_some();
     // A copy that cannot be read must not keep a promotion from the next one.
-    let is_unreadable = receiver::is_home_away(group)
-        && proof
-            .as_ref()
-            .is_some_and(|step| group.memory.setback(step).is_some());
+    let is_unreadable = receiver::due_proof(group).is_some_and(|step| group.memory.setback(&step).is_some());
     let prepared_for = if is_in_order {
         receiver::prepared_for(group, now)
     } else {
@@ -158,10 +158,10 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
         let received = handover
             .filter(|number| counted.insert(*number))
             .map(|number| group.memory.transfer(number).received);
-        let hindrance = if group.is_home(*member) {
-            member.origin(group.me).and(urgent.as_ref().err())
-        } else {
-            member.local.hindrance.as_ref()
+        let hindrance = match member.origin(group.me) {
+            Some(_) => urgent.clone().err(),
+            None if group.is_home(*member) => handover.and_then(|_| member.hindrance()),
+            None => member.local.hindrance.clone(),
         };
         let report = VolumeReport {
             version: volume.meta.version,
@@ -180,9 +180,9 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
                 }
                 Some(_) | None => problem.clone(),
             },
-            hindrance: hindrance.cloned().unwrap_or_default(),
+            hindrance: hindrance.unwrap_or_default(),
             lacks_image: group.is_standby(*member) && receiver::lacks_image(group),
-            is_unproven: proof.is_some(),
+            is_unproven,
             copy: member.local.copy.whole.clone().filter(|_| !is_unreadable),
             ..report_of_folders(member.local)
         };

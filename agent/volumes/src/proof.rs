@@ -65,6 +65,22 @@ impl Replica {
         compared
     }
 
+    /// [`Self::prove`] in the parts of [`Self::verify_part`].
+    ///
+    /// # Errors
+    /// Those of [`Self::check`].
+    pub fn prove_part(
+        &mut self,
+        cursor: &mut ProofCursor,
+        time: Duration,
+        progress: &CopyProgress,
+    ) -> Result<bool> {
+        if self.is_proven() {
+            return self.check(progress).map(|_| true);
+        }
+        self.verify_part(cursor, time, progress)
+    }
+
     fn compare_from(
         &self,
         cursor: &mut ProofCursor,

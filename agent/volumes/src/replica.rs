@@ -180,7 +180,7 @@ impl Replica {
     }
 
     /// A time in the future comes from a wrong clock, and proves nothing.
-    fn is_proven(&self) -> bool {
+    pub(crate) fn is_proven(&self) -> bool {
         let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
         age.is_some_and(|age| age < PROOF_LASTS_MS)
     }

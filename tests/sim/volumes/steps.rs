@@ -125,8 +125,11 @@ impl Cluster {
                 fails("No such image", false)
             }
             FetchImages { .. } if part == 0 => StepProgress::GoesOn,
-            FetchImages { .. } | Prove(..) => DONE,
-            TakeStock { .. } => DONE,
+            FetchImages { .. } | TakeStock { .. } => DONE,
+            Prove(..) => StepProgress::Ends(Ok(StepSuccess {
+                is_proven: true,
+                ..StepSuccess::default()
+            })),
             Restore {
                 volume,
                 number,

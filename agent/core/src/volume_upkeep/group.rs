@@ -88,6 +88,11 @@ impl<'a> GroupMember<'a> {
         ))
     }
 
+    /// Why the node could not do its part of a handover after the stop of the tasks.
+    pub(super) fn hindrance(self) -> Option<String> {
+        self.disk_in_the_way().or_else(|| self.local.hindrance.clone())
+    }
+
     /// Why the node must leave the volume as it is.
     pub(super) fn obstacle(self) -> Option<String> {
         let Volume {

@@ -45,11 +45,7 @@ pub(super) fn seals(choice: &mut Choice) {
     if let Some(why) = lack(&members).filter(|_| !is_restore) {
         return choice.give_up(number, why);
     }
-    if let Some(why) = members.iter().find_map(|member| member.disk_in_the_way()) {
-        return choice.give_up(number, why);
-    }
-    let hindered = members.iter().find_map(|member| member.local.hindrance.clone());
-    if let Some(why) = hindered.filter(|_| handover.phase == HandoverPhase::Copying) {
+    if let Some(why) = members.iter().find_map(|member| member.hindrance()) {
         return choice.give_up(number, why);
     }
     if handover.phase != HandoverPhase::Finishing {

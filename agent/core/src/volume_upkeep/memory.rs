@@ -29,8 +29,10 @@ pub struct UpkeepMemory {
     transfer: Transfer,
     /// The last step [`VolumeStep::FetchImages`] that succeeded.
     pub(super) fetched: Option<VolumeStep>,
-    /// The last step [`VolumeStep::Prove`] that succeeded.
+    /// The last step [`VolumeStep::Prove`] that ended a proof.
     pub(super) proven: Option<VolumeStep>,
+    /// Whether a part of a proof has ended, and no pull has followed it.
+    pub(super) is_proof_paused: bool,
     /// The size of the last snapshot.
     pub(super) saved: Bytes,
     /// By the name of the volume: the warning of its last backup.
@@ -167,7 +169,7 @@ impl UpkeepMemory {
                 })
             }
             Pull(request) => match request.source {
-                PullSource::Mirror(_) => self.checked_for = None,
+                PullSource::Mirror(_) => (self.checked_for, self.is_proof_paused) = (None, false),
                 PullSource::Live(number) => {
                     let transfer = self.receive(number, bytes);
                     let has_shrunk = transfer.passes == 0 || bytes.0 < transfer.last_pass.0 / 4 * 3;
@@ -179,7 +181,7 @@ impl UpkeepMemory {
             },
             TakeStock { number, .. } => self.receive(*number, bytes).stock_taken_at = Some(now),
             Restore { number, .. } => _ = self.receive(*number, bytes),
-            Prove(..) => self.proven = Some(step.clone()),
+            Prove(..) => (self.proven, self.is_proof_paused) = (is_proven.then(|| step.clone()), !is_proven),
             FetchImages { .. } => self.fetched = Some(step.clone()),
             Seal { .. } => drop(self.setbacks.remove(Checksum(Vec::new()).name())),
             SaveSnapshot { .. } => self.saved = bytes,

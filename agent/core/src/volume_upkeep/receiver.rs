@@ -52,7 +52,12 @@ pub(super) fn proof(group: &VolumeGroup) -> Option<VolumeStep> {
     (!is_home_away(group) || group.memory.proven.as_ref() != Some(&step)).then_some(step)
 }
 
-pub(super) fn is_home_away(group: &VolumeGroup) -> bool {
+/// The proof, if it is needed now.
+pub(super) fn due_proof(group: &VolumeGroup) -> Option<VolumeStep> {
+    proof(group).filter(|_| is_home_away(group))
+}
+
+fn is_home_away(group: &VolumeGroup) -> bool {
     group.members.iter().any(|member| member.duty.is_home_away)
 }
 
@@ -86,10 +91,7 @@ fn refusal(group: &VolumeGroup, handover: &Handover, member: GroupMember) -> Opt
         | DataFolder::Claimed(_)
         | DataFolder::Missing
         | DataFolder::Arriving
-        | DataFolder::Unreadable(_) => {
-            let hindrance = member.local.hindrance.clone().filter(|_| !group.is_home(member));
-            member.disk_in_the_way().or(hindrance)
-        }
+        | DataFolder::Unreadable(_) => member.hindrance(),
     }
 }
 

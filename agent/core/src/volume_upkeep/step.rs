@@ -73,7 +73,7 @@ pub enum VolumeStep {
     /// Read from the home into the copies. Except in a live pass: check the offer with [`super::VolumeGroup::check_offer`], stage the
     /// journals of all volumes, and only then apply them. If the home has nothing within [`PULL_WAIT`], the step succeeds without a moment.
     Pull(PullRequest),
-    /// Compare the copies, which have this time, with their manifests. A damaged one is not whole afterwards.
+    /// Compare the copies, which have this time, with their manifests, in parts. A damaged one is not whole afterwards.
     Prove(Vec<String>, Timestamp),
     /// Fetch the images that the node lacks.
     FetchImages {

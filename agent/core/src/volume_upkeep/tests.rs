@@ -724,6 +724,7 @@ fn both_nodes_end_a_move_before_the_stop_if_they_could_not_go_on() {
     ]);
     assert_eq!(target().report("a").prepared_for, 0);
     assert_eq!(hindered(standby()).report("a").hindrance, "no way");
+    assert_eq!(hindered(home().moves(PEER, Copying)).report("a").hindrance, "no way");
     assert!(standby().copy(2, 80).images().fails(false).report("a").lacks_image);
     assert!(node(ME).take(Origin::Copy(moment(1, 50))).report("a").hindrance.contains("lacks the contents"));
 }
@@ -736,11 +737,14 @@ fn a_copy_is_proven_as_soon_as_its_home_is_away() {
         node.duties.iter_mut().for_each(|duty| duty.is_home_away = true);
         node
     };
+    let part = |node: Node, is_proven| node.ends(Ok(StepSuccess { is_proven, ..StepSuccess::default() }));
     for (name, node, pattern, wanted) in [
         ("the home is there", standby().copy(2, 80), "Pull", (true, true)),
         ("it is away", away(), "Prove([a, b]", (true, true)),
-        ("once", away().does(0), "Pull", (false, true)),
-        ("for each moment", away().does(0).copy(2, 90), "Prove", (true, true)),
+        ("once", part(away(), true), "Pull", (false, true)),
+        ("for each moment", part(away(), true).copy(2, 90), "Prove", (true, true)),
+        ("a last round gets its turn", part(away(), false), "Pull", (true, true)),
+        ("a pull that fails does not hold it up", part(away(), false).fails(true), "Prove", (true, true)),
         ("an unreadable copy is not offered", away().fails(false), "Pull", (true, false)),
     ] {
         let report = node.report("a");

@@ -8,6 +8,7 @@ use model::object::WorkKind;
 use super::choice::Choice;
 use super::group::{GroupMember, VolumeGroup};
 use super::orders::{OpenOrder, open_order};
+use super::receiver::due_proof;
 use super::step::VolumeStep;
 
 /// Attempts of a part of a check for an order.
@@ -36,6 +37,9 @@ fn due(group: &VolumeGroup, member: GroupMember) -> Option<Timestamp> {
 /// The volume to check now, and the number of its order or 0.
 fn wanted(choice: &mut Choice) -> Option<(String, u64)> {
     let group = choice.group;
+    if due_proof(group).is_some() {
+        return None;
+    }
     let is_ready = |member: &GroupMember| {
         group.is_standby(*member) && member.local.copy.whole.is_some() && member.handover().is_none()
     };
@@ -90,6 +94,6 @@ impl VolumeGroup<'_> {
         let is_recent =
             |member: &GroupMember| member.copy_time().is_some_and(|at| now < at + self.interval());
         let is_checking = wanted(&mut Choice::new(self, now)).is_some();
-        (is_checking && self.members.iter().all(is_recent)).then_some(PEEK)
+        (is_checking && self.members.iter().all(is_recent) || due_proof(self).is_some()).then_some(PEEK)
     }
 }

@@ -195,10 +195,7 @@ impl RunningStep {
             }),
             FinishTake(name) => each(&[name], |name| store.finish_take(name)),
             Seal { volumes, number, at } => self.seal(volumes, *number, *at),
-            Prove(volumes, _) => each(volumes, |name| {
-                self.begin("checking the copy");
-                self.with_copy(name, |copy| copy.prove(&self.progress).map(drop))
-            }),
+            Prove(volumes, _) => self.prove(volumes),
             Checksum(volumes) => each(volumes, |name| self.checksum(name)),
             TakeStock { volumes, .. } => each(volumes, |name| {
                 self.begin("checking the copy");

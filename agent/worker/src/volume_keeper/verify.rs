@@ -33,6 +33,23 @@ impl RunningStep {
             .map_err(lasting)?
     }
 
+    /// Does one part of the proof for a promotion, at full speed. It goes on where another check has paused. Blocks.
+    pub(super) fn prove(&self, volumes: &[String]) -> StepResult {
+        self.begin("checking the copy");
+        for name in volumes {
+            let volume = self.group.volume(name).map_err(lasting)?;
+            let mut proof = volume.proof.lock();
+            let part = volume.with_copy(|copy| copy.prove_part(&mut proof.1, PART, &self.progress));
+            if !part.map_err(copy_failure)? {
+                return Ok(StepSuccess::default());
+            }
+        }
+        Ok(StepSuccess {
+            is_proven: true,
+            ..StepSuccess::default()
+        })
+    }
+
     fn verify_part(&self, name: &str, number: u64) -> StepResult {
         self.begin("verifying the standby");
         let volume = self.group.volume(name).map_err(lasting)?;

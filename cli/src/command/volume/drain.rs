@@ -51,10 +51,9 @@ impl DrainedVolumes {
                 continue;
             }
             self.at_home.insert(name.clone());
-            let last = details
-                .outcomes
-                .iter()
-                .rfind(|outcome| outcome.kind() == WorkKind::Drain);
+            // After a failure, an operator may have moved the volume.
+            let counts = |kind| kind == WorkKind::Drain || has_left && kind == WorkKind::Move;
+            let last = details.outcomes.iter().rfind(|outcome| counts(outcome.kind()));
             if let Some(step) = details
                 .handover
                 .as_ref()

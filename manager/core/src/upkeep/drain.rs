@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::object::{HandoverPhase, Volume, VolumeRole, WorkKind, WorkOutcome};
 
 use super::group::Group;
+use super::way_back::START_MAX;
 use crate::state::{is_stranded, says_stranded};
 
 /// Maximum number of volumes that leave one node at the same time. A group counts once.
@@ -73,13 +74,21 @@ impl Group<'_> {
     }
 
     fn is_retry_due(&mut self) -> bool {
-        // The way back from a failed move does not end a row of failures.
         let moves = self.first().upkeep.outcomes.iter().rev();
-        let moves = moves.filter(|o| o.node != self.home());
         let moves = moves.filter(|o| matches!(o.kind, WorkKind::Drain | WorkKind::Move) && !says_stranded(o));
+        // The way back from a failed move does not end a row of failures.
+        let back = moves.clone().next().filter(|o| o.node == self.home());
+        let moves = moves.filter(|o| o.node != self.home());
         let mut failures = moves.take_while(|o| o.kind == WorkKind::Drain && !o.error.is_empty());
         let Some(last) = failures.next() else { return true };
-        let at = last.at + RETRY_FIRST * (1 << failures.count().min(DOUBLINGS_MAX));
+        let delay = RETRY_FIRST * (1 << failures.count().min(DOUBLINGS_MAX));
+        // Only a service that runs again gets a way back from the next attempt.
+        let is_starting = self.tasks_on(self.home()).any(|t| t.is_live() && !t.is_running());
+        let at = match back {
+            Some(back) if is_starting => back.at + delay.max(START_MAX),
+            Some(back) => back.at + delay,
+            None => last.at + delay,
+        };
         self.has_come(at)
     }
 }

@@ -367,8 +367,15 @@ impl Group<'_> {
     }
 
     fn is_prepared(&self, handover: &Handover) -> bool {
-        let has_all =
-            |v: &Volume| (self.report(handover.target, v)).is_some_and(|r| r.prepared_for == handover.number);
+        // A home with a hindrance is about to end the handover.
+        let can_give = |v: &Volume| {
+            let report = v.home.and_then(|home| self.current_report(home, v));
+            handover.kind == WorkKind::Restore || report.is_some_and(|r| r.hindrance.is_empty())
+        };
+        let has_all = |v: &Volume| {
+            let report = self.report(handover.target, v);
+            report.is_some_and(|r| r.prepared_for == handover.number) && can_give(v)
+        };
         // A snapshot that was ordered earlier must have the present contents.
         let has_order = |v: &Volume| {
             v.upkeep

@@ -12,7 +12,7 @@ use super::group::{Group, HomeLoss};
 /// Time for which a task must have run on the new home. Without a health check, a program that ends at once counts as running first.
 const STEADY: Duration = Duration::from_secs(1);
 /// Time in which the program of a task must have begun on the new home. From then on, its health check sets the limit.
-const START_MAX: Duration = Duration::from_secs(600);
+pub(super) const START_MAX: Duration = Duration::from_secs(600);
 
 impl Group<'_> {
     fn way_back(&self) -> Option<&WayBack> {

@@ -517,6 +517,21 @@ fn a_move_stops_no_task_while_the_daemon_of_the_home_is_away() {
 }
 
 #[test]
+fn a_move_stops_no_task_before_the_home_has_said_that_it_can_go_on() {
+    let faults: [Fault; 2] = [
+        |node, report| report.version -= u64::from(node == 1 && report.version > 0),
+        |node, report| report.hindrance = if node == 1 { "a disk" } else { "" }.into(),
+    ];
+    for fault in faults {
+        let mut hosts = Hosts::with(2, database(""));
+        hosts.fault = fault;
+        hosts.move_to(2).unwrap();
+        hosts.steps(4);
+        assert_eq!(hosts.phase(), Some(HandoverPhase::Copying));
+    }
+}
+
+#[test]
 fn a_volume_is_in_use_while_no_daemon_can_stop_its_task() {
     let mut hosts = Hosts::with(2, database(""));
     hosts.dead.insert(NodeId(1));
@@ -548,6 +563,8 @@ fn a_volume_goes_back_if_its_task_does_not_start_on_the_target_also_to_a_drained
             expect: Vec::new(),
             actions: vec![Action::Put(model::object::Object::Task(task.into()))],
         });
+        // The delay of the next attempt begins with the return.
+        hosts.skip(RETRY_FIRST.as_secs());
         hosts.steps(24);
         hosts.assert_at(1, 3);
         let moved = &hosts.upkeep().outcomes[0];

@@ -261,6 +261,7 @@ fn a_volume_finds_its_folder_on_a_host_that_has_joined_again() {
 fn a_failover_waits_for_the_proof_and_passes_over_a_damaged_copy() {
     let mut hosts = Hosts::with(3, database(&format!("{AUTO},standby.copies=2")));
     hosts.fault = |_, report| report.is_unproven = true;
+    hosts.steps(1);
     hosts.lose(1, 13);
     assert_has(&hosts.why(), "is still checking");
     hosts.fault = |node, report| report.copy = report.copy.take().filter(|_| node != 2);
