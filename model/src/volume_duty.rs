@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Bytes;
 use crate::object::{Moment, Secret, Task, Volume};
+use crate::{Bytes, Timestamp};
 
 /// A volume in whose upkeep a node has a part. The node finds its part in the volume: it is the home, a standby, the target of the
 /// handover, a leftover, or named by an order. A node never deletes anything because a duty is missing.

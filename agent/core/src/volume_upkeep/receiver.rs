@@ -96,6 +96,7 @@ fn refusal(group: &VolumeGroup, handover: &Handover, member: GroupMember) -> Opt
 }
 
 /// What the target must still do before the tasks stop.
+#[expect(clippy::large_enum_variant, reason = "it is returned and taken apart at once")]
 enum Preparation {
     Step(VolumeStep, u32),
     /// A standby waits for a new moment until this time.
