@@ -9,10 +9,10 @@ services:
         target: /etc/motd
     healthcheck:
       test: [CMD, /rswarm, testapp, --check]
-      interval: 1s
-      timeout: 2s
+      interval: 3s
+      timeout: 10s
       retries: 3
-      start_period: 10s
+      start_period: 30s
       start_interval: 50ms
     deploy:
       replicas: 3
