@@ -53,7 +53,7 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
                 .into_iter()
                 .for_each(|step| choice.want(step));
             // A home that shuts down is away before its last round, so a long proof takes turns with pulls.
-            let proof = receiver::due_proof(group);
+            let proof = verification::due_proof(group);
             if let Some(step) = proof.clone().filter(|_| !group.memory.is_proof_paused) {
                 choice.want(step);
             }
@@ -131,9 +131,10 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
     let problem = choose(group, now).1;
     let urgent = urgent_step(&Choice::new(group, now));
     let is_in_order = group.restores_here() || urgent == Ok(None);
-    let is_unproven = urgent.is_ok() && receiver::proof(group).is_some();
+    let is_unproven = urgent.is_ok() && verification::proof(group).is_some();
     // A copy that cannot be read must not keep a promotion from the next one.
-    let is_unreadable = receiver::due_proof(group).is_some_and(|step| group.memory.setback(&step).is_some());
+    let is_unreadable =
+        verification::due_proof(group).is_some_and(|step| group.memory.setback(&step).is_some());
     let prepared_for = if is_in_order {
         receiver::prepared_for(group, now)
     } else {

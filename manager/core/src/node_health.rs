@@ -387,7 +387,7 @@ impl HeartbeatMonitor {
             if lost_with_its_log {
                 // The first seconds count too, because no other manager received an answer either.
                 let left = (self.awaited_since(node.id) + period * MUTE_BEATS).since(now);
-                due = due.map(|due| due.min(silent + left));
+                due = due.map(|due| due.min(silent.saturating_add(left)));
             }
             let host_answers = self.host_answers(state, node, period, now);
             let has_lost_its_host = known.host_answers && host_answers == Some(false);

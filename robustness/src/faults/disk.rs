@@ -9,8 +9,9 @@ use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::{absence, rest};
+use crate::steps::ledger::damage_standby;
 use crate::violation::Outcome;
-use crate::workloads::{IMAGE, VOLUME, Workload};
+use crate::workloads::{IMAGE, Workload};
 
 const LEDGER: Action = Action {
     workload: Some(Workload::Ledger),
@@ -70,18 +71,6 @@ fn damage(turn: &Turn) -> Outcome {
         turn.skip();
     }
     Ok(())
-}
-
-/// A standby loses a file, as after a repair of its file system, or a file changes and keeps its time. Returns whether the host has a copy.
-pub(crate) fn damage_standby(turn: &Turn) -> Outcome<bool> {
-    let change = match turn.variant {
-        "file" => "rm table",
-        _ => {
-            "touch -r table $SRV/time && printf A | dd of=table conv=notrunc status=none && touch -r $SRV/time table"
-        }
-    };
-    let line = format!("cd $DATA/volumes/{VOLUME}/copy/files && {change}");
-    Ok(turn.world.attempt(turn.host, &line)?.ok())
 }
 
 /// The folder of the backups is empty, as a mount point without its file server is.

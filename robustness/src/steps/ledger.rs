@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::{backups, rest};
 use crate::cluster::{last_words, text};
-use crate::faults::disk::damage_standby;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{VOLUME, Workload};
 use crate::world::{Restore, VERSION};
@@ -342,4 +341,16 @@ fn drill(turn: &Turn) -> Outcome {
         Ok(())
     };
     turn.despite_troubles(|| backups::of_cluster(world, rehearse))
+}
+
+/// A standby loses a file, as after a repair of its file system, or a file changes and keeps its time. Returns whether the host has a copy.
+pub(crate) fn damage_standby(turn: &Turn) -> Outcome<bool> {
+    let change = match turn.variant {
+        "file" => "rm table",
+        _ => {
+            "touch -r table $SRV/time && printf A | dd of=table conv=notrunc status=none && touch -r $SRV/time table"
+        }
+    };
+    let line = format!("cd $DATA/volumes/{VOLUME}/copy/files && {change}");
+    Ok(turn.world.attempt(turn.host, &line)?.ok())
 }

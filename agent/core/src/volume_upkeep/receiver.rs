@@ -44,23 +44,6 @@ pub(super) fn lacks_image(group: &VolumeGroup) -> bool {
     setback.is_some_and(|setback| !setback.failure.is_transient)
 }
 
-/// The proof that a promotion needs. One that has succeeded counts only while the home is away.
-pub(super) fn proof(group: &VolumeGroup) -> Option<VolumeStep> {
-    let copies = group.those(|member| !group.is_home(member));
-    let at = common_time(&copies, |member| Some(member.local.copy_moment()?.at))?;
-    let step = VolumeStep::Prove(names(&copies), at);
-    (!is_home_away(group) || group.memory.proven.as_ref() != Some(&step)).then_some(step)
-}
-
-/// The proof, if it is needed now.
-pub(super) fn due_proof(group: &VolumeGroup) -> Option<VolumeStep> {
-    proof(group).filter(|_| is_home_away(group))
-}
-
-fn is_home_away(group: &VolumeGroup) -> bool {
-    group.members.iter().any(|member| member.duty.is_home_away)
-}
-
 /// The time of the copies, if the node is a standby that could be promoted.
 fn standby_time(group: &VolumeGroup, members: &[GroupMember]) -> Option<Timestamp> {
     common_time(members, |member| {

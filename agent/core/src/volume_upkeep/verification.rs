@@ -6,9 +6,8 @@ use model::Timestamp;
 use model::object::WorkKind;
 
 use super::choice::Choice;
-use super::group::{GroupMember, VolumeGroup};
+use super::group::{GroupMember, VolumeGroup, common_time, names};
 use super::orders::{OpenOrder, open_order};
-use super::receiver::due_proof;
 use super::step::VolumeStep;
 
 /// Attempts of a part of a check for an order.
@@ -96,4 +95,21 @@ impl VolumeGroup<'_> {
         let is_checking = wanted(&mut Choice::new(self, now)).is_some();
         (is_checking && self.members.iter().all(is_recent) || due_proof(self).is_some()).then_some(PEEK)
     }
+}
+
+/// The proof that a promotion needs. One that has succeeded counts only while the home is away.
+pub(super) fn proof(group: &VolumeGroup) -> Option<VolumeStep> {
+    let copies = group.those(|member| !group.is_home(member));
+    let at = common_time(&copies, |member| Some(member.local.copy_moment()?.at))?;
+    let step = VolumeStep::Prove(names(&copies), at);
+    (!is_home_away(group) || group.memory.proven.as_ref() != Some(&step)).then_some(step)
+}
+
+/// The proof, if it is needed now.
+pub(super) fn due_proof(group: &VolumeGroup) -> Option<VolumeStep> {
+    proof(group).filter(|_| is_home_away(group))
+}
+
+fn is_home_away(group: &VolumeGroup) -> bool {
+    group.members.iter().any(|member| member.duty.is_home_away)
 }

@@ -59,7 +59,8 @@ struct SavedRecord {
     /// The lengths of the files; absent: not measured yet.
     bytes: Option<u64>,
     note: String,
-    /// The checksum of the mirror from which a snapshot was made.
+    /// The checksum of the mirror from which a snapshot was made. The record has a checksum of its own.
+    #[serde(rename = "files_checksum")]
     checksum: Option<String>,
 }
 

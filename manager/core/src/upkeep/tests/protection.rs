@@ -359,7 +359,7 @@ fn a_standby_that_cannot_start_the_tasks_is_replaced_or_makes_the_volume_late() 
 #[test]
 fn a_standby_leaves_a_node_that_has_no_room_for_its_task() {
     let mut spec = database("standby.copies=1");
-    spec.task.resources.reservations.memory = Bytes(1 << 20);
+    spec.task.resources.reservations.memory = Bytes(8 << 20);
     let mut hosts = Hosts::with(3, spec);
     hosts.describes(2, |about| about.memory = Bytes(1024));
     hosts.steps(6);
