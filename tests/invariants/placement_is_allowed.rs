@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use manager_core::schedule::filter;
-use model::object::{Availability, NodeState, Object};
+use model::object::{Availability, NodeState, Object, WorkKind, WorkOutcome};
 
 use super::Seen;
 
@@ -23,7 +23,9 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             .volumes
             .iter()
             .filter_map(|claim| seen.before.volume(&claim.name));
-        let has_failed = known.any(|v| v.upkeep.outcomes.iter().any(|o| !o.error.is_empty()));
+        let is_failed_move =
+            |o: &WorkOutcome| matches!(o.kind, WorkKind::Move | WorkKind::Drain) && !o.error.is_empty();
+        let has_failed = known.any(|v| v.upkeep.outcomes.iter().any(is_failed_move));
         let fits = seen.before.node(id).is_some_and(|n| {
             n.status.state == NodeState::Ready
                 && (n.spec.availability == Availability::Active

@@ -393,7 +393,8 @@ impl Cluster {
         let early = self.plant == Some(Plant::EarlyReplacement);
         let seen = |(node, mut status): (NodeId, NodeStatus)| {
             if early {
-                status.silent = Duration::MAX;
+                // Longer than any lease, and short enough to add to it.
+                status.silent = Duration::from_secs(365 * 24 * 3600);
             }
             Action::NodeSeen {
                 node,
