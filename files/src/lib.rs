@@ -4,10 +4,14 @@
 //! the same time.
 #![forbid(unsafe_code)]
 
+mod confined;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+
+pub use confined::open_confined;
 
 /// Permission bits of a file that only its owner can read.
 pub const PRIVATE: u32 = 0o600;

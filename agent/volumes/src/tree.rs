@@ -53,7 +53,7 @@ pub(crate) fn open_below(folder: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> 
     } else {
         0
     };
-    sys::openat2(
+    files::open_confined(
         folder,
         if path.is_empty() { b"." } else { path },
         flags | OFlags::NOFOLLOW | OFlags::CLOEXEC,

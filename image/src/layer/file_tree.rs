@@ -95,7 +95,7 @@ impl FileTree {
         let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
         let flags = OFlags::DIRECTORY | OFlags::PATH | OFlags::CLOEXEC;
         Ok((
-            rustix::fs::openat2(&self.root, above, flags, Mode::empty(), inside)?,
+            files::open_confined(&self.root, above, flags, Mode::empty(), inside)?,
             name,
         ))
     }

@@ -153,7 +153,7 @@ impl TargetFolder {
         let name = if name.is_empty() { b"." } else { name };
         let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
         let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS | more;
-        Ok(rustix::fs::openat2(
+        Ok(files::open_confined(
             &self.root,
             name,
             flags,

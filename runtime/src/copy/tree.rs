@@ -124,7 +124,7 @@ impl RootFolder {
     fn open(&self, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
         let path = if path.is_empty() { "." } else { path };
         let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
-        rustix::fs::openat2(&self.root, path, flags, Mode::empty(), self.resolve)
+        files::open_confined(&self.root, path, flags, Mode::empty(), self.resolve)
     }
 
     fn found(&self, typed: &TypedPath<'_>, follow: bool) -> Result<(OwnedFd, Stat), CopyError> {

@@ -130,7 +130,7 @@ impl UnpackTarget {
             path
         };
         let flags = flags | OFlags::CLOEXEC;
-        let found = rustix::fs::openat2(&self.folder, path, flags, Mode::empty(), self.resolve);
+        let found = files::open_confined(&self.folder, path, flags, Mode::empty(), self.resolve);
         match (found, &self.container) {
             (
                 Err(Errno::XDEV),
@@ -139,7 +139,7 @@ impl UnpackTarget {
                     resolve,
                     destination,
                 }),
-            ) => rustix::fs::openat2(root, destination.join(path), flags, Mode::empty(), *resolve),
+            ) => files::open_confined(root, destination.join(path), flags, Mode::empty(), *resolve),
             (found, _) => found,
         }
     }

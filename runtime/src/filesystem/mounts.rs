@@ -65,7 +65,7 @@ pub(crate) fn clone_beneath(folder: &Path, path: &str) -> Result<OwnedFd, String
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let top = rustix::fs::open(folder, flags | OFlags::DIRECTORY, Mode::empty()).map_err(at(&what))?;
     let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let found = match rustix::fs::openat2(&top, path, flags, Mode::empty(), inside) {
+    let found = match files::open_confined(&top, path, flags, Mode::empty(), inside) {
         Err(rustix::io::Errno::XDEV) => {
             return Err(at(&what)("it leads out of the volume: name a path inside it"));
         }
@@ -101,7 +101,7 @@ pub(crate) fn resolve(root: BorrowedFd<'_>, path: &str, file: bool) -> Result<Ow
 /// Opens an existing path inside the root file system of a container.
 fn open_inside(root: BorrowedFd<'_>, path: &str, flags: OFlags) -> rustix::io::Result<OwnedFd> {
     let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    rustix::fs::openat2(
+    files::open_confined(
         root,
         path,
         flags | OFlags::PATH | OFlags::CLOEXEC,

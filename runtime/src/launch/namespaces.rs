@@ -80,7 +80,7 @@ fn shared_memory_of(owner: BorrowedFd<'_>) -> Result<OwnedFd, String> {
     sys::setns(owner, libc::CLONE_NEWNS).map_err(at(what))?;
     let path = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let plain = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-    let folder = rustix::fs::openat2(rustix::fs::CWD, "/dev/shm", path, Mode::empty(), plain);
+    let folder = files::open_confined(rustix::fs::CWD, "/dev/shm", path, Mode::empty(), plain);
     let copied = folder.map_err(Into::into).and_then(|folder| copy(folder.as_fd()));
     // The mounts of the host are needed again, whether this worked or not.
     sys::setns(own.as_fd(), libc::CLONE_NEWNS).map_err(at("return to the mounts of the host"))?;

@@ -214,7 +214,7 @@ fn open(root: BorrowedFd<'_>, path: &Path) -> rustix::io::Result<OwnedFd> {
         path
     };
     let inside = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    rustix::fs::openat2(root, path, FOLDER, Mode::empty(), inside)
+    files::open_confined(root, path, FOLDER, Mode::empty(), inside)
 }
 
 fn names(folder: BorrowedFd<'_>) -> io::Result<BTreeSet<OsString>> {

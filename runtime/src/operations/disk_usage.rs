@@ -46,7 +46,7 @@ impl Runtime {
             |error: &Errno| unreadable = unreadable.or(Some(*error).filter(|e| !SKIPPED.contains(e)));
         let mut folders = vec![PathBuf::from(".")];
         while let Some(path) = folders.pop() {
-            let opened = rustix::fs::openat2(&top, &path, flags, Mode::empty(), inside);
+            let opened = files::open_confined(&top, &path, flags, Mode::empty(), inside);
             let Ok(entries) = opened.and_then(Dir::new).inspect_err(&mut note) else {
                 continue;
             };

@@ -369,7 +369,7 @@ pub(crate) fn terminals(pid: u32, start: u64) -> std::io::Result<OwnedFd> {
         return Err(rustix::io::Errno::SRCH.into());
     }
     let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-    let folder = rustix::fs::openat2(&root, "dev/pts", path, Mode::empty(), inside)?;
+    let folder = files::open_confined(&root, "dev/pts", path, Mode::empty(), inside)?;
     if rustix::fs::fstatfs(&folder)?.f_type != DEVPTS {
         return Err(std::io::Error::other(
             "/dev/pts in the container is not a file system for terminals: run the command without a terminal",

@@ -52,7 +52,7 @@ fn update(root: &Path, content: &str) -> io::Result<()> {
         OFlags::PATH | OFlags::CLOEXEC,
         ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
     );
-    let found = File::from(rustix::fs::openat2(
+    let found = File::from(files::open_confined(
         File::open(root)?,
         HOST,
         flags,
