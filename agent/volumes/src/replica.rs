@@ -179,6 +179,11 @@ impl Replica {
         Ok(())
     }
 
+    /// Like [`Self::look_ahead`], for a caller whose pull has just looked at all files.
+    pub fn skip_next_look(&mut self) {
+        self.surveyed = self.state.read_manifest(&self.folder);
+    }
+
     /// A time in the future comes from a wrong clock, and proves nothing.
     pub(crate) fn is_proven(&self) -> bool {
         let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
@@ -199,7 +204,7 @@ impl Replica {
     pub fn source(&self) -> Result<CopySource> {
         self.status().whole.ok_or(CopyError::NotWhole)?;
         let kind = Served::Replica(self.folder.clone());
-        CopySource::new(self.tree()?, self.stored_manifest()?, kind)
+        Ok(CopySource::new(self.tree()?, self.stored_manifest()?, kind))
     }
 
     /// Checks the replica, and copies its files with [`copy_folder`].
@@ -352,8 +357,14 @@ impl Replica {
         }
         crash::point("volume.patch.before_sync");
         self.unsynced.sync(&tree)?;
-        let manifest = manifest.compacted()?;
-        self.save(Some(&manifest), |state| {
+        // An idle folder of a million files would write and sync 130 MB in each round.
+        let is_stored = self.state.manifest == Some(checksums(&manifest));
+        let manifest = if is_stored {
+            manifest
+        } else {
+            manifest.compacted()?
+        };
+        self.save(Some(&manifest).filter(|_| !is_stored), |state| {
             state.status.whole = whole.map(|(label, _)| WholeCopy {
                 label,
                 checksum: manifest.checksum(),

@@ -7,6 +7,7 @@ use std::time::Instant;
 use rustix::fs::{Advice, fadvise};
 
 use crate::blocks::{BLOCK, SEGMENT, UNKNOWN, hash_segment, segment_length, segments_with_data};
+use crate::entry::Entry;
 use crate::error::{Attempt, Result};
 use crate::manifest::{FolderManifest, HashFile, ManifestRecord, ManifestWriter};
 use crate::progress::{CopyProgress, processors, spread};
@@ -30,18 +31,16 @@ pub(crate) fn scan(
             writer.push(&ManifestRecord::new(found.entry, []))?;
             continue;
         }
-        let old = known.find(&found.entry.path)?;
-        if let Some(old) = old
-            .as_ref()
-            .filter(|old| !reads_all && old.note.stamp == Some(tree::stamp(&found.status)))
+        let mut old = known.find(&found.entry.path)?;
+        if let Some(mut record) =
+            old.take_if(|old| !reads_all && old.note.stamp == Some(tree::stamp(&found.status)))
         {
             // The status is the judge of the properties: a file system may have rounded those that were set.
-            let mut record = ManifestRecord {
-                entry: found.entry,
-                note: old.note.clone(),
+            record.entry = Entry {
+                attributes: record.entry.attributes,
+                segments: record.entry.segments,
+                ..found.entry
             };
-            record.entry.attributes.clone_from(&old.entry.attributes);
-            record.entry.segments.clone_from(&old.entry.segments);
             progress.advance(record.entry.data_bytes());
             writer.push(&record)?;
         } else if let Some(file) = walk.open(&found)? {

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rustix::fs::OFlags;
@@ -45,7 +45,8 @@ pub(crate) struct ServedFolder {
     pub tree: FileTree,
     pub manifest: FolderManifest,
     pub kind: Served,
-    pages: Vec<ManifestPage>,
+    /// A receiver with the same checksum never asks for them.
+    pages: OnceLock<Vec<ManifestPage>>,
     cache: Mutex<VecDeque<(usize, Arc<[ManifestRecord]>)>>,
 }
 
@@ -54,15 +55,14 @@ pub(crate) struct ServedFolder {
 pub struct CopySource(pub(crate) Arc<ServedFolder>);
 
 impl CopySource {
-    pub(crate) fn new(tree: FileTree, manifest: FolderManifest, kind: Served) -> Result<Self> {
-        let pages = manifest.pages()?;
-        Ok(Self(Arc::new(ServedFolder {
+    pub(crate) fn new(tree: FileTree, manifest: FolderManifest, kind: Served) -> Self {
+        Self(Arc::new(ServedFolder {
             tree,
             manifest,
             kind,
-            pages,
+            pages: OnceLock::new(),
             cache: Mutex::default(),
-        })))
+        }))
     }
 
     /// The hash over all names, properties and data, in hexadecimal digits.
@@ -95,9 +95,9 @@ impl CopySource {
         } else if !request.segments.is_empty() {
             served.add_deltas(&request, &mut answer)?;
         } else {
-            answer.page_count = served.pages.len() as u64;
+            answer.page_count = served.pages()?.len() as u64;
             let pages = served
-                .pages
+                .pages()?
                 .iter()
                 .skip(usize::try_from(request.first_page).unwrap_or(usize::MAX));
             answer
@@ -118,6 +118,14 @@ impl SourceLink for CopySource {
 }
 
 impl ServedFolder {
+    fn pages(&self) -> Result<&[ManifestPage]> {
+        if let Some(pages) = self.pages.get() {
+            return Ok(pages);
+        }
+        let pages = self.manifest.pages()?;
+        Ok(self.pages.get_or_init(|| pages))
+    }
+
     /// The error for a file that differs from the manifest. It also makes the owner of the folder read everything again.
     fn mismatch(&self, path: &[u8]) -> CopyError {
         let path = below(&self.tree.path, path);
@@ -144,7 +152,7 @@ impl ServedFolder {
     }
 
     fn add_entries(&self, request: &SourceRequest, answer: &mut SourceAnswer) -> Result<()> {
-        let size = self.pages.last().map_or(0, |page| page.offset + page.length);
+        let size = self.pages()?.last().map_or(0, |page| page.offset + page.length);
         for range in &request.ranges {
             let (start, length) = (answer.entries.len(), range.length as usize);
             if start + length > PAYLOAD_MAX || range.offset.saturating_add(range.length.into()) > size {
@@ -165,9 +173,9 @@ impl ServedFolder {
         if let Some((_, records)) = self.cache.lock().iter().find(|(cached, _)| *cached == number) {
             return Ok(records.clone());
         }
-        let page = &self.pages[number];
+        let page = &self.pages()?[number];
         let end = self
-            .pages
+            .pages()?
             .get(number + 1)
             .map_or(self.manifest.totals.entries + 1, |next| next.first);
         let mut reader = self.manifest.read_from(page.offset, page.notes_offset);
@@ -184,13 +192,13 @@ impl ServedFolder {
         let (mut room, mut page) = (PAYLOAD_MAX, (usize::MAX, Arc::from([])));
         for wanted in &request.segments {
             let number = self
-                .pages
+                .pages()?
                 .partition_point(|page| page.first <= wanted.entry)
                 .saturating_sub(1);
             if page.0 != number {
                 page = (number, self.page(number)?);
             }
-            let position = usize::try_from(wanted.entry - self.pages[number].first).unwrap_or(usize::MAX);
+            let position = usize::try_from(wanted.entry - self.pages()?[number].first).unwrap_or(usize::MAX);
             let record = page
                 .1
                 .get(position)
@@ -357,6 +365,6 @@ impl FolderScanner {
             scan(&tree, &last, usage, false, progress)
         })?;
         self.last = Some(manifest.clone());
-        CopySource::new(tree, manifest, kind)
+        Ok(CopySource::new(tree, manifest, kind))
     }
 }

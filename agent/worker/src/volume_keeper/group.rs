@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use agent_core::volume_upkeep::{GroupMember, LocalVolume, UpkeepMemory, VolumeGroup};
 use model::volume_duty::VolumeDuty;
@@ -50,6 +51,8 @@ pub(super) struct GroupState {
     pub(super) is_changing: bool,
     /// For each standby: the time of its copy, as its last call has told.
     pub(super) standby_times: BTreeMap<NodeId, Timestamp>,
+    /// The end of the last pull of a move to this node.
+    pub(super) received_sealed_at: Option<Instant>,
 }
 
 /// The volumes of one group on this node.
@@ -89,6 +92,7 @@ impl KeptGroup {
                 readers: 0,
                 is_changing: true,
                 standby_times: BTreeMap::new(),
+                received_sealed_at: None,
             }),
             duties: watch::Sender::new(duties),
             looked: watch::Sender::default(),

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use agent_core::volume_upkeep::{PullRequest, PullSource, StepFailure, StepSuccess};
 use model::Bytes;
 use model::object::Moment;
+use model::volume_duty::VolumeDuty;
 use proto::copies as w;
 use tonic::{Code, Status};
 use volume_copies::{CopyError, Replica, WholeCopy};
@@ -29,7 +30,10 @@ impl RunningStep {
         // The tasks are stopped during the last pass, so it waits for no other transfer.
         let is_urgent = matches!(request.source, PullSource::Sealed(_));
         let mut opened = BTreeMap::new();
-        if is_urgent {
+        let is_target = |duty: &VolumeDuty| {
+            (duty.volume.upkeep.handover.as_ref()).is_some_and(|handover| handover.target == self.view.me)
+        };
+        if self.view.duties.iter().any(is_target) {
             let (step, request) = (self.clone(), request.clone());
             let looked = blocking(move || step.look_ahead(&request)).await;
             opened = looked.map_err(lasting)?.map_err(copy_failure)?;
@@ -57,7 +61,7 @@ impl RunningStep {
         }
     }
 
-    /// Opens the copies that exist, and walks through them while the home walks through its sealed folders. Blocks.
+    /// Opens the copies that exist, and walks through them while the home walks through its folders. Blocks.
     fn look_ahead(&self, request: &PullRequest) -> Result<BTreeMap<String, Replica>, CopyError> {
         let mut opened = BTreeMap::new();
         for (name, _) in &request.volumes {
@@ -167,6 +171,9 @@ impl RunningStep {
         for copy in copies.iter_mut().filter(|_| !is_live) {
             copy.apply(&Default::default()).map_err(copy_failure)?;
             crash::point("volume.after_apply");
+        }
+        if matches!(request.source, PullSource::Sealed(_)) {
+            self.group.state.lock().received_sealed_at = Some(Instant::now());
         }
         let pulled = moments.first().filter(|_| !is_live).map(|moment| moment.at);
         Ok(StepSuccess {

@@ -22,6 +22,8 @@ use crate::volumes::saved::Shelf;
 
 /// A standby waits so long for an image. Then it renews its copies, while the fetch goes on.
 const STANDBY_FETCH_WAIT: Duration = Duration::from_secs(10);
+/// So long after the last pull of a move, the stopped tasks wait for no second walk through the copy.
+const LOOK_LASTS: Duration = Duration::from_secs(1);
 
 /// [`blame`] for one step.
 type Blame<'a> = &'a dyn Fn(StepFailure) -> StepFailure;
@@ -184,7 +186,13 @@ impl RunningStep {
                 epoch,
                 origin,
             } => each(&[volume], |name| {
-                store.take(name, *epoch, *origin)?;
+                let received_at = self.group.state.lock().received_sealed_at;
+                store.take(
+                    name,
+                    *epoch,
+                    *origin,
+                    received_at.is_some_and(|at| at.elapsed() < LOOK_LASTS),
+                )?;
                 self.note(
                     name,
                     "take",

@@ -274,8 +274,14 @@ impl Volumes {
         (created.and_then(|()| records::write_json(&file, record))).map_err(failed("write", &file))
     }
 
-    /// Makes the copy or a restored folder the folder of this epoch.
-    pub(crate) fn take(&self, name: &str, epoch: u64, origin: Origin) -> Result<(), String> {
+    /// Makes the copy or a restored folder the folder of this epoch. `is_checked`: a pull has just looked at all files of the copy.
+    pub(crate) fn take(
+        &self,
+        name: &str,
+        epoch: u64,
+        origin: Origin,
+        is_checked: bool,
+    ) -> Result<(), String> {
         let (folder, data) = (self.folder_of(name), self.path(name));
         let source = match origin {
             Origin::Copy(_) => folder.join(COPY_FILES),
@@ -300,7 +306,12 @@ impl Volumes {
             crash::point("volume.before_take");
             match origin {
                 Origin::Copy(_) => Replica::open(&self.copy_folder(name))
-                    .and_then(|copy| copy.into_folder(&data, &CopyProgress::default()))
+                    .and_then(|mut copy| {
+                        if is_checked {
+                            copy.skip_next_look();
+                        }
+                        copy.into_folder(&data, &CopyProgress::default())
+                    })
                     .map(drop)
                     .map_err(chain),
                 Origin::Restored(_) => (fs::rename(&source, &data).and_then(|()| files::sync_parent(&data)))
@@ -476,14 +487,14 @@ mod tests {
 
         fs::create_dir(volumes.path("data")).unwrap();
         fs::write(volumes.path("data").join("stray"), "").unwrap();
-        volumes.take("data", 3, Origin::Copy(MOMENT)).unwrap_err();
+        volumes.take("data", 3, Origin::Copy(MOMENT), false).unwrap_err();
         fs::remove_file(volumes.path("data").join("stray")).unwrap();
         assert!(
             volumes
                 .why_not_ready(&claim(3, VolumeRole::Take), now())
                 .is_some()
         );
-        volumes.take("data", 3, Origin::Copy(MOMENT)).unwrap();
+        volumes.take("data", 3, Origin::Copy(MOMENT), false).unwrap();
         volumes
             .claim(
                 &VolumeRecord {
