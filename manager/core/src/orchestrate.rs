@@ -32,6 +32,7 @@ pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use update::drop_prepared;
 
 use crate::state::{Scratch, State};
+use crate::volumes;
 
 /// The tasks of one slot of a service, oldest first.
 pub(crate) type SlotTasks = Vec<Arc<Task>>;
@@ -203,7 +204,10 @@ fn fill_slot(
     if tasks.iter().any(|t| t.fills_slot()) {
         return;
     }
+    let is_excused =
+        |last: &Arc<Task>| service.is_current(last) && volumes::has_failed_by_move(scratch, last);
     let run_at = match restart_after(service, tasks) {
+        Restart::Never if tasks.last().is_some_and(is_excused) => now,
         Restart::Never => return,
         Restart::Now => now,
         Restart::At(at) => at.max(now),

@@ -101,10 +101,17 @@ impl Dirty {
                 }
                 Key::Volume(_) => {
                     self.room = true;
-                    if let Some(Object::Volume(volume)) = &change.after
-                        && (is_closed(volume) || is_stranded(volume))
-                    {
-                        self.nodes.extend(volume.home);
+                    if let Some(Object::Volume(volume)) = &change.after {
+                        if is_closed(volume) || is_stranded(volume) {
+                            self.nodes.extend(volume.home);
+                        }
+                        // Tasks that have failed on the target get successors when the volume is back.
+                        let failed = volume
+                            .upkeep
+                            .outcomes
+                            .iter()
+                            .filter(|o| volumes::is_failed_move(o));
+                        self.nodes.extend(failed.filter_map(|o| o.node));
                     }
                 }
                 Key::Task(_) => {

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::{
-    Key, Node, NodeState, Object, Service, Task, Volume, VolumeClaim, VolumeContent, VolumeRole,
+    Key, Node, NodeState, Object, Service, Task, Volume, VolumeClaim, VolumeContent, VolumeRole, WorkKind,
+    WorkOutcome,
 };
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
@@ -56,6 +57,30 @@ pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
 pub(crate) fn waits_for_move(state: &State, task: &Task) -> bool {
     let here = || known_to(state, task).filter(|v| v.home.is_some() && v.home == task.node);
     state.level() >= Level::COPIES && here().any(|v| v.may_have_data) && !here().any(|v| is_stranded(v))
+}
+
+/// Whether an outcome is that of a move that has failed.
+pub(crate) fn is_failed_move(outcome: &WorkOutcome) -> bool {
+    matches!(outcome.kind, WorkKind::Move | WorkKind::Drain) && !outcome.error.is_empty()
+}
+
+/// Whether a task has failed on the target of a failed move, and its volume has left that node again. The move is to blame, so the slot
+/// gets a successor whatever its restart policy says.
+pub(crate) fn has_failed_by_move(state: &State, task: &Task) -> bool {
+    let is_arrival = |o: &&WorkOutcome| {
+        let changes_home = matches!(
+            o.kind,
+            WorkKind::Move | WorkKind::Drain | WorkKind::Restore | WorkKind::Promotion | WorkKind::Failover
+        );
+        changes_home && o.node == task.node && o.at <= task.over_at()
+    };
+    let has_gone_back = |claim: &VolumeClaim| {
+        let volume = state.volume(&claim.name).filter(|v| v.epoch > claim.epoch);
+        let arrival = volume.and_then(|v| v.upkeep.outcomes.iter().rfind(is_arrival));
+        arrival.is_some_and(is_failed_move)
+    };
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+        && task.volumes.iter().any(has_gone_back)
 }
 
 /// Whether a task can write to the volume with this name. A task that only reads, such as one for backups, says nothing

@@ -10,6 +10,7 @@ use model::{Level, NodeId, ServiceId};
 use super::lost;
 use crate::schedule::filter;
 use crate::state::{Scratch, State};
+use crate::volumes;
 
 /// The nodes on which a global service should have a task: they are ready, take tasks, and satisfy the constraints. A job also waits
 /// for a disconnected node, because a short run would end without it.
@@ -60,6 +61,8 @@ pub(crate) fn enforce_node(scratch: &mut Scratch, id: NodeId, services: &mut BTr
         services.insert(task.service);
         lost::review(scratch, task.id);
     }
+    let excused = tasks.iter().filter(|t| volumes::has_failed_by_move(scratch, t));
+    services.extend(excused.map(|t| t.service));
     // Global services may need a task on this node, or must remove one.
     let global: Vec<ServiceId> = scratch
         .services()

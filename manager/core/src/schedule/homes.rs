@@ -112,10 +112,8 @@ impl VolumeNeeds {
 
     /// Whether a move of the volumes has failed, and the managers will try another one if their home is drained.
     pub(super) fn has_failed_to_move(&self) -> bool {
-        let has_failed = |v: &Volume| {
-            let mut failures = v.upkeep.outcomes.iter().filter(|o| !o.error.is_empty());
-            v.may_have_data && failures.any(|o| matches!(o.kind, WorkKind::Move | WorkKind::Drain))
-        };
+        let has_failed =
+            |v: &Volume| v.may_have_data && v.upkeep.outcomes.iter().any(volumes::is_failed_move);
         let all = || self.surveys.iter().map(|s| &s.volume);
         all().any(|v| v.home == self.home() && has_failed(v)) && !all().any(is_stranded)
     }

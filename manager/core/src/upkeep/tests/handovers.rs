@@ -543,10 +543,16 @@ fn a_volume_is_in_use_while_no_daemon_can_stop_its_task() {
 
 #[test]
 fn a_volume_goes_back_if_its_task_does_not_start_on_the_target_also_to_a_drained_node() {
-    for kind in [WorkKind::Move, WorkKind::Drain] {
+    for (kind, condition) in [
+        (WorkKind::Move, RestartCondition::Any),
+        (WorkKind::Move, RestartCondition::None),
+        (WorkKind::Drain, RestartCondition::Any),
+        (WorkKind::Drain, RestartCondition::None),
+    ] {
         let mut spec = database("");
-        spec.task.restart.delay = Duration::ZERO;
+        (spec.task.restart.delay, spec.task.restart.condition) = (Duration::ZERO, condition);
         let mut hosts = Hosts::with(2, spec);
+        hosts.follows_changes = condition == RestartCondition::None;
         if kind == WorkKind::Move {
             hosts.move_to(2).unwrap();
         } else {
@@ -559,6 +565,7 @@ fn a_volume_goes_back_if_its_task_does_not_start_on_the_target_also_to_a_drained
         assert!(hosts.home() == 2 && !hosts.described().1.is_taken);
         let mut task = hosts.live("web")[0].clone();
         (task.status.state, task.status.error) = (TaskState::Rejected, "no such user".into());
+        task.ended_at = Some(hosts.now);
         hosts.commit(Txn {
             expect: Vec::new(),
             actions: vec![Action::Put(model::object::Object::Task(task.into()))],
