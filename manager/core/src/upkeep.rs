@@ -31,7 +31,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use model::object::{Availability, Node, Object, Task, Volume};
+use model::object::{Activity, Availability, Node, Object, Task, Volume};
 use model::{Level, Timestamp, VolumeId};
 
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
@@ -187,7 +187,16 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
             matches!(object, Object::Node(_) | Object::Cluster(_))
         }
     };
-    let stage = |t: &Task| (t.node, t.is_live(), t.is_running(), t.status.state.is_terminal());
+    let stage = |t: &Task| {
+        let is_unready = t.status.activity == Activity::NotReady;
+        (
+            t.node,
+            t.is_live(),
+            t.is_running(),
+            is_unready,
+            t.status.state.is_terminal(),
+        )
+    };
     changes
         .items
         .iter()

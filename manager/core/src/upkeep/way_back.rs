@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Handover, Task, Volume, VolumeRole, WayBack, WorkKind};
+use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind};
 use model::task_state::TaskState;
 use model::{Level, ServiceId, Timestamp};
 
@@ -11,7 +11,8 @@ use super::group::{Group, HomeLoss};
 
 /// Time for which a task must have run on the new home. Without a health check, a program that ends at once counts as running first.
 const STEADY: Duration = Duration::from_secs(1);
-/// Time in which the program of a task must have begun on the new home. From then on, its health check sets the limit.
+/// Time in which the program of a task must have begun on the new home. From then on, its health check sets the limit. A
+/// readiness check ends no task, so it must succeed within this time too.
 pub(super) const START_MAX: Duration = Duration::from_secs(600);
 
 impl Group<'_> {
@@ -61,16 +62,21 @@ impl Group<'_> {
         if let Some(since) = running.map(|t| t.running_at.unwrap_or_default()).min() {
             return Ok(self.has_come(since + STEADY));
         }
-        let with = |wanted: &[TaskState]| tasks.iter().find(|t| wanted.contains(&t.status.state)).copied();
-        if let Some(task) = with(&[TaskState::Rejected, TaskState::Failed]) {
+        if let Some(task) = tasks
+            .iter()
+            .find(|t| matches!(t.status.state, TaskState::Rejected | TaskState::Failed))
+        {
             return Err(format!(
                 "task {} has failed: {:.600}",
                 task.name(),
                 task.status.error
             ));
         }
+        let awaits_health = tasks
+            .iter()
+            .any(|t| t.status.state == TaskState::Starting && t.status.activity != Activity::NotReady);
         match tasks.iter().find(|t| t.is_live()) {
-            Some(task) if with(&[TaskState::Starting]).is_none() && self.has_come(limit) => {
+            Some(task) if !awaits_health && self.has_come(limit) => {
                 Err(format!("task {} has not started in time", task.name()))
             }
             waiting => Ok(waiting.is_none()),

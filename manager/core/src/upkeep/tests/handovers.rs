@@ -1,12 +1,15 @@
 //! Tests of moves, drains and restores.
 
-use model::object::{ANCESTRY_MAX, Drain, Origin, RestoreSource, UpdateState, VolumeContent, WorkKind};
+use model::object::{
+    ANCESTRY_MAX, Activity, Drain, Origin, RestoreSource, UpdateState, VolumeContent, WorkKind,
+};
 use model::spec::{FailureAction, RestartCondition, ServiceMode, UpdateOrder, VolumeScope};
 use model::task_state::TaskState;
 
 use super::*;
 use crate::upkeep::drain::{PARALLEL_MAX, RETRY_FIRST};
 use crate::upkeep::handover::{FAILED_KEPT, FINISHING_MAX, STOPPING_MAX};
+use crate::upkeep::way_back::START_MAX;
 use crate::volume_tests::volume;
 
 const NEVER_PREPARED: Fault = |_, report| report.prepared_for = 0;
@@ -577,5 +580,24 @@ fn a_volume_goes_back_if_its_task_does_not_start_on_the_target_also_to_a_drained
         let moved = &hosts.upkeep().outcomes[0];
         assert_eq!((moved.kind, &hosts.upkeep().way_back), (kind, &None));
         assert_has(&moved.error, "no such user; the volume goes back to n1");
+    }
+}
+
+#[test]
+fn a_move_waits_for_a_health_check_but_not_for_ever_for_readiness() {
+    for (activity, fails) in [(Activity::Other, false), (Activity::NotReady, true)] {
+        let mut hosts = Hosts::with(2, database(""));
+        hosts.dead.insert(NodeId(2));
+        hosts.move_to(2).unwrap();
+        hosts.steps(12);
+        let mut task = hosts.live("web")[0].clone();
+        (task.status.state, task.status.activity) = (TaskState::Starting, activity);
+        hosts.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(model::object::Object::Task(task.into()))],
+        });
+        hosts.skip(START_MAX.as_secs());
+        let error = &hosts.upkeep().outcomes[0].error;
+        assert_eq!(error.contains("goes back to n1"), fails, "{error}");
     }
 }
