@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use model::NodeId;
 use model::object::{Availability, Node, NodeState, PortInUse, Task};
 use model::spec::{Platform, TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
+use model::{NodeId, Timestamp};
 
 use super::affinity::Neighbours;
 use super::constraint::{self, Constraint, canonical};
@@ -57,6 +57,8 @@ pub(super) struct Requirements {
     /// Whether only the free CPU and memory must be checked for each node. All other requirements are then equal for
     /// all nodes of a class.
     is_size_alone: bool,
+    /// The latest known time. A task that this plan has made is younger than the last log entry.
+    now: Timestamp,
 }
 
 impl Requirements {
@@ -83,6 +85,7 @@ impl Requirements {
             neighbours,
             volumes,
             is_size_alone,
+            now: state.time().max(task.meta.created_at),
         }
     }
 
@@ -105,7 +108,7 @@ impl Requirements {
             Availability::Drain => {
                 let drain = node.spec.drain.unwrap_or_default();
                 drain.order == UpdateOrder::StartFirst
-                    && drain.deadline_at.is_none()
+                    && drain.deadline_at.is_none_or(|at| self.now < at)
                     && self.volumes.has_failed_to_move()
             }
         };

@@ -601,3 +601,25 @@ fn a_move_waits_for_a_health_check_but_not_for_ever_for_readiness() {
         assert_eq!(error.contains("goes back to n1"), fails, "{error}");
     }
 }
+
+#[test]
+fn after_a_failed_move_a_task_runs_on_its_drained_node_until_the_deadline() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.fault = |_, report| report.sealed = None;
+    hosts.node_spec(1, |spec| {
+        spec.availability = Availability::Drain;
+        spec.drain = Some(Drain {
+            order: UpdateOrder::StartFirst,
+            deadline: Some(Duration::from_secs(60)),
+            deadline_at: None,
+        });
+    });
+    hosts.steps(12);
+    assert_eq!(hosts.phase(), Some(HandoverPhase::Finishing));
+    hosts.command(|group| group.cancel()).unwrap();
+    hosts.fault = NEVER_PREPARED;
+    hosts.steps(12);
+    assert_eq!(hosts.host_of("web"), 1);
+    hosts.skip(60);
+    hosts.waits("web");
+}
