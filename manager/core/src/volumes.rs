@@ -30,6 +30,11 @@ pub fn of_task(task: &Task) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
     on_disk(&task.spec).filter_map(|v| Some((template::volume_name(v.name, task)?, v)))
 }
 
+/// Fills in the one field of a template that all tasks of a service have in common.
+pub(crate) fn with_service_name(template: &str, service: &str) -> String {
+    (template.replace("{{.Service.Name}}", service)).replace("{{ .Service.Name }}", service)
+}
+
 /// Whether a task mounts the volume with this name.
 pub(crate) fn uses(task: &Task, name: &str) -> bool {
     // Claims need no template. A task has none for a volume that got its home later.

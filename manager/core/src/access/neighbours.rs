@@ -9,7 +9,7 @@ use model::object::{Key, NodeRole, Object, Service};
 use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX};
 
 use crate::state::{Kind, State, stack_by_name, stack_of_service};
-use crate::volumes::owner;
+use crate::volumes::{owner, with_service_name};
 
 /// One stack in a state. Each fact that needs a look at all services is found once, and only if a spec asks for it.
 pub(super) struct Neighbourhood<'a> {
@@ -72,11 +72,6 @@ pub(super) fn is_of_host(registry: &str) -> bool {
         Err(_) => (host.rsplit('.').next())
             .is_some_and(|last| last == "localhost" || last.starts_with(|c: char| c.is_ascii_digit())),
     }
-}
-
-/// Fills in the one field of a template that all tasks of a service have in common.
-pub(super) fn with_service_name(template: &str, service: &str) -> String {
-    (template.replace("{{.Service.Name}}", service)).replace("{{ .Service.Name }}", service)
 }
 
 impl<'a> Neighbourhood<'a> {

@@ -14,9 +14,10 @@ use model::spec::{
     Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec, Ulimit, is_local_driver, volume_mount,
 };
 
-use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository, with_service_name};
+use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
 use super::policy::{allows, loses_backups, spelled};
 use crate::state::Kind;
+use crate::volumes::with_service_name;
 
 /// A setting, and its value in the spelling of an exception.
 pub(super) type Violation = (S, String);

@@ -145,3 +145,31 @@ fn only_its_owner_removes_a_volume_and_sees_the_removal() {
     assert_eq!(remove("deploy:stats"), "");
     assert!(may_change(&sim, "stats", name) && !may_change(&sim, "shop", name));
 }
+
+#[test]
+fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made() {
+    let mut sim = Sim::new(1);
+    sim.write_at(Level::COPIES);
+    sim.describes(1, |about| about.level = Level::OURS);
+    for name in ["shop_db_data", "shop_log_{{.Task.Slot}}"] {
+        assert_eq!(sim.deploy_as("admin", &with("shop", volume(name))), "");
+    }
+    let rows = [
+        ("shop_hr_data", "none"),
+        ("shop_db_data", "stack:shop"),
+        ("shop_log_7", "stack:shop"),
+        ("shop_old", "stack:shop"),
+    ];
+    for (name, _) in rows {
+        sim.reports(1, name, VolumeContent::Files);
+        sim.admit(admit::rehome_volume(&sim.state, name, Some("n1")));
+    }
+    let changes = ClusterChanges {
+        level: Some(Level::VOLUME_OWNERS),
+        ..ClusterChanges::default()
+    };
+    sim.admit(admit::update_cluster(&sim.state, None, &changes));
+    for (name, owner) in rows {
+        assert_eq!(recorded(&sim, name).as_deref(), Some(owner), "{name}");
+    }
+}

@@ -8,7 +8,7 @@ use model::Level;
 use model::object::{Object, Service, Task, Volume, VolumeOwner};
 use model::spec::{Labels, MountKind, TaskSpec};
 
-use super::of_task;
+use super::{of_task, on_disk, with_service_name};
 use crate::state::{Scratch, State, stack_by_name, stack_of_service};
 
 /// The owner of the volume with this name. If the cluster knows nothing of the volume, this is the stack that may create it.
@@ -110,6 +110,25 @@ pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> Option<VolumeO
     to_record(state, find(state, name, None).map_or(source, |_| name), None)
 }
 
+/// Whether a name such as `shop_hr_data` may be that of a forgotten stack `shop_hr`, because no present or earlier service of the stack
+/// `shop` mounts it.
+fn is_ambiguous(state: &State, name: &str) -> bool {
+    let Some(stack) = stack_by_name(state, name).filter(|stack| name[stack.len() + 1..].contains('_')) else {
+        return false;
+    };
+    let mounts = |service: &Service| {
+        on_disk(&service.spec.task).any(|volume| {
+            let text = with_service_name(volume.name, &service.spec.name);
+            text.split_once("{{")
+                .map_or(text == name, |(start, _)| name.starts_with(start))
+        })
+    };
+    let revisions = state.stack(stack).into_iter().flat_map(|stack| &stack.history);
+    let earlier = revisions.flat_map(|revision| revision.before.iter().cloned());
+    let mut objects = state.stack_objects(stack).chain(earlier);
+    !objects.any(|object| matches!(&object, Object::Service(service) if mounts(service)))
+}
+
 /// Gives each stored volume its owner, when the cluster reaches the level that has owners.
 pub(crate) fn record_all(scratch: &mut Scratch) {
     let mut tasks: BTreeMap<String, &Task> = BTreeMap::new();
@@ -120,7 +139,13 @@ pub(crate) fn record_all(scratch: &mut Scratch) {
     }
     let migrate = |old: &Arc<Volume>| {
         let mut volume = (**old).clone();
-        volume.owner = to_record(scratch, &old.name, tasks.get(&old.name).copied());
+        let (name, task) = (&old.name, tasks.get(&old.name).copied());
+        // The state lacks the labels of a home's folder, and the recorded owner may have this folder deleted.
+        volume.owner = if find(scratch, name, task).is_none() && is_ambiguous(scratch, name) {
+            Some(VolumeOwner::Nobody)
+        } else {
+            to_record(scratch, name, task)
+        };
         volume.upkeep.had_backup = old.upkeep.last_backup.is_some();
         volume
     };
