@@ -255,7 +255,9 @@ classify! {
     control::CompareStackReply { revision, objects }
     control::ObjectVersions { before, after }
     control::ListClusterVolumesReply { volumes }
-    control::ClusterVolume { name, owner, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details, removals }
+    control::ClusterVolume {
+        name, owner, is_reassigned, scope, home, home_id, state, services, copies, size_bytes, is_blocked, details, removals
+    }
     control::PendingRemoval { node, is_away, problem }
     control::VolumeDetails {
         now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,

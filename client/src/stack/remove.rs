@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use deploy::ProjectVolumes;
 use model::NodeId;
+use model::object::VolumeOwner;
 use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
 use proto::control::{ClusterVolume, DescribeVolumesRequest, PendingRemoval, RemoveRequest};
 use proto::host::RemoveVolumesRequest;
@@ -111,7 +112,16 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
     }
     plan.remove
         .retain(|name, _| !names.external.contains(name) && !foreign.contains(name));
+    let mut given_away = BTreeSet::new();
+    for volume in known.iter().filter(|volume| volume.is_reassigned) {
+        let owner = volume.owner.parse::<VolumeOwner>();
+        let is_own = owner.is_ok_and(|owner| owner.borrowed().stack() == Some(stack));
+        if !is_own && plan.remove.remove(&volume.name).is_some() {
+            given_away.insert(&volume.name);
+        }
+    }
     for (kept, why) in [
+        (&given_away, "it has another owner now"),
         (&foreign, "the stack did not make it"),
         (&others, "these files do not declare it"),
     ] {
@@ -365,6 +375,7 @@ mod tests {
             ("shop_old", ""),
             ("shop_far", "shop"),
             ("shop_other", "shop"),
+            ("shop_given", "shop"),
         ];
         let nodes = [
             node(1, Some(&first)),
@@ -375,7 +386,7 @@ mod tests {
             declared: ["shop_old".into(), "shop_new".into()].into(),
             external: ["kept".into()].into(),
             of_files: Some(ProjectVolumes {
-                names: ["shop_cache", "shop_far", "shop_old", "shop_new"]
+                names: ["shop_cache", "shop_far", "shop_old", "shop_new", "shop_given"]
                     .map(String::from)
                     .into(),
                 ..ProjectVolumes::default()
@@ -386,6 +397,11 @@ mod tests {
             at("other", "h3"),
             at("shop_new", "h1"),
             at("shop_old", "h1"),
+            ClusterVolume {
+                owner: "stack:hr".into(),
+                is_reassigned: true,
+                ..at("shop_given", "h1")
+            },
         ];
         let plan = plan("shop", &names, &nodes, &known);
         let wanted = [
@@ -397,6 +413,6 @@ mod tests {
             Vec::from_iter(lines.iter().filter_map(|line| line.split(' ').nth(1))).join(" ")
         };
         assert_eq!(named(&plan.stay), "shop_far");
-        assert_eq!(named(&plan.notes), "shop_old shop_other");
+        assert_eq!(named(&plan.notes), "shop_given shop_old shop_other");
     }
 }

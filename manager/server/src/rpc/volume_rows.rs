@@ -33,6 +33,7 @@ pub(super) fn describe(
         });
         wire::ClusterVolume {
             owner: owner::of(sight.state, &row.name).to_string(),
+            is_reassigned: (sight.state.volume(&row.name)).is_some_and(|volume| volume.is_reassigned),
             removals: removals.collect(),
             name: row.name,
             scope: row.scope.as_str().into(),
