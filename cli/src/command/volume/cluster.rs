@@ -123,7 +123,13 @@ pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Re
     for name in names {
         let volume = known.iter().find(|v| v.name == *name);
         let problems = match client::stack::remove_from_cluster(client, name, volume).await {
-            Err(status) if force && status.code() == tonic::Code::NotFound => continue,
+            Err(status) if force && status.code() == tonic::Code::NotFound => {
+                // A listed volume still has files.
+                if volume.is_some() {
+                    render::warn(status.message());
+                }
+                continue;
+            }
             removed => removed?,
         };
         if !force && !problems.is_empty() {
