@@ -36,6 +36,24 @@ fn has_files(folder: &Path) -> Result<bool, String> {
     Ok(names_in(folder)?.iter().any(|name| name != "lost+found"))
 }
 
+/// Refuses an empty disk that hides the files of a volume. `data` leads to them from the parent of the mount point.
+fn check_nothing_hidden(mount_point: &Path, data: &Path) -> Result<(), String> {
+    // Such a clone lacks the mounts in the folder. A kernel that refuses it shows nothing that is hidden.
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let parent = mount_point.parent().unwrap_or(mount_point);
+    let Ok(bare) = open_tree(rustix::fs::CWD, parent, flags) else {
+        return Ok(());
+    };
+    let hidden = PathBuf::from(format!("/proc/self/fd/{}", bare.as_raw_fd())).join(data);
+    if has_files(&hidden)? && !has_files(mount_point)? {
+        return Err(format!(
+            "the empty disk at {} hides its files: unmount the disk, move the files onto it, and mount it again",
+            mount_point.display()
+        ));
+    }
+    Ok(())
+}
+
 impl Volumes {
     /// Notes whether the agent has a mount at `_data`. This comes before a mount, and after an unmount.
     pub(super) fn note_mount(&self, name: &str, is_mounted: bool) -> io::Result<()> {
@@ -87,8 +105,13 @@ impl Volumes {
         Ok(record.unwrap_or_default().mount_points)
     }
 
-    /// Checks that all disks which the volume has had on this node are mounted.
+    /// Checks that all disks which the volume has had on this node are mounted, and that no empty one hides its folder.
     pub(super) fn check_disks(&self, name: &str) -> Result<(), String> {
+        // Such a disk hides the records too, so the next start would create the volume anew.
+        let folder = self.folder_of(name);
+        if folder.is_dir() && !has_files(&folder)? {
+            check_nothing_hidden(&folder, &Path::new(name).join(DATA))?;
+        }
         let needed = self.needed_disks(name)?;
         if needed.is_empty() {
             return Ok(());
@@ -104,23 +127,6 @@ impl Volumes {
         })
     }
 
-    /// Refuses an empty disk at `_data` that hides the files of the volume.
-    fn check_nothing_hidden(&self, name: &str) -> Result<(), String> {
-        // Such a clone lacks the mounts in the folder. A kernel that refuses it shows nothing that is hidden.
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        let Ok(bare) = open_tree(rustix::fs::CWD, self.folder_of(name), flags) else {
-            return Ok(());
-        };
-        let hidden = PathBuf::from(format!("/proc/self/fd/{}/{DATA}", bare.as_raw_fd()));
-        if has_files(&hidden)? && !has_files(&self.path(name))? {
-            return Err(format!(
-                "the empty disk at {} hides its files: unmount the disk, move the files onto it, and mount it again",
-                self.path(name).display()
-            ));
-        }
-        Ok(())
-    }
-
     /// Remembers the disks of a volume that has data on this node, unless one hides that data.
     pub(super) fn remember_disks(&self, name: &str) -> Result<(), String> {
         let mut mount_points = self.disks(name)?;
@@ -132,7 +138,7 @@ impl Volumes {
             mount_points.retain(|at| !at.starts_with(DATA));
         }
         if mount_points.contains(Path::new(DATA)) {
-            self.check_nothing_hidden(name)?;
+            check_nothing_hidden(&self.path(name), Path::new(DATA))?;
         }
         let _turn = WRITING.lock();
         let (known, file) = (self.needed_disks(name)?, self.disk_file(name));
@@ -250,6 +256,22 @@ mod tests {
         mount::unmount(&data).unwrap();
         assert!(empty.unwrap_err().contains("hides its files") && !is_remembered);
         assert_eq!(filled, Ok(()));
+    }
+
+    #[test]
+    fn an_empty_disk_over_the_whole_folder_gets_no_new_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"));
+        let (disk, folder) = (dir.path().join("disk"), volumes.folder_of("data"));
+        volumes.ensure(&record()).unwrap();
+        fs::write(volumes.path("data").join("rows"), "1").unwrap();
+        fs::create_dir_all(disk.join("lost+found")).unwrap();
+        rustix::mount::mount_bind(&disk, &folder).expect("this test needs root");
+        let created = volumes.ensure(&record());
+        mount::unmount(&folder).unwrap();
+        assert!(chain(created.unwrap_err()).contains("hides its files"));
+        assert_eq!(names_in(&disk).unwrap(), ["lost+found"]);
+        volumes.ensure(&record()).unwrap();
     }
 
     #[test]
