@@ -162,7 +162,7 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
         let hindrance = match member.origin(group.me) {
             Some(_) => urgent.clone().err(),
             None if group.is_home(*member) => handover.and_then(|_| member.hindrance()),
-            None => member.local.hindrance.clone(),
+            None => member.hindrance(),
         };
         let report = VolumeReport {
             version: volume.meta.version,

@@ -382,6 +382,7 @@ fn a_disk_at_the_folder_of_tasks_ends_a_handover_before_the_stop() {
         ("a standby that could not be promoted", mounted(standby()), REST),
     ]);
     assert!(mounted(standby()).report("a").problem.contains("/a/_data"));
+    assert!(mounted(standby()).report("a").hindrance.contains("/a/_data"));
 }
 
 #[test]
