@@ -248,9 +248,13 @@ impl GroupWorker {
                     view.duties = self.duties.borrow_and_update().clone();
                 }
                 (backup, result) = self.backup.ended() => {
+                    // After damage, the view still shows the lent mirror as whole. The second attempt needs a new look.
+                    let is_stale = result.as_ref().is_err_and(|failure| failure.is_transient);
                     self.record(&backup, result);
                     view.memory = self.group.state.lock().view.memory.clone();
-                    self.begin_backup(&view);
+                    if !is_stale {
+                        self.begin_backup(&view);
+                    }
                 }
                 _ = ticks.tick() => if let Some(why) = running.lack_of_room() {
                     break (None, Some(why));
