@@ -368,10 +368,22 @@ pub(super) fn check_host(of: &Described, facts: &HostFacts<'_>) -> Result<(), St
         } = &mount.kind
         {
             check_bind_source(Path::new(&of.expand(source, facts)?))?;
+        } else if let Ok(Some(used)) = volume_use(mount, of, facts) {
+            check_bound_folder(&used.record)?;
         }
     }
     add_devices(&mut config, of)?;
     runtime::check_devices(&config)
+}
+
+/// Checks the folder of the host that the options of a volume bind.
+fn check_bound_folder(volume: &VolumeRecord) -> Result<(), String> {
+    match model::spec::volume_mount(&volume.options) {
+        Ok(Some(mount)) if volume.driver.is_empty() && mount.is_bind() => {
+            check_bind_source(Path::new(&mount.device))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 fn check_bind_source(path: &Path) -> Result<(), String> {
@@ -684,6 +696,24 @@ fn resource_env(task: &Task) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_needs_the_folder_that_a_volume_binds() {
+        for (driver, words, device, is_fit) in [
+            ("", "bind", "/", true),
+            ("", "bind", "/no/such/folder", false),
+            ("", "ro", "//server/share", true),
+            ("acme", "bind", "/no/such/folder", true),
+        ] {
+            let options = [("type", "none"), ("o", words), ("device", device)];
+            let volume = VolumeRecord {
+                driver: driver.into(),
+                options: options.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+                ..VolumeRecord::default()
+            };
+            assert_eq!(check_bound_folder(&volume).is_ok(), is_fit, "{driver} {device}");
+        }
+    }
 
     #[test]
     fn a_name_without_a_value_removes_the_variable_of_the_image() {
