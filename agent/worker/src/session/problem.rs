@@ -15,8 +15,9 @@ pub(super) fn update(known: &mut Option<Status>, reason: &str, is_refusal: bool,
     let was_refused = known.as_ref().map(Status::code) == Some(Code::PermissionDenied);
     if is_refusal && lasted >= REFUSAL_AFTER {
         *known = Some(Status::permission_denied(format!(
-            "a manager refuses this node: {reason}. If the node was removed, or the cluster was restored or created again, \
-             run `rswarm swarm leave` here, and join again"
+            "a manager refuses this node: {reason}. If another host has the former address of the manager, run `rswarm swarm join \
+             --token TOKEN NEW-ADDRESS` here. Only if the node was removed, or the cluster was restored or created again, run \
+             `rswarm swarm leave` here, and join again"
         )));
     } else if !was_refused && lasted >= ABSENCE_AFTER {
         *known = Some(Status::unavailable(format!(
@@ -39,6 +40,7 @@ mod tests {
             ("no answer", false, 5, Some((Code::Unavailable, "no answer"))),
             ("E_TLS", true, 6, Some((Code::PermissionDenied, "E_TLS"))),
             ("no answer", false, 7, Some((Code::PermissionDenied, "E_TLS"))),
+            ("E_TLS", true, 8, Some((Code::PermissionDenied, "NEW-ADDRESS"))),
         ];
         let mut known = None;
         for (reason, is_refusal, seconds, wanted) in rows {
