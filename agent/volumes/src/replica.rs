@@ -30,6 +30,12 @@ use crate::walk::FolderUse;
 const FILES: &str = "files";
 /// A proof counts for a day. Disks rarely lose bytes, and a full read of a large copy takes hours.
 const PROOF_LASTS_MS: u64 = 24 * 60 * 60 * 1000;
+/// A copy with at most so many bytes and files is read within seconds, so it is read before each use.
+const SMALL_COPY: (u64, u64) = if cfg!(test) {
+    (10_000, 10)
+} else {
+    (256 << 20, 5_000)
+};
 
 /// A folder of plain files with their manifest. Only one value may exist for a folder at a time.
 ///
@@ -145,7 +151,7 @@ impl Replica {
         Ok(whole)
     }
 
-    /// [`Self::check`] if [`Self::verify`] has succeeded within a day, and otherwise [`Self::verify`].
+    /// [`Self::check`] if the copy is large and [`Self::verify`] has succeeded within a day, and otherwise [`Self::verify`].
     ///
     /// # Errors
     /// Those of [`Self::check`].
@@ -187,7 +193,8 @@ impl Replica {
     /// A time in the future comes from a wrong clock, and proves nothing.
     pub(crate) fn is_proven(&self) -> bool {
         let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
-        age.is_some_and(|age| age < PROOF_LASTS_MS)
+        let (totals, (bytes, files)) = (self.state.status.totals, SMALL_COPY);
+        (totals.used > bytes || totals.files > files) && age.is_some_and(|age| age < PROOF_LASTS_MS)
     }
 
     fn check_whole(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<WholeCopy> {

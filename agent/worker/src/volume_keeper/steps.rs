@@ -499,7 +499,7 @@ impl RunningStep {
         let mirror = Replica::open(&self.store().lent_folder(name, number));
         let mut mirror = mirror.map_err(copy_failure).map_err(blame)?;
         let whole = mirror
-            .prove(&self.progress)
+            .verify(&self.progress)
             .map_err(proof_failure)
             .map_err(blame)?;
         let (files, at, totals) = (
