@@ -225,6 +225,7 @@ impl Group<'_> {
         };
         let handover = self.handover().cloned().ok_or_else(none)?;
         self.abort("an operator has cancelled it");
+        self.edit(|v| v.upkeep.way_back = None);
         Ok(handover)
     }
 

@@ -8,12 +8,15 @@ use model::task_state::TaskState;
 use model::{Level, ServiceId, Timestamp};
 
 use super::group::{Group, HomeLoss};
+use crate::volumes::is_failed_move;
 
 /// Time for which a task must have run on the new home. Without a health check, a program that ends at once counts as running first.
 const STEADY: Duration = Duration::from_secs(1);
 /// Time in which the program of a task must have begun on the new home. From then on, its health check sets the limit. A
 /// readiness check ends no task, so it must succeed within this time too.
 pub(super) const START_MAX: Duration = Duration::from_secs(600);
+/// Time between a failed return to the old home and the next attempt.
+pub(super) const RETURN_AGAIN: Duration = Duration::from_secs(30);
 
 impl Group<'_> {
     fn way_back(&self) -> Option<&WayBack> {
@@ -98,6 +101,9 @@ impl Group<'_> {
         let Some(back) = self.way_back().filter(|_| self.handover().is_none()).cloned() else {
             return;
         };
+        if self.repeat_return(&back) {
+            return;
+        }
         let mut outcomes = self.volumes.iter().flat_map(|v| &v.upkeep.outcomes);
         let moved = outcomes.find(|o| o.number == back.number && o.error.is_empty() && o.node == self.home());
         let Some((limit, home)) = moved.map(|o| o.at + START_MAX).zip(self.home()) else {
@@ -137,6 +143,35 @@ impl Group<'_> {
             back.number,
             &format!("{host}: {why}; the volume goes back to {old}"),
         );
+        self.go_back(&back);
+    }
+
+    /// Repeats a failed return while a service does not run. Returns whether the group still needs its way back.
+    fn repeat_return(&mut self, back: &WayBack) -> bool {
+        let outcomes = self.volumes.iter().flat_map(|v| &v.upkeep.outcomes);
+        let mut returns = outcomes.filter(|o| o.number > back.number && o.node == Some(back.node));
+        let Some((number, at)) = returns.find(|o| is_failed_move(o)).map(|o| (o.number, o.at)) else {
+            return false;
+        };
+        if self.home() == Some(back.node)
+            || self.state.node(back.node).is_none()
+            || self.loss_of_home().is_some()
+        {
+            return false;
+        }
+        let verdicts = back.services.iter().map(|id| self.has_started(*id, at));
+        if let Ok(started) = verdicts.collect::<Result<Vec<bool>, String>>() {
+            return started.contains(&false);
+        }
+        if self.is_ready(back.node) && self.has_come(at + RETURN_AGAIN) {
+            // Many attempts must not push the first error out of the outcomes.
+            self.edit(|v| v.upkeep.outcomes.retain(|o| o.number != number));
+            self.go_back(back);
+        }
+        true
+    }
+
+    fn go_back(&mut self, back: &WayBack) {
         self.begin(WorkKind::Move, back.node, None);
         self.edit(|v| v.upkeep.way_back = Some(back.clone()));
     }

@@ -9,7 +9,7 @@ use model::task_state::TaskState;
 use super::*;
 use crate::upkeep::drain::{PARALLEL_MAX, RETRY_FIRST};
 use crate::upkeep::handover::{FAILED_KEPT, FINISHING_MAX, STOPPING_MAX};
-use crate::upkeep::way_back::START_MAX;
+use crate::upkeep::way_back::{RETURN_AGAIN, START_MAX};
 use crate::volume_tests::volume;
 
 const NEVER_PREPARED: Fault = |_, report| report.prepared_for = 0;
@@ -622,4 +622,29 @@ fn after_a_failed_move_a_task_runs_on_its_drained_node_until_the_deadline() {
     assert_eq!(hosts.host_of("web"), 1);
     hosts.skip(60);
     hosts.waits("web");
+}
+
+#[test]
+fn a_return_to_the_old_home_is_repeated_unless_it_is_cancelled() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.dead.insert(NodeId(2));
+    hosts.move_to(2).unwrap();
+    hosts.steps(12);
+    hosts.fault = NEVER_PREPARED;
+    hosts.skip(START_MAX.as_secs());
+    for _ in 0..3 {
+        assert_eq!(hosts.phase(), Some(HandoverPhase::Copying));
+        hosts
+            .command(|group| {
+                group.abort("the disk is full");
+                Ok(())
+            })
+            .unwrap();
+        hosts.steps(2);
+        assert_eq!((hosts.phase(), hosts.upkeep().outcomes.len()), (None, 2));
+        hosts.skip(RETURN_AGAIN.as_secs());
+    }
+    hosts.command(|group| group.cancel()).unwrap();
+    hosts.skip(RETURN_AGAIN.as_secs());
+    assert_eq!((hosts.phase(), &hosts.upkeep().way_back), (None, &None));
 }
