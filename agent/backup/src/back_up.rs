@@ -17,7 +17,8 @@ use crate::lock::{RepositoryLock, USER, host_name};
 use crate::repository::OpenRepository;
 use crate::request::{NewBackup, StoredBackup};
 use crate::source::{SourceCounts, SourceFolder};
-use crate::tags;
+use crate::store::DAMAGE_MARK;
+use crate::{read_back, tags};
 
 /// Longest wait for the exclusive lock of another program.
 const LOCK_WAIT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 60 });
@@ -154,6 +155,17 @@ fn store(
     let mut snapshot = activity.judge(rustic.archive(&options, &source, snapshot, &paths))?;
     let found = *source.counts.lock();
     check_counts(&snapshot, found, new.expected)?;
+    // The snapshot refers to the data of earlier backups, which nothing has read so far.
+    if repository
+        .store
+        .read(DAMAGE_MARK, None)?
+        .is_some_and(|mark| !mark.is_empty())
+    {
+        activity.set_length(2 * found.bytes);
+        read_back::check_data(repository, &snapshot)?;
+        // Some keys may not delete. If the mark stays, the next backup is read back too.
+        let _ = repository.store.write(DAMAGE_MARK, Vec::new());
+    }
 
     snapshot.id = SnapshotId::default();
     snapshot.tags.add(format!("{}{}", tags::ID, new.id));

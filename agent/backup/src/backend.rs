@@ -42,6 +42,14 @@ pub(crate) fn name_of(kind: FileType, id: &Id) -> String {
     }
 }
 
+/// The error for a pack with other bytes than were written.
+pub(crate) fn changed(pack: &Id) -> String {
+    format!(
+        "the repository is damaged (a pack was changed): run `restic repair packs {}` with restic 0.17 or newer, or change backup.to; then make a new backup",
+        pack.to_hex().as_str()
+    )
+}
+
 /// The part of `bytes`, which begin at the offset `start` of a file, that has a range of this file.
 pub(crate) fn cut(bytes: &Bytes, start: u64, range: &Range<u64>) -> Option<Bytes> {
     let index = |offset: u64| usize::try_from(offset.checked_sub(start)?).ok();
@@ -132,9 +140,7 @@ impl ReadBackend for Backend {
                     .as_ref()
                     .is_none_or(|key| key.open(bytes).is_some())
             };
-            found
-                .filter(is_sound)
-                .ok_or_else(|| damaged(&format!("{} was changed", name_of(kind, id))))
+            found.filter(is_sound).ok_or_else(|| changed(id))
         })
     }
 

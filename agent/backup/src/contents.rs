@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use rustic_core::{DataId, FileType, Id, IndexedFullStatus, Repository, RusticProgress};
 
 use crate::activity::damaged;
-use crate::backend::{cut, name_of};
+use crate::backend::{changed, cut, name_of};
 use crate::cipher::id_of;
 use crate::repository::OpenRepository;
+use crate::store::DAMAGE_MARK;
 
 /// Number of requests at the same time.
 const REQUESTS: usize = 4;
@@ -96,7 +97,11 @@ fn fill_near(repository: &OpenRepository, pieces: &[FilePiece]) -> Result<(), St
             };
             (id_of(&data) == piece.blob).then_some(data)
         };
-        let data = unpack(&uses[0]).ok_or_else(|| damaged(&format!("{name} was changed")))?;
+        let Some(data) = unpack(&uses[0]) else {
+            // The key of a restore may be unable to write, and the damage is the error that matters.
+            let _ = repository.store.write(DAMAGE_MARK, vec![name.into()]);
+            return Err(changed(&first.pack));
+        };
         for piece in uses {
             if let Some(file) = &piece.file {
                 write_sparse(file, piece.offset, &data).map_err(|error| unwritable("a file", &error))?;

@@ -35,8 +35,15 @@ pub(crate) fn read_back(
         Some(id) => restore::find(repository, id)?,
         None => newest(repository, author)?,
     };
-    let (backup, activity) = (tags::describe(&snapshot), &repository.activity);
-    activity.set_length(backup.bytes);
+    let backup = tags::describe(&snapshot);
+    repository.activity.set_length(backup.bytes);
+    check_data(repository, &snapshot)?;
+    Ok(backup)
+}
+
+/// Reads all data of a snapshot, which need not be stored yet.
+pub(crate) fn check_data(repository: &OpenRepository, snapshot: &SnapshotFile) -> Result<(), String> {
+    let activity = &repository.activity;
     let rustic = activity.judge(repository.rustic(false)?.to_indexed())?;
     let (mut trees, mut pieces) = (vec![(snapshot.tree, 0)], Vec::new());
     while let Some((tree, depth)) = trees.pop() {
@@ -55,6 +62,5 @@ pub(crate) fn read_back(
             }
         }
     }
-    contents::fill(repository, pieces)?;
-    Ok(backup)
+    contents::fill(repository, pieces)
 }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 /// The file that makes a place a repository.
 pub(crate) const CONFIG: &str = "config";
+/// While this file has content, a reader has found changed data, and no later backup was read back. restic ignores it.
+pub(crate) const DAMAGE_MARK: &str = "rswarm-damage";
 /// Maximum size of a file, or of a part of it, that is read into memory. Indexes are the largest, with some 10 MiB.
 pub(crate) const READ_MAX: u64 = 1 << 30;
 

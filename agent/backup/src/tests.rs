@@ -345,7 +345,7 @@ fn a_full_disk_fails_with_its_cause() {
 }
 
 #[test]
-fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
+fn each_damaged_pack_fails_a_restore_and_the_next_backup() {
     let bench = Bench::new();
     let mut repository = bench.open();
     back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
@@ -375,6 +375,10 @@ fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
             restore::restore(again(&mut repository), "one", &bench.path(&name)),
             "is damaged",
         );
+        fails(
+            back_up::back_up(again(&mut repository), &bench.new_backup("two", 2)),
+            &format!("restic repair packs {name}"),
+        );
         fs::remove_file(&path).unwrap();
         fails(
             back_up::back_up(again(&mut repository), &bench.new_backup("two", 2)),
@@ -382,6 +386,9 @@ fn each_damaged_pack_fails_a_restore_and_a_missing_one_also_a_backup() {
         );
         fs::write(&path, whole).unwrap();
     }
+    assert_eq!(ids(&mut repository), ["one"]);
+    back_up::back_up(&repository, &bench.new_backup("two", 2)).unwrap();
+    assert!(fs::read(bench.path("to/shop/rswarm-damage")).unwrap().is_empty());
     fs::write(bench.path("to/shop/snapshots").join(id_of(b"").to_hex()), [0; 99]).unwrap();
     restore::restore(again(&mut repository), "one", &bench.path("out")).unwrap();
     fails(
