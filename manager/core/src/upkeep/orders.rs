@@ -65,7 +65,12 @@ fn close(
             .next_backup
             .map(|at| at.min(offset.calendar(outcome.at) + RETRY_FIRST * (1 << failures)));
     }
-    if order.kind == WorkKind::ReadBack && order.id == LATEST {
+    let newest = upkeep
+        .outcomes
+        .iter()
+        .rfind(|o| o.kind == WorkKind::Backup && o.error.is_empty());
+    let is_newest = order.id == LATEST || newest.is_some_and(|backup| backup.id == order.id);
+    if order.kind == WorkKind::ReadBack && is_newest {
         upkeep.read_back_error.clone_from(&outcome.error);
         if outcome.error.is_empty() {
             upkeep.last_read_back = Some(outcome.at);
@@ -218,11 +223,17 @@ impl Group<'_> {
         });
     }
 
-    /// Ends all orders of these kinds with an error, and returns the oldest.
+    /// Ends all orders of these kinds with an error, and returns the oldest. That says nothing about the stored backups.
     pub(crate) fn fail_orders(&mut self, kinds: &[WorkKind], error: &str) -> Option<VolumeOrder> {
         let mut orders = self.orders();
         orders.retain(|order| kinds.contains(&order.kind));
+        let known = BTreeMap::from_iter(
+            self.volumes
+                .iter()
+                .map(|v| (v.id, v.upkeep.read_back_error.clone())),
+        );
         orders.iter().for_each(|order| self.fail_order(order, error));
+        self.edit(|v| v.upkeep.read_back_error.clone_from(&known[&v.id]));
         orders.into_iter().next()
     }
 

@@ -68,3 +68,34 @@ fn the_newest_backup_is_read_back_on_its_schedule_and_a_failure_stays_until_a_su
     assert!(details.last_read_back.is_some() && details.read_back_error.is_empty());
     assert_eq!(details.next_read_back, Some(model::Timestamp(4 * 3_600_000)));
 }
+
+#[test]
+fn the_newest_backup_fails_also_by_its_id_but_not_by_a_cancellation() {
+    use model::object::WorkKind::{Backup, ReadBack};
+    let mut hosts = Hosts::with(2, database("backup.to=/b,backup.secret=key"));
+    hosts.steps(3);
+    hosts
+        .command(|group| group.add_order(Backup, "b1", None))
+        .unwrap();
+    hosts.steps(3);
+    hosts
+        .command(|group| group.order_read_back("data", "latest"))
+        .unwrap();
+    hosts
+        .command(|group| {
+            group
+                .fail_orders(&[ReadBack], "cancelled")
+                .ok_or_else(String::new)
+        })
+        .unwrap();
+    hosts.fault = |_, report| {
+        for result in &mut report.results {
+            result.error = "changed".into();
+        }
+    };
+    for (id, error) in [("other", ""), ("b1", "changed")] {
+        hosts.command(|group| group.order_read_back("data", id)).unwrap();
+        hosts.steps(3);
+        assert_eq!(hosts.upkeep().read_back_error, error);
+    }
+}
