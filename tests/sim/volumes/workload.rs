@@ -129,7 +129,7 @@ impl Cluster {
         saved.sort_by_key(|line| line.at);
         VolumeHistory {
             saved,
-            problems: Vec::new(),
+            ..VolumeHistory::default()
         }
     }
 

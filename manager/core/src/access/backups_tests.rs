@@ -65,7 +65,7 @@ fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refu
             };
             let history = VolumeHistory {
                 saved: vec![line],
-                problems: Vec::new(),
+                ..VolumeHistory::default()
             };
             admit::restore_volume(
                 state,

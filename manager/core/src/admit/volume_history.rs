@@ -57,6 +57,8 @@ pub struct VolumeHistory {
     pub saved: Vec<SavedVolume>,
     /// The nodes and repositories that could not be read, each with the reason.
     pub problems: Vec<String>,
+    /// Whether the repository may have backups that could not be read.
+    pub lacks_backups: bool,
 }
 
 impl VolumeHistory {

@@ -98,6 +98,11 @@ impl<'a> ContentsChoice<'a> {
         let newest = backups()
             .max_by_key(rank)
             .ok_or_else(|| self.lacks(name, "backup"))?;
+        // The unreadable backup may be the newest.
+        let is_partial = |name: &&String| self.histories.get(*name).is_some_and(|own| own.lacks_backups);
+        if let Some(name) = names.iter().find(is_partial) {
+            return Err(self.lacks(name, "backup that is surely the newest"));
+        }
         // The data of this cluster continues the last of its lives that has made backups. Backups without a life are of the first.
         let lives = self.state.lives();
         let place_of = |line: &SavedVolume| {

@@ -26,6 +26,7 @@ fn histories(text: &str) -> VolumeHistories {
             .parse()
             .unwrap_or(0);
         match id {
+            "!" => history.lacks_backups = true,
             "?" => history.problems.push("n1 cannot list the backups".into()),
             _ => history.saved.push(SavedVolume {
                 id: id.split('+').next().unwrap().into(),
@@ -416,4 +417,14 @@ fn a_volume_from_a_backup_knows_that_backup_if_it_gets_the_same_place() {
         );
         assert_eq!(hosts.state.volume("old").unwrap().upkeep.last_backup, last);
     }
+}
+
+#[test]
+fn an_unreadable_backup_prevents_only_the_restore_of_the_latest() {
+    let hosts = with_backups();
+    check(
+        &hosts,
+        &[("restore data latest | data:b1 wal:b1 data:!", "surely the newest")],
+    );
+    decide(&hosts, "restore data b1 | data:b1 wal:b1 data:!").unwrap();
 }

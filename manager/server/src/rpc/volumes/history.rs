@@ -32,10 +32,17 @@ pub(super) struct CollectedHistory {
     /// The lines, oldest first, each with its node.
     pub(super) lines: Vec<(Option<NodeId>, types::SavedContents)>,
     pub(super) problems: Vec<String>,
+    lacks_backups: bool,
 }
 
 impl From<CollectedHistory> for VolumeHistory {
-    fn from(CollectedHistory { lines, problems }: CollectedHistory) -> Self {
+    fn from(
+        CollectedHistory {
+            lines,
+            problems,
+            lacks_backups,
+        }: CollectedHistory,
+    ) -> Self {
         let read = |(node, line): (_, types::SavedContents)| SavedVolume {
             kind: match line.kind() {
                 types::SavedKind::Snapshot => SavedKind::Snapshot,
@@ -51,6 +58,7 @@ impl From<CollectedHistory> for VolumeHistory {
         Self {
             saved: lines.into_iter().map(read).collect(),
             problems,
+            lacks_backups,
         }
     }
 }
@@ -99,9 +107,10 @@ impl HistoryReader {
                         let _turn = self.readers.acquire().await;
                         let reply = ask(log, *node, request).await?;
                         let is_backup = |line: &types::SavedContents| line.kind() == types::SavedKind::Backup;
-                        if !reply.backup_problem.is_empty() {
-                            Err(reply.backup_problem)
-                        } else if expects_backups && !reply.saved.iter().any(is_backup) {
+                        if expects_backups
+                            && reply.backup_problem.is_empty()
+                            && !reply.saved.iter().any(is_backup)
+                        {
                             Err(GONE.to_owned())
                         } else {
                             Ok(reply)
@@ -112,7 +121,7 @@ impl HistoryReader {
 
         let mut history = CollectedHistory {
             problems: sources.backup_problem.into_iter().collect(),
-            lines: Vec::new(),
+            ..CollectedHistory::default()
         };
         let of_repository = sources
             .reader
@@ -133,12 +142,19 @@ impl HistoryReader {
                     "its snapshots"
                 },
             );
-            let lines = reply.map(|reply| reply.saved).unwrap_or_else(|why| {
+            let (lines, problem) = match reply {
+                Ok(reply) => (
+                    reply.saved,
+                    Some(reply.backup_problem).filter(|why| !why.is_empty()),
+                ),
+                Err(why) => (Vec::new(), Some(why)),
+            };
+            if let Some(why) = problem {
+                history.lacks_backups |= is_repository;
                 history
                     .problems
                     .push(format!("{host} cannot list {what}: {why:.REASON_MAX$}"));
-                Vec::new()
-            });
+            }
             for line in lines
                 .into_iter()
                 .filter(|line| is_repository == (line.kind() == types::SavedKind::Backup))
