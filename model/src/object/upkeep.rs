@@ -74,6 +74,8 @@ pub struct Upkeep {
     pub read_back_error: String,
     /// Whether a backup has ever succeeded, also with earlier settings.
     pub had_backup: bool,
+    /// The last settings for a place with backups that the volume has left. They count again when it returns there.
+    pub former_backup: Option<BackupSpec>,
     /// The repository with that backup, if it has filled a volume that had no settings for backups yet; otherwise empty.
     pub restored_from: String,
     /// Whether the volume has fewer standbys than it should, or one that lacks more than `max_loss`.
@@ -83,6 +85,12 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
+    /// Whether the volume has made a backup at the place in its settings, so that a missing repository is an error.
+    pub fn has_repository(&self) -> bool {
+        let both = self.protection.backup.as_ref().zip(self.former_backup.as_ref());
+        self.last_backup.is_some() || both.is_some_and(|(own, former)| own.to == former.to)
+    }
+
     /// The number for the next work. It is at least the time in milliseconds, so that it does not repeat after `swarm restore`.
     pub fn next_work(&self, now: Timestamp) -> u64 {
         now.0.max(self.last_work + 1)

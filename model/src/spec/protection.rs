@@ -110,6 +110,18 @@ pub struct KeepRules {
 }
 
 impl KeepRules {
+    /// Whether these rules can remove a backup that `old` keeps.
+    pub fn is_lower_than(self, old: Self) -> bool {
+        let all = Self::default();
+        self != all
+            && (old == all
+                || self
+                    .counts()
+                    .into_iter()
+                    .zip(old.counts())
+                    .any(|(new, old)| new < old))
+    }
+
     /// The numbers, in the order of [`KEEP_PERIODS`].
     pub fn counts(self) -> [u32; 6] {
         [

@@ -427,7 +427,7 @@ impl SavedFolders {
                 author: author(duty),
                 folder: mirror.into(),
                 at_ms: at.0,
-                has_repository: volume.upkeep.last_backup.is_some(),
+                has_repository: volume.upkeep.has_repository(),
                 expected: Some((totals.entries, totals.bytes)),
             };
             VolumeRepository::new(spec, &self.volume, secret)?.back_up(new, watcher)

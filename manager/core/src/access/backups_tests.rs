@@ -207,7 +207,10 @@ fn a_token_keeps_the_earlier_backups_also_by_way_of_no_settings() {
     data.upkeep.had_backup = true;
     put(&mut sim, Object::Volume(data.clone().into()));
     check(&mut sim, &[("deploy:shop", "keep 8", ""), ("deploy:shop", "keep 6", "--lower-keep"), ("admin", "keep 6", "")]);
-    data.upkeep.protection.backup = None;
+    data.upkeep.former_backup = data.upkeep.protection.backup.take();
+    put(&mut sim, Object::Volume(data.clone().into()));
+    check(&mut sim, &[("deploy:shop", "keep 7", ""), ("deploy:shop", "keep 6", "--lower-keep")]);
+    data.upkeep.former_backup = None;
     put(&mut sim, Object::Volume(data.into()));
     check(&mut sim, &[("deploy:shop", "keep 6", "--lower-keep")]);
     sim.allow("shop", vec![S::LowerKeep.with("")]);

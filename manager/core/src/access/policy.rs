@@ -233,11 +233,11 @@ pub(super) fn is_shared_volume(state: &State, stack: &str, name: &str) -> bool {
     allows(state, Some(stack), S::Volume, name)
 }
 
-/// Whether new settings can remove a backup of a volume that its present settings keep. Without settings, all backups stay.
+/// Whether new settings can remove a backup of a volume that its present or ended settings keep. Without any, all backups stay.
 pub(super) fn loses_backups(volume: &Volume, backup: &BackupSpec) -> bool {
-    let (upkeep, all) = (&volume.upkeep, [0; 6]);
-    let old = (upkeep.protection.backup.as_ref()).map_or(all, |old| old.keep.counts());
-    let new = backup.keep.counts();
-    let is_lower = old == all || new.iter().zip(&old).any(|(new, old)| new < old);
-    (upkeep.had_backup || upkeep.last_backup.is_some()) && new != all && is_lower
+    let upkeep = &volume.upkeep;
+    let former = upkeep.former_backup.as_ref().filter(|old| old.to == backup.to);
+    let old = upkeep.protection.backup.as_ref().or(former);
+    let kept = old.map(|old| old.keep).unwrap_or_default();
+    (upkeep.had_backup || upkeep.last_backup.is_some()) && backup.keep.is_lower_than(kept)
 }

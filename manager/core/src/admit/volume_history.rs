@@ -238,7 +238,7 @@ pub fn history_sources(
     };
     sources.expects_backups = volume.is_some_and(|volume| {
         let own = volume.upkeep.protection.backup.as_ref();
-        volume.upkeep.last_backup.is_some() && own.is_some_and(|own| own.to == backup.to)
+        volume.upkeep.has_repository() && own.is_some_and(|own| own.to == backup.to)
     });
     let successor = || {
         let group =

@@ -39,6 +39,8 @@ fn strictest<'a>(all: impl Iterator<Item = &'a Protection> + Clone) -> SharedSet
 }
 
 fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timestamp) {
+    // `had_backup` is set only from the level that knows `former_backup`.
+    let has_backups = volume.upkeep.had_backup && volume.upkeep.has_repository();
     let old = std::mem::replace(&mut volume.upkeep.protection.backup, backup);
     let new = volume.upkeep.protection.backup.as_ref();
     let times = new.and_then(BackupSpec::times);
@@ -50,6 +52,9 @@ fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timesta
         volume.upkeep.next_read_back = new.and_then(|backup| backup.next_read_back(calendar));
     }
     if new.map(|b| &b.to) != old.as_ref().map(|b| &b.to) {
+        if has_backups && old.is_some() {
+            volume.upkeep.former_backup = old;
+        }
         volume.upkeep.last_read_back = None;
         volume.upkeep.read_back_error.clear();
         let restored_from = std::mem::take(&mut volume.upkeep.restored_from);

@@ -129,11 +129,8 @@ pub(crate) fn weaker_settings(old: &Protection, new: &Protection) -> Vec<String>
             !old.verify.is_empty() && new.verify.is_empty(),
             "its backups are read back only on request",
         );
-        // Without any rule, all backups stay.
-        let (was, is) = (old.keep.counts(), new.keep.counts());
-        let is_lower = was == [0; 6] || was.iter().zip(is).any(|(was, is)| is < *was);
         say(
-            is != [0; 6] && is_lower,
+            new.keep.is_lower_than(old.keep),
             "it keeps fewer backups, and the next backup removes the others",
         );
     }

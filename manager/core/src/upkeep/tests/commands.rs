@@ -428,3 +428,15 @@ fn an_unreadable_backup_prevents_only_the_restore_of_the_latest() {
     );
     decide(&hosts, "restore data b1 | data:b1 wal:b1 data:!").unwrap();
 }
+
+#[test]
+fn a_volume_that_returns_to_a_place_expects_its_repository() {
+    let mut hosts = with_backups();
+    carry_out(&mut hosts, "update data backup.to=/first");
+    carry_out(&mut hosts, "backup data");
+    hosts.steps(3);
+    for (to, is_expected) in [("/other", false), ("/first", true)] {
+        carry_out(&mut hosts, &format!("update data backup.to={to}"));
+        assert_eq!(hosts.upkeep().has_repository(), is_expected);
+    }
+}
