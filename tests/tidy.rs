@@ -30,7 +30,11 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     ),
     ("net", &[], false),
     ("volume-copies", &["causes", "crash", "files"], false),
-    ("volume-backup", &["causes", "files", "resolver", "units"], false),
+    (
+        "volume-backup",
+        &["causes", "files", "image", "resolver", "units"],
+        false,
+    ),
     ("select", &["wildcards", "model", "proto"], false),
     ("hosts", &["net"], false),
     (

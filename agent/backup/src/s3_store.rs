@@ -94,16 +94,16 @@ fn region_of(host: &str) -> &str {
 }
 
 fn client(host: &str, variables: &ResticVariables, limit: Duration) -> Result<reqwest::Client, String> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let mut verifier = image::ServerVerifier::of_system();
     for authority in &variables.authorities {
-        let added = roots.add(authority.clone());
+        let added = verifier.trust(authority.clone());
         added.map_err(|_| "RESTIC_CACERT in the secret has a damaged certificate: copy it again")?;
     }
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(chain)?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     let builder = resolver::http_client()
         .tls_backend_preconfigured(tls)
