@@ -20,6 +20,23 @@ use model::{Level, NodeId, ServiceId, template};
 
 use crate::state::{Scratch, State, has_upkeep, is_closed, is_stranded};
 
+/// The least step of an epoch when a restored cluster replaces a home. Few volumes move so often between two backups of the cluster.
+const LIFE_STEP: u64 = 1000;
+
+/// The epoch for the next contents of a volume. A restored cluster that replaces a removed home leaps to the time in milliseconds, because
+/// the original cluster and other restores of it count on from the same epoch.
+pub(crate) fn next_epoch(state: &State, volume: &Volume) -> u64 {
+    if state.lives().len() > 1 && volume.home.is_some_and(|home| state.node(home).is_none()) {
+        return volume.epoch.saturating_add(LIFE_STEP).max(state.time().0);
+    }
+    volume.epoch.saturating_add(1)
+}
+
+/// Whether a folder has its epoch from a restored cluster that the record of the volume does not know: a drill, or a lost successor.
+pub(crate) fn is_of_other_life(volume: &Volume, folder_epoch: u64) -> bool {
+    folder_epoch.saturating_sub(volume.epoch) >= LIFE_STEP
+}
+
 /// The volumes of a task spec whose files are on the disk of a node.
 pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
     spec.container.mounts.iter().filter_map(Mount::disk_volume)

@@ -172,7 +172,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
             is_reassigned: known.is_some_and(|v| v.is_reassigned),
             scope: VolumeScope::Cluster,
             home,
-            epoch: known.map_or(1, |v| v.epoch + 1),
+            epoch: known.map_or(1, |v| volumes::next_epoch(state, v)),
             role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
             may_have_data: home.is_some(),
             size: known.map(|v| v.size).unwrap_or_default(),

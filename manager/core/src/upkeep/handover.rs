@@ -12,7 +12,8 @@ use model::volume_duty::{FolderState, VolumeReport};
 use model::{Bytes, NodeId, Timestamp};
 
 use super::group::{Group, HomeFolder, leave_copy};
-use crate::volumes::{is_unfilled, uses};
+use crate::state::State;
+use crate::volumes::{is_unfilled, next_epoch, uses};
 
 /// Time in which the tasks must have ended, in addition to their grace periods.
 pub(super) const STOPPING_MAX: Duration = Duration::from_secs(120);
@@ -27,6 +28,7 @@ pub(super) const FAILED_KEPT: Duration = Duration::from_secs(30);
 
 /// Begins a new epoch of a volume on `node`. The contents descend from `moment`, or from nothing that a copy has.
 pub(super) fn change_home(
+    state: &State,
     volume: &mut Volume,
     (node, seen): (NodeId, Option<&VolumeReport>),
     (origin, moment): (Origin, Option<Moment>),
@@ -36,10 +38,8 @@ pub(super) fn change_home(
         leave_copy(volume, old, now);
     }
     // After `swarm restore`, a node may have an epoch that the managers have never known.
-    volume.epoch = volume
-        .epoch
-        .max(seen.map_or(0, |report| report.folder_epoch))
-        .saturating_add(1);
+    volume.epoch =
+        next_epoch(state, volume).max(seen.map_or(0, |report| report.folder_epoch.saturating_add(1)));
     (volume.home, volume.role, volume.may_have_data) = (Some(node), VolumeRole::Take, true);
     let upkeep = &mut volume.upkeep;
     upkeep.standbys.retain(|standby| *standby != node);
@@ -169,6 +169,9 @@ impl Group<'_> {
     ) -> Result<(u64, NodeId), String> {
         self.check_no_handover()?;
         let live = self.home().filter(|home| !self.is_away(*home));
+        if let Some(doubt) = self.doubt_about_life().filter(|_| target.is_none()) {
+            return Err(doubt);
+        }
         let target = target.or(live).map_or_else(|| self.choose_node(), Ok)?;
         if Some(target) != live {
             self.check_node(target)?;
@@ -460,9 +463,10 @@ impl Group<'_> {
             let limit = FINISHING_MAX.saturating_add(Duration::from_secs(reading));
             return self.within(handover, limit, "the nodes have not finished the last changes");
         }
+        let state = self.state;
         self.edit(|v| {
             if let Some((seen, start)) = starts.get(&v.id) {
-                change_home(v, (target, *seen), *start, now);
+                change_home(state, v, (target, *seen), *start, now);
                 v.upkeep.record(outcome.clone());
             }
         });

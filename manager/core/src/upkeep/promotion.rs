@@ -16,6 +16,7 @@ use super::group::{Group, HomeLoss};
 use super::handover::change_home;
 use super::reports::VolumeReports;
 use crate::state::State;
+use crate::volumes::is_of_other_life;
 
 /// A whole copy of all volumes of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,9 +182,27 @@ impl Group<'_> {
         ))
     }
 
+    /// The choice that an operator has, if the home is removed and a node has a folder of another life.
+    pub(super) fn doubt_about_life(&self) -> Option<String> {
+        if self.loss_of_home() != Some(HomeLoss::Removed) {
+            return None;
+        }
+        self.volumes.iter().find_map(|volume| {
+            let name = &volume.name;
+            let (node, _) = self.reports.nodes_with(name).find(|(_, r)| is_of_other_life(volume, r.folder_epoch))?;
+            let host = self.host(node);
+            Some(format!(
+                "{host} has a folder of volume {name} from an earlier restore of the cluster: if that was a drill, run `rswarm volume rm {name}` on {host}; if it was the successor, run `rswarm volume adopt {name} {host}`"
+            ))
+        })
+    }
+
     /// What an operator can do about a lost home without a copy.
     pub(super) fn last_resort(&self) -> String {
         let name = self.name();
+        if let Some(doubt) = self.doubt_about_life() {
+            return doubt;
+        }
         let Some(saved) = self.volumes.iter().find(|v| v.upkeep.protection.backup.is_some()) else {
             return format!("bring its home back, or start empty with `rswarm volume reset {name}`");
         };
@@ -207,7 +226,7 @@ impl Group<'_> {
     fn take_over(&mut self, copy: &BestCopy, kind: WorkKind) -> u64 {
         self.abort("the home was lost");
         self.fail_orders_of_home("the home was lost");
-        let (number, now, reports) = (self.take_number(), self.now, self.reports);
+        let (number, now, state, reports) = (self.take_number(), self.now, self.state, self.reports);
         let outcome = WorkOutcome {
             time: copy.loss,
             ..self.outcome(number, kind, Some(copy.node))
@@ -215,7 +234,13 @@ impl Group<'_> {
         self.edit(|v| {
             let seen = reports.get(copy.node, &v.name);
             if let Some(moment) = seen.and_then(|report| Some(report.copy.as_ref()?.moment)) {
-                change_home(v, (copy.node, seen), (Origin::Copy(moment), Some(moment)), now);
+                change_home(
+                    state,
+                    v,
+                    (copy.node, seen),
+                    (Origin::Copy(moment), Some(moment)),
+                    now,
+                );
                 v.upkeep.record(outcome.clone());
             }
         });
@@ -374,7 +399,7 @@ impl Group<'_> {
 
     /// Gives the volumes of a home that is not in the cluster to the node that has their folders: the same host with a new id. The
     /// highest epoch wins. If two nodes have it, or its folder is sealed for a move that may have succeeded, an operator decides. So
-    /// does one while another node [may have newer data](Self::may_have_rival).
+    /// does one while another node [may have newer data](Self::may_have_rival), and if the folder is of another life.
     pub(super) fn find_home(&mut self) {
         if self.loss_of_home() != Some(HomeLoss::Removed) || self.handover().is_some() {
             return;
@@ -389,7 +414,9 @@ impl Group<'_> {
             let [(node, report)] = folders[..] else {
                 return None;
             };
-            let is_sure = report.sealed_for == 0 && !self.may_have_rival(volume, epoch);
+            let is_sure = report.sealed_for == 0
+                && !is_of_other_life(volume, epoch)
+                && !self.may_have_rival(volume, epoch);
             (is_sure && self.is_ready(node)).then_some((volume.id, node, epoch))
         };
         let found: Vec<_> = self.volumes.iter().filter_map(holder).collect();

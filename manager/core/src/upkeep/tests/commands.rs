@@ -359,7 +359,9 @@ fn a_restored_cluster_ends_the_old_work_and_gets_its_volumes_from_backups() {
             .all(|duty| duty.secret.is_some() && duty.images.is_empty())
     );
     hosts.steps(40);
-    hosts.assert_at(9, 2);
+    let epoch = hosts.data().epoch;
+    assert!(epoch > 1000, "the original cluster may reach epoch {epoch} too");
+    hosts.assert_at(9, epoch);
     assert!(!hosts.described().1.is_lost);
     assert_eq!(hosts.upkeep().last_backup, Some(Timestamp(1)));
     assert!(sources(&hosts, "data").unwrap().expects_backups);

@@ -222,6 +222,8 @@ fn a_volume_finds_its_folder_on_a_host_that_has_joined_again() {
         ([(1, 0), (0, 0)], Some((3, 1))),
         ([(1, 0), (4, 0)], Some((4, 4))),
         ([(2, 0), (2, 0)], None),
+        // A drill or a lost successor has left the second folder.
+        ([(1, 0), (1_800_000_000_000, 0)], None),
         ([(1, 0), (2, 77)], None),
     ];
     for (folders, found) in rows {
