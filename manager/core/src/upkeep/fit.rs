@@ -15,6 +15,8 @@ use crate::{allocate, volumes};
 
 /// Maximum number of nodes whose reasons one message has.
 const NAMED_MAX: usize = 3;
+/// The constraint that the deploy of a token adds.
+const WORKERS: &str = "node.role==worker";
 
 impl Group<'_> {
     /// Checks that a node can become the home now.
@@ -159,6 +161,10 @@ impl Group<'_> {
         );
         Err(if constraint::all_hold(node, rules) {
             format!("the image of service {name} does not run on its platform: choose another node")
+        } else if node.spec.role == NodeRole::Manager && rules.iter().any(|rule| rule == WORKERS) {
+            format!(
+                "it is a manager, and service {name} runs only on workers: let a worker join, or run `rswarm service update -d --constraint-rm {WORKERS} {name}` as an administrator who trusts the service"
+            )
         } else {
             let rules = rules.join(", ");
             format!(
