@@ -41,7 +41,7 @@ mod volume_owner_tests;
 mod policy;
 
 pub use api::{api_url, update_api};
-pub use backups::check_backup;
+pub use backups::{backups_hidden_before, check_backup};
 pub use check_write::check_write;
 pub use confine::confine;
 pub use decide::decide_as;

@@ -1,5 +1,6 @@
 //! Decides where a user may put the copies of a volume, with which secrets, and how many backups must stay.
 
+use model::Timestamp;
 use model::access::Rights;
 use model::object::{NodeRole, Volume, VolumeOwner};
 use model::policy::PolicySetting as S;
@@ -34,6 +35,19 @@ pub fn check_backup(state: &State, rights: &Rights, name: &str, backup: &BackupS
         violations::of_backup(&Neighbourhood::new(state, state, stack), backup),
     );
     verdict.close(stack, "use S3 with TLS and a secret of the stack")
+}
+
+/// The time before which the backups under the name of a volume are hidden from a user. A secret that is only lent also opens the
+/// backups of an earlier volume with this name, which may have had another owner.
+pub fn backups_hidden_before(state: &State, rights: &Rights, name: &str, secret: &str) -> Option<Timestamp> {
+    let stack = owner::of(state, name).stack();
+    let is_lent =
+        !rights.is_admin() && !violations::can_read(&Neighbourhood::new(state, state, stack), secret);
+    is_lent.then(|| {
+        state
+            .volume(name)
+            .map_or(Timestamp(u64::MAX), |volume| volume.meta.created_at)
+    })
 }
 
 /// Checks the backups that a change gives to a volume, those that its new restore reads, and its next home.

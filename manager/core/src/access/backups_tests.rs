@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::access::Role;
+use model::access::{Rights, Role};
 use model::object::{NodeRole, Object};
 use model::policy::PolicySetting as S;
 use model::{NodeId, Timestamp};
@@ -228,6 +228,22 @@ fn a_secret_for_backups_goes_to_one_place_and_into_no_task() {
     ]);
     reading.services[0].task.container.secrets[0].name = "blog_key".into();
     assert!(sim.deploy_as("deploy:shop", &reading).contains("--secret blog_key"));
+}
+
+#[test]
+fn a_lent_secret_opens_no_backup_of_an_earlier_volume() {
+    let sim = shop();
+    let created = sim.state.volume("shop_data").unwrap().meta.created_at;
+    for (grant, name, secret, wanted) in [
+        ("deploy:shop", "shop_data", "blog_key", Some(created)),
+        ("deploy:shop", "shop_gone", "blog_key", Some(Timestamp(u64::MAX))),
+        ("deploy:shop", "shop_gone", "shop_key", None),
+        ("admin", "shop_gone", "blog_key", None),
+    ] {
+        let rights = Rights(vec![grant.parse().unwrap()]);
+        let found = super::backups_hidden_before(&sim.state, &rights, name, secret);
+        assert_eq!(found, wanted, "{grant} {name} {secret}");
+    }
 }
 
 #[test]

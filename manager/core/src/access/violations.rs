@@ -229,8 +229,7 @@ impl<'a> Inspection<'a> {
             timezone: _,
             keep: _,
         } = backup;
-        let is_own = self.around.has_named(Kind::Secret, secret) && !secret.contains(LOGIN_PREFIX);
-        let is_readable = is_own || allows(self.around.state, self.around.stack, S::Secret, secret);
+        let is_readable = can_read(self.around, secret);
         self.need_if(!is_readable, S::BackupSecret, secret);
         // A server of the user's choice would learn a part of the secret.
         self.need_if(!is_readable, S::BackupTarget, to);
@@ -572,4 +571,10 @@ impl<'a> Inspection<'a> {
             &format!("{}:{server}{}", mount.kind, mount.device),
         );
     }
+}
+
+/// Whether a task of the stack may mount the secret with this name.
+pub(super) fn can_read(around: &Neighbourhood<'_>, secret: &str) -> bool {
+    let is_own = around.has_named(Kind::Secret, secret) && !secret.contains(LOGIN_PREFIX);
+    is_own || allows(around.state, around.stack, S::Secret, secret)
 }

@@ -151,6 +151,8 @@ pub struct HistorySources {
     pub backup_problem: Option<String>,
     /// Whether the managers know of a backup at this place. Then a place without any is a problem.
     pub expects_backups: bool,
+    /// The user may not read backups from before this time.
+    pub hidden_before: Option<Timestamp>,
 }
 
 /// The node that a request names; `None` if the text is empty.

@@ -58,17 +58,17 @@ impl VolumeCall {
     ) -> Result<HistorySources, Refusal> {
         let (state, now) = (&self.state, self.cluster.log.now());
         permit(Sight::new(state, &self.rights), name, role)?;
-        let sources = admit::history_sources(
+        let mut sources = admit::history_sources(
             state,
             &self.cluster.dispatcher.volumes.reports(),
             (name, node),
             backups,
             now,
         )?;
-        sources
-            .backup
-            .iter()
-            .try_for_each(|backup| access::check_backup(state, &self.rights, name, backup))?;
+        if let Some(backup) = &sources.backup {
+            access::check_backup(state, &self.rights, name, backup)?;
+            sources.hidden_before = access::backups_hidden_before(state, &self.rights, name, &backup.secret);
+        }
         Ok(sources)
     }
 

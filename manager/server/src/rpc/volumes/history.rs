@@ -25,6 +25,7 @@ const READERS_MAX: usize = 8;
 const REASON_MAX: usize = 1_000;
 const GONE: &str =
     "the volume has made backups, but their place has none: mount its share, or bring the repository back";
+const HIDDEN: &str = "a secret from outside the stack opens only backups that the present volume has made: ask an administrator to restore an earlier one";
 
 /// The history of a volume, as the nodes have sent it.
 #[derive(Debug, Default)]
@@ -33,6 +34,17 @@ pub(super) struct CollectedHistory {
     pub(super) lines: Vec<(Option<NodeId>, types::SavedContents)>,
     pub(super) problems: Vec<String>,
     lacks_backups: bool,
+}
+
+impl CollectedHistory {
+    fn hide_backups_before(&mut self, start: Timestamp) {
+        let count = self.lines.len();
+        self.lines
+            .retain(|(node, line)| node.is_some() || Timestamp(line.at_ms) >= start);
+        if self.lines.len() < count && self.lines.iter().all(|(node, _)| node.is_some()) {
+            self.problems.push(HIDDEN.to_owned());
+        }
+    }
 }
 
 impl From<CollectedHistory> for VolumeHistory {
@@ -165,6 +177,9 @@ impl HistoryReader {
                     .lines
                     .push((holder, types::SavedContents { node, ..line }));
             }
+        }
+        if let Some(start) = sources.hidden_before {
+            history.hide_backups_before(start);
         }
         history.problems.extend(sources.node_problems);
         history.lines.sort_by_key(|(_, line)| line.at_ms);
