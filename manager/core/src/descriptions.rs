@@ -6,6 +6,7 @@ use model::object::{NodeDescription, NodeVolumes, PortInUse, ReportedVolume, Vol
 use model::{Level, NodeId};
 
 use crate::state::State;
+use crate::volumes::owner;
 
 /// The used ports, the disk state and the volumes that nodes reported to one leader after they registered.
 #[derive(Debug, Default)]
@@ -61,7 +62,9 @@ impl DescriptionChanges {
             // A home does not change its node's description, so a node with many volumes writes little to the log.
             let is_unknown = |(name, volume): &(&String, &ReportedVolume)| {
                 let is_news = match volume.content {
-                    VolumeContent::Files => state.volume(name).is_none_or(|v| v.home != Some(id)),
+                    VolumeContent::Files => state
+                        .volume(name)
+                        .is_none_or(|v| v.home != Some(id) || owner::is_pending(state, v)),
                     VolumeContent::Mount => true,
                     VolumeContent::Unwritten => level >= Level::UNWRITTEN,
                 };

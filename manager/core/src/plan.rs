@@ -332,6 +332,9 @@ fn attempt(
     if dirty.all || services.iter().any(|id| state.service(*id).is_none()) {
         volumes::forget_unused(&mut scratch);
     }
+    if dirty.all || !dirty.nodes.is_empty() {
+        volumes::owner::record_pending(&mut scratch);
+    }
     reconcile(&mut scratch, (&services, dirty.first), now, ids, &mut plan);
     scratch.budget.iter_mut().for_each(Budget::double);
     let room = dirty.room || dirty.all;

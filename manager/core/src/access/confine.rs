@@ -33,7 +33,7 @@ pub fn confine(state: &State, rights: &Rights, stack: Option<&str>, spec: &mut S
     for mount in &mut spec.task.container.mounts {
         if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
             && around.has_volume(&spec.name, name).is_ok()
-            && !volumes::owner::is_reassigned(state, name)
+            && !volumes::owner::may_be_reassigned(state, &spec.name, name)
             && !allows(state, Some(stack), PolicySetting::Volume, name)
         {
             labels.insert(VOLUME_OWNER_LABEL.to_owned(), stack.to_owned());

@@ -132,11 +132,12 @@ impl<'a> Neighbourhood<'a> {
             |name: &str| owner::find(self.before, name, None).map(|owner| owner.stack() == self.stack);
         let text = with_service_name(template, service);
         if let Some((start, _)) = text.split_once("{{") {
-            let mut meant = self
+            let folders = self
                 .before
-                .volumes()
-                .filter(|volume| volume.name.starts_with(start));
-            if meant.any(|volume| is_own(&volume.name) == Some(false)) {
+                .nodes()
+                .flat_map(|node| node.description.volumes.keys());
+            let mut names = self.before.volumes().map(|volume| &volume.name).chain(folders);
+            if names.any(|name| name.starts_with(start) && is_own(name) == Some(false)) {
                 return Err(format!("{start}*"));
             }
         } else if let Some(is_own) = is_own(&text) {

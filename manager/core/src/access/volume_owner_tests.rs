@@ -1,14 +1,15 @@
 //! Who gets a volume, and that its name gives no right.
 
-use model::Level;
 use model::access::{Rights, Role};
 use model::object::{ReportedVolume, VolumeContent, VolumeOwner};
 use model::policy::{PolicySetting as S, VOLUME_OWNER_LABEL};
 use model::spec::{Mount, MountKind, STACK_LABEL, StackSpec};
+use model::{Level, NodeId};
 
 use super::Sight;
 use super::check_write_tests::{cluster, pairs, stack, volume};
 use crate::admit::{self, ClusterChanges};
+use crate::descriptions::DescriptionChanges;
 use crate::orchestrate_tests::Sim;
 use crate::routes::service_named;
 use crate::state::Kind;
@@ -155,10 +156,10 @@ fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made
         assert_eq!(sim.deploy_as("admin", &with("shop", volume(name))), "");
     }
     let rows = [
-        ("shop_hr_data", "none"),
-        ("shop_db_data", "stack:shop"),
-        ("shop_log_7", "stack:shop"),
-        ("shop_old", "stack:shop"),
+        ("shop_hr_data", false),
+        ("shop_db_data", true),
+        ("shop_log_7", true),
+        ("shop_stats", false),
     ];
     for (name, _) in rows {
         sim.reports(1, name, VolumeContent::Files);
@@ -169,7 +170,33 @@ fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made
         ..ClusterChanges::default()
     };
     sim.admit(admit::update_cluster(&sim.state, None, &changes));
-    for (name, owner) in rows {
-        assert_eq!(recorded(&sim, name).as_deref(), Some(owner), "{name}");
+    for (name, is_own) in rows {
+        assert_eq!(may_change(&sim, "shop", name), is_own, "{name}");
     }
+    let folder = ReportedVolume {
+        content: VolumeContent::Files,
+        owner: Some(VolumeOwner::Stack("stats".into())),
+    };
+    let mut told = DescriptionChanges::default();
+    told.volumes(NodeId(1), [("shop_stats".into(), folder)].into());
+    let (_, described) = told.review(&sim.state).remove(0);
+    sim.describes(1, |about| about.volumes = described.volumes);
+    sim.run(10);
+    assert_eq!(recorded(&sim, "shop_stats").as_deref(), Some("stack:stats"));
+}
+
+#[test]
+fn a_folder_without_labels_belongs_to_nobody_until_an_administrator_gives_it_away() {
+    let (mut sim, name, template) = (cluster(), "shop_t-1", "shop_t-{{.Task.Slot}}");
+    sim.reports(1, name, VolumeContent::Files);
+    assert!(!may_change(&sim, "shop", name));
+    for mount in [name, template] {
+        let said = sim.deploy_as("deploy:shop", &with("shop", volume(mount)));
+        assert!(said.contains("--volume"), "{mount}: {said}");
+    }
+    sim.admit(admit::rehome_volume(&sim.state, name, Some("n1")));
+    sim.admit(admit::reassign_volume(&sim.state, name, "stack:shop"));
+    assert_eq!(sim.deploy_as("deploy:shop", &with("shop", volume(template))), "");
+    let task = &service_named(&sim.state, "shop_web").unwrap().spec.task;
+    assert!(!format!("{:?}", task.container.mounts).contains(VOLUME_OWNER_LABEL));
 }

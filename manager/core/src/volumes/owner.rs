@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::Level;
-use model::object::{Object, Service, Task, Volume, VolumeOwner};
+use model::object::{Key, Object, Service, Task, Volume, VolumeOwner};
 use model::spec::{Labels, MountKind, TaskSpec};
 
 use super::{of_task, on_disk, with_service_name};
@@ -25,22 +25,45 @@ pub fn of_folder<'a>(state: &'a State, name: &'a str, labels: &'a Labels) -> Vol
     let labelled = VolumeOwner::of_labels(labels).filter(|_| !is_reassigned(state, name));
     match (find(state, name, None), labelled) {
         (Some(known), Some(labelled)) if known.stack() != labelled.stack() => VolumeOwner::Nobody,
-        (known, _) => known.or(labelled).unwrap_or_else(|| by_name(state, name)),
+        (known, _) => known.or(labelled).unwrap_or(VolumeOwner::Nobody),
     }
 }
 
 /// Whether an administrator has chosen the owner of a volume.
-pub(crate) fn is_reassigned(state: &State, name: &str) -> bool {
+fn is_reassigned(state: &State, name: &str) -> bool {
     state.volume(name).is_some_and(|volume| volume.is_reassigned)
+}
+
+/// Whether an administrator has chosen the owner of a volume that a mount in the spec of `service` can mean.
+pub(crate) fn may_be_reassigned(state: &State, service: &str, template: &str) -> bool {
+    state
+        .volumes()
+        .any(|volume| volume.is_reassigned && can_mean(service, template, &volume.name))
+}
+
+fn can_mean(service: &str, template: &str, name: &str) -> bool {
+    let text = with_service_name(template, service);
+    text.split_once("{{")
+        .map_or(text == name, |(start, _)| name.starts_with(start))
 }
 
 fn by_name<'a>(state: &State, name: &'a str) -> VolumeOwner<&'a str> {
     stack_by_name(state, name).map_or(VolumeOwner::Nobody, VolumeOwner::Stack)
 }
 
+/// The owner of a volume; `None` if its name is free. Nobody owns existing data without evidence. An older level stores no evidence.
+pub(crate) fn find<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
+    by_evidence(state, name, task).or_else(|| {
+        let mut folders = state.nodes_with_files(name).chain(state.nodes_that_mount(name));
+        let exists = state.volume(name).is_some() || folders.next().is_some();
+        (exists && state.level() >= Level::VOLUME_OWNERS)
+            .then(|| by_revisions(state, name).unwrap_or(VolumeOwner::Nobody))
+    })
+}
+
 /// The owner in the record of a volume. Without one, the labels of its folders decide, and then the services that mount it. `task`
 /// may mount it by a template.
-pub(crate) fn find<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
+fn by_evidence<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
     let recorded = state.volume(name).and_then(|volume| volume.owner.as_ref());
     (recorded.map(VolumeOwner::borrowed))
         .or_else(|| by_folders(state, name))
@@ -110,26 +133,42 @@ pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> Option<VolumeO
     to_record(state, find(state, name, None).map_or(source, |_| name), None)
 }
 
-/// Whether a name such as `shop_hr_data` may be that of a forgotten stack `shop_hr`, because no present or earlier service of the stack
-/// `shop` mounts it.
-fn is_ambiguous(state: &State, name: &str) -> bool {
-    let Some(stack) = stack_by_name(state, name).filter(|stack| name[stack.len() + 1..].contains('_')) else {
-        return false;
-    };
+/// For a record from an older level whose folder is empty or has no labels: the stack of its name, if a kept revision mounts it.
+fn by_revisions<'a>(state: &'a State, name: &str) -> Option<VolumeOwner<&'a str>> {
+    let stack = stack_by_name(state, &state.volume(name)?.name)?;
     let mounts = |service: &Service| {
-        on_disk(&service.spec.task).any(|volume| {
-            let text = with_service_name(volume.name, &service.spec.name);
-            text.split_once("{{")
-                .map_or(text == name, |(start, _)| name.starts_with(start))
-        })
+        on_disk(&service.spec.task).any(|volume| can_mean(&service.spec.name, volume.name, name))
     };
     let revisions = state.stack(stack).into_iter().flat_map(|stack| &stack.history);
     let earlier = revisions.flat_map(|revision| revision.before.iter().cloned());
     let mut objects = state.stack_objects(stack).chain(earlier);
-    !objects.any(|object| matches!(&object, Object::Service(service) if mounts(service)))
+    let is_mounted = objects.any(|object| matches!(&object, Object::Service(service) if mounts(service)));
+    is_mounted.then_some(VolumeOwner::Stack(stack))
 }
 
-/// Gives each stored volume its owner, when the cluster reaches the level that has owners.
+/// Whether a record from an older level still lacks its owner. The description of its home then keeps the labels of the folder.
+pub(crate) fn is_pending(state: &State, volume: &Volume) -> bool {
+    volume.owner.is_none() && state.level() >= Level::VOLUME_OWNERS
+}
+
+/// Records the owners that homes have reported since the level rose.
+pub(crate) fn record_pending(scratch: &mut Scratch) {
+    let complete = |old: &Arc<Volume>| {
+        let folder = scratch.node(old.home?)?.description.volumes.get(&old.name)?;
+        Some(Volume {
+            owner: Some(folder.owner.clone()?),
+            ..(**old).clone()
+        })
+    };
+    let pending = scratch.volumes().filter(|volume| is_pending(scratch, volume));
+    let completed: Vec<Volume> = pending.filter_map(complete).collect();
+    for volume in completed {
+        scratch.require_unchanged(Key::Volume(volume.id));
+        scratch.put(Object::Volume(Arc::new(volume)));
+    }
+}
+
+/// Gives each mounted volume its owner, when the cluster reaches the level that has owners. The others wait for [`record_pending`].
 pub(crate) fn record_all(scratch: &mut Scratch) {
     let mut tasks: BTreeMap<String, &Task> = BTreeMap::new();
     for task in scratch.tasks() {
@@ -140,12 +179,7 @@ pub(crate) fn record_all(scratch: &mut Scratch) {
     let migrate = |old: &Arc<Volume>| {
         let mut volume = (**old).clone();
         let (name, task) = (&old.name, tasks.get(&old.name).copied());
-        // The state lacks the labels of a home's folder, and the recorded owner may have this folder deleted.
-        volume.owner = if find(scratch, name, task).is_none() && is_ambiguous(scratch, name) {
-            Some(VolumeOwner::Nobody)
-        } else {
-            to_record(scratch, name, task)
-        };
+        volume.owner = by_evidence(scratch, name, task).map(VolumeOwner::owned);
         volume.upkeep.had_backup = old.upkeep.last_backup.is_some();
         volume
     };
