@@ -3,9 +3,9 @@
 use model::NodeId;
 use model::object::{Moment, WorkKind};
 
-use super::group::{GroupMember, VolumeGroup, common_time};
+use super::group::{GroupMember, VolumeGroup, common_time, names, unused_id};
 use super::home::lack;
-use super::step::{PullRequest, PullSource};
+use super::step::{PullRequest, PullSource, VolumeStep};
 
 /// The answer of a home to a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,6 +86,22 @@ impl<'a> VolumeGroup<'a> {
         } else {
             ServeAnswer::Later
         }
+    }
+
+    /// The step that saves the copies, if one has a moment that the folder of the home has never given out: its disk was put back.
+    /// `gaps` has the times without a moment for each volume, in the order of the request.
+    pub fn save_lost_writes(&self, request: &PullRequest, gaps: &[Vec<(u64, u64)>]) -> Option<VolumeStep> {
+        let mut members = self.requested(request).ok()?;
+        let lost = members.iter().zip(gaps).find_map(|(member, gaps)| {
+            let own = member.local.copy_moment()?;
+            let is_in_gap = gaps.iter().any(|(from, to)| *from < own.at.0 && own.at.0 < *to);
+            (is_in_gap && own.epoch == member.volume().epoch).then_some(own.at)
+        })?;
+        members.retain(|member| member.local.copy.whole.is_some());
+        Some(VolumeStep::SetAside {
+            volumes: names(&members),
+            id: unused_id(&members, "diverged", lost),
+        })
     }
 
     /// Checks the moments that a home offers for a pull of mirrors or sealed folders, in the order of the request.

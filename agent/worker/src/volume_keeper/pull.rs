@@ -115,6 +115,14 @@ impl RunningStep {
                 .check_offer(request, &moments)
                 .map_err(lasting)?;
         }
+        let gaps = Vec::from_iter(offered.iter().map(|offer| Vec::from_iter(offer.gaps_ms.clone())));
+        if let Some(step) = self.view.group().save_lost_writes(request, &gaps) {
+            drop(opened);
+            self.change_folders(&step)?;
+            return Err(passing(
+                "the home has gone back in time, so this node keeps its newer files as a diverged copy",
+            ));
+        }
         let mut more: u64 = 0;
         for (name, offer) in names.iter().zip(&offered) {
             let has = self.store().used_by_copy(name);

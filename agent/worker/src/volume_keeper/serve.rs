@@ -321,6 +321,7 @@ impl ServedPull {
                 used_bytes: source.totals().used,
                 labels: record.labels,
                 created_ms: record.created_ms,
+                gaps_ms: store.gaps(name).map_err(Status::data_loss)?.into_iter().collect(),
             };
             Ok((offered, source))
         };

@@ -153,7 +153,7 @@ impl RunningStep {
         }
     }
 
-    fn change_folders(&self, step: &VolumeStep) -> StepResult {
+    pub(super) fn change_folders(&self, step: &VolumeStep) -> StepResult {
         use VolumeStep::*;
         let store = self.store();
         match step {

@@ -200,14 +200,14 @@ impl Volumes {
 
     /// Records that a round has given out a moment.
     pub(crate) fn note_moment(&self, name: &str, moment: Moment) -> Result<(), String> {
-        self.change_home(name, moment.epoch, |home| home.last_moment_ms = Some(moment.at.0))
+        self.change_home(name, moment.epoch, |home| home.give_out(moment.at.0))
     }
 
     /// Seals a folder, or adds the checksum to its seal. The caller keeps all writers away.
     pub(crate) fn seal(&self, name: &str, seal: &FolderSeal) -> Result<(), String> {
         let Contents { moment, checksum } = seal.contents.clone();
         self.change_home(name, moment.epoch, |home| {
-            home.last_moment_ms = Some(moment.at.0);
+            home.give_out(moment.at.0);
             home.seal = Some(SealRecord {
                 handover: seal.number,
                 at_ms: moment.at.0,

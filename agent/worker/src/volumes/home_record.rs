@@ -1,5 +1,6 @@
 //! The file `home.json`: the epoch of the folder that tasks use, its seal, and how far its arrival or departure is.
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::{fs, io};
 
@@ -7,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Volumes;
 use crate::records;
+
+/// So many gaps fit into the one sector of a sealed record.
+const GAPS_MAX: usize = 4;
 
 /// The record beside the folder of a volume whose home this node is or was.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -18,12 +22,32 @@ pub(super) struct HomeRecord {
     pub(super) since_ms: u64,
     /// The time of the last moment that a round or a seal has given out.
     pub(super) last_moment_ms: Option<u64>,
+    /// Pairs of times between which this folder has given out no moment.
+    #[serde(default)]
+    pub(super) gaps: Vec<(u64, u64)>,
     pub(super) seal: Option<SealRecord>,
     #[serde(default)]
     pub(super) stage: FolderStage,
     /// Whether the files came without the labels of the volume. The first task gives them.
     #[serde(default)]
     pub(super) needs_labels: bool,
+}
+
+impl HomeRecord {
+    /// Records a moment, and the gap before it. Short and old gaps go first, because a disk that was put back leaves a long one.
+    pub(super) fn give_out(&mut self, at_ms: u64) {
+        if self.last_moment_ms >= Some(at_ms) {
+            return;
+        }
+        self.gaps.sort_by_key(|(from, to)| {
+            let (length, age) = (to.saturating_sub(*from), at_ms.saturating_sub(*from));
+            Reverse(u128::from(length).pow(2) / u128::from(age.max(1)))
+        });
+        self.gaps.truncate(GAPS_MAX - 1);
+        self.gaps
+            .push((self.last_moment_ms.unwrap_or(self.since_ms), at_ms));
+        self.last_moment_ms = Some(at_ms);
+    }
 }
 
 /// Nothing writes to a folder with this record.
@@ -87,6 +111,11 @@ impl Volumes {
         Ok(home.filter(|home| is_here(home) && presence != DataPresence::Missing))
     }
 
+    /// Pairs of times between which the folder has given out no moment.
+    pub(crate) fn gaps(&self, name: &str) -> Result<Vec<(u64, u64)>, String> {
+        Ok(self.claimed(name)?.map(|home| home.gaps).unwrap_or_default())
+    }
+
     /// Whether a take has renamed its source, and has not finished the record yet.
     pub(super) fn has_arrived(&self, name: &str, home: &HomeRecord) -> bool {
         let is_gone = |source| matches!(self.root.join(name).join(source).try_exists(), Ok(false));
@@ -98,5 +127,23 @@ impl Volumes {
         records::write_sector(&self.home_file(name), home)?;
         self.changes.send_replace(());
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_gap_outlasts_many_rounds_and_no_gap_has_a_moment() {
+        let mut home = HomeRecord::default();
+        let moments = Vec::from_iter((1..9).chain([3]).chain(400..900).map(|round| round * 10_000_u64));
+        for at in &moments {
+            home.give_out(*at);
+        }
+        assert!(home.gaps.contains(&(80_000, 4_000_000)));
+        for (from, to) in &home.gaps {
+            assert!(!moments.iter().any(|at| from < at && at < to));
+        }
     }
 }
