@@ -112,8 +112,9 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
 /// Takes the first step that changes a group. Returns whether there was one.
 fn step<'a>(group: &mut Group<'a>) -> bool {
     // Steps that need reports about the present version come before those that change it without haste.
-    let steps: [fn(&mut Group<'a>); 18] = [
+    let steps: [fn(&mut Group<'a>); 19] = [
         Group::find_home,
+        Group::catch_up,
         Group::follow_services,
         Group::align,
         Group::confirm_home,

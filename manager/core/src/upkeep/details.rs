@@ -131,6 +131,12 @@ impl Group<'_> {
     /// What has happened to a lost home, and the way out.
     fn advice(&self) -> Option<String> {
         let (lost, name) = (self.lost_words(self.loss_of_home()?), self.name());
+        if let Some((name, node)) = self.later_home() {
+            let host = self.host(node);
+            return Some(format!(
+                "{host} has newer files of volume {name} than its home, because the managers have missed a change. To use them, scale its services to 0, run `rswarm volume adopt {name} {host}`, and scale them up again"
+            ));
+        }
         let way_out = match self.best_copy(None) {
             Ok(copy) => format!(
                 "The {} on {} lacks up to {} of writes{}. To use it: rswarm volume promote {name} --accept-loss",

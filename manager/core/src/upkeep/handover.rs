@@ -38,8 +38,10 @@ pub(super) fn change_home(
         leave_copy(volume, old, now);
     }
     // After `swarm restore`, a node may have an epoch that the managers have never known.
-    volume.epoch =
-        next_epoch(state, volume).max(seen.map_or(0, |report| report.folder_epoch.saturating_add(1)));
+    let found = seen
+        .map(|report| report.folder_epoch)
+        .max(moment.map(|moment| moment.epoch));
+    volume.epoch = next_epoch(state, volume).max(found.map_or(0, |epoch| epoch.saturating_add(1)));
     (volume.home, volume.role, volume.may_have_data) = (Some(node), VolumeRole::Take, true);
     let upkeep = &mut volume.upkeep;
     upkeep.standbys.retain(|standby| *standby != node);

@@ -1,7 +1,7 @@
 //! Replaces a lost home: by a copy, or by the same folder on a host that has joined again.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,10 +49,14 @@ pub fn is_being_proven(state: &State, reports: &VolumeReports, name: &str, now: 
 }
 
 impl Group<'_> {
-    /// The moment of a whole copy from which a volume descends. A copy of an earlier volume with the same name does not count.
+    /// The moment of a whole copy from which a volume descends, or which has come after a removed home.
+    /// A copy of an earlier volume with the same name does not count.
     fn moment_on(&self, node: NodeId, volume: &Volume) -> Option<Moment> {
         let moment = self.report(node, volume)?.copy.as_ref()?.moment;
-        (volume.descends_from(moment) && moment.at >= volume.meta.created_at).then_some(moment)
+        let is_later = moment.epoch > volume.epoch
+            && !is_of_other_life(volume, moment.epoch)
+            && self.loss_of_home() == Some(HomeLoss::Removed);
+        ((is_later || volume.descends_from(moment)) && moment.at >= volume.meta.created_at).then_some(moment)
     }
 
     /// The copy on a node, if it has all volumes at one time.
@@ -304,6 +308,9 @@ impl Group<'_> {
         if self.handover().is_some() {
             return Err("a restore is in progress".into());
         }
+        if let Some((_, node)) = self.later_home() {
+            return Err(format!("{} has a newer folder", self.host(node)));
+        }
         if self.users.is_empty() {
             return Err("no service uses the volume".into());
         }
@@ -371,6 +378,52 @@ impl Group<'_> {
             first_reason.get_or_insert(why);
         }
         Err(first_reason.unwrap_or_else(|| "no standby that is up has a whole copy".into()))
+    }
+
+    /// Takes over an epoch that the managers have missed, as after `--force-new-cluster`. A home with an older folder then counts as
+    /// emptied: it starts no task, and serves no standby. A node that is only ahead of this state reports another version.
+    pub(super) fn catch_up(&mut self) {
+        if self.loss_of_home() == Some(HomeLoss::Removed) || self.handover().is_some() {
+            return;
+        }
+        let missed = |volume: &Volume| {
+            let nodes = volume.upkeep.other_nodes().chain(volume.home);
+            let epochs = nodes.filter_map(|node| {
+                let report = self.current_report(node, volume)?;
+                let copied = report
+                    .copy
+                    .as_ref()
+                    .filter(|copy| copy.moment.at >= volume.meta.created_at);
+                let folder = (report.folder == FolderState::Claimed).then_some(report.folder_epoch);
+                folder.max(copied.map(|copy| copy.moment.epoch))
+            });
+            let epoch = epochs.filter(|epoch| !is_of_other_life(volume, *epoch)).max()?;
+            (epoch > volume.epoch && volume.role == VolumeRole::Home).then_some((volume.id, epoch))
+        };
+        let found: BTreeMap<_, _> = self.volumes.iter().filter_map(missed).collect();
+        if found.is_empty() {
+            return;
+        }
+        self.edit(|v| {
+            if let Some(epoch) = found.get(&v.id) {
+                v.epoch = *epoch;
+                v.upkeep.ancestry.clear();
+            }
+        });
+        let stale = Vec::from_iter(self.tasks_on(self.home()).filter(|t| t.is_live()).map(|t| t.id));
+        self.effects.stops.extend(stale);
+    }
+
+    /// The name of a volume, and a node other than its home that has the folder of its epoch: see [`Self::catch_up`].
+    pub(super) fn later_home(&self) -> Option<(&str, NodeId)> {
+        self.state.node(self.home()?)?;
+        self.volumes.iter().find_map(|volume| {
+            let node = volume.upkeep.other_nodes().find(|node| {
+                let report = self.report(*node, volume).filter(|_| Some(*node) != volume.home);
+                report.is_some_and(|r| r.folder == FolderState::Claimed && r.folder_epoch == volume.epoch)
+            })?;
+            Some((volume.name.as_str(), node))
+        })
     }
 
     /// Whether another host may have newer data than a folder of this epoch. Each standby that has left the cluster may have been

@@ -60,7 +60,7 @@ fn a_copy_counts_only_if_it_has_all_volumes_at_one_moment_of_their_past() {
     let changes: [fn(&mut VolumeReport); 4] = [
         |report| report.copy = None,
         |report| report.copy.as_mut().unwrap().moment.at.0 -= 1,
-        |report| report.copy.as_mut().unwrap().moment.epoch = 7,
+        |report| report.copy.as_mut().unwrap().moment.epoch = 7000,
         |report| report.copy.as_mut().unwrap().moment.at = Timestamp(1),
     ];
     for (row, change) in changes.into_iter().enumerate() {
@@ -269,4 +269,35 @@ fn a_failover_waits_for_the_proof_and_passes_over_a_damaged_copy() {
     hosts.fault = |node, report| report.copy = report.copy.take().filter(|_| node != 2);
     hosts.steps(12);
     hosts.assert_at(3, 2);
+}
+
+#[test]
+fn managers_that_have_missed_a_promotion_give_up_the_older_folder() {
+    let mut hosts = Hosts::with(2, database(AUTO));
+    let (task, mut disk) = (hosts.live("web")[0].id, hosts.disks[&2].clone());
+    for report in disk.values_mut() {
+        (report.folder, report.folder_epoch) = (FolderState::Claimed, 2);
+    }
+    let now = hosts.now;
+    hosts.reports.record(NodeId(2), disk, now);
+    let caught_up = hosts.command(|group| {
+        group.catch_up();
+        Ok(group.later_home().map(|(_, node)| node))
+    });
+    assert_eq!((caught_up, hosts.data().epoch), (Ok(Some(NodeId(2))), 2));
+    assert!(hosts.live("web").iter().all(|t| t.id != task));
+}
+
+#[test]
+fn a_copy_of_a_later_epoch_replaces_a_removed_home() {
+    let mut hosts = Hosts::with(2, database("standby.copies=1"));
+    hosts.lose(1, 9);
+    hosts.remove_node(1, true).unwrap();
+    let (now, mut disk) = (hosts.now, hosts.disks[&2].clone());
+    for report in disk.values_mut() {
+        report.copy.as_mut().unwrap().moment.epoch = 3;
+    }
+    hosts.reports.record(NodeId(2), disk, now);
+    hosts.promote(None).unwrap();
+    assert_eq!((hosts.home(), hosts.data().epoch), (2, 4));
 }
