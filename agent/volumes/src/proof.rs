@@ -18,6 +18,9 @@ use crate::scan::uncache;
 use crate::state::DAMAGE_MARK;
 use crate::tree::open_file;
 
+/// The tasks wait for a promotion, and a full read of a large copy takes hours. Two days cover the daily check and its duration.
+const PROMOTION_PROOF_LASTS_MS: u64 = 48 * 60 * 60 * 1000;
+
 /// How far a pass of [`Replica::verify_part`] is. The default is its beginning.
 #[derive(Debug, Default)]
 pub struct ProofCursor {
@@ -65,7 +68,7 @@ impl Replica {
         compared
     }
 
-    /// [`Self::prove`] in the parts of [`Self::verify_part`].
+    /// [`Self::prove`] in the parts of [`Self::verify_part`], for a promotion: a proof counts for two days.
     ///
     /// # Errors
     /// Those of [`Self::check`].
@@ -75,7 +78,7 @@ impl Replica {
         time: Duration,
         progress: &CopyProgress,
     ) -> Result<bool> {
-        if self.is_proven() {
+        if self.is_proven(PROMOTION_PROOF_LASTS_MS) {
             return self.check(progress).map(|_| true);
         }
         self.verify_part(cursor, time, progress)

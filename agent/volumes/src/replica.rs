@@ -28,8 +28,8 @@ use crate::tree::FileTree;
 use crate::walk::FolderUse;
 
 const FILES: &str = "files";
-/// A proof counts for a day. Disks rarely lose bytes, and a full read of a large copy takes hours.
-const PROOF_LASTS_MS: u64 = 24 * 60 * 60 * 1000;
+/// A proof counts for an hour while the tasks run, because a full read then costs no downtime.
+const PROOF_LASTS_MS: u64 = 60 * 60 * 1000;
 /// A copy with at most so many bytes and files is read within seconds, so it is read before each use.
 const SMALL_COPY: (u64, u64) = if cfg!(test) {
     (10_000, 10)
@@ -151,12 +151,12 @@ impl Replica {
         Ok(whole)
     }
 
-    /// [`Self::check`] if the copy is large and [`Self::verify`] has succeeded within a day, and otherwise [`Self::verify`].
+    /// [`Self::check`] if the copy is large and [`Self::verify`] has succeeded within an hour, and otherwise [`Self::verify`].
     ///
     /// # Errors
     /// Those of [`Self::check`].
     pub fn prove(&mut self, progress: &CopyProgress) -> Result<WholeCopy> {
-        if self.is_proven() {
+        if self.is_proven(PROOF_LASTS_MS) {
             self.check(progress)
         } else {
             self.verify(progress)
@@ -191,10 +191,10 @@ impl Replica {
     }
 
     /// A time in the future comes from a wrong clock, and proves nothing.
-    pub(crate) fn is_proven(&self) -> bool {
+    pub(crate) fn is_proven(&self, within_ms: u64) -> bool {
         let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
         let (totals, (bytes, files)) = (self.state.status.totals, SMALL_COPY);
-        (totals.used > bytes || totals.files > files) && age.is_some_and(|age| age < PROOF_LASTS_MS)
+        (totals.used > bytes || totals.files > files) && age.is_some_and(|age| age < within_ms)
     }
 
     fn check_whole(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<WholeCopy> {
