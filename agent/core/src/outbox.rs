@@ -17,6 +17,18 @@ pub fn status_time(wall: Timestamp, known: &TaskStatus) -> Timestamp {
     wall.max(known.at)
 }
 
+/// Whether the managers have lost changes of a task, as after `--force-new-cluster` on a manager that was behind. `known` is the task
+/// as they sent it before. The node must then repeat its status. An election loses nothing, so it causes no reports.
+pub fn has_gone_back(known: &Task, sent: &Task) -> bool {
+    sent.desired < known.desired || sent.status.state < known.status.state || sent.status.at < known.status.at
+}
+
+/// Whether the node has reported the end of a task that is still live in its assignments. A new session repeats such a status, because
+/// the managers that stored it may be lost.
+pub fn is_end_unconfirmed(known: &Task, reported: &TaskStatus) -> bool {
+    reported.state.is_terminal() && known.desired.is_live() && !known.status.state.is_terminal()
+}
+
 /// Whether a status must be sent at once, because the managers make decisions by it. Accepted, Preparing and Starting only
 /// inform people, and so does Running after the managers asked for the stop. They can be sent together with a later status.
 fn is_urgent(task: &Task, status: &TaskStatus) -> bool {
@@ -95,6 +107,30 @@ mod tests {
     use model::task_state::DesiredState;
 
     use super::*;
+
+    #[test]
+    fn a_status_is_repeated_only_if_the_managers_may_have_lost_it() {
+        let task = |desired, state, at| Task {
+            desired,
+            status: TaskStatus {
+                state,
+                ..TaskStatus::new(Timestamp(at))
+            },
+            ..Task::default()
+        };
+        let running = task(DesiredState::Running, TaskState::Running, 1);
+        let failed = task(DesiredState::Running, TaskState::Failed, 1);
+        for later in [
+            &task(DesiredState::Shutdown, TaskState::Running, 1),
+            &task(DesiredState::Running, TaskState::Running, 2),
+            &failed,
+        ] {
+            assert!(has_gone_back(later, &running));
+            assert!(!has_gone_back(&running, later) && !has_gone_back(later, later));
+            assert!(!is_end_unconfirmed(later, &later.status));
+        }
+        assert!(is_end_unconfirmed(&running, &failed.status));
+    }
 
     #[test]
     fn statuses_on_the_way_to_a_start_or_a_stop_can_wait() {

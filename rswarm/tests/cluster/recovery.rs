@@ -1,5 +1,6 @@
 //! What is left when most is lost: a backup, one manager of several, hosts without any.
 
+use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -64,8 +65,26 @@ pub(crate) fn forced_new_cluster(bed: &Bed) -> Outcome {
     )?;
     bed.runs(1, "web", 2)?;
     let containers = bed.containers(4, "web")?;
+    // The survivor misses an update, so it counts a stopped task as running.
+    bed.ok(
+        1,
+        "service create -q --name missed --restart-delay 100ms --stop-grace-period 100ms --constraint node.hostname==h4 web:v1 sleep 1000000",
+    )?;
+    bed.runs(1, "missed", 1)?;
+    let replaced = |old: BTreeMap<String, u64>| {
+        until("another container of missed runs alone", PATIENCE, || {
+            let found = bed.containers(4, "missed")?;
+            Ok(is((found.len(), found == old), (1, false)))
+        })?;
+        bed.containers(4, "missed")
+    };
+    let first = bed.containers(4, "missed")?;
+    bed.host(1).kill();
+    bed.ok(2, "service update -d --force missed")?;
+    let updated = replaced(first)?;
     bed.host(2).kill();
     bed.host(3).kill();
+    bed.host(1).start()?;
     bed.refused(1, "network create nowhere", "E_NO_QUORUM")?;
     // The operator can see and save what the new cluster will begin with.
     contains(&bed.old(1, "service ps web")?.out, "web.2")?;
@@ -89,6 +108,7 @@ pub(crate) fn forced_new_cluster(bed: &Bed) -> Outcome {
     })?;
     bed.runs(1, "web", 2)?;
     equal("containers", bed.containers(4, "web")?, containers.clone())?;
+    replaced(updated)?;
     // The others come back with the old log, and elect a leader before they reach the survivor.
     bed.ok(1, "node promote h2")?;
     let old = [bed.host(2), bed.host(3)];

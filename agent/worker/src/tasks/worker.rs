@@ -19,7 +19,7 @@ use agent_core::drain::{self, Clients, ConnectionDrain};
 use agent_core::health::Health;
 use agent_core::hooks::needs_post_start;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
-use agent_core::outbox::status_time;
+use agent_core::outbox::{has_gone_back, is_end_unconfirmed, status_time};
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
 use agent_core::step::{RETRY, restart_at};
@@ -187,6 +187,10 @@ impl Worker {
                 return;
             }
             let absence = *self.absence.borrow_and_update();
+            if self.local.away_since.is_some() && absence.since.is_none() {
+                self.reported
+                    .take_if(|status| is_end_unconfirmed(&self.task, status));
+            }
             self.local.away_since = absence.since;
             if self.last_gap != absence.last_gap
                 && let Some((since, until)) = absence.last_gap
@@ -295,6 +299,9 @@ impl Worker {
             if was_unready(&task) && !self.has_readiness_verdict {
                 self.local.readiness = Readiness::unproven();
                 self.not_ready = Some(task.status.message.clone());
+            }
+            if has_gone_back(&self.task, &task) {
+                self.reported = None;
             }
             self.task = task;
         }
