@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::spec::OnDisconnect;
+use model::object::Task;
+use model::spec::{OnDisconnect, RestartCondition};
 use model::task_state::{DesiredState, TaskState};
 
 use crate::drain::{ConnectionDrain, DrainStep};
@@ -143,6 +144,20 @@ pub enum Step {
     Forget,
     /// Do nothing until the state of the task changes, or until this time.
     Wait(Option<Timestamp>),
+}
+
+/// The state of a task for which this host has no started container. If the managers know of a start, the host has lost the container,
+/// and a task that must not restart has failed.
+pub fn without_container(task: &Task) -> Seen {
+    let has_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    if has_started && task.desired.is_live() && task.spec.restart.condition == RestartCondition::None {
+        return Seen::Failed {
+            error: "its node has lost the container, and the restart condition none allows no second start"
+                .into(),
+            rejected: false,
+        };
+    }
+    Seen::Nothing
 }
 
 /// Decides the next step of a task.

@@ -569,3 +569,19 @@ fn an_unready_task_runs_without_connections() {
     unwanted.readiness = ready(&[true, false]);
     assert_eq!(next_step(&unwanted, NOW), Step::Stop);
 }
+
+#[test]
+fn a_task_that_must_not_restart_fails_if_its_host_has_lost_the_container() {
+    for (condition, state, wanted) in [
+        (RestartCondition::None, TaskState::Ready, Step::Prepare),
+        (RestartCondition::None, TaskState::Starting, Step::Release),
+        (RestartCondition::None, TaskState::Running, Step::Release),
+        (RestartCondition::Any, TaskState::Running, Step::Prepare),
+    ] {
+        let mut assigned = Task::default();
+        std::sync::Arc::make_mut(&mut assigned.spec).restart.condition = condition;
+        (assigned.desired, assigned.status.state) = (DesiredState::Running, state);
+        let local = task(Some(assigned.desired), without_container(&assigned), false, false);
+        assert_eq!(next_step(&local, NOW), wanted, "{state:?}");
+    }
+}

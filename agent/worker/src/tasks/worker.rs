@@ -22,7 +22,7 @@ use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
 use agent_core::outbox::{has_gone_back, is_end_unconfirmed, status_time};
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
-use agent_core::step::{RETRY, restart_at};
+use agent_core::step::{RETRY, restart_at, without_container};
 use agent_core::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};
 use model::assignment::AssignmentSet;
 use model::object::{Activity, ContainerStatus, Task, TaskStatus};
@@ -231,9 +231,12 @@ impl Worker {
         let name = self.id.to_string();
         let over = self.task.status.state.is_terminal();
         let Some(info) = self.context.runtime.inspect(&name) else {
-            if over {
-                self.local.seen = Seen::Nothing;
-                self.local.released = true;
+            self.local.seen = without_container(&self.task);
+            self.local.released = over;
+            if self.local.seen != Seen::Nothing {
+                // The status must still show that the program has run.
+                let lost = self.task.status.container.clone();
+                self.container = lost.map(|lost| ContainerStatus { pid: 0, ..lost });
             }
             return;
         };
@@ -253,6 +256,7 @@ impl Worker {
             // again.
             ContainerState::Created => {
                 let _ = self.context.runtime.remove(&name).await;
+                self.local.seen = without_container(&self.task);
             }
             ContainerState::Running { .. } => {
                 if let Err(error) = self.context.network.attach(&self.task, &[]).await {
