@@ -49,7 +49,10 @@ pub(crate) fn backup_and_restore(bed: &Bed) -> Outcome {
     let networks = bed.ok(1, "network ls --format {{.Name}}")?;
     contains(&networks, "before")?;
     equal("what came after the backup", networks.contains("after"), false)?;
+    let damaged = bed.host(2).data().join("raft.damaged");
+    std::fs::create_dir(&damaged)?;
     bed.ok(2, "swarm leave")?;
+    equal("a damaged log is kept", damaged.exists(), false)?;
     bed.join(2, token.trim())?;
     bed.settled(1, 1)?;
     bed.runs(1, "web", 2)?;

@@ -54,9 +54,13 @@ impl Manager {
             // off its original.
             warning = sign_off(self).await.err();
         }
-        let superseded = log_folder::superseded(&self.dir());
-        if superseded.exists() {
-            log_folder::remove(&superseded)?;
+        for aside in [
+            log_folder::superseded(&self.dir()),
+            log_folder::damaged(&self.dir()),
+        ] {
+            if aside.exists() {
+                log_folder::remove(&aside)?;
+            }
         }
         self.keychain().forget()?;
         drop(self.take_listener());

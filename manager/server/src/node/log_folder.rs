@@ -51,19 +51,24 @@ pub(super) fn set_aside(
     own: NodeId,
     error: LogOpenError,
 ) -> Result<(), ClusterError> {
-    let damaged = matches!(
+    let is_damaged = matches!(
         error,
         LogOpenError::Log(LogError::Corrupt { .. }) | LogOpenError::Lost { .. }
     );
-    if !damaged || !place.managers.iter().any(|(node, _)| *node != own) {
+    if !is_damaged || !place.managers.iter().any(|(node, _)| *node != own) {
         return Err(error.into());
     }
-    let aside = dir.with_extension("damaged");
+    let aside = damaged(dir);
     tracing::error!(
         "{error}. The damaged Raft log is kept in {}; this manager gets the cluster state from the other managers",
         aside.display()
     );
     move_to(dir, &aside)
+}
+
+/// Returns the folder that keeps the log in `dir` after damage was found in it.
+pub(super) fn damaged(dir: &Path) -> PathBuf {
+    dir.with_extension("damaged")
 }
 
 /// Returns the folder that keeps the log in `dir` after the cluster was continued without this manager.
