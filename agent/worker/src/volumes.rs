@@ -248,10 +248,12 @@ impl Volumes {
             }
             let record = &self.drivers.provide(record)?;
             self.create_folder(&self.path(&record.name))?;
+            self.remember(record)?;
+            // An empty note counts only if it is not older than the record.
             if record.is_mount() {
                 self.note_mount(&record.name, false)?;
             }
-            Ok(self.remember(record)?)
+            Ok(())
         })
     }
 

@@ -15,7 +15,7 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use serde::{Deserialize, Serialize};
 
 use super::saved::{failed, names_in};
-use super::{DATA, Volumes};
+use super::{DATA, RECORD, Volumes};
 use crate::{mount_table, records};
 
 /// The note in the folder of a volume with the boot in which the agent has mounted `_data`. It is empty while the agent has no mount there.
@@ -64,11 +64,18 @@ impl Volumes {
     /// Whether a mount at `_data` is that of the agent.
     pub(super) fn owns_mount(&self, name: &str) -> bool {
         match records::read_note(&self.folder_of(name).join(MOUNT_NOTE)) {
-            Ok(Some(boot)) => !boot.is_empty() && boot == boot_id(),
+            Ok(Some(boot)) if !boot.is_empty() => boot == boot_id(),
+            Ok(Some(_)) if !self.is_note_outdated(name) => false,
             // Earlier releases wrote no note, and mounted only what a driver or options describe.
-            Ok(None) => self.get(name).is_some_and(|record| record.is_mount()),
+            Ok(_) => self.get(name).is_some_and(|record| record.is_mount()),
             Err(_) => false,
         }
+    }
+
+    /// Whether an earlier release may have mounted the volume since the note was written. Each of its mounts writes only the record.
+    fn is_note_outdated(&self, name: &str) -> bool {
+        let written = |file: &str| fs::metadata(self.folder_of(name).join(file)).and_then(|m| m.modified());
+        matches!((written(MOUNT_NOTE), written(RECORD)), (Ok(note), Ok(record)) if note < record)
     }
 
     /// The mount points of the operator, relative to the folder of the volume.
@@ -293,6 +300,13 @@ mod tests {
             start().release("data", TaskId(1), &|_| false);
             assert!(!mount_table::is_mounted(&data).unwrap());
         }
+        // After a downgrade, the earlier release mounts the volume and leaves the empty note as it is.
+        start().mount(&record, TaskId(1), &|_| false).unwrap();
+        let note = fs::File::create(dir.path().join("data").join(MOUNT_NOTE)).unwrap();
+        note.set_modified(std::time::UNIX_EPOCH).unwrap();
+        start().release("data", TaskId(1), &|_| false);
+        assert!(!mount_table::is_mounted(&data).unwrap());
+
         rustix::mount::mount_bind(&data, &data).unwrap();
         start().release("data", TaskId(1), &|_| false);
         mount::unmount(&data).expect("the mount of the operator is still there");
