@@ -101,11 +101,9 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     announce(client, &members, &hosts, &target)
         .await
         .map_err(unchanged)?;
-    let heartbeat = if hosts.is_empty() {
-        None
-    } else {
-        Heartbeat::plan(client).await.map_err(unchanged)?
-    };
+    let heartbeat = Heartbeat::plan(client, !hosts.is_empty())
+        .await
+        .map_err(unchanged)?;
     if args.dry_run {
         return Ok(());
     }

@@ -15,6 +15,8 @@ use crate::render;
 
 /// Time between two heartbeats during an upgrade. A restart may then take 20 s.
 const SLOW: Duration = Duration::from_secs(10);
+/// The period of a new cluster.
+const DEFAULT: Duration = Duration::from_millis(1500);
 /// Heartbeats renew the leases of tasks with `stop_after`. A lease must last for so many of them, to outlive a change of the leader.
 const BEATS_IN_A_LEASE: u32 = 6;
 /// In a large cluster, each node adds this time to the period, whatever the setting is.
@@ -32,6 +34,11 @@ pub(super) struct Heartbeat {
 fn slowed(usual: Duration, lease: Option<Duration>) -> Duration {
     let bearable = lease.map_or(SLOW, |lease| lease / BEATS_IN_A_LEASE);
     Duration::from_secs(bearable.min(SLOW).as_secs()).max(usual)
+}
+
+/// Whether `period` is the value that an upgrade sets in place of the default.
+fn may_be_left_over(period: Duration, lease: Option<Duration>) -> bool {
+    period > DEFAULT && period == slowed(DEFAULT, lease)
 }
 
 /// The values between `slow` and `usual`. An agent below level 6 sleeps once more for the previous period, while the leader waits only
@@ -71,7 +78,7 @@ async fn set(client: &Client, period: Duration) -> Result<(), Fail> {
 
 impl Heartbeat {
     /// Chooses the value, and warns if it is too short for a slow restart. Absent if the setting stays as it is.
-    pub(super) async fn plan(client: &Client) -> Result<Option<Self>, Fail> {
+    pub(super) async fn plan(client: &Client, has_restarts: bool) -> Result<Option<Self>, Fail> {
         let cluster = client.cluster().await?;
         if cluster.level >= Level::SILENT_DAEMONS {
             return Ok(None);
@@ -84,6 +91,17 @@ impl Heartbeat {
         }
         let (lease, name) = leases.into_iter().min().unzip();
         let (usual, slow) = (cluster.heartbeat, slowed(cluster.heartbeat, lease));
+        if may_be_left_over(usual, lease) {
+            let way_back = Self { usual: DEFAULT, slow };
+            render::warn(&format!(
+                "the heartbeat is already {}, so a lost host is noticed late. If a killed upgrade has left this value, run `{}` afterwards",
+                format_duration(usual),
+                way_back.by_hand()
+            ));
+        }
+        if !has_restarts {
+            return Ok(None);
+        }
         if let Some(name) = name.filter(|_| slow < SLOW) {
             render::warn(&format!(
                 "the stop-after of service {name} allows no heartbeat slower than {}. If the restart of a daemon takes longer than {}, the tasks of its host may be replaced",
@@ -150,6 +168,19 @@ impl Heartbeat {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_heartbeat_of_a_killed_upgrade_is_recognized() {
+        for (period, lease, wanted) in [
+            (10_000, None, true),
+            (5_000, Some(30), true),
+            (20_000, None, false),
+            (1_500, Some(10), false),
+        ] {
+            let found = may_be_left_over(Duration::from_millis(period), lease.map(Duration::from_secs));
+            assert_eq!(found, wanted, "{period} {lease:?}");
+        }
+    }
 
     #[test]
     fn the_heartbeat_returns_in_steps_that_an_old_agent_survives() {
