@@ -75,6 +75,11 @@ pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
     state.has_closed_volumes() && known_to(state, task).any(is_closed_here)
 }
 
+/// Whether a task has data on its node, so that no other node can run it before a move.
+pub(crate) fn has_data_on_its_node(state: &State, task: &Task) -> bool {
+    known_to(state, task).any(|v| v.may_have_data && v.home.is_some() && v.home == task.node)
+}
+
 /// Whether a task on a drained node has data there that the managers will move.
 pub(crate) fn waits_for_move(state: &State, task: &Task) -> bool {
     let here = || known_to(state, task).filter(|v| v.home.is_some() && v.home == task.node);

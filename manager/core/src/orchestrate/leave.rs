@@ -95,9 +95,15 @@ pub(super) fn enforce(
             handing_over.insert(task.id);
             continue;
         }
-        if !over && task.is_running() && waits_for_daemon(scratch, &task) {
-            rule.deadline_at.iter().for_each(|at| wake.at(*at));
-            continue;
+        if task.is_running() && waits_for_daemon(scratch, &task) {
+            if !over {
+                rule.deadline_at.iter().for_each(|at| wake.at(*at));
+                continue;
+            }
+            // The data cannot move without the daemon, so the deadline would only take the clients away.
+            if volumes::has_data_on_its_node(scratch, &task) {
+                continue;
+            }
         }
         if !scratch.has_room(service.id) {
             break;

@@ -10,6 +10,7 @@ use model::task_state::TaskState;
 use crate::admit::{self, RefusalKind};
 use crate::orchestrate_tests::{Sim, spec};
 use crate::txn::{Action, Txn};
+use crate::volume_tests::service;
 
 fn put(sim: &mut Sim, object: Object) {
     sim.commit(Txn {
@@ -306,4 +307,18 @@ fn a_drain_deadline_has_bounds_and_changes_only_on_request() {
     assert_eq!(at(&sim), first, "another change leaves it");
     drain(&mut sim, 1, until(60));
     assert_eq!(at(&sim), sim.now + Duration::from_secs(60));
+}
+
+#[test]
+fn a_drain_deadline_waits_for_the_daemon_of_a_home() {
+    let mut sim = Sim::new(2);
+    sim.create(service("web", 1, &["data"]));
+    let home = sim.host_of("web");
+    sim.node_seen(home, NodeState::Disconnected);
+    drain(&mut sim, home, until(2));
+    sim.run(10);
+    assert_eq!(left(&sim, home), 1);
+    sim.node_seen(home, NodeState::Ready);
+    sim.run(10);
+    assert_eq!(left(&sim, home), 0);
 }
