@@ -106,8 +106,10 @@ pub(crate) fn has_failed_by_move(state: &State, task: &Task) -> bool {
         let arrival = volume.and_then(|v| v.upkeep.outcomes.iter().rfind(is_arrival));
         arrival.is_some_and(is_failed_move)
     };
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-        && task.volumes.iter().any(has_gone_back)
+    matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    ) && task.volumes.iter().any(has_gone_back)
 }
 
 /// Whether a task can write to the volume with this name. A task that only reads, such as one for backups, says nothing

@@ -146,9 +146,11 @@ pub fn move_volume(
 /// [`Refusal`] if none is in progress.
 pub fn cancel_handover(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
     let mut group = group(state, reports, name, "a move", now)?;
-    let home = group.home();
-    let handover = group.cancel().map_err(not_now)?;
-    Ok(begun(group, name, work(handover.number, String::new(), home)))
+    let (number, home) = match group.turn_back() {
+        Some((number, old)) => (number, Some(old)),
+        None => (group.cancel().map_err(not_now)?.number, group.home()),
+    };
+    Ok(begun(group, name, work(number, String::new(), home)))
 }
 
 /// Makes the copy on `node`, or the newest copy, the home of a group whose home is lost.

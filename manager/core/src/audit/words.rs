@@ -159,8 +159,8 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
         ("RehomeVolume", [_, Some(Object::Volume(new))]) => {
             Some(new.home.map_or("volume reset", |_| "volume adopt"))
         }
-        ("MoveVolume", [Some(Object::Volume(old)), _]) => {
-            old.upkeep.handover.as_ref().map(|_| "volume move --cancel")
+        ("MoveVolume", [Some(Object::Volume(old)), Some(Object::Volume(new))]) => {
+            (old.upkeep.handover.is_some() || new.upkeep.way_back.is_some()).then_some("volume move --cancel")
         }
         ("BackUpVolume", [Some(Object::Volume(old)), Some(Object::Volume(new))]) => {
             (new.upkeep.orders.len() < old.upkeep.orders.len()).then_some("volume backup --cancel")

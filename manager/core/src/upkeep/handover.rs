@@ -336,9 +336,9 @@ impl Group<'_> {
                     let suits = self.open_node(target).and_then(|node| self.suits_users(node));
                     (suits.and_then(|()| self.has_room_for_tasks(target)))
                         .map_err(|why| format!("{}: {why}", self.host(target)))?;
-                    if handover.kind != WorkKind::Restore {
-                        self.keep_way_back(handover.number);
-                    }
+                }
+                if !self.goes_back(handover) {
+                    self.keep_way_back(handover.number);
                 }
                 HandoverPhase::Stopping
             }

@@ -60,6 +60,7 @@ fn protect(spec: &mut ServiceSpec, settings: &str) {
 /// The service `web` with the volumes `data` and `wal`.
 fn database(settings: &str) -> ServiceSpec {
     let mut spec = service("web", 1, &["data", "wal"]);
+    spec.update.monitor = Some(Duration::from_secs(1));
     protect(&mut spec, settings);
     if settings.contains("auto") {
         spec.task.on_disconnect = OnDisconnect::StopAfter(Duration::from_secs(10));

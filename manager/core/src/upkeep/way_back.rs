@@ -1,17 +1,18 @@
-//! Ends a move when its services run on the new home, and takes the volumes back if they do not start there.
+//! Ends a move or a restore when its services run again. A move takes the volumes back if they do not start.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind};
+use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind, WorkOutcome};
 use model::task_state::TaskState;
-use model::{Level, ServiceId, Timestamp};
+use model::{Level, NodeId, ServiceId, Timestamp};
 
 use super::group::{Group, HomeLoss};
 use crate::volumes::is_failed_move;
 
-/// Time for which a task must have run on the new home. Without a health check, a program that ends at once counts as running first.
-const STEADY: Duration = Duration::from_secs(1);
+/// A task must run on the new home for as long as a rollout would watch it, within these bounds. Without a health check, a program
+/// that ends at once counts as running first.
+const WATCH: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 /// Time in which the program of a task must have begun on the new home. From then on, its health check sets the limit. A
 /// readiness check ends no task, so it must succeed within this time too.
 pub(super) const START_MAX: Duration = Duration::from_secs(600);
@@ -28,7 +29,7 @@ impl Group<'_> {
         self.way_back().is_some_and(|back| back.node == handover.target)
     }
 
-    /// Notes the services that a move is about to stop. A job may fail anywhere, and so may the tasks of a rollout.
+    /// Notes the services that a handover is about to stop. A job may fail anywhere, and so may the tasks of a rollout.
     pub(super) fn keep_way_back(&mut self, number: u64) {
         let is_settled = |task: &&Arc<Task>| {
             let service = self.state.service(task.service);
@@ -57,13 +58,16 @@ impl Group<'_> {
     fn has_started(&mut self, service: ServiceId, limit: Timestamp) -> Result<bool, String> {
         let state = self.state;
         let is_new = |t: &&Arc<Task>| {
-            let claims = |v: &Volume| t.volumes.iter().any(|c| c.name == v.name && c.epoch == v.epoch);
-            self.volumes.iter().any(claims) || t.node.is_none() && t.is_live() && self.is_used_by(t)
+            // A restore may give only some volumes of a task a new epoch.
+            let is_current = |v: &Volume| Some(t.volumes.iter().find(|c| c.name == v.name)?.epoch == v.epoch);
+            self.volumes.iter().filter_map(is_current).min() == Some(true)
+                || t.node.is_none() && t.is_live() && self.is_used_by(t)
         };
         let tasks: Vec<&Arc<Task>> = state.tasks_of_service(service).filter(is_new).collect();
         let running = tasks.iter().filter(|t| t.is_running());
         if let Some(since) = running.map(|t| t.running_at.unwrap_or_default()).min() {
-            return Ok(self.has_come(since + STEADY));
+            let watch = state.service(service).map(|s| s.spec.update.monitor_or_default());
+            return Ok(self.has_come(since + watch.unwrap_or_default().clamp(WATCH[0], WATCH[1])));
         }
         if let Some(task) = tasks
             .iter()
@@ -75,6 +79,9 @@ impl Group<'_> {
                 task.status.error
             ));
         }
+        if let Some(task) = tasks.iter().find(|t| t.status.state == TaskState::Complete) {
+            return Err(format!("task {} has ended with code 0", task.name()));
+        }
         let awaits_health = tasks
             .iter()
             .any(|t| t.status.state == TaskState::Starting && t.status.activity != Activity::NotReady);
@@ -84,6 +91,10 @@ impl Group<'_> {
             }
             waiting => Ok(waiting.is_none()),
         }
+    }
+
+    fn have_all_started(&mut self, back: &WayBack, limit: Timestamp) -> Result<bool, String> {
+        (back.services.iter()).try_fold(true, |all, id| Ok(self.has_started(*id, limit)? && all))
     }
 
     /// Ends the wait for the services. An `error` becomes that of the move, unless it has one.
@@ -112,6 +123,9 @@ impl Group<'_> {
                 "the volume has left the target before its services ran there",
             );
         };
+        if moved.is_some_and(|o| o.kind == WorkKind::Restore) {
+            return self.judge_restore(&back, limit);
+        }
         let (host, old) = (self.host(home), self.host(back.node));
         let is_untaken = |v: &Volume| v.role == VolumeRole::Take;
         if let Some(loss) = self.loss_of_home() {
@@ -126,10 +140,9 @@ impl Group<'_> {
             }
             return;
         }
-        let verdicts = back.services.iter().map(|id| self.has_started(*id, limit));
-        let why = match verdicts.collect::<Result<Vec<bool>, String>>() {
-            Ok(started) if started.contains(&false) => return,
-            Ok(_) => return self.end_move(back.number, ""),
+        let why = match self.have_all_started(&back, limit) {
+            Ok(false) => return,
+            Ok(true) => return self.end_move(back.number, ""),
             Err(why) => why,
         };
         // A task may fail before the folders have arrived, and only a folder can move.
@@ -146,6 +159,36 @@ impl Group<'_> {
         self.go_back(&back);
     }
 
+    /// A restore does not undo itself: the operator may need these files, also if the program does not start with them.
+    fn judge_restore(&mut self, back: &WayBack, limit: Timestamp) {
+        let error = match self.have_all_started(back, limit) {
+            Ok(false) if self.loss_of_home().is_none() => return,
+            Ok(_) => String::new(),
+            Err(why) => format!(
+                "the files are restored, but {why}; `rswarm volume history {}` lists the former ones",
+                self.name()
+            ),
+        };
+        self.end_move(back.number, &error);
+    }
+
+    /// Takes back a move whose services do not run on the target yet. Returns the number of the move, and the old home.
+    pub(crate) fn turn_back(&mut self) -> Option<(u64, NodeId)> {
+        let back = self.way_back().filter(|_| self.handover().is_none())?.clone();
+        let is_restore = |o: &WorkOutcome| o.number == back.number && o.kind == WorkKind::Restore;
+        if self
+            .volumes
+            .iter()
+            .any(|v| v.role == VolumeRole::Take || v.upkeep.outcomes.iter().any(is_restore))
+            || self.home() == Some(back.node)
+        {
+            return None;
+        }
+        self.end_move(back.number, "an operator has cancelled it");
+        self.go_back(&back);
+        Some((back.number, back.node))
+    }
+
     /// Repeats a failed return while a service does not run. Returns whether the group still needs its way back.
     fn repeat_return(&mut self, back: &WayBack) -> bool {
         let outcomes = self.volumes.iter().flat_map(|v| &v.upkeep.outcomes);
@@ -159,9 +202,8 @@ impl Group<'_> {
         {
             return false;
         }
-        let verdicts = back.services.iter().map(|id| self.has_started(*id, at));
-        if let Ok(started) = verdicts.collect::<Result<Vec<bool>, String>>() {
-            return started.contains(&false);
+        if let Ok(have_started) = self.have_all_started(back, at) {
+            return !have_started;
         }
         if self.is_ready(back.node) && self.has_come(at + RETURN_AGAIN) {
             // Many attempts must not push the first error out of the outcomes.

@@ -648,3 +648,57 @@ fn a_return_to_the_old_home_is_repeated_unless_it_is_cancelled() {
     hosts.skip(RETURN_AGAIN.as_secs());
     assert_eq!((hosts.phase(), &hosts.upkeep().way_back), (None, &None));
 }
+
+#[test]
+fn a_volume_goes_back_after_an_end_or_a_cancellation_while_its_task_is_watched() {
+    for end in [Some(TaskState::Failed), Some(TaskState::Complete), None] {
+        let mut spec = database("");
+        (spec.update.monitor, spec.task.restart.condition) =
+            (Some(Duration::from_secs(20)), RestartCondition::None);
+        let mut hosts = Hosts::with(2, spec);
+        hosts.move_to(2).unwrap();
+        hosts.steps(24);
+        assert!(hosts.host_of("web") == 2 && !hosts.described().1.is_taken);
+        match end {
+            Some(state) => end_task(&mut hosts, state),
+            None => drop(
+                hosts
+                    .command(|group| group.turn_back().ok_or_else(String::new))
+                    .unwrap(),
+            ),
+        }
+        hosts.steps(24);
+        hosts.assert_at(1, 3);
+    }
+}
+
+#[test]
+fn a_restore_fails_if_its_service_does_not_start_again() {
+    let mut spec = database("");
+    spec.update.monitor = Some(Duration::from_secs(20));
+    let mut hosts = Hosts::with(2, spec);
+    let source = RestoreSource {
+        volume: "data".into(),
+        id: "old".into(),
+        ..Default::default()
+    };
+    let sources = [("data".to_owned(), source)].into();
+    hosts
+        .command(|group| group.begin_restore(&sources, None))
+        .unwrap();
+    hosts.steps(24);
+    assert!(hosts.outcome().error.is_empty() && !hosts.described().1.is_taken);
+    end_task(&mut hosts, TaskState::Failed);
+    hosts.steps(2);
+    assert_has(&hosts.outcome().error, "the files are restored, but task");
+    assert_eq!((hosts.home(), hosts.phase()), (1, None));
+}
+
+fn end_task(hosts: &mut Hosts, state: TaskState) {
+    let mut task = hosts.live("web")[0].clone();
+    (task.status.state, task.ended_at) = (state, Some(hosts.now));
+    hosts.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(model::object::Object::Task(task.into()))],
+    });
+}
