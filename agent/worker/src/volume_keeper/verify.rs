@@ -13,7 +13,7 @@ use crate::blocking::blocking;
 /// Time of one part, and longest wait for its turn. A round that comes meanwhile waits for the end of the part.
 const PART: Duration = Duration::from_secs(3);
 /// Bytes per second that the scheduled checks of a node read. That is a small part of any disk, and 2.7 TB in a day.
-const SCHEDULED_RATE: u64 = 32_000_000;
+pub(super) const SCHEDULED_RATE: u64 = 32_000_000;
 
 impl RunningStep {
     pub(super) async fn verify(self: Arc<Self>, name: String, number: u64) -> StepResult {

@@ -32,6 +32,8 @@ use crate::records;
 const FILES: &str = "_data";
 /// Its [`SavedRecord`].
 const RECORD: &str = "saved.json";
+/// The checksum of a folder that has become a snapshot by a rename. It is not in the record, which a list may write at the same time.
+const LATE_CHECKSUM: &str = "checksum";
 /// The snapshot that is being made.
 const MAKING: &str = ".making";
 /// The snapshot or diverged copy that is being removed.
@@ -318,6 +320,25 @@ impl SavedFolders {
         })
     }
 
+    /// Gives a snapshot from [`Self::keep`] its checksum. This reads all its bytes.
+    pub(crate) fn add_checksum(&self, id: &str, progress: &CopyProgress) -> Result<(), String> {
+        self.attempt("compute the checksum of the former files of", || {
+            let entry = self.entry(Shelf::Snapshots, id)?;
+            let scanned = FolderScanner::new(&entry.join(FILES), &entry)
+                .scan_sealed(progress)
+                .map_err(chain)?;
+            let (file, temporary) = (entry.join(LATE_CHECKSUM), entry.join("checksum.new"));
+            files::replace(
+                &file,
+                temporary,
+                files::PRIVATE,
+                scanned.checksum().as_bytes(),
+                files::AfterPowerCut::OldOrNew,
+            )
+            .map_err(failed("write", &file))
+        })
+    }
+
     /// Deletes a snapshot or a diverged copy. A missing one is no error.
     pub(crate) fn remove(&self, id: &str) -> Result<(), String> {
         self.attempt("remove saved contents of", || {
@@ -397,7 +418,9 @@ impl SavedFolders {
         };
         let entry = self.find(id)?.ok_or_else(missing)?;
         let files = entry.join(FILES);
-        let bytes = copy(&files, to, read_record(&entry).checksum, watcher)?;
+        let late = entry.join(LATE_CHECKSUM);
+        let late = files::unless_missing(fs::read_to_string(&late)).map_err(failed("read", &late))?;
+        let bytes = copy(&files, to, read_record(&entry).checksum.or(late), watcher)?;
         // A removal renames the folder before it deletes a file.
         if exists(&files)? {
             Ok(bytes)

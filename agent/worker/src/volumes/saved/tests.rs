@@ -70,6 +70,19 @@ fn a_snapshot_with_other_bytes_is_not_restored() {
 }
 
 #[test]
+fn the_files_from_before_a_restore_are_compared_too() {
+    let (_dir, saved, files) = shop();
+    saved
+        .keep(Shelf::Snapshots, "a", &files, Timestamp(6), "")
+        .unwrap();
+    saved.add_checksum("a", &CopyProgress::default()).unwrap();
+    saved.fill(1, &source("a"), None, GO_ON).unwrap();
+    fs::write(saved.find("a").unwrap().unwrap().join(FILES).join("rows"), "rot").unwrap();
+    let refusal = saved.fill(2, &source("a"), None, GO_ON).unwrap_err();
+    assert!(refusal.contains("have changed"), "{refusal}");
+}
+
+#[test]
 fn work_that_did_not_end_never_counts() {
     let (_root, saved, mirror) = shop();
     for left in [
