@@ -27,6 +27,9 @@ use crate::allocate;
 use crate::state::{Fullness, NodeClass, Scratch, State};
 use crate::volumes;
 
+/// The constraint that keeps tasks off managers.
+pub(crate) const OFF_MANAGERS: &str = "node.role==worker";
+
 /// Number of failures of a service on a node, within [`FAILURE_WINDOW_MS`], after which the node becomes the last
 /// choice.
 const FAILURES_MAX: usize = 5;

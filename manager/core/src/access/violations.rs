@@ -16,6 +16,7 @@ use model::spec::{
 
 use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
 use super::policy::{allows, loses_backups, spelled};
+use crate::schedule::OFF_MANAGERS;
 use crate::state::Kind;
 use crate::volumes::with_service_name;
 
@@ -35,8 +36,6 @@ const ULIMITS: [(&str, i64); 6] = [
 ];
 /// The weights of a container for CPUs and disks if its spec has none.
 const USUAL_WEIGHTS: (u64, u64) = (1024, 500);
-/// The constraint that keeps tasks off managers.
-pub(super) const OFF_MANAGERS: &str = "node.role==worker";
 
 /// Whether a constraint excludes managers, whatever its spaces and capitals.
 pub(super) fn avoids_managers(placement: &Placement) -> bool {

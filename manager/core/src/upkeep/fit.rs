@@ -10,13 +10,11 @@ use model::volume_duty::FolderState;
 use model::{Bytes, NodeId, TaskId};
 
 use super::group::Group;
-use crate::schedule::{constraint, explain, filter};
+use crate::schedule::{OFF_MANAGERS, constraint, explain, filter};
 use crate::{allocate, volumes};
 
 /// Maximum number of nodes whose reasons one message has.
 const NAMED_MAX: usize = 3;
-/// The constraint that the deploy of a token adds.
-const WORKERS: &str = "node.role==worker";
 
 impl Group<'_> {
     /// Checks that a node can become the home now.
@@ -161,9 +159,9 @@ impl Group<'_> {
         );
         Err(if constraint::all_hold(node, rules) {
             format!("the image of service {name} does not run on its platform: choose another node")
-        } else if node.spec.role == NodeRole::Manager && rules.iter().any(|rule| rule == WORKERS) {
+        } else if node.spec.role == NodeRole::Manager && rules.iter().any(|rule| rule == OFF_MANAGERS) {
             format!(
-                "it is a manager, and service {name} runs only on workers: let a worker join, or run `rswarm service update -d --constraint-rm {WORKERS} {name}` as an administrator who trusts the service"
+                "it is a manager, and service {name} runs only on workers: let a worker join, or run `rswarm service update -d --constraint-rm {OFF_MANAGERS} {name}` as an administrator who trusts the service"
             )
         } else {
             let rules = rules.join(", ");
