@@ -220,7 +220,7 @@ impl Group<'_> {
             )
         }));
         if self.home_folder(volume) == HomeFolder::Unreadable {
-            all.push(format!("the home cannot read the folder of volume {name}: look at its disk, and at the log of its daemon"));
+            all.push(format!("the home cannot read the folder of volume {name}: look at its disk, and at the log of its daemon. If the disk is lost, run `rswarm volume promote {name}` when no task runs there"));
         }
         for (node, report) in self
             .reports

@@ -318,7 +318,7 @@ impl Group<'_> {
         };
         volume
             .home
-            .is_some_and(|home| !self.is_away(home) && !has_none(home))
+            .is_some_and(|home| !self.is_away(home) && !has_none(home) && !self.is_stranded(volume))
     }
 
     fn advance(&mut self, handover: &Handover) -> Result<(), String> {

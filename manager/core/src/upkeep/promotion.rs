@@ -147,13 +147,24 @@ impl Group<'_> {
         Ok(())
     }
 
+    /// Whether the home cannot read a folder, and runs no task. Only an operator replaces it: its disk may come back at any time.
+    pub(super) fn is_stranded(&self, volume: &Volume) -> bool {
+        let mut states = self.tasks_on(self.home()).map(|t| t.status.state);
+        let report = self
+            .home()
+            .filter(|home| self.is_ready(*home))
+            .and_then(|home| self.current_report(home, volume));
+        report.is_some_and(|report| report.folder == FolderState::Unreadable)
+            && states.all(|state| state.is_terminal() || state < TaskState::Starting)
+    }
+
     /// The newest copy, or that of `node`.
     ///
     /// # Errors
     /// One sentence with the way out if the home is not lost, or if no node that is up has a whole copy.
     pub(crate) fn best_copy(&self, node: Option<NodeId>) -> Result<BestCopy, String> {
         let name = self.name();
-        if self.loss_of_home().is_none() {
+        if self.loss_of_home().is_none() && !self.volumes.iter().any(|v| self.is_stranded(v)) {
             return Err(match self.home() {
                 Some(home) if self.silent_home().is_some() => format!(
                     "volume {name} is on {}, which is disconnected, and its tasks probably still serve: start the daemon there, or wait until the node is down",

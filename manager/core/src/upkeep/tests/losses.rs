@@ -176,6 +176,12 @@ fn a_home_without_its_folder_is_lost_but_one_that_cannot_read_it_is_not() {
         assert!(hosts.move_to(2).is_err());
         if folder == FolderState::Unreadable {
             assert_has(&hosts.promote(None).unwrap_err(), "which is up");
+            hosts.update(|spec| spec.task.force_update += 1);
+            let is_promoted = (0..16).any(|_| {
+                hosts.steps(1);
+                hosts.promote(None).is_ok()
+            });
+            assert_eq!((is_promoted, hosts.home()), (true, 2));
             continue;
         }
         if settings == AUTO {
