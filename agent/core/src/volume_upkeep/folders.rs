@@ -51,20 +51,24 @@ fn clear_copies(choice: &Choice) -> Option<VolumeStep> {
     let group = choice.group;
     let is_foreign =
         |member: GroupMember, moment| !member.is_ancestor(moment) && !is_taken(group, member, moment);
-    let foreign = group.those(|member| {
-        member
+    // A damaged copy may be all that is left of an earlier epoch.
+    let moment_of = |member: GroupMember| {
+        let last = member
             .local
-            .copy_moment()
-            .is_some_and(|moment| is_foreign(member, moment))
-    });
+            .copy
+            .last_whole
+            .filter(|last| last.epoch < member.volume().epoch);
+        member.local.copy_moment().or(last)
+    };
+    let foreign = group.those(|member| moment_of(member).is_some_and(|moment| is_foreign(member, moment)));
     // The folder has all writes of its own mirror, and is kept.
     let is_mirror = |member: &&GroupMember| {
-        member.local.home().map(|home| home.epoch) == member.local.copy_moment().map(|m| m.epoch)
+        member.local.home().map(|home| home.epoch) == moment_of(**member).map(|m| m.epoch)
     };
     if let Some(mirrored) = foreign.iter().find(is_mirror) {
         return Some(VolumeStep::DropCopy(mirrored.name()));
     }
-    let moment = foreign.first()?.local.copy_moment()?;
+    let moment = moment_of(*foreign.first()?)?;
     Some(VolumeStep::SetAside {
         volumes: names(&foreign),
         id: unused_id(&foreign, "diverged", moment.at),

@@ -74,6 +74,8 @@ pub struct LocalCopy {
     pub has_files: bool,
     /// The contents, if the files are those of one moment. Absent during a round, after a live pass, and while a journal is half applied.
     pub whole: Option<Contents>,
+    /// The moment at which the files were last whole.
+    pub last_whole: Option<Moment>,
     /// The moment of a journal that is complete and on disk, and not yet applied to its end.
     pub staged: Option<Moment>,
     /// When the last check began that found all bytes right.

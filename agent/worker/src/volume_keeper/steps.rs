@@ -167,7 +167,12 @@ impl RunningStep {
                 each(volumes, |(name, epoch)| self.retire(name, *epoch, to))
             }
             SetAside { volumes, id } => each(volumes, |name| {
-                let at = self.view.member(name)?.1.copy_moment().unwrap_or_default().at;
+                let (_, local) = self.view.member(name)?;
+                let at = local
+                    .copy_moment()
+                    .or(local.copy.last_whole)
+                    .unwrap_or_default()
+                    .at;
                 store.set_copy_aside(name, id, at)?;
                 self.note_divergence(name, id);
                 Ok(())

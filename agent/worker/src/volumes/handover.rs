@@ -163,6 +163,10 @@ impl Volumes {
             proven_at: status.proven_at_ms.and_then(|at| self.clock.of_wall(at)),
             made_at: Some(born.unwrap_or_default()),
             whole: status.whole.filter(|_| is_there).map(contents_of),
+            last_whole: status.last_whole.filter(|_| is_there).map(|label| Moment {
+                epoch: label.epoch,
+                at: Timestamp(label.at_ms),
+            }),
             staged: status
                 .staged
                 .filter(|_| is_there)

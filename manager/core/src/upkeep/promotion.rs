@@ -191,7 +191,7 @@ impl Group<'_> {
             format!("{} is down, or has no", self.host(node))
         });
         Err(format!(
-            "{place} whole copy of volume {}: {}",
+            "{place} whole copy of volume {}: {}. After a reset or a restore, a damaged copy stays as a diverged copy, which `rswarm volume restore --to` can read",
             self.names().join(" and "),
             self.last_resort()
         ))
