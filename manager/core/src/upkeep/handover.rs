@@ -129,7 +129,7 @@ impl Group<'_> {
         };
         self.volumes.iter().find(lacks).map_or(Ok(()), |Volume { name, .. }| {
             Err(format!(
-                "{} has no readable folder of volume {name}: repair it, or give it up with `rswarm volume reset {name}`",
+                "{} has no readable folder of volume {name}: repair it, use a standby with `rswarm volume promote {name}`, or give it up with `rswarm volume reset {name}`",
                 self.host(home)
             ))
         })
