@@ -123,11 +123,19 @@ pub(super) async fn remove(client: &Client, names: &[String], force: bool) -> Re
     for name in names {
         let volume = known.iter().find(|v| v.name == *name);
         let problems = match client::stack::remove_from_cluster(client, name, volume).await {
-            Err(status) if force && status.code() == tonic::Code::NotFound => {
+            Err(status) if status.code() == tonic::Code::NotFound && (force || volume.is_some()) => {
                 // A listed volume still has files.
-                if volume.is_some() {
-                    render::warn(status.message());
+                let Some(volume) = volume else { continue };
+                let why = match volume.copies.first().filter(|_| volume.removals.is_empty()) {
+                    Some(host) => format!(
+                        "volume {name} stays on {host}, because the managers have no record of it: run `rswarm volume rm {name}` there"
+                    ),
+                    None => status.message().to_owned(),
+                };
+                if !force {
+                    return Err(tonic::Status::not_found(why).into());
                 }
+                render::warn(&why);
                 continue;
             }
             removed => removed?,

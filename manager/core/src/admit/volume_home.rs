@@ -298,18 +298,7 @@ pub fn remove_volumes(state: &State, reports: &VolumeReports, names: &[String]) 
 
 fn missing_or_removed(state: &State, name: &str) -> Refusal {
     let Some(pending) = pending_removals(state, None, name).into_iter().next() else {
-        let Some(node) = state
-            .nodes_with_files(name)
-            .chain(state.nodes_that_mount(name))
-            .next()
-        else {
-            return missing(name);
-        };
-        let message = format!(
-            "volume {name} stays on {}, because the managers have no record of it: run `rswarm volume rm {name}` there",
-            host_name(state, node)
-        );
-        return Refusal::new(RefusalKind::NotFound, message);
+        return missing(name);
     };
     let message = format!(
         "volume {name} is removed already, and {} has not deleted its files yet: start that node, or remove it with `rswarm node rm`",

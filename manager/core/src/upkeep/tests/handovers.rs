@@ -155,6 +155,7 @@ fn every_kind_of_user_starts_again_at_once_on_the_new_home() {
         (1, |s| s.task.restart.delay = Duration::from_secs(600)),
         (1, |s| {
             s.task.restart.condition = RestartCondition::OnFailure;
+            s.update.monitor = None;
             s.mode = ServiceMode::ReplicatedJob {
                 completions: 1,
                 max_concurrent: 1,

@@ -1,6 +1,5 @@
 //! Tests of the removal of volumes whose nodes are away.
 
-use model::object::VolumeContent;
 use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
@@ -68,12 +67,4 @@ fn a_restore_avoids_the_nodes_that_must_still_delete_its_name() {
     hosts.silent.clear();
     hosts.steps(5);
     assert_eq!(check(&hosts), Ok(()));
-}
-
-#[test]
-fn the_refusal_for_a_volume_without_a_record_names_its_node() {
-    let mut hosts = Hosts::with(2, database(""));
-    hosts.reports(2, "stray", VolumeContent::Files);
-    let refusal = admit::remove_volumes(&hosts.state, &hosts.reports, &["stray".into()]).unwrap_err();
-    assert_has(&refusal.to_string(), "stays on n2");
 }
