@@ -36,6 +36,14 @@ pub(crate) const FAULTS: &[Action] = &[
         ..DAEMON
     },
     Action {
+        name: "older-volume",
+        place: Place::First,
+        lasts: &[1],
+        is_solitary: true,
+        run: older_volume,
+        ..DAEMON
+    },
+    Action {
         name: "ledger-without-daemon",
         variants: &["scale", "move"],
         workload: Some(Workload::Ledger),
@@ -101,6 +109,33 @@ fn older_copy(turn: &Turn) -> Outcome {
     stop(turn);
     world.insist(turn.host, "rm -r $DATA/raft && cp -a copy $DATA/raft")?;
     world.start(turn.host)
+}
+
+/// The home of a volume is put back to a copy of its folder. The standby keeps the file that the home has lost.
+fn older_volume(turn: &Turn) -> Outcome {
+    let (world, home) = (turn.world, turn.world.cluster.first());
+    let standby = world.cluster.nodes().last().unwrap_or(home);
+    let name = volumes::create(world, standby)?;
+    let folder = format!("$DATA/volumes/{name}");
+    world.insist(home, &format!("rswarm service scale {name}=0"))?;
+    stop(turn);
+    world.insist(
+        home,
+        &format!("cp -a {folder} {name} && echo 1 >{folder}/_data/late"),
+    )?;
+    world.start(home)?;
+    world.insist(standby, &format!("cat {folder}/copy/files/late"))?;
+    stop(turn);
+    world.insist(home, &format!("rm -r {folder} && cp -a {name} {folder}"))?;
+    world.start(home)?;
+    let kept = world.insist(standby, &format!("cat {folder}/diverged/*/_data/late"));
+    kept.map_err(|cause| {
+        Check::NothingIsLost.broken("newer-standby-is-overwritten", volumes::SCRATCH, cause.detail)
+    })?;
+    world.insist(home, &format!("rswarm service rm {name}"))?;
+    world
+        .insist(home, &format!("rswarm volume rm --cluster {name}"))
+        .map(drop)
 }
 
 /// The operator works on the database while the daemon of its home is stopped, and then asks `doctor`, also on that host.
