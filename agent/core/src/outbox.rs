@@ -19,7 +19,7 @@ pub fn status_time(wall: Timestamp, known: &TaskStatus) -> Timestamp {
 
 /// Whether the managers have lost changes of a task, as after `--force-new-cluster` on a manager that was behind. `known` is the task
 /// as they sent it before. The node must then repeat its status. An election loses nothing, so it causes no reports.
-pub fn has_gone_back(known: &Task, sent: &Task) -> bool {
+pub fn has_lost_changes(known: &Task, sent: &Task) -> bool {
     sent.desired < known.desired || sent.status.state < known.status.state || sent.status.at < known.status.at
 }
 
@@ -125,8 +125,8 @@ mod tests {
             &task(DesiredState::Running, TaskState::Running, 2),
             &failed,
         ] {
-            assert!(has_gone_back(later, &running));
-            assert!(!has_gone_back(&running, later) && !has_gone_back(later, later));
+            assert!(has_lost_changes(later, &running));
+            assert!(!has_lost_changes(&running, later) && !has_lost_changes(later, later));
             assert!(!is_end_unconfirmed(later, &later.status));
         }
         assert!(is_end_unconfirmed(&running, &failed.status));

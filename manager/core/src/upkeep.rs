@@ -114,7 +114,7 @@ fn step<'a>(group: &mut Group<'a>) -> bool {
     // Steps that need reports about the present version come before those that change it without haste.
     let steps: [fn(&mut Group<'a>); 19] = [
         Group::find_home,
-        Group::catch_up,
+        Group::accept_missed_epoch,
         Group::follow_services,
         Group::align,
         Group::confirm_home,

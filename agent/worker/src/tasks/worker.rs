@@ -19,7 +19,7 @@ use agent_core::drain::{self, Clients, ConnectionDrain};
 use agent_core::health::Health;
 use agent_core::hooks::needs_post_start;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
-use agent_core::outbox::{has_gone_back, is_end_unconfirmed, status_time};
+use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
 use agent_core::step::{RETRY, restart_at, without_container};
@@ -304,7 +304,7 @@ impl Worker {
                 self.local.readiness = Readiness::unproven();
                 self.not_ready = Some(task.status.message.clone());
             }
-            if has_gone_back(&self.task, &task) {
+            if has_lost_changes(&self.task, &task) {
                 self.reported = None;
             }
             self.task = task;

@@ -42,7 +42,7 @@ pub fn check_backup(state: &State, rights: &Rights, name: &str, backup: &BackupS
 pub fn backups_hidden_before(state: &State, rights: &Rights, name: &str, secret: &str) -> Option<Timestamp> {
     let stack = owner::of(state, name).stack();
     let is_lent =
-        !rights.is_admin() && !violations::can_read(&Neighbourhood::new(state, state, stack), secret);
+        !rights.is_admin() && !violations::can_read_secret(&Neighbourhood::new(state, state, stack), secret);
     is_lent.then(|| {
         state
             .volume(name)

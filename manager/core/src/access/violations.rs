@@ -228,7 +228,7 @@ impl<'a> Inspection<'a> {
             timezone: _,
             keep: _,
         } = backup;
-        let is_readable = can_read(self.around, secret);
+        let is_readable = can_read_secret(self.around, secret);
         self.need_if(!is_readable, S::BackupSecret, secret);
         // A server of the user's choice would learn a part of the secret.
         self.need_if(!is_readable, S::BackupTarget, to);
@@ -573,7 +573,7 @@ impl<'a> Inspection<'a> {
 }
 
 /// Whether a task of the stack may mount the secret with this name.
-pub(super) fn can_read(around: &Neighbourhood<'_>, secret: &str) -> bool {
+pub(super) fn can_read_secret(around: &Neighbourhood<'_>, secret: &str) -> bool {
     let is_own = around.has_named(Kind::Secret, secret) && !secret.contains(LOGIN_PREFIX);
     is_own || allows(around.state, around.stack, S::Secret, secret)
 }

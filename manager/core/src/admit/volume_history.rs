@@ -58,7 +58,7 @@ pub struct VolumeHistory {
     /// The nodes and repositories that could not be read, each with the reason.
     pub problems: Vec<String>,
     /// Whether the repository may have backups that could not be read.
-    pub lacks_backups: bool,
+    pub has_unread_backups: bool,
 }
 
 impl VolumeHistory {

@@ -99,7 +99,11 @@ impl<'a> ContentsChoice<'a> {
             .max_by_key(rank)
             .ok_or_else(|| self.lacks(name, "backup"))?;
         // The unreadable backup may be the newest.
-        let is_partial = |name: &&String| self.histories.get(*name).is_some_and(|own| own.lacks_backups);
+        let is_partial = |name: &&String| {
+            self.histories
+                .get(*name)
+                .is_some_and(|own| own.has_unread_backups)
+        };
         if let Some(name) = names.iter().find(is_partial) {
             return Err(self.lacks(name, "backup that is surely the newest"));
         }

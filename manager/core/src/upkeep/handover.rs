@@ -316,9 +316,9 @@ impl Group<'_> {
             matches!(self.home_folder(volume), HomeFolder::Gone | HomeFolder::Unmade)
                 && self.current_report(home, volume).is_some()
         };
-        volume
-            .home
-            .is_some_and(|home| !self.is_away(home) && !has_none(home) && !self.is_stranded(volume))
+        volume.home.is_some_and(|home| {
+            !self.is_away(home) && !has_none(home) && !self.is_unreadable_and_idle(volume)
+        })
     }
 
     fn advance(&mut self, handover: &Handover) -> Result<(), String> {

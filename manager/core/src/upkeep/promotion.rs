@@ -148,7 +148,7 @@ impl Group<'_> {
     }
 
     /// Whether the home cannot read a folder, and runs no task. Only an operator replaces it: its disk may come back at any time.
-    pub(super) fn is_stranded(&self, volume: &Volume) -> bool {
+    pub(super) fn is_unreadable_and_idle(&self, volume: &Volume) -> bool {
         let mut states = self.tasks_on(self.home()).map(|t| t.status.state);
         let report = self
             .home()
@@ -164,7 +164,7 @@ impl Group<'_> {
     /// One sentence with the way out if the home is not lost, or if no node that is up has a whole copy.
     pub(crate) fn best_copy(&self, node: Option<NodeId>) -> Result<BestCopy, String> {
         let name = self.name();
-        if self.loss_of_home().is_none() && !self.volumes.iter().any(|v| self.is_stranded(v)) {
+        if self.loss_of_home().is_none() && !self.volumes.iter().any(|v| self.is_unreadable_and_idle(v)) {
             return Err(match self.home() {
                 Some(home) if self.silent_home().is_some() => format!(
                     "volume {name} is on {}, which is disconnected, and its tasks probably still serve: start the daemon there, or wait until the node is down",
@@ -393,7 +393,7 @@ impl Group<'_> {
 
     /// Takes over an epoch that the managers have missed, as after `--force-new-cluster`. A home with an older folder then counts as
     /// emptied: it starts no task, and serves no standby. A node that is only ahead of this state reports another version.
-    pub(super) fn catch_up(&mut self) {
+    pub(super) fn accept_missed_epoch(&mut self) {
         if self.loss_of_home() == Some(HomeLoss::Removed) || self.handover().is_some() {
             return;
         }
@@ -425,7 +425,7 @@ impl Group<'_> {
         self.effects.stops.extend(stale);
     }
 
-    /// The name of a volume, and a node other than its home that has the folder of its epoch: see [`Self::catch_up`].
+    /// The name of a volume, and a node other than its home that has the folder of its epoch: see [`Self::accept_missed_epoch`].
     pub(super) fn later_home(&self) -> Option<(&str, NodeId)> {
         self.state.node(self.home()?)?;
         self.volumes.iter().find_map(|volume| {

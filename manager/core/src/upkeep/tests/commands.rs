@@ -26,7 +26,7 @@ fn histories(text: &str) -> VolumeHistories {
             .parse()
             .unwrap_or(0);
         match id {
-            "!" => history.lacks_backups = true,
+            "!" => history.has_unread_backups = true,
             "?" => history.problems.push("n1 cannot list the backups".into()),
             _ => history.saved.push(SavedVolume {
                 id: id.split('+').next().unwrap().into(),

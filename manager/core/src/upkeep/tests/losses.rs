@@ -287,7 +287,7 @@ fn managers_that_have_missed_a_promotion_give_up_the_older_folder() {
     let now = hosts.now;
     hosts.reports.record(NodeId(2), disk, now);
     let caught_up = hosts.command(|group| {
-        group.catch_up();
+        group.accept_missed_epoch();
         Ok(group.later_home().map(|(_, node)| node))
     });
     assert_eq!((caught_up, hosts.data().epoch), (Ok(Some(NodeId(2))), 2));

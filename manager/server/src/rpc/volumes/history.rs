@@ -33,7 +33,7 @@ pub(super) struct CollectedHistory {
     /// The lines, oldest first, each with its node.
     pub(super) lines: Vec<(Option<NodeId>, types::SavedContents)>,
     pub(super) problems: Vec<String>,
-    lacks_backups: bool,
+    has_unread_backups: bool,
 }
 
 impl CollectedHistory {
@@ -52,7 +52,7 @@ impl From<CollectedHistory> for VolumeHistory {
         CollectedHistory {
             lines,
             problems,
-            lacks_backups,
+            has_unread_backups,
         }: CollectedHistory,
     ) -> Self {
         let read = |(node, line): (_, types::SavedContents)| SavedVolume {
@@ -70,7 +70,7 @@ impl From<CollectedHistory> for VolumeHistory {
         Self {
             saved: lines.into_iter().map(read).collect(),
             problems,
-            lacks_backups,
+            has_unread_backups,
         }
     }
 }
@@ -162,7 +162,7 @@ impl HistoryReader {
                 Err(why) => (Vec::new(), Some(why)),
             };
             if let Some(why) = problem {
-                history.lacks_backups |= is_repository;
+                history.has_unread_backups |= is_repository;
                 history
                     .problems
                     .push(format!("{host} cannot list {what}: {why:.REASON_MAX$}"));
