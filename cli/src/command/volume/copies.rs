@@ -27,7 +27,7 @@ pub(crate) enum CopyCommand {
 The files are copied while the tasks run. The tasks stop for the last changes, and start on the new node if the checksums are equal. \
 After any failure, the volume stays where it was. Volumes with a common service move together.")]
     Move {
-        /// End the move or restore in progress, and leave the volume as it is
+        /// End the move or restore in progress; a volume that has just arrived moves back
         #[arg(long, conflicts_with = "node")]
         cancel: bool,
         #[command(flatten)]
@@ -249,7 +249,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             if cancel {
                 render::line(match work.node.as_str() {
                     "" => format!("Cancelled the work on volume {volume}."),
-                    home => format!("Cancelled: volume {volume} stays on {home}."),
+                    home => format!("Cancelled: volume {volume} stays on {home}, or moves back there."),
                 });
                 return Ok(0);
             }
