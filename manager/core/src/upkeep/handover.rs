@@ -224,6 +224,11 @@ impl Group<'_> {
     pub(crate) fn cancel(&mut self) -> Result<Handover, String> {
         let name = self.name();
         let none = || {
+            if self.way_back().is_some() {
+                return format!(
+                    "volume {name} waits for its services, and cannot go back now: see `rswarm volume inspect --cluster {name}`"
+                );
+            }
             format!(
                 "volume {name} neither moves nor is being restored: `rswarm volume inspect --cluster {name}` shows how the last work ended"
             )

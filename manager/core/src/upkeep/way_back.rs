@@ -20,7 +20,7 @@ pub(super) const START_MAX: Duration = Duration::from_secs(600);
 pub(super) const RETURN_AGAIN: Duration = Duration::from_secs(30);
 
 impl Group<'_> {
-    fn way_back(&self) -> Option<&WayBack> {
+    pub(super) fn way_back(&self) -> Option<&WayBack> {
         self.volumes.iter().find_map(|v| v.upkeep.way_back.as_ref())
     }
 
@@ -181,6 +181,8 @@ impl Group<'_> {
             .iter()
             .any(|v| v.role == VolumeRole::Take || v.upkeep.outcomes.iter().any(is_restore))
             || self.home() == Some(back.node)
+            || self.is_away(back.node)
+            || self.check_source().is_err()
         {
             return None;
         }

@@ -674,6 +674,20 @@ fn a_volume_goes_back_after_an_end_or_a_cancellation_while_its_task_is_watched()
 }
 
 #[test]
+fn a_cancellation_promises_no_return_to_a_lost_node() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.dead.insert(NodeId(2));
+    hosts.move_to(2).unwrap();
+    hosts.steps(12);
+    hosts.lose(1, 9);
+    let refusal = hosts.command(|group| {
+        assert_eq!(group.turn_back(), None);
+        group.cancel()
+    });
+    assert_has(&refusal.unwrap_err(), "cannot go back now");
+}
+
+#[test]
 fn a_restore_fails_if_its_service_does_not_start_again() {
     let mut spec = database("");
     spec.update.monitor = Some(Duration::from_secs(20));
