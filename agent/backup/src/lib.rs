@@ -20,6 +20,7 @@ mod cipher;
 mod lock;
 mod repository;
 mod tags;
+mod trees;
 
 // The files of the volume.
 mod contents;

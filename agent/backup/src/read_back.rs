@@ -5,9 +5,9 @@ use rustic_core::repofile::SnapshotFile;
 
 use crate::activity::damaged;
 use crate::contents::{self, FilePiece};
-use crate::open_folder::DEPTH_MAX;
 use crate::repository::OpenRepository;
 use crate::request::{BackupAuthor, StoredBackup};
+use crate::trees::{check_complete, each_file};
 use crate::{restore, tags};
 
 /// Number of blobs that are fetched together. The list takes about 1 MiB.
@@ -37,6 +37,7 @@ pub(crate) fn read_back(
     };
     let backup = tags::describe(&snapshot);
     repository.activity.set_length(backup.bytes);
+    check_complete(repository, &snapshot)?;
     check_data(repository, &snapshot)?;
     Ok(backup)
 }
@@ -45,22 +46,15 @@ pub(crate) fn read_back(
 pub(crate) fn check_data(repository: &OpenRepository, snapshot: &SnapshotFile) -> Result<(), String> {
     let activity = &repository.activity;
     let rustic = activity.judge(repository.rustic(false)?.to_indexed())?;
-    let (mut trees, mut pieces) = (vec![(snapshot.tree, 0)], Vec::new());
-    while let Some((tree, depth)) = trees.pop() {
-        for node in activity.judge(rustic.get_tree(&tree))?.nodes {
-            if node.is_dir() {
-                // The folders above the volume count too, so the bound is wider than that of a restore.
-                let below = node.subtree.filter(|_| depth <= 2 * DEPTH_MAX);
-                let below = below.ok_or_else(|| damaged("a folder has no tree, or is nested too deeply"))?;
-                trees.push((below, depth + 1));
-            }
-            for blob in node.content.iter().flatten() {
-                pieces.push(FilePiece::of(repository, &rustic, blob)?.0);
-                if pieces.len() >= BATCH_BLOBS {
-                    contents::fill(repository, std::mem::take(&mut pieces))?;
-                }
+    let mut pieces = Vec::new();
+    each_file(repository, &rustic, snapshot, |node| {
+        for blob in node.content.iter().flatten() {
+            pieces.push(FilePiece::of(repository, &rustic, blob)?.0);
+            if pieces.len() >= BATCH_BLOBS {
+                contents::fill(repository, std::mem::take(&mut pieces))?;
             }
         }
-    }
+        Ok(())
+    })?;
     contents::fill(repository, pieces)
 }

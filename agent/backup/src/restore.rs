@@ -21,7 +21,7 @@ use crate::open_folder::{DEPTH_MAX, OpenFolder};
 use crate::repository::OpenRepository;
 use crate::request::StoredBackup;
 use crate::space::check_space;
-use crate::{properties, tags};
+use crate::{properties, tags, trees};
 
 /// Number of files whose data is fetched together. Each takes a descriptor.
 const BATCH_FILES: usize = 400;
@@ -225,6 +225,7 @@ pub(crate) fn find(repository: &OpenRepository, id: &str) -> Result<SnapshotFile
 
 pub(crate) fn restore(repository: &OpenRepository, id: &str, into: &Path) -> Result<StoredBackup, String> {
     let snapshot = find(repository, id)?;
+    trees::check_complete(repository, &snapshot)?;
     let backup = tags::describe(&snapshot);
     let above = into.parent().unwrap_or(into).join(".");
     let unwritable = |error| unwritable(into.display(), &error);

@@ -616,3 +616,18 @@ fn a_bucket_is_used_with_rclone() {
     drop(server);
     fails(bench.ask(RepositoryOperation::List), "check the server");
 }
+
+#[test]
+fn a_rewritten_snapshot_counts_only_with_all_its_bytes() {
+    let bench = Bench::new();
+    let repository = bench.open();
+    back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
+    let mut snapshot = restore::find(&repository, "one").unwrap();
+    snapshot.original = Some(snapshot.id);
+    crate::trees::check_complete(&repository, &snapshot).unwrap();
+    snapshot.summary.as_mut().unwrap().total_bytes_processed += 1;
+    fails(
+        crate::trees::check_complete(&repository, &snapshot),
+        "has lost 1 of its",
+    );
+}
