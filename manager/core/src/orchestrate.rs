@@ -205,7 +205,7 @@ fn fill_slot(
         return;
     }
     let is_excused =
-        |last: &Arc<Task>| service.is_current(last) && volumes::has_failed_by_move(scratch, last);
+        |last: &Arc<Task>| service.is_current(last) && volumes::has_failed_by_handover(scratch, last);
     let run_at = match restart_after(service, tasks) {
         Restart::Never if tasks.last().is_some_and(is_excused) => now,
         Restart::Never => return,

@@ -110,7 +110,7 @@ impl Dirty {
                             .upkeep
                             .outcomes
                             .iter()
-                            .filter(|o| volumes::is_failed_move(o));
+                            .filter(|o| volumes::is_failed_handover(o));
                         self.nodes.extend(failed.filter_map(|o| o.node));
                     }
                 }

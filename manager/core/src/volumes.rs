@@ -91,9 +91,14 @@ pub(crate) fn is_failed_move(outcome: &WorkOutcome) -> bool {
     matches!(outcome.kind, WorkKind::Move | WorkKind::Drain) && !outcome.error.is_empty()
 }
 
-/// Whether a task has failed on the target of a failed move, and its volume has left that node again. The move is to blame, so the slot
+/// Whether an outcome is that of a move or a restore that has failed.
+pub(crate) fn is_failed_handover(outcome: &WorkOutcome) -> bool {
+    is_failed_move(outcome) || outcome.kind == WorkKind::Restore && !outcome.error.is_empty()
+}
+
+/// Whether a task has failed after a failed move or restore, and its volume has got another epoch since. That work is to blame, so the slot
 /// gets a successor whatever its restart policy says.
-pub(crate) fn has_failed_by_move(state: &State, task: &Task) -> bool {
+pub(crate) fn has_failed_by_handover(state: &State, task: &Task) -> bool {
     let is_arrival = |o: &&WorkOutcome| {
         let changes_home = matches!(
             o.kind,
@@ -104,7 +109,7 @@ pub(crate) fn has_failed_by_move(state: &State, task: &Task) -> bool {
     let has_gone_back = |claim: &VolumeClaim| {
         let volume = state.volume(&claim.name).filter(|v| v.epoch > claim.epoch);
         let arrival = volume.and_then(|v| v.upkeep.outcomes.iter().rfind(is_arrival));
-        arrival.is_some_and(is_failed_move)
+        arrival.is_some_and(is_failed_handover)
     };
     matches!(
         task.status.state,

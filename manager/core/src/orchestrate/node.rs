@@ -61,7 +61,9 @@ pub(crate) fn enforce_node(scratch: &mut Scratch, id: NodeId, services: &mut BTr
         services.insert(task.service);
         lost::review(scratch, task.id);
     }
-    let excused = tasks.iter().filter(|t| volumes::has_failed_by_move(scratch, t));
+    let excused = tasks
+        .iter()
+        .filter(|t| volumes::has_failed_by_handover(scratch, t));
     services.extend(excused.map(|t| t.service));
     // Global services may need a task on this node, or must remove one.
     let global: Vec<ServiceId> = scratch

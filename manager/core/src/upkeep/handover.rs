@@ -343,7 +343,7 @@ impl Group<'_> {
                         .map_err(|why| format!("{}: {why}", self.host(target)))?;
                 }
                 if !self.goes_back(handover) {
-                    self.keep_way_back(handover.number);
+                    self.keep_way_back(handover);
                 }
                 HandoverPhase::Stopping
             }

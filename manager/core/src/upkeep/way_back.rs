@@ -30,7 +30,10 @@ impl Group<'_> {
     }
 
     /// Notes the services that a handover is about to stop. A job may fail anywhere, and so may the tasks of a rollout.
-    pub(super) fn keep_way_back(&mut self, number: u64) {
+    pub(super) fn keep_way_back(&mut self, handover: &Handover) {
+        let number = handover.number;
+        // A service that keeps failing is the usual reason for a restore.
+        let is_repair = handover.kind == WorkKind::Restore && self.home() == Some(handover.target);
         let is_settled = |task: &&Arc<Task>| {
             let service = self.state.service(task.service);
             let service = service.filter(|s| !s.spec.mode.is_job() && s.spec.task.runs_like(&task.spec));
@@ -38,7 +41,7 @@ impl Group<'_> {
         };
         let running = self
             .tasks_on(self.home())
-            .filter(|t| t.is_live() && t.is_running());
+            .filter(|t| t.is_live() && t.is_running() || is_repair && t.status.state == TaskState::Failed);
         let mut services: Vec<ServiceId> = running.filter(is_settled).map(|t| t.service).collect();
         services.sort_unstable();
         services.dedup();

@@ -691,6 +691,7 @@ fn a_cancellation_promises_no_return_to_a_lost_node() {
 fn a_restore_fails_if_its_service_does_not_start_again() {
     let mut spec = database("");
     spec.update.monitor = Some(Duration::from_secs(20));
+    spec.task.restart.condition = RestartCondition::None;
     let mut hosts = Hosts::with(2, spec);
     let source = RestoreSource {
         volume: "data".into(),
@@ -698,15 +699,18 @@ fn a_restore_fails_if_its_service_does_not_start_again() {
         ..Default::default()
     };
     let sources = [("data".to_owned(), source)].into();
-    hosts
-        .command(|group| group.begin_restore(&sources, None))
-        .unwrap();
-    hosts.steps(24);
-    assert!(hosts.outcome().error.is_empty() && !hosts.described().1.is_taken);
-    end_task(&mut hosts, TaskState::Failed);
-    hosts.steps(2);
-    assert_has(&hosts.outcome().error, "the files are restored, but task");
-    assert_eq!((hosts.home(), hosts.phase()), (1, None));
+    // The second restore finds the service down, and starts it whatever its restart policy says.
+    for _ in 0..2 {
+        hosts
+            .command(|group| group.begin_restore(&sources, None))
+            .unwrap();
+        hosts.steps(24);
+        assert!(hosts.outcome().error.is_empty() && !hosts.described().1.is_taken);
+        end_task(&mut hosts, TaskState::Failed);
+        hosts.steps(2);
+        assert_has(&hosts.outcome().error, "the files are restored, but task");
+        assert_eq!((hosts.home(), hosts.phase()), (1, None));
+    }
 }
 
 fn end_task(hosts: &mut Hosts, state: TaskState) {
