@@ -29,7 +29,7 @@ use choice::{Choice, REPAIR_ATTEMPTS};
 pub use group::{GroupMember, VolumeGroup};
 pub use local::{DataFolder, FolderSeal, HomeFolder, LentMirror, LocalCopy, LocalVolume};
 pub use memory::UpkeepMemory;
-pub use peers::ServeAnswer;
+pub use peers::{EpochGap, ServeAnswer};
 pub use step::{PULL_WAIT, PullRequest, PullSource, RetiredPlace, StepFailure, StepSuccess, VolumeStep};
 
 /// The next step for a group. `now` is the time of the cluster.

@@ -7,6 +7,9 @@ use super::group::{GroupMember, VolumeGroup, common_time, names, unused_id};
 use super::home::lack;
 use super::step::{PullRequest, PullSource, VolumeStep};
 
+/// An epoch, and two times in milliseconds between which its folder has given out no moment.
+pub type EpochGap = (u64, u64, u64);
+
 /// The answer of a home to a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServeAnswer {
@@ -90,12 +93,13 @@ impl<'a> VolumeGroup<'a> {
 
     /// The step that saves the copies, if one has a moment that the folder of the home has never given out: its disk was put back.
     /// `gaps` has the times without a moment for each volume, in the order of the request.
-    pub fn save_lost_writes(&self, request: &PullRequest, gaps: &[Vec<(u64, u64)>]) -> Option<VolumeStep> {
+    pub fn save_lost_writes(&self, request: &PullRequest, gaps: &[Vec<EpochGap>]) -> Option<VolumeStep> {
         let mut members = self.requested(request).ok()?;
         let lost = members.iter().zip(gaps).find_map(|(member, gaps)| {
             let own = member.local.copy_moment()?;
-            let is_in_gap = gaps.iter().any(|(from, to)| *from < own.at.0 && own.at.0 < *to);
-            (is_in_gap && own.epoch == member.volume().epoch).then_some(own.at)
+            let has_own =
+                |(epoch, from, to): &EpochGap| *epoch == own.epoch && *from < own.at.0 && own.at.0 < *to;
+            gaps.iter().any(has_own).then_some(own.at)
         })?;
         members.retain(|member| member.local.copy.whole.is_some());
         Some(VolumeStep::SetAside {

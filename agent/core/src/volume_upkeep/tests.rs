@@ -804,3 +804,31 @@ fn a_backup_waits_until_an_earlier_one_is_read_back() {
     let done = node.clone().backs_up(Ok(StepSuccess::default())).backs_up(Ok(StepSuccess::default()));
     check([("while it is read", node, REST), ("afterwards", done, "Round")]);
 }
+
+#[test]
+fn copies_are_saved_if_one_is_inside_a_gap_of_its_own_epoch() {
+    let request = PullRequest {
+        volumes: vec![("a".into(), 2), ("b".into(), 2)],
+        source: PullSource::Mirror(None),
+    };
+    let gaps = [Vec::new(), vec![(2, 60_000, 80_000), (1, 20_000, 50_000)]];
+    for (name, node, is_saved) in [
+        ("the present epoch", standby().copy(2, 70), true),
+        ("before a move or a restore", standby().copy(1, 30), true),
+        ("the start of a gap", standby().copy(1, 20), false),
+        ("the end of a gap", standby().copy(1, 50), false),
+        ("a gap of an earlier epoch", standby().copy(2, 30), false),
+        ("a gap of a later epoch", standby().copy(1, 70), false),
+        (
+            "a gap of another volume",
+            standby().copy(2, 70).second(|b| b.copy(2, 80)),
+            false,
+        ),
+        ("no copy", standby(), false),
+    ] {
+        let step = node.group().save_lost_writes(&request, &gaps);
+        let saves_both =
+            step.map(|step| matches!(step, VolumeStep::SetAside { volumes, .. } if volumes.len() == 2));
+        assert_eq!(saves_both, is_saved.then_some(true), "{name}");
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use agent_core::volume_upkeep::{PullRequest, PullSource, StepFailure, StepSuccess};
+use agent_core::volume_upkeep::{EpochGap, PullRequest, PullSource, StepFailure, StepSuccess};
 use model::Bytes;
 use model::object::Moment;
 use model::volume_duty::VolumeDuty;
@@ -23,6 +23,10 @@ fn call_failure(status: Status) -> StepFailure {
         Code::FailedPrecondition => passing(status.message()),
         _ => passing(format!("the call to the home failed: {}", status.message())),
     }
+}
+
+fn gaps_of(offer: &w::OfferedContents) -> Vec<EpochGap> {
+    Vec::from_iter(offer.gaps.iter().map(|gap| (gap.epoch, gap.from_ms, gap.to_ms)))
 }
 
 impl RunningStep {
@@ -115,7 +119,7 @@ impl RunningStep {
                 .check_offer(request, &moments)
                 .map_err(lasting)?;
         }
-        let gaps = Vec::from_iter(offered.iter().map(|offer| Vec::from_iter(offer.gaps_ms.clone())));
+        let gaps = Vec::from_iter(offered.iter().map(gaps_of));
         if let Some(step) = self.view.group().save_lost_writes(request, &gaps) {
             drop(opened);
             self.change_folders(&step)?;
@@ -137,6 +141,7 @@ impl RunningStep {
         let _buffers = runtime::BufferReuse::begin();
         let mut copies = Vec::new();
         for (index, (name, offer)) in (0..).zip(names.into_iter().zip(offered)) {
+            let gaps = gaps_of(&offer);
             let w::OfferedContents {
                 moment,
                 checksum,
@@ -151,6 +156,10 @@ impl RunningStep {
                 ..VolumeRecord::default()
             };
             self.store().describe_copy(&record).map_err(lasting)?;
+            // A move or a promotion can make each whole copy the home.
+            if !is_live {
+                self.store().keep_gaps(name, gaps);
+            }
             let open = || Replica::open(&self.store().copy_folder(name));
             let mut copy = opened.remove(name).map_or_else(open, Ok).map_err(copy_failure)?;
             let received = match moment.filter(|_| !is_live) {

@@ -315,13 +315,20 @@ impl ServedPull {
                 )));
             }
             let record = store.read(name).ok().flatten().unwrap_or_default();
+            let gaps = store.gaps(name).map_err(Status::data_loss)?.into_iter();
             let offered = w::OfferedContents {
                 moment: contents.map(|contents| (&contents.moment).into()),
                 checksum: source.checksum(),
                 used_bytes: source.totals().used,
                 labels: record.labels,
                 created_ms: record.created_ms,
-                gaps_ms: store.gaps(name).map_err(Status::data_loss)?.into_iter().collect(),
+                gaps: gaps
+                    .map(|(epoch, from_ms, to_ms)| w::MomentGap {
+                        epoch,
+                        from_ms,
+                        to_ms,
+                    })
+                    .collect(),
             };
             Ok((offered, source))
         };

@@ -296,6 +296,14 @@ impl Volumes {
                 return Err("its folders have changed in the meantime".into());
             }
             unless_missing(fs::remove_dir(&data)).map_err(failed("remove", &data))?;
+            // After a restore in place or on the way back, no pull has brought the gaps of the record that is replaced now.
+            let is_ancestor = |old: &HomeRecord| match origin {
+                Origin::Copy(moment) => old.epoch == moment.epoch,
+                Origin::Restored(_) => old.epoch < epoch,
+            };
+            if let Some(old) = self.read_home(name)?.1.filter(is_ancestor) {
+                self.keep_gaps(name, self.gaps_up_to(name, &old));
+            }
             let below = source.strip_prefix(&folder).unwrap_or(&source).to_owned();
             let (stage, since_ms) = (FolderStage::Arriving(below), self.clock.now().0);
             self.store_home(
@@ -393,6 +401,10 @@ impl Volumes {
         })?;
         let description = self.folder_of(name).join(DESCRIPTION);
         unless_missing(fs::remove_file(&description)).map_err(failed("remove", &description))?;
+        if !self.home_file(name).exists() {
+            let gaps = self.gaps_file(name);
+            unless_missing(fs::remove_file(&gaps)).map_err(failed("remove", &gaps))?;
+        }
         Ok(())
     }
 

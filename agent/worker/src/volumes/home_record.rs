@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::{fs, io};
 
+use agent_core::volume_upkeep::EpochGap;
 use serde::{Deserialize, Serialize};
 
 use super::Volumes;
@@ -11,6 +12,14 @@ use crate::records;
 
 /// So many gaps fit into the one sector of a sealed record.
 const GAPS_MAX: usize = 4;
+/// The gaps of eight epochs. A standby is replaced long before it has missed so many moves.
+const KEPT_GAPS_MAX: usize = 8 * GAPS_MAX;
+
+/// The file `gaps.json`: the gaps of the folders from which the folder or the copy of this node descends.
+#[derive(Default, Serialize, Deserialize)]
+struct GapsRecord {
+    gaps: Vec<EpochGap>,
+}
 
 /// The record beside the folder of a volume whose home this node is or was.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -111,9 +120,39 @@ impl Volumes {
         Ok(home.filter(|home| is_here(home) && presence != DataPresence::Missing))
     }
 
-    /// Pairs of times between which the folder has given out no moment.
-    pub(crate) fn gaps(&self, name: &str) -> Result<Vec<(u64, u64)>, String> {
-        Ok(self.claimed(name)?.map(|home| home.gaps).unwrap_or_default())
+    pub(super) fn gaps_file(&self, name: &str) -> PathBuf {
+        self.root.join(name).join("gaps.json")
+    }
+
+    /// The gaps of the folder that tasks use, and those of earlier epochs.
+    pub(crate) fn gaps(&self, name: &str) -> Result<Vec<EpochGap>, String> {
+        Ok(self
+            .claimed(name)?
+            .map(|home| self.gaps_up_to(name, &home))
+            .unwrap_or_default())
+    }
+
+    /// The gaps of a record, and those of earlier epochs. A damaged file must not stop the standbys for ever.
+    pub(super) fn gaps_up_to(&self, name: &str, home: &HomeRecord) -> Vec<EpochGap> {
+        let kept = records::read_json::<GapsRecord>(&self.gaps_file(name))
+            .inspect_err(|damage| tracing::warn!(volume = name, "{damage}: remove it"));
+        let mut gaps = kept.ok().flatten().unwrap_or_default().gaps;
+        gaps.retain(|(epoch, ..)| *epoch < home.epoch);
+        gaps.extend(home.gaps.iter().map(|(from, to)| (home.epoch, *from, *to)));
+        gaps
+    }
+
+    /// Stores the newest gaps for a later epoch on this node. A failure, as on a full disk, must not keep the volume from its tasks.
+    pub(crate) fn keep_gaps(&self, name: &str, mut gaps: Vec<EpochGap>) {
+        if gaps.is_empty() {
+            return;
+        }
+        gaps.sort_by_key(|gap| Reverse(*gap));
+        gaps.truncate(KEPT_GAPS_MAX);
+        let file = self.gaps_file(name);
+        if let Err(error) = records::write_json(&file, &GapsRecord { gaps }) {
+            tracing::warn!(volume = name, %error, "cannot write {}", file.display());
+        }
     }
 
     /// Whether a take has renamed its source, and has not finished the record yet.
