@@ -149,7 +149,15 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         .filter(|t| t.node.is_some())
         .cloned()
         .partition(|t| t.loss == TaskLoss::None);
-    if let Some(task) = placed.iter().find(|t| home.is_none() || t.node != home) {
+    let in_the_way = placed.iter().filter(|t| home.is_none() || t.node != home);
+    if let Some(task) = in_the_way.min_by_key(|t| t.desired >= DesiredState::Shutdown) {
+        if task.desired >= DesiredState::Shutdown {
+            let why = format!(
+                "volume {name} is in use by task {}, which is stopping: try again when it has ended",
+                task.name()
+            );
+            return Err(Refusal::new(RefusalKind::InUse, why));
+        }
         return Err(Refusal::new(
             RefusalKind::InUse,
             format!(

@@ -307,3 +307,17 @@ fn a_copy_of_a_later_epoch_replaces_a_removed_home() {
     hosts.promote(None).unwrap();
     assert_eq!((hosts.home(), hosts.data().epoch), (2, 4));
 }
+
+#[test]
+fn a_reset_says_whether_the_task_in_its_way_is_stopping() {
+    let mut hosts = Hosts::with(2, database(""));
+    let refusal = |hosts: &Hosts| format!("{:?}", admit::rehome_volume(&hosts.state, "data", None).err());
+    assert_has(&refusal(&hosts), "scale web=0");
+    let task = hosts.live("web")[0].id;
+    let stopped = hosts.command(|group| {
+        group.effects.stops.push(task);
+        Ok(())
+    });
+    assert_eq!(stopped, Ok(()));
+    assert_has(&refusal(&hosts), "which is stopping");
+}
