@@ -71,7 +71,7 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
         return UpkeepPlan::default();
     }
     reports.observe(state);
-    let mut open = candidates(state);
+    let mut open = candidates(state, reports);
     if open.is_empty() && state.removed_volumes().next().is_none() {
         return UpkeepPlan::default();
     }
@@ -112,11 +112,12 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
 /// Takes the first step that changes a group. Returns whether there was one.
 fn step<'a>(group: &mut Group<'a>) -> bool {
     // Steps that need reports about the present version come before those that change it without haste.
-    let steps: [fn(&mut Group<'a>); 19] = [
+    let steps: [fn(&mut Group<'a>); 20] = [
         Group::find_home,
         Group::accept_missed_epoch,
         Group::follow_services,
         Group::align,
+        Group::ask_about_later_folder,
         Group::confirm_home,
         Group::drive_handover,
         Group::judge_start,
@@ -140,8 +141,16 @@ fn step<'a>(group: &mut Group<'a>) -> bool {
 }
 
 /// The volumes that have upkeep, or may get some.
-fn candidates(state: &State) -> BTreeSet<VolumeId> {
+fn candidates(state: &State, reports: &VolumeReports) -> BTreeSet<VolumeId> {
     let mut all: BTreeSet<VolumeId> = state.volumes_with_upkeep().map(|v| v.id).collect();
+    for (name, start) in reports.epoch_starts() {
+        all.extend(
+            state
+                .volume(name)
+                .filter(|v| promotion::may_have_missed(v, *start))
+                .map(|v| v.id),
+        );
+    }
     for service in state.protecting_services() {
         let user = VolumeUser {
             service: service.clone(),

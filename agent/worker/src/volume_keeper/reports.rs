@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use agent_core::volume_upkeep::report_without_duty;
 use model::Bytes;
-use model::object::Volume;
+use model::object::{Moment, Volume};
 use model::spec::NODE_VOLUMES_MAX;
 use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport};
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ pub(super) struct ReportBoard {
     reports: Mutex<NodeVolumeReports>,
     /// How the deletions of removed volumes have ended. These reports hide others with the same name.
     removals: Mutex<NodeVolumeReports>,
+    /// When each folder without a duty got its epoch, if that is not the first one.
+    epoch_starts: Mutex<BTreeMap<String, Moment>>,
     used: Mutex<BTreeMap<String, Bytes>>,
     free: Mutex<Bytes>,
     /// The free space of the volumes whose own disk has more of it than the disk of the node.
@@ -152,9 +154,14 @@ impl VolumeKeeper {
                 let own_free: Vec<(String, Bytes)> = names.iter().filter_map(own_room).collect();
                 let names = names.into_iter().filter(|name| !kept.contains_key(name));
                 let found: NodeVolumeReports = names.filter_map(|name| plain_report(&store, name)).collect();
-                Some((found, room, own_free))
+                let later = found.iter().filter(|(_, report)| report.folder_epoch > 1);
+                let starts: BTreeMap<String, Moment> = later
+                    .filter_map(|(name, _)| Some((name.clone(), store.epoch_start(name)?)))
+                    .collect();
+                Some((found, starts, room, own_free))
             };
-            if let Ok(Some((found, room, own_free))) = blocking(look).await {
+            if let Ok(Some((found, starts, room, own_free))) = blocking(look).await {
+                *self.board.epoch_starts.lock() = starts;
                 self.board.renew_own_free(own_free);
                 let kept = groups.borrow().clone();
                 let mut all = self.board.reports.lock();
@@ -219,11 +226,18 @@ impl VolumeKeeper {
 
     /// Sends the reports at the beginning of a session, and after each change. Never returns.
     pub(crate) async fn report(&self, mut manager: ManagerSession) {
-        let (mut changes, mut sent) = (self.board.is_complete.subscribe(), Some(NodeVolumeReports::new()));
+        let mut changes = self.board.is_complete.subscribe();
+        let mut sent = Some((NodeVolumeReports::new(), BTreeMap::<String, Moment>::new()));
         loop {
             let is_complete = *changes.borrow_and_update();
             let reports = self.board.all();
-            if is_complete && sent.as_ref() != Some(&reports) {
+            let mut starts = self.board.epoch_starts.lock().clone();
+            starts.retain(|name, _| reports.contains_key(name));
+            if is_complete
+                && sent
+                    .as_ref()
+                    .is_none_or(|old| old.0 != reports || old.1 != starts)
+            {
                 let volumes = reports
                     .iter()
                     .map(|(name, report)| (name.clone(), report.into()))
@@ -231,13 +245,17 @@ impl VolumeKeeper {
                 let request = w::ReportVolumesRequest {
                     session: manager.session.clone(),
                     volumes,
+                    epoch_starts: starts
+                        .iter()
+                        .map(|(name, start)| (name.clone(), start.into()))
+                        .collect(),
                 };
                 match timeout(RETRY_AFTER, manager.client.report_volumes(request)).await {
                     // A manager of an earlier release needs no reports.
                     Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
                         return std::future::pending().await;
                     }
-                    Ok(Ok(_)) => sent = Some(reports),
+                    Ok(Ok(_)) => sent = Some((reports, starts)),
                     failed => {
                         // If the session is over, its heartbeats end it.
                         tracing::debug!(?failed, "the manager did not accept the report about volumes");

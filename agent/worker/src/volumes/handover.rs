@@ -127,6 +127,13 @@ impl Volumes {
         })
     }
 
+    /// The epoch of the folder that tasks use, and when the folder got it.
+    pub(crate) fn epoch_start(&self, name: &str) -> Option<Moment> {
+        let home = self.claimed(name).ok()??;
+        let (epoch, at) = (home.epoch, Timestamp(home.since_ms));
+        (home.stage == FolderStage::Here).then_some(Moment { epoch, at })
+    }
+
     fn data_folder(&self, name: &str) -> Result<DataFolder, String> {
         if self
             .read(name)

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Moment, Origin, Task, Volume, VolumeRole, WorkKind, WorkOutcome};
-use model::spec::OnDisconnect;
+use model::spec::{OnDisconnect, VolumeScope};
 use model::task_state::TaskState;
 use model::units::format_duration;
 use model::volume_duty::FolderState;
 use model::{NodeId, Timestamp};
 
-use super::group::{Group, HomeLoss};
+use super::group::{Group, HomeLoss, leave_copy};
 use super::handover::change_home;
 use super::reports::VolumeReports;
-use crate::state::State;
+use crate::state::{State, has_upkeep};
 use crate::volumes::is_of_other_life;
 
 /// A whole copy of all volumes of a group.
@@ -36,6 +36,14 @@ pub(super) fn in_seconds(time: Duration) -> String {
     format_duration(Duration::from_secs(
         time.as_secs() + u64::from(time.subsec_nanos() > 0),
     ))
+}
+
+/// Whether a folder that got its epoch at `start` is ahead of a volume. One of an earlier volume with the same name does not count.
+pub(super) fn may_have_missed(volume: &Volume, start: Moment) -> bool {
+    (volume.scope, volume.role) == (VolumeScope::Cluster, VolumeRole::Home)
+        && start.epoch > volume.epoch
+        && start.at > volume.meta.created_at
+        && !is_of_other_life(volume, start.epoch)
 }
 
 /// Whether a promotion of a volume should wait a moment, because a node is checking its copy.
@@ -423,6 +431,37 @@ impl Group<'_> {
         });
         let stale = Vec::from_iter(self.tasks_on(self.home()).filter(|t| t.is_live()).map(|t| t.id));
         self.effects.stops.extend(stale);
+    }
+
+    /// Gives a duty to a node that has none, but a folder of a later epoch. This stops no task: [`Self::accept_missed_epoch`] waits for
+    /// the report about that duty.
+    pub(super) fn ask_about_later_folder(&mut self) {
+        if self.loss_of_home() == Some(HomeLoss::Removed) || self.handover().is_some() {
+            return;
+        }
+        let must_ask = |volume: &Volume, node: NodeId, start: Moment| {
+            let mut known = volume.upkeep.other_nodes().chain(volume.home);
+            let has_duty = has_upkeep(volume) && known.any(|other| other == node);
+            // A host may have brought the folder from another cluster.
+            let was_member = self
+                .state
+                .node(node)
+                .is_some_and(|n| n.meta.created_at < start.at);
+            let has_folder = self
+                .report(node, volume)
+                .is_some_and(|r| r.folder == FolderState::Claimed && r.folder_epoch == start.epoch);
+            !has_duty && was_member && has_folder && may_have_missed(volume, start)
+        };
+        let found = self.volumes.iter().find_map(|volume| {
+            let mut starts = self.reports.epoch_starts_of(&volume.name);
+            starts.find(|(node, start)| must_ask(volume, *node, *start))
+        });
+        let now = self.now;
+        match found {
+            Some((node, _)) if Some(node) == self.home() => _ = self.take_number(),
+            Some((node, _)) => self.edit(|v| leave_copy(v, node, now)),
+            None => {}
+        }
     }
 
     /// The name of a volume, and a node other than its home that has the folder of its epoch: see [`Self::accept_missed_epoch`].

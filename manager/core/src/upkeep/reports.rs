@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::object::Node;
+use model::object::{Moment, Node};
 use model::volume_duty::{NodeVolumeReports, VolumeReport};
 use model::{Bytes, NodeId, Timestamp};
 
@@ -24,6 +24,8 @@ struct NodeReports {
     volumes: NodeVolumeReports,
     /// For each volume: since when the node has the same state of the folder, and has or lacks a whole copy.
     unchanged_since: BTreeMap<String, Timestamp>,
+    /// When each folder without a duty got its epoch, if that is not the first one.
+    epoch_starts: BTreeMap<String, Moment>,
 }
 
 impl VolumeReports {
@@ -66,9 +68,31 @@ impl VolumeReports {
             NodeReports {
                 volumes,
                 unchanged_since,
+                epoch_starts: old.map(|old| old.epoch_starts).unwrap_or_default(),
             },
         );
         is_news
+    }
+
+    /// Adds to the reports of a node when its folders got their epochs. Returns whether [`super::plan`] must run.
+    pub fn record_epoch_starts(&mut self, node: NodeId, mut starts: BTreeMap<String, Moment>) -> bool {
+        let Some(own) = self.nodes.get_mut(&node) else {
+            return false;
+        };
+        starts.retain(|name, _| own.volumes.contains_key(name));
+        let is_news = own.epoch_starts != starts;
+        own.epoch_starts = starts;
+        is_news
+    }
+
+    /// The names and epochs of the folders that have no duty, and not their first epoch.
+    pub(super) fn epoch_starts(&self) -> impl Iterator<Item = (&String, &Moment)> {
+        self.nodes.values().flat_map(|own| &own.epoch_starts)
+    }
+
+    /// The nodes that have such a folder under this name.
+    pub(super) fn epoch_starts_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (NodeId, Moment)> {
+        (self.nodes.iter()).filter_map(move |(node, own)| Some((*node, *own.epoch_starts.get(name)?)))
     }
 
     /// Forgets the reports of a node that begins a new session. Its disk may have changed meanwhile.

@@ -72,7 +72,12 @@ impl ClusterVolumes {
         // The lock comes before the check, so that no report of an old session is stored after a new session has removed them.
         let mut reports = self.reports();
         self.sessions.check(node, &request.session)?;
-        if reports.record(node, volumes, self.sessions.log.now()) {
+        let is_news = reports.record(node, volumes, self.sessions.log.now());
+        let starts = request
+            .epoch_starts
+            .into_iter()
+            .map(|(name, start)| (name, start.into()));
+        if reports.record_epoch_starts(node, starts.collect()) || is_news {
             self.reported.notify_one();
         }
         Ok(())

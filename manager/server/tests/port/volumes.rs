@@ -90,6 +90,7 @@ impl Worker {
         let request = dispatch::ReportVolumesRequest {
             session: self.session.clone(),
             volumes: [(NAME.into(), report)].into(),
+            ..Default::default()
         };
         self.client
             .report_volumes(request)

@@ -321,3 +321,54 @@ fn a_reset_says_whether_the_task_in_its_way_is_stopping() {
     assert_eq!(stopped, Ok(()));
     assert_has(&refusal(&hosts), "which is stopping");
 }
+
+#[test]
+fn a_plain_volume_takes_over_a_missed_epoch_that_its_node_confirms() {
+    for (name, node, epochs, is_older, expected) in [
+        ("a missed move", 2, [2, 2], false, 2),
+        ("a missed restore in place", 1, [2, 2], false, 2),
+        ("an earlier volume", 2, [2, 2], true, 1),
+        ("another life", 2, [5000, 5000], false, 1),
+        ("a passing report", 2, [2, 1], false, 1),
+        ("a passing report of the home", 1, [2, 1], false, 1),
+    ] {
+        let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
+        let (task, node, now) = (hosts.live("web")[0].id, NodeId(node), hosts.now);
+        let at = if is_older {
+            hosts.data().meta.created_at
+        } else {
+            now
+        };
+        for epoch in epochs {
+            assert_eq!(hosts.data().epoch, 1, "{name}");
+            let report = VolumeReport {
+                version: duties(&hosts.state, node)
+                    .first()
+                    .map_or(0, |duty| duty.volume.meta.version),
+                folder: FolderState::Claimed,
+                folder_epoch: epoch,
+                ..VolumeReport::default()
+            };
+            hosts
+                .reports
+                .record(node, [("data".to_owned(), report)].into(), now);
+            hosts
+                .reports
+                .record_epoch_starts(node, [("data".to_owned(), Moment { epoch, at })].into());
+            hosts.upkeep_at = Some(now);
+            hosts.settle();
+        }
+        let runs_on = hosts.live("web").iter().any(|t| t.id == task);
+        assert_eq!((hosts.data().epoch, runs_on), (expected, expected == 1), "{name}");
+        let later = Group::of(&hosts.state, &hosts.reports, "data", now)
+            .unwrap()
+            .later_home()
+            .map(|(_, node)| node);
+        if expected == 2 && node == NodeId(1) {
+            hosts.steps(40);
+            hosts.assert_at(1, 2);
+        } else if expected == 2 {
+            assert_eq!(later, Some(node));
+        }
+    }
+}
