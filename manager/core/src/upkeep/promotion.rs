@@ -439,6 +439,11 @@ impl Group<'_> {
         if self.loss_of_home() == Some(HomeLoss::Removed) || self.handover().is_some() {
             return;
         }
+        // Otherwise any worker could stop the tasks of any volume with a report.
+        let was_revived = self
+            .state
+            .cluster()
+            .is_some_and(|cluster| cluster.security.epoch > 0);
         let must_ask = |volume: &Volume, node: NodeId, start: Moment| {
             let mut known = volume.upkeep.other_nodes().chain(volume.home);
             let has_duty = has_upkeep(volume) && known.any(|other| other == node);
@@ -450,7 +455,11 @@ impl Group<'_> {
             let has_folder = self
                 .report(node, volume)
                 .is_some_and(|r| r.folder == FolderState::Claimed && r.folder_epoch == start.epoch);
-            !has_duty && was_member && has_folder && may_have_missed(volume, start)
+            (was_revived || volume.home == Some(node))
+                && !has_duty
+                && was_member
+                && has_folder
+                && may_have_missed(volume, start)
         };
         let found = self.volumes.iter().find_map(|volume| {
             let mut starts = self.reports.epoch_starts_of(&volume.name);

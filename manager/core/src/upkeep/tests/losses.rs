@@ -324,15 +324,22 @@ fn a_reset_says_whether_the_task_in_its_way_is_stopping() {
 
 #[test]
 fn a_plain_volume_takes_over_a_missed_epoch_that_its_node_confirms() {
-    for (name, node, epochs, is_older, expected) in [
-        ("a missed move", 2, [2, 2], false, 2),
-        ("a missed restore in place", 1, [2, 2], false, 2),
-        ("an earlier volume", 2, [2, 2], true, 1),
-        ("another life", 2, [5000, 5000], false, 1),
-        ("a passing report", 2, [2, 1], false, 1),
-        ("a passing report of the home", 1, [2, 1], false, 1),
+    for (name, node, epochs, is_older, revivals, expected) in [
+        ("a cluster that was never forced", 2, [2, 2], false, 0, 1),
+        ("a missed move", 2, [2, 2], false, 1, 2),
+        ("a missed restore in place", 1, [2, 2], false, 1, 2),
+        ("an earlier volume", 2, [2, 2], true, 1, 1),
+        ("another life", 2, [5000, 5000], false, 1, 1),
+        ("a passing report", 2, [2, 1], false, 1, 1),
+        ("a passing report of the home", 1, [2, 1], false, 1, 1),
     ] {
         let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
+        let mut cluster = (**hosts.state.cluster().unwrap()).clone();
+        cluster.security.epoch += revivals;
+        hosts.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(model::object::Object::Cluster(cluster.into()))],
+        });
         let (task, node, now) = (hosts.live("web")[0].id, NodeId(node), hosts.now);
         let at = if is_older {
             hosts.data().meta.created_at
