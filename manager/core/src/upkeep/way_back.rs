@@ -164,8 +164,10 @@ impl Group<'_> {
 
     /// A restore does not undo itself: the operator may need these files, also if the program does not start with them.
     fn judge_restore(&mut self, back: &WayBack, limit: Timestamp) {
+        // The successor of a failed task is planned only after the new epoch has begun.
+        let is_untaken = self.volumes.iter().any(|v| v.role == VolumeRole::Take);
         let error = match self.have_all_started(back, limit) {
-            Ok(false) if self.loss_of_home().is_none() => return,
+            Ok(have_started) if (!have_started || is_untaken) && self.loss_of_home().is_none() => return,
             Ok(_) => String::new(),
             Err(why) => format!(
                 "the files are restored, but {why}; `rswarm volume history {}` lists the former ones",
