@@ -109,7 +109,9 @@ pub(crate) fn has_failed_by_handover(state: &State, task: &Task) -> bool {
     let has_gone_back = |claim: &VolumeClaim| {
         let volume = state.volume(&claim.name).filter(|v| v.epoch > claim.epoch);
         let arrival = volume.and_then(|v| v.upkeep.outcomes.iter().rfind(is_arrival));
-        arrival.is_some_and(is_failed_handover)
+        // A failed restore stays the last arrival for long, and a task that has done its work must not repeat it.
+        let has_failed = task.status.state != TaskState::Complete;
+        arrival.is_some_and(|o| is_failed_move(o) || has_failed && is_failed_handover(o))
     };
     matches!(
         task.status.state,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind, WorkOutcome};
-use model::task_state::TaskState;
+use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, Timestamp};
 
 use super::group::{Group, HomeLoss};
@@ -168,13 +168,28 @@ impl Group<'_> {
         let is_untaken = self.volumes.iter().any(|v| v.role == VolumeRole::Take);
         let error = match self.have_all_started(back, limit) {
             Ok(have_started) if (!have_started || is_untaken) && self.loss_of_home().is_none() => return,
-            Ok(_) => String::new(),
+            Ok(_) => self.given_up(back).map_or_else(String::new, |name| {
+                format!("the files are restored, but the restart policy of service {name} has given up: run `rswarm service update --force {name}`")
+            }),
             Err(why) => format!(
                 "the files are restored, but {why}; `rswarm volume history {}` lists the former ones",
                 self.name()
             ),
         };
         self.end_move(back.number, &error);
+    }
+
+    /// The name of a watched service whose last task has failed, and has no successor.
+    fn given_up(&self, back: &WayBack) -> Option<&str> {
+        back.services.iter().find_map(|id| {
+            let tasks = || self.state.tasks_of_service(*id);
+            let last = tasks().max_by_key(|t| t.meta.created_at)?;
+            let is_wanted = last.desired != DesiredState::Remove;
+            (is_wanted
+                && last.status.state == TaskState::Failed
+                && tasks().all(|t| t.status.state.is_terminal()))
+            .then_some(last.service_name.as_str())
+        })
     }
 
     /// Takes back a move whose services do not run on the target yet. Returns the number of the move, and the old home.

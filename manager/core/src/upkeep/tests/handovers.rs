@@ -713,6 +713,32 @@ fn a_restore_fails_if_its_service_does_not_start_again() {
     }
 }
 
+#[test]
+fn a_restore_names_a_service_that_has_given_up_and_repeats_no_finished_one() {
+    for (end, wanted) in [(TaskState::Failed, true), (TaskState::Complete, false)] {
+        let mut spec = database("");
+        spec.task.restart.condition = RestartCondition::None;
+        let mut hosts = Hosts::with(2, spec);
+        let sources = [("data".to_owned(), RestoreSource::default())].into();
+        if end == TaskState::Complete {
+            hosts
+                .command(|group| group.begin_restore(&sources, None))
+                .unwrap();
+            hosts.command(|group| group.cancel()).unwrap();
+        }
+        end_task(&mut hosts, end);
+        hosts
+            .command(|group| group.begin_restore(&sources, None))
+            .unwrap();
+        hosts.steps(24);
+        let is_named = hosts.outcome().error.contains("service update --force web");
+        assert_eq!(
+            (is_named, hosts.data().epoch, hosts.tasks("web").len()),
+            (wanted, 2, 1)
+        );
+    }
+}
+
 fn end_task(hosts: &mut Hosts, state: TaskState) {
     let mut task = hosts.live("web")[0].clone();
     (task.status.state, task.ended_at) = (state, Some(hosts.now));
