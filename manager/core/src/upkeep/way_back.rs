@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind, WorkOutcome};
+use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind};
+use model::spec::RestartCondition;
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, Timestamp};
 
@@ -22,6 +23,13 @@ pub(super) const RETURN_AGAIN: Duration = Duration::from_secs(30);
 impl Group<'_> {
     pub(super) fn way_back(&self) -> Option<&WayBack> {
         self.volumes.iter().find_map(|v| v.upkeep.way_back.as_ref())
+    }
+
+    /// Whether the way back belongs to a restore, which only watches its services.
+    fn watches_restore(&self) -> bool {
+        let mut outcomes = self.volumes.iter().flat_map(|v| &v.upkeep.outcomes);
+        (self.way_back())
+            .is_some_and(|back| outcomes.any(|o| o.number == back.number && o.kind == WorkKind::Restore))
     }
 
     /// Whether a handover takes the group back to the node on which its services ran.
@@ -67,6 +75,13 @@ impl Group<'_> {
                 || t.node.is_none() && t.is_live() && self.is_used_by(t)
         };
         let tasks: Vec<&Arc<Task>> = state.tasks_of_service(service).filter(is_new).collect();
+        // A restore may repair the data on which a migration has kept failing.
+        let is_done = |t: &&Arc<Task>| {
+            t.status.state == TaskState::Complete && t.spec.restart.condition != RestartCondition::Any
+        };
+        if self.watches_restore() && tasks.iter().any(is_done) {
+            return Ok(true);
+        }
         let running = tasks.iter().filter(|t| t.is_running());
         if let Some(since) = running.map(|t| t.running_at.unwrap_or_default()).min() {
             let watch = state.service(service).map(|s| s.spec.update.monitor_or_default());
@@ -126,7 +141,7 @@ impl Group<'_> {
                 "the volume has left the target before its services ran there",
             );
         };
-        if moved.is_some_and(|o| o.kind == WorkKind::Restore) {
+        if self.watches_restore() {
             return self.judge_restore(&back, limit);
         }
         let (host, old) = (self.host(home), self.host(back.node));
@@ -195,11 +210,8 @@ impl Group<'_> {
     /// Takes back a move whose services do not run on the target yet. Returns the number of the move, and the old home.
     pub(crate) fn turn_back(&mut self) -> Option<(u64, NodeId)> {
         let back = self.way_back().filter(|_| self.handover().is_none())?.clone();
-        let is_restore = |o: &WorkOutcome| o.number == back.number && o.kind == WorkKind::Restore;
-        if self
-            .volumes
-            .iter()
-            .any(|v| v.role == VolumeRole::Take || v.upkeep.outcomes.iter().any(is_restore))
+        if self.volumes.iter().any(|v| v.role == VolumeRole::Take)
+            || self.watches_restore()
             || self.home() == Some(back.node)
             || self.is_away(back.node)
             || self.check_source().is_err()

@@ -711,6 +711,13 @@ fn a_restore_fails_if_its_service_does_not_start_again() {
         assert_has(&hosts.outcome().error, "the files are restored, but task");
         assert_eq!((hosts.home(), hosts.phase()), (1, None));
     }
+    hosts
+        .command(|group| group.begin_restore(&sources, None))
+        .unwrap();
+    hosts.steps(24);
+    end_task(&mut hosts, TaskState::Complete);
+    hosts.steps(2);
+    assert!(hosts.outcome().error.is_empty() && hosts.described().1.is_taken);
 }
 
 #[test]
