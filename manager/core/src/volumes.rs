@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::{
-    Key, Node, NodeState, Object, Service, Task, Volume, VolumeClaim, VolumeContent, VolumeRole, WorkKind,
-    WorkOutcome,
+    Key, Meta, Node, NodeState, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeContent,
+    VolumeRole, WorkKind, WorkOutcome,
 };
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
-use model::{Level, NodeId, ServiceId, template};
+use model::{Bytes, Level, NodeId, ServiceId, template};
 
-use crate::state::{Scratch, State, has_upkeep, is_closed, is_stranded};
+use crate::state::{Scratch, State, has_upkeep, is_closed, is_stranded, volume_id};
 
 /// The least step of an epoch when a restored cluster replaces a home. Few volumes move so often between two backups of the cluster.
 const LIFE_STEP: u64 = 1000;
@@ -30,6 +30,27 @@ pub(crate) fn next_epoch(state: &State, volume: &Volume) -> u64 {
         return volume.epoch.saturating_add(LIFE_STEP).max(state.time().0);
     }
     volume.epoch.saturating_add(1)
+}
+
+/// The record of a new volume, without an owner and a home. Its epoch follows those of the removed volumes with its name whose files
+/// still exist. So managers that have missed a removal recognize the new folder as the later one.
+pub(crate) fn blank(state: &State, name: String) -> Volume {
+    let removed = state.removed_volumes().filter(|old| old.name == name);
+    let epoch = removed.map(|old| old.epoch).max().unwrap_or(0).saturating_add(1);
+    Volume {
+        id: volume_id(&name),
+        meta: Meta::default(),
+        name,
+        owner: None,
+        is_reassigned: false,
+        scope: VolumeScope::Cluster,
+        home: None,
+        epoch,
+        role: VolumeRole::Create,
+        may_have_data: false,
+        size: Bytes(0),
+        upkeep: Upkeep::default(),
+    }
 }
 
 /// Whether a folder has its epoch from a restored cluster that the record of the volume does not know: a drill, or a lost successor.

@@ -219,9 +219,11 @@ impl HostService {
             }
             // If a folder without an epoch stands beside copies, the first call removes only that folder.
             let removed = remove_one(self, name, true).and_then(|()| remove_one(self, name, true));
-            removed
-                .map(|()| true)
-                .map_err(|status| status.message().to_owned())
+            removed.map_err(|status| status.message().to_owned())?;
+            // Only managers that have missed the removal send another task for these files. The name may have newer data elsewhere.
+            (self.volumes.forget_removal(name))
+                .map_err(|e| format!("cannot remove the volume {name}: {e}"))?;
+            Ok(true)
         })
     }
 }

@@ -102,6 +102,11 @@ impl Volumes {
         records::write_json(&self.removal_file(name), &home)
     }
 
+    /// Takes back [`Self::note_removal`], so that a task which expects the removed files does not start.
+    pub(crate) fn forget_removal(&self, name: &str) -> io::Result<()> {
+        files::unless_missing(fs::remove_file(self.removal_file(name))).map(|_| ())
+    }
+
     /// Whether the volume with this name was made after a time of the cluster, so that a removal of that time means an earlier one.
     pub(crate) fn is_newer_than(&self, name: &str, time: Timestamp) -> bool {
         if let Ok(Some(home)) = self.claimed(name) {
@@ -226,10 +231,7 @@ impl Volumes {
                 ..HomeRecord::default()
             };
             self.write_home(name, &home).map_err(failed)?;
-            match fs::remove_file(self.removal_file(name)) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed(e)),
-                Ok(()) | Err(_) => Ok(()),
-            }
+            self.forget_removal(name).map_err(failed)
         })?;
         let wanted = VolumeRecord {
             must_be_local: wanted.must_be_local || claim.role != VolumeRole::Create,
@@ -409,5 +411,10 @@ mod tests {
         });
         assert!(volumes.is_home("data"));
         claim(4, VolumeRole::Home).unwrap();
+
+        // The managers have removed the volume, and their successor has missed that.
+        volumes.remove("data", false).unwrap();
+        volumes.forget_removal("data").unwrap();
+        claim(4, VolumeRole::Home).unwrap_err();
     }
 }

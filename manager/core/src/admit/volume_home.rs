@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{
-    Key, LEFTOVER_TIME, Leftover, Meta, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole,
-    WorkOutcome,
+    Key, LEFTOVER_TIME, Leftover, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole, WorkOutcome,
 };
 use model::spec::{NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
@@ -172,21 +171,21 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
     }
     let id = volume_id(name);
     if home.is_none() || known.is_none_or(|v| v.home != home) || placed.is_empty() {
+        let next = match known {
+            Some(old) => Volume {
+                epoch: volumes::next_epoch(state, old),
+                upkeep: for_other_contents(state, old, home),
+                ..(**old).clone()
+            },
+            None => volumes::blank(state, name.to_owned()),
+        };
         scratch.put(Object::Volume(Arc::new(Volume {
-            id,
-            meta: known.map_or_else(Meta::default, |v| v.meta),
-            name: name.to_owned(),
             owner: volumes::owner::to_record(state, name, None),
-            is_reassigned: known.is_some_and(|v| v.is_reassigned),
             scope: VolumeScope::Cluster,
             home,
-            epoch: known.map_or(1, |v| volumes::next_epoch(state, v)),
             role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
             may_have_data: home.is_some(),
-            size: known.map(|v| v.size).unwrap_or_default(),
-            upkeep: known
-                .map(|v| for_other_contents(state, v, home))
-                .unwrap_or_default(),
+            ..next
         })));
         // A waiting task that gets a node meanwhile would use the former contents.
         for task in volumes::tasks_with(state, name) {

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{Key, Meta, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeRole};
+use model::object::{Key, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeRole};
 use model::spec::{DiskVolume, ServiceMode, VolumeScope};
 use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
-use crate::state::{Scratch, State, volume_id};
+use crate::state::{Scratch, State};
 use crate::volumes::{
-    is_bound, is_lost_unwritten, of_task, owner, services_with, shared_by, uses, writes_to,
+    blank, is_bound, is_lost_unwritten, of_task, owner, services_with, shared_by, uses, writes_to,
 };
 
 /// A volume as it will be stored when a task that uses it gets a node.
@@ -31,8 +31,7 @@ pub(crate) fn survey(
     name: String,
     mount: DiskVolume<'_>,
 ) -> Survey {
-    let id = volume_id(&name);
-    let known = state.volume_by_id(id);
+    let known = state.volume(&name);
     // The spec of the service counts, so that tasks of two specs do not change the scope back and forth.
     let is_current = || {
         state
@@ -85,25 +84,22 @@ pub(crate) fn survey(
     let home = if holders.len() == 1 { holders.pop() } else { None };
     // A task that was only prepared may not have made the folder yet.
     let has_folder = home.is_some_and(|home| used_on.get(&home).is_none_or(|ran| *ran));
-    let volume = Volume {
-        id,
-        size: mount
-            .size
-            .unwrap_or_else(|| size_by_others(users.iter().copied(), &name)),
-        meta: known.map_or_else(Meta::default, |v| v.meta),
-        owner: owner::to_record(state, &name, Some(task)),
-        is_reassigned: known.is_some_and(|v| v.is_reassigned),
-        name,
-        scope,
-        home,
-        epoch: known.map_or(1, |v| v.epoch + 1),
-        role: if has_folder {
-            VolumeRole::Adopt
-        } else {
-            VolumeRole::Create
+    let owner = owner::to_record(state, &name, Some(task));
+    let size = (mount.size).unwrap_or_else(|| size_by_others(users.iter().copied(), &name));
+    let mut volume = match known {
+        Some(old) => Volume {
+            epoch: old.epoch + 1,
+            upkeep: upkeep_of_other_contents(&old.upkeep),
+            ..(**old).clone()
         },
-        may_have_data: home.is_some(),
-        upkeep: known.map_or_else(Upkeep::default, |v| upkeep_of_other_contents(&v.upkeep)),
+        None => blank(state, name),
+    };
+    (volume.owner, volume.size, volume.scope) = (owner, size, scope);
+    (volume.home, volume.may_have_data) = (home, home.is_some());
+    volume.role = if has_folder {
+        VolumeRole::Adopt
+    } else {
+        VolumeRole::Create
     };
     let rivals = holders;
     Survey { volume, rivals }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{
-    Key, LEFTOVER_TIME, Leftover, Meta, NodeState, Object, Origin, Task, Upkeep, Volume, VolumeRole,
-    WorkKind, WorkOutcome,
+    Key, LEFTOVER_TIME, Leftover, NodeState, Object, Origin, Task, Volume, VolumeRole, WorkKind, WorkOutcome,
 };
 use model::spec::VolumeScope;
 use model::task_state::DesiredState;
@@ -14,7 +13,7 @@ use model::volume_duty::{FolderState, VolumeReport};
 use model::{Bytes, Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
-use crate::state::{Scratch, State, has_upkeep, is_closed, volume_id};
+use crate::state::{Scratch, State, has_upkeep, is_closed};
 use crate::volumes::users::{Users, VolumeUser};
 use crate::volumes::{self, host_name};
 
@@ -114,18 +113,10 @@ impl<'a> Group<'a> {
         now: Timestamp,
     ) -> Result<Self, String> {
         let new = Volume {
-            id: volume_id(name),
-            meta: Meta::default(),
-            name: name.to_owned(),
             owner: volumes::owner::of_copy(state, name, source),
-            is_reassigned: false,
-            scope: VolumeScope::Cluster,
-            home: None,
-            epoch: 1,
             role: VolumeRole::Take,
-            may_have_data: false,
             size: state.volume(source).map(|volume| volume.size).unwrap_or_default(),
-            upkeep: Upkeep::default(),
+            ..volumes::blank(state, name.to_owned())
         };
         let volume = state.volume(name).map_or(&new, |known| known);
         if !volumes::is_unfilled(volume) {

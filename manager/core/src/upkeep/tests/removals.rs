@@ -1,9 +1,11 @@
 //! Tests of the removal of volumes whose nodes are away.
 
+use model::object::Moment;
 use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
 use crate::admit;
+use crate::upkeep::promotion::may_have_missed;
 use crate::upkeep::{Group, describe, duties};
 use crate::volume_tests::{on, service};
 
@@ -67,4 +69,18 @@ fn a_restore_avoids_the_nodes_that_must_still_delete_its_name() {
     hosts.silent.clear();
     hosts.steps(5);
     assert_eq!(check(&hosts), Ok(()));
+}
+
+#[test]
+fn managers_that_have_missed_a_removal_take_the_next_volume_of_that_name_for_the_later_one() {
+    let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
+    let known = hosts.data().clone();
+    hosts.remove_web();
+    hosts.down(1, 60);
+    let removed = admit::remove_volumes(&hosts.state, &hosts.reports, &["data".into()]);
+    hosts.admit(removed);
+    hosts.add(service("web", 1, &["data"]));
+    assert_eq!(hosts.host_of("web"), 2);
+    let (epoch, at) = (hosts.data().epoch, hosts.now);
+    assert!(may_have_missed(&known, Moment { epoch, at }));
 }
