@@ -77,6 +77,7 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         created_ms: now().0,
         anonymous_of: (!has_name).then(String::new),
         mounts: true,
+        is_made_by_hand: true,
         must_be_local: r.driver == model::spec::LOCAL_DRIVER,
     };
     let (volumes, wanted) = (host.volumes.clone(), record.clone());

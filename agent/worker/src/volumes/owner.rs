@@ -6,16 +6,23 @@ use model::policy::VOLUME_OWNER_LABEL;
 use super::VolumeRecord;
 
 /// Checks that a mount which names an owner may use the volume that this host has under its name. The managers do not know an
-/// empty or new folder, and a template can give any name.
+/// empty or new folder, and a template can give any name. `is_stray` tells whether they have never made the folder a home.
 ///
 /// # Errors
 /// One sentence with the exception that permits the mount.
-pub(super) fn check(wanted: &VolumeRecord, stored: Option<&VolumeRecord>) -> Result<(), String> {
+pub(super) fn check(
+    wanted: &VolumeRecord,
+    stored: Option<&VolumeRecord>,
+    is_stray: impl FnOnce() -> bool,
+) -> Result<(), String> {
     let (Some(stack), Some(stored)) = (wanted.labels.get(VOLUME_OWNER_LABEL), stored) else {
         return Ok(());
     };
-    let is_own =
-        VolumeOwner::of_labels(&stored.labels).is_none_or(|owner| owner.stack() == Some(stack.as_str()));
+    let is_own = match VolumeOwner::of_labels(&stored.labels) {
+        Some(owner) => owner.stack() == Some(stack.as_str()),
+        // The managers know the owner of each folder that a task has made, or that they have adopted.
+        None => !(stored.is_made_by_hand && is_stray()),
+    };
     // A mount without a driver and options would get those of the volume, which no policy has seen.
     let is_plain = |record: &VolumeRecord| record.driver.is_empty() && record.options.is_empty();
     if is_own && (is_plain(stored) || !is_plain(wanted)) {
@@ -23,7 +30,7 @@ pub(super) fn check(wanted: &VolumeRecord, stored: Option<&VolumeRecord>) -> Res
     }
     let name = &wanted.name;
     Err(format!(
-        "E_POLICY: the volume {name} of this node belongs to another stack, or has a driver or options: use another name, or ask an administrator for this exception, and deploy again: rswarm policy allow {stack} --volume {name}"
+        "E_POLICY: the volume {name} of this node belongs to another stack or to none, or has a driver or options: use another name, or ask an administrator for this exception, and deploy again: rswarm policy allow {stack} --volume {name}"
     ))
 }
 
@@ -41,11 +48,18 @@ mod tests {
             ..VolumeRecord::default()
         };
         let confined = |driver| volume(VOLUME_OWNER_LABEL, "shop", driver);
+        let by_hand = |label| VolumeRecord {
+            is_made_by_hand: true,
+            ..volume(label, "shop", "")
+        };
+        assert_eq!(check(&confined(""), Some(&by_hand("adopted")), || false), Ok(()));
         for (wanted, stored, is_allowed) in [
+            (confined(""), Some(by_hand("other")), false),
+            (confined(""), Some(by_hand(STACK_LABEL)), true),
             (confined(""), None, true),
             (confined(""), Some(confined("")), true),
             (confined(""), Some(volume(STACK_LABEL, "shop", "")), true),
-            (confined(""), Some(volume("made", "by hand", "")), true),
+            (confined(""), Some(volume("made", "by a task", "")), true),
             (confined(""), Some(volume(STACK_LABEL, "shop_db", "")), false),
             (
                 confined(""),
@@ -61,7 +75,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check(&wanted, stored.as_ref()).is_ok(),
+                check(&wanted, stored.as_ref(), || true).is_ok(),
                 is_allowed,
                 "{wanted:?} {stored:?}"
             );

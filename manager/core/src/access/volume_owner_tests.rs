@@ -200,3 +200,14 @@ fn a_folder_without_labels_belongs_to_nobody_until_an_administrator_gives_it_awa
     let task = &service_named(&sim.state, "shop_web").unwrap().spec.task;
     assert!(!format!("{:?}", task.container.mounts).contains(VOLUME_OWNER_LABEL));
 }
+
+#[test]
+fn a_folder_without_labels_that_is_reported_after_the_deploy_needs_an_administrator() {
+    let (mut sim, name) = (Sim::new(2), "shop_late");
+    assert_eq!(sim.deploy_as("deploy:shop", &with("shop", volume(name))), "");
+    sim.reports(1, name, VolumeContent::Files);
+    sim.run(10);
+    assert!(sim.waits("shop_web").contains("belong to no stack"));
+    sim.rehome(name, Some("n1"));
+    assert_eq!(sim.host_of("shop_web"), 1);
+}

@@ -183,6 +183,11 @@ fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
             Vec::from_iter(rivals.iter().map(|n| host_name(state, *n))),
         );
         hosts.sort();
+        if let [host] = &hosts[..] {
+            return HomeRule::Nowhere(format!(
+                "volume {name} has files on {host} that belong to no stack: use another name, or ask an administrator for `rswarm volume adopt {name} {host}`"
+            ));
+        }
         return HomeRule::Nowhere(format!(
             "volume {name} has files on several nodes ({:.200}): choose the right ones with `rswarm volume adopt {name} NODE`, or give the volume the scope node",
             hosts.join(", ")

@@ -19,7 +19,7 @@ use crate::volumes::{
 pub(crate) struct Survey {
     /// The volume. It has a home only if its tasks must run there.
     pub(crate) volume: Volume,
-    /// Nodes that all have files under this name. An operator must choose one of them.
+    /// Nodes with files under this name, if an operator must adopt them: there are several, or the files have no owner.
     pub(crate) rivals: Vec<NodeId>,
 }
 
@@ -81,7 +81,12 @@ pub(crate) fn survey(
         VolumeScope::Cluster if used_on.is_empty() => state.nodes_with_files(&name).collect(),
         VolumeScope::Cluster => used_on.keys().copied().collect(),
     };
-    let home = if holders.len() == 1 { holders.pop() } else { None };
+    let is_foreign = || used_on.is_empty() && owner::needs_adoption(state, task, &name, mount);
+    let home = if holders.len() == 1 && !is_foreign() {
+        holders.pop()
+    } else {
+        None
+    };
     // A task that was only prepared may not have made the folder yet.
     let has_folder = home.is_some_and(|home| used_on.get(&home).is_none_or(|ran| *ran));
     let owner = owner::to_record(state, &name, Some(task));

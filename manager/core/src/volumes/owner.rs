@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use model::Level;
 use model::object::{Key, Object, Service, Task, Volume, VolumeOwner};
-use model::spec::{Labels, MountKind, TaskSpec};
+use model::policy::VOLUME_OWNER_LABEL;
+use model::spec::{DiskVolume, Labels, Mount, MountKind, TaskSpec};
 
 use super::{of_task, on_disk, with_service_name};
 use crate::state::{Scratch, State, stack_by_name, stack_of_service};
@@ -116,6 +117,18 @@ fn by_services<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Opti
     all.chain(by_task)
         .max_by_key(|(rank, _)| *rank)
         .map(|(_, owner)| owner)
+}
+
+/// Whether a task may use only a folder of its stack under this name, and the labels of the reported folders name no owner. A token can
+/// deploy such a task before the report arrives.
+pub(crate) fn needs_adoption(state: &State, task: &Task, name: &str, volume: DiskVolume<'_>) -> bool {
+    let is_confined = |mount: &Mount| {
+        matches!(&mount.kind, MountKind::Volume { labels, .. } if labels.contains_key(VOLUME_OWNER_LABEL))
+            && mount.disk_volume() == Some(volume)
+    };
+    state.level() >= Level::VOLUME_OWNERS
+        && task.spec.container.mounts.iter().any(is_confined)
+        && by_folders(state, name).is_none()
 }
 
 /// The owner to store in a record for the volume `name`, which `task` may be about to use.
