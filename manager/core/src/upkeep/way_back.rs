@@ -181,23 +181,32 @@ impl Group<'_> {
     fn judge_restore(&mut self, back: &WayBack, limit: Timestamp) {
         // The successor of a failed task is planned only after the new epoch has begun.
         let is_untaken = self.volumes.iter().any(|v| v.role == VolumeRole::Take);
+        let name = self.name().to_owned();
+        let unfinished = |why: &str| {
+            format!(
+                "the services do not run with the restored files, because {why}: see `rswarm volume inspect --cluster {name}`"
+            )
+        };
+        if let Some(loss) = self.loss_of_home() {
+            let error = unfinished(&self.lost_words(loss));
+            return self.end_move(back.number, &error);
+        }
+        let is_overdue = is_untaken && self.has_come(limit);
         let error = match self.have_all_started(back, limit) {
-            Ok(have_started) if (!have_started || is_untaken) && self.loss_of_home().is_none() => return,
+            _ if is_overdue => unfinished("the home has not put them in place"),
+            Ok(have_started) if !have_started || is_untaken => return,
             Ok(_) => self.given_up(back).map_or_else(String::new, |name| {
                 format!("the files are restored, but the restart policy of service {name} has given up: run `rswarm service update --force {name}`")
             }),
-            Err(why) => format!(
-                "the files are restored, but {why}; `rswarm volume history {}` lists the former ones",
-                self.name()
-            ),
+            Err(why) => format!("the files are restored, but {why}; `rswarm volume history {name}` lists the former ones"),
         };
         self.end_move(back.number, &error);
     }
 
-    /// The name of a watched service whose last task has failed, and has no successor.
+    /// The name of a watched service whose last task with these volumes has failed, and has no successor.
     fn given_up(&self, back: &WayBack) -> Option<&str> {
         back.services.iter().find_map(|id| {
-            let tasks = || self.state.tasks_of_service(*id);
+            let tasks = || self.state.tasks_of_service(*id).filter(|t| self.is_used_by(t));
             let last = tasks().max_by_key(|t| t.meta.created_at)?;
             let is_wanted = last.desired != DesiredState::Remove;
             (is_wanted

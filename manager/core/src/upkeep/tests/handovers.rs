@@ -746,6 +746,45 @@ fn a_restore_names_a_service_that_has_given_up_and_repeats_no_finished_one() {
     }
 }
 
+#[test]
+fn a_restore_fails_if_its_home_is_lost_or_does_not_take_the_files() {
+    for (is_lost, words) in [(true, "n1, which is down"), (false, "has not put them in place")] {
+        let mut spec = database("");
+        spec.task.restart.condition = RestartCondition::None;
+        let mut hosts = Hosts::with(2, spec);
+        end_task(&mut hosts, TaskState::Failed);
+        hosts.fault = |_, report| report.folder_epoch = 1;
+        hosts
+            .command(|g| g.begin_restore(&sources(&["data"]), None))
+            .unwrap();
+        hosts.steps(12);
+        assert_eq!(hosts.outcome().error, "");
+        if is_lost {
+            hosts.lose(1, 9);
+        } else {
+            hosts.skip(START_MAX.as_secs());
+        }
+        assert_has(&hosts.outcome().error, words);
+    }
+}
+
+#[test]
+fn a_restore_names_a_slot_that_has_given_up_beside_one_that_runs() {
+    let mut hosts = Hosts::with(1, service("other", 1, &["data"]));
+    let mut spec = service("web", 2, &["own{{.Task.Slot}}"]);
+    spec.task.restart.condition = RestartCondition::None;
+    hosts.add(spec);
+    let name = hosts.live("web")[0].volumes[0].name.clone();
+    end_task(&mut hosts, TaskState::Failed);
+    let mut group = Group::of(&hosts.state, &hosts.reports, &name, hosts.now).unwrap();
+    group.begin_restore(&sources(&[name.as_str()]), None).unwrap();
+    let txn = group.into_scratch().into_txn();
+    hosts.commit(txn);
+    hosts.steps(24);
+    let outcomes = &hosts.state.volume(&name).unwrap().upkeep.outcomes;
+    assert_has(&outcomes[0].error, "service update --force web");
+}
+
 fn end_task(hosts: &mut Hosts, state: TaskState) {
     let mut task = hosts.live("web")[0].clone();
     (task.status.state, task.ended_at) = (state, Some(hosts.now));
