@@ -332,8 +332,9 @@ fn attempt(
     if dirty.all || services.iter().any(|id| state.service(*id).is_none()) {
         volumes::forget_unused(&mut scratch);
     }
-    if dirty.all || !dirty.nodes.is_empty() {
-        volumes::owner::record_pending(&mut scratch);
+    let all_nodes = dirty.all.then(|| state.nodes().map(|node| node.id));
+    for node in all_nodes.into_iter().flatten().chain(dirty.nodes.iter().copied()) {
+        volumes::owner::record_pending(&mut scratch, node);
     }
     reconcile(&mut scratch, (&services, dirty.first), now, ids, &mut plan);
     scratch.budget.iter_mut().for_each(Budget::double);

@@ -180,6 +180,8 @@ fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made
     let mut told = DescriptionChanges::default();
     told.volumes(NodeId(1), [("shop_stats".into(), folder)].into());
     let (_, described) = told.review(&sim.state).remove(0);
+    sim.settle();
+    sim.follows_changes = true;
     sim.describes(1, |about| about.volumes = described.volumes);
     sim.run(10);
     assert_eq!(recorded(&sim, "shop_stats").as_deref(), Some("stack:stats"));

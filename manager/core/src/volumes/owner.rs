@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Key, Object, Service, Task, Volume, VolumeOwner};
 use model::policy::VOLUME_OWNER_LABEL;
 use model::spec::{DiskVolume, Labels, Mount, MountKind, TaskSpec};
+use model::{Level, NodeId};
 
 use super::{of_task, on_disk, with_service_name};
 use crate::state::{Scratch, State, stack_by_name, stack_of_service};
@@ -164,17 +164,21 @@ pub(crate) fn is_pending(state: &State, volume: &Volume) -> bool {
     volume.owner.is_none() && state.level() >= Level::VOLUME_OWNERS
 }
 
-/// Records the owners that homes have reported since the level rose.
-pub(crate) fn record_pending(scratch: &mut Scratch) {
-    let complete = |old: &Arc<Volume>| {
-        let folder = scratch.node(old.home?)?.description.volumes.get(&old.name)?;
+/// Records the owners that a home has reported since the level rose.
+pub(crate) fn record_pending(scratch: &mut Scratch, home: NodeId) {
+    let folders = scratch
+        .node(home)
+        .into_iter()
+        .flat_map(|node| &node.description.volumes);
+    let completed = Vec::from_iter(folders.filter_map(|(name, folder)| {
+        let old = scratch
+            .volume(name)
+            .filter(|v| v.home == Some(home) && is_pending(scratch, v))?;
         Some(Volume {
             owner: Some(folder.owner.clone()?),
             ..(**old).clone()
         })
-    };
-    let pending = scratch.volumes().filter(|volume| is_pending(scratch, volume));
-    let completed: Vec<Volume> = pending.filter_map(complete).collect();
+    }));
     for volume in completed {
         scratch.require_unchanged(Key::Volume(volume.id));
         scratch.put(Object::Volume(Arc::new(volume)));
