@@ -665,7 +665,11 @@ fn a_volume_with_options_ties_its_task_to_the_nodes_that_have_it() {
         sim.waits("web")
             .contains("volume photos has a driver or options only on n3")
     );
+    sim.node_seen(3, NodeState::Down);
+    let remove = |sim: &Sim| admit::remove_nodes(&sim.state, &["n3".into()], false);
+    assert!(remove(&sim).unwrap_err().to_string().contains("an empty folder"));
     sim.reports(2, "photos", VolumeContent::Mount);
+    remove(&sim).unwrap();
     sim.run(30);
     assert_eq!(sim.host_of("web"), 2);
 }

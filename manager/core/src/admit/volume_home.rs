@@ -82,7 +82,7 @@ pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refu
     };
     let names: BTreeSet<String> = at_home.map(described).collect();
     if names.is_empty() {
-        return check_standby_removal(state, node);
+        return check_standby_removal(state, node).and_then(|()| check_options_removal(state, node));
     }
     Err(Refusal::new(
         RefusalKind::InUse,
@@ -104,6 +104,23 @@ fn check_standby_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
             "node {host} may have the last copy of volume {name}, whose home is lost: start the node and run `rswarm volume promote {name}`, or use --force"
         )))
     })
+}
+
+/// Refuses the removal of the last node that knows the driver or the options of a volume which a task mounts only by its name.
+fn check_options_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
+    let names = state
+        .node(node)
+        .into_iter()
+        .flat_map(|n| n.description.volumes.keys());
+    let mut only_here = names.filter(|name| state.nodes_that_mount(name).eq([node]));
+    let Some(name) = only_here.find(|name| volumes::tasks_with(state, name).next().is_some()) else {
+        return Ok(());
+    };
+    let why = format!(
+        "only node {} has the driver or options of volume {name}, so its tasks would get an empty folder: create it with them on another node, give them in the service, or use --force",
+        host_name(state, node)
+    );
+    Err(Refusal::new(RefusalKind::InUse, why))
 }
 
 /// Gives a volume other contents: the folder that `node` has under its name, or without a node an empty folder. No

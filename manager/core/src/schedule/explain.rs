@@ -112,6 +112,14 @@ pub(crate) fn home_of(state: &State, task: &Task) -> Option<(model::NodeId, Stri
     }
 }
 
+/// The reason why a node has the wrong thing under the name of one of the task's volumes. No move changes that.
+pub(crate) fn why_barred(state: &State, node: &Node, task: &Task) -> Option<String> {
+    let mut barred = VolumeNeeds::of(state, task).barred.into_iter();
+    barred
+        .find(|(nodes, _)| nodes.contains(&node.id))
+        .map(|(_, why)| why)
+}
+
 /// The reason why a node would not take a task if it were the home of the task's volumes; `None` if it would.
 pub(crate) fn refusal_apart_from_volumes(state: &State, node: &Node, task: &Task) -> Option<String> {
     let at_home = VolumeNeeds {

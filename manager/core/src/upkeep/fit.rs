@@ -295,6 +295,7 @@ impl Group<'_> {
         let trial = self.state.as_if(&gone, moved.into_values());
         // The tasks of a service ask for the same, so one of them stands for all.
         for probe in probes.values() {
+            explain::why_barred(self.state, node, probe).map_or(Ok(()), Err)?;
             if let Some(why) = explain::refusal_apart_from_volumes(&trial.as_if(&[probe.id], []), node, probe)
             {
                 return Err(format!(

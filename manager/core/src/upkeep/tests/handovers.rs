@@ -104,7 +104,11 @@ fn a_node_that_cannot_take_the_group_is_refused_with_the_reason() {
         hosts.add(spec);
     }
     type Row = (&'static str, fn(&mut Hosts));
-    let rows: [Row; 9] = [
+    let rows: [Row; 10] = [
+        ("volume nfs has a driver or options only on n1", |h| {
+            h.reports(1, "nfs", VolumeContent::Mount);
+            h.add(service("other", 1, &["wal", "nfs"]));
+        }),
         ("is down", |h| h.down(2, 9)),
         ("is drained", |h| h.drain(2)),
         ("is paused", |h| {
