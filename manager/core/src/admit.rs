@@ -62,9 +62,7 @@ pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks};
 pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
-pub use volume_history::{
-    BackupChoice, HistorySources, LATEST, SavedKind, SavedVolume, VolumeHistory, history_sources,
-};
+pub use volume_history::{BackupChoice, HistorySources, LATEST, SavedVolume, VolumeHistory, history_sources};
 pub use volume_home::{missing as missing_volume, rehome_volume, remove_volumes};
 pub use volume_owner::reassign_volume;
 pub use volume_restore::{RestoreRequest, VolumeHistories, restore_volume};

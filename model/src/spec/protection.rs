@@ -416,6 +416,11 @@ impl Protection {
         all
     }
 
+    /// The number of standbys that the volume should have.
+    pub fn copies(&self) -> u32 {
+        self.standby.map_or(0, |standby| standby.copies)
+    }
+
     /// Whether the managers promote a standby by themselves.
     pub fn fails_over(&self) -> bool {
         self.standby

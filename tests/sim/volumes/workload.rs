@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::volume_upkeep::{PullRequest, PullSource};
-use manager_core::admit::{
-    self, RestoreRequest, SavedKind, SavedVolume, VolumeHistories, VolumeHistory, WorkDecision,
-};
+use manager_core::admit::{self, RestoreRequest, SavedVolume, VolumeHistories, VolumeHistory, WorkDecision};
 use model::object::{Availability, Volume};
 use model::spec::{
     Mount, MountKind, OnDisconnect, PROTECTION_LABEL_PREFIX, SecretSpec, ServiceMode, ServiceSpec,
@@ -96,9 +94,8 @@ impl Cluster {
 
     /// The snapshots, diverged copies and backups of a volume, as far as their nodes answer.
     fn history(&self, name: &str) -> VolumeHistory {
-        let line = |id: &String, kind, at, node| SavedVolume {
+        let line = |id: &String, at, node| SavedVolume {
             id: id.clone(),
-            kind,
             at,
             node,
             restic_id: id.clone(),
@@ -114,18 +111,18 @@ impl Cluster {
                     .local
                     .snapshots
                     .iter()
-                    .map(|(id, moment)| line(id, SavedKind::Snapshot, moment.at, Some(*node))),
+                    .map(|(id, moment)| line(id, moment.at, Some(*node))),
             );
             saved.extend(
                 stored
                     .local
                     .diverged
                     .iter()
-                    .map(|id| line(id, SavedKind::Diverged, stored.since, Some(*node))),
+                    .map(|id| line(id, stored.since, Some(*node))),
             );
         }
         let backups = self.ledger.backups.iter().filter(|((own, _), _)| own == name);
-        saved.extend(backups.map(|((_, id), (at, _))| line(id, SavedKind::Backup, *at, None)));
+        saved.extend(backups.map(|((_, id), (at, _))| line(id, *at, None)));
         saved.sort_by_key(|line| line.at);
         VolumeHistory {
             saved,

@@ -9,9 +9,7 @@ use model::{NodeId, Timestamp};
 
 use super::check_write_tests::{cluster, pairs, stack};
 use super::volume_owner_tests::declared;
-use crate::admit::{
-    self, Admitted, BackupChoice, Refusal, RestoreRequest, SavedKind, SavedVolume, VolumeHistory,
-};
+use crate::admit::{self, Admitted, BackupChoice, Refusal, RestoreRequest, SavedVolume, VolumeHistory};
 use crate::orchestrate_tests::Sim;
 use crate::state::State;
 use crate::upkeep::VolumeReports;
@@ -57,7 +55,6 @@ fn decide(state: &State, command: &str, now: Timestamp) -> Result<Admitted, Refu
             };
             let line = SavedVolume {
                 id: "b1".into(),
-                kind: SavedKind::Backup,
                 at: now,
                 node: None,
                 restic_id: String::new(),

@@ -22,24 +22,11 @@ const NODES_MAX: usize = 32;
 /// Minimum length of the start of restic's ID, so that a typing error selects no backup.
 const RESTIC_ID_MIN: usize = 4;
 
-/// The kinds of lines in a history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SavedKind {
-    /// A snapshot on a node.
-    Snapshot,
-    /// A copy on a node, with writes that the home lacks.
-    Diverged,
-    /// A backup in a repository.
-    Backup,
-}
-
-/// Earlier contents of a volume.
+/// Earlier contents of a volume: a snapshot or a diverged copy on a node, or a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedVolume {
     /// The ID that users give.
     pub id: String,
-    /// Kind of the contents.
-    pub kind: SavedKind,
     /// The time of the contents.
     pub at: Timestamp,
     /// The node with the files; absent for a backup.

@@ -59,14 +59,12 @@ pub(super) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
             "service {service} starts on another node without the files of its volume {name}: {advice}"
         ))
     };
-    let mut seen = BTreeSet::new();
-    let all: BTreeSet<String> = state
-        .tasks_of_node(node)
-        .filter(|t| t.is_live())
-        .filter_map(warning)
-        .filter(|text| seen.insert(text.clone()))
-        .take(NAMED_MAX)
-        .collect();
+    let mut all = BTreeSet::new();
+    for task in state.tasks_of_node(node).filter(|t| t.is_live()) {
+        if all.len() < NAMED_MAX {
+            all.extend(warning(task));
+        }
+    }
     all.into_iter().collect()
 }
 

@@ -6,7 +6,7 @@ use model::object::{RestoreSource, Volume, WorkKind};
 use model::spec::{VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
 
-use super::volume_history::{BackupChoice, LATEST, SavedKind, SavedVolume, VolumeHistory, named_node};
+use super::volume_history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
 use super::volume_work::{BegunWork, WorkDecision, begun, group, not_now};
 use super::{Refusal, RefusalKind, level, volume_settings};
 use crate::state::State;
@@ -93,7 +93,7 @@ impl<'a> ContentsChoice<'a> {
     /// The newest backup that all of these volumes have. If there is none: the newest one of the named volume.
     fn latest(&self, names: &[String]) -> Result<&'a SavedVolume, Refusal> {
         let name = &self.request.name;
-        let backups = || self.lines(name).filter(|line| line.kind == SavedKind::Backup);
+        let backups = || self.lines(name).filter(|line| line.node.is_none());
         let rank = |line: &&SavedVolume| (names.iter().all(|name| self.twin(name, line).is_some()), line.at);
         let newest = backups()
             .max_by_key(rank)

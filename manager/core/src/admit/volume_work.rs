@@ -179,7 +179,7 @@ pub fn promote_volume(
     }
     (group.check_proven(&copy))
         .map_err(|why| not_now(format!("volume {name}: {why}: try again in a moment")))?;
-    let number = group.promote(&copy);
+    let number = group.promote(&copy, WorkKind::Promotion);
     Ok(begun(group, name, work(number, String::new(), Some(copy.node))))
 }
 
@@ -234,17 +234,11 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
         )));
     }
     let (number, id) = group.add_order(WorkKind::Backup, "", None).map_err(not_now)?;
-    let node = group.home();
-    let (mut admitted, work) = begun(
-        group,
-        name,
-        BegunWork {
-            number,
-            volumes,
-            id,
-            node,
-        },
-    );
+    let ordered = BegunWork {
+        volumes,
+        ..work(number, id, group.home())
+    };
+    let (mut admitted, work) = begun(group, name, ordered);
     admitted.warnings.extend(warning);
     Ok((admitted, work))
 }

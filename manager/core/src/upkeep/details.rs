@@ -1,9 +1,8 @@
 //! Tells operators about the copies of volumes, the work on them, and the ways out of a loss.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::object::{Handover, Task, Volume, VolumeOrder, VolumeRole, WorkKind, WorkOutcome};
+use model::object::{Task, Upkeep, Volume, VolumeOrder, VolumeRole, WorkKind};
 use model::spec::VolumeScope;
 use model::volume_duty::{FolderState, WorkProgress};
 use model::{Bytes, NodeId, Timestamp};
@@ -23,40 +22,18 @@ pub struct VolumeDetails {
     pub has_reports: bool,
     /// The epoch of the volume.
     pub epoch: u64,
+    /// The settings and the work, as the log has them.
+    pub stored: Upkeep,
     /// Space that the files take; zero: not measured yet.
     pub used: Bytes,
-    /// The settings in effect, such as `standby.interval`.
-    pub settings: BTreeMap<String, String>,
     /// The other volumes that move with this one.
     pub group: Vec<String>,
     /// The standbys, and then the leftovers.
     pub copies: Vec<VolumeCopy>,
-    /// The number of standbys in the settings.
-    pub copies_wanted: u32,
-    /// Whether the volume has fewer standbys than it should, or too old ones.
-    pub is_late: bool,
     /// How long the last snapshot paused the tasks.
     pub pause: Duration,
-    /// Whether the settings have a place for backups.
-    pub has_backups: bool,
-    /// The time of the contents in the last backup that succeeded.
-    pub last_backup: Option<Timestamp>,
-    /// When the next backup is due.
-    pub next_backup: Option<Timestamp>,
     /// Why the last backup failed; empty: it did not.
     pub backup_error: String,
-    /// When the newest backup was last read back without a fault.
-    pub last_read_back: Option<Timestamp>,
-    /// When the newest backup is read back next.
-    pub next_read_back: Option<Timestamp>,
-    /// Why the last attempt to read it back failed; empty: it did not.
-    pub read_back_error: String,
-    /// The move or restore in progress.
-    pub handover: Option<Handover>,
-    /// Work that nodes have not finished yet, oldest first.
-    pub orders: Vec<VolumeOrder>,
-    /// How the last work ended, oldest first.
-    pub outcomes: Vec<WorkOutcome>,
     /// How far the long work is.
     pub progress: Option<WorkProgress>,
     /// Sentences for people, each with its node and the way out.
@@ -191,7 +168,7 @@ impl Group<'_> {
                     .or(retried),
             );
         }
-        let wanted = upkeep.protection.standby.map_or(0, |spec| spec.copies as usize);
+        let wanted = upkeep.protection.copies() as usize;
         if upkeep.is_late && upkeep.standbys.len() < wanted {
             let mut others = self
                 .ranked_nodes()
@@ -287,33 +264,22 @@ impl Group<'_> {
         VolumeDetails {
             has_reports,
             epoch: volume.epoch,
+            stored: upkeep.clone(),
             used: self.used(volume),
-            settings: upkeep.protection.settings(),
             group: self
                 .names()
                 .into_iter()
                 .filter(|name| *name != volume.name)
                 .collect(),
             copies: standbys.chain(leftovers).collect(),
-            copies_wanted: upkeep.protection.standby.map_or(0, |spec| spec.copies),
-            is_late: upkeep.is_late,
             pause: volume
                 .home
                 .and_then(|home| self.report(home, volume))
                 .map(|r| r.pause)
                 .unwrap_or_default(),
-            has_backups: upkeep.protection.backup.is_some(),
-            last_backup: upkeep.last_backup,
-            next_backup: upkeep.next_backup,
-            last_read_back: upkeep.last_read_back,
-            next_read_back: upkeep.next_read_back,
-            read_back_error: upkeep.read_back_error.clone(),
             backup_error: last_backup
                 .map(|outcome| outcome.error.clone())
                 .unwrap_or_default(),
-            handover: upkeep.handover.clone(),
-            orders: upkeep.orders.clone(),
-            outcomes: upkeep.outcomes.clone(),
             progress: workers.find_map(|node| self.report(node, volume)?.progress.clone()),
             problems: self.problems(volume, has_reports),
             diverged: diverged.fold(0, u32::saturating_add),

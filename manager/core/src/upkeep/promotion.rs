@@ -241,12 +241,8 @@ impl Group<'_> {
         )
     }
 
-    /// Makes a result of [`Self::best_copy`] the home. Returns the number of the work.
-    pub(crate) fn promote(&mut self, copy: &BestCopy) -> u64 {
-        self.take_over(copy, WorkKind::Promotion)
-    }
-
-    fn take_over(&mut self, copy: &BestCopy, kind: WorkKind) -> u64 {
+    /// Makes a result of [`Self::best_copy`] the home, as a promotion or a failover. Returns the number of the work.
+    pub(crate) fn promote(&mut self, copy: &BestCopy, kind: WorkKind) -> u64 {
         self.abort("the home was lost");
         self.fail_orders_of_home("the home was lost");
         let (number, now, state, reports) = (self.take_number(), self.now, self.state, self.reports);
@@ -298,7 +294,7 @@ impl Group<'_> {
     /// Promotes a copy if the settings ask for it, and nothing speaks against it.
     pub(super) fn fail_over(&mut self) {
         match self.failover() {
-            Some(Ok(copy)) => drop(self.take_over(&copy, WorkKind::Failover)),
+            Some(Ok(copy)) => drop(self.promote(&copy, WorkKind::Failover)),
             Some(Err(_)) => self.wait_for_room(),
             None => {}
         }

@@ -24,24 +24,25 @@ fn number(value: u64) -> f64 {
 
 #[rustfmt::skip]
 fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 12] {
-    let standby = |value: u64| (details.copies_wanted > 0).then(|| number(value));
-    let backup = |value: Option<f64>| value.filter(|_| details.has_backups);
+    let stored = &details.stored;
+    let standby = |value: u64| (stored.protection.copies() > 0).then(|| number(value));
+    let backup = |value: Option<f64>| value.filter(|_| stored.protection.backup.is_some());
     let time = |at: Option<Timestamp>| backup(at.map(|at| number(at.0 / 1000)));
     let whole = details.copies.iter().filter(|copy| copy.is_standby && copy.lag.is_some()).count();
-    let has_copies = !details.settings.is_empty() || details.diverged > 0;
+    let has_copies = !stored.protection.settings().is_empty() || details.diverged > 0;
     [
         ("used_bytes", "Space that the files of the volume take", (details.used.0 > 0).then(|| number(details.used.0))),
         ("pause_seconds", "Time for which the last snapshot paused the tasks", (!details.pause.is_zero()).then_some(details.pause.as_secs_f64())),
         ("diverged_copies", "Copies with writes that the home lacks", has_copies.then(|| details.diverged.into())),
-        ("standbys_wanted", "Standbys that the volume should have", standby(details.copies_wanted.into())),
+        ("standbys_wanted", "Standbys that the volume should have", standby(stored.protection.copies().into())),
         ("standbys_whole", "Standbys that have a whole copy", standby(whole as u64)),
-        ("standbys_late", "Whether a standby is missing, or lacks more than max_loss", standby(details.is_late.into())),
-        ("last_backup_timestamp_seconds", "Time of the contents in the last backup, in seconds since 1970", time(details.last_backup)),
-        ("next_backup_timestamp_seconds", "Time when the next backup is due, in seconds since 1970", time(details.next_backup)),
-        ("backup_age_seconds", "Age of the contents in the last backup", backup(details.last_backup.map(|at| now.since(at).as_secs_f64()))),
+        ("standbys_late", "Whether a standby is missing, or lacks more than max_loss", standby(stored.is_late.into())),
+        ("last_backup_timestamp_seconds", "Time of the contents in the last backup, in seconds since 1970", time(stored.last_backup)),
+        ("next_backup_timestamp_seconds", "Time when the next backup is due, in seconds since 1970", time(stored.next_backup)),
+        ("backup_age_seconds", "Age of the contents in the last backup", backup(stored.last_backup.map(|at| now.since(at).as_secs_f64()))),
         ("backup_failed", "Whether the last backup has failed", backup(Some((!details.backup_error.is_empty()).into()))),
-        ("backup_proven_timestamp_seconds", "Time when the newest backup was last read back without a fault, in seconds since 1970", time(details.last_read_back)),
-        ("backup_verify_failed", "Whether the last attempt to read the newest backup back has failed", backup(Some((!details.read_back_error.is_empty()).into()))),
+        ("backup_proven_timestamp_seconds", "Time when the newest backup was last read back without a fault, in seconds since 1970", time(stored.last_read_back)),
+        ("backup_verify_failed", "Whether the last attempt to read the newest backup back has failed", backup(Some((!stored.read_back_error.is_empty()).into()))),
     ]
 }
 

@@ -69,31 +69,32 @@ fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::Volu
         proven_at_ms: millis(copy.proven_at),
         damaged_at_ms: millis(copy.damaged_at),
     };
-    let (orders, outcomes) = (details.orders.iter(), details.outcomes.iter());
+    let stored = details.stored;
+    let (orders, outcomes) = (stored.orders.iter(), stored.outcomes.iter());
     wire::VolumeDetails {
         now_ms: now.0,
         has_reports: details.has_reports,
         epoch: details.epoch,
         used_bytes: details.used.0,
-        settings: details.settings,
+        settings: stored.protection.settings(),
         group: details
             .group
             .into_iter()
             .filter(|name| sight.sees_volume(name))
             .collect(),
         copies: details.copies.into_iter().map(copy).collect(),
-        copies_wanted: details.copies_wanted,
-        is_late: details.is_late,
+        copies_wanted: stored.protection.copies(),
+        is_late: stored.is_late,
         pause_ns: u64::try_from(details.pause.as_nanos()).unwrap_or(u64::MAX),
-        has_backups: details.has_backups,
-        are_backups_off: details.has_backups && sight.state.is_drill(),
-        last_backup_ms: millis(details.last_backup),
-        next_backup_ms: millis(details.next_backup),
+        has_backups: stored.protection.backup.is_some(),
+        are_backups_off: stored.protection.backup.is_some() && sight.state.is_drill(),
+        last_backup_ms: millis(stored.last_backup),
+        next_backup_ms: millis(stored.next_backup),
         backup_error: details.backup_error,
-        last_read_back_ms: millis(details.last_read_back),
-        next_read_back_ms: millis(details.next_read_back),
-        read_back_error: details.read_back_error,
-        handover: details.handover.as_ref().map(|h| types::Handover {
+        last_read_back_ms: millis(stored.last_read_back),
+        next_read_back_ms: millis(stored.next_read_back),
+        read_back_error: stored.read_back_error,
+        handover: stored.handover.as_ref().map(|h| types::Handover {
             target: host(Some(h.target)),
             ..h.into()
         }),

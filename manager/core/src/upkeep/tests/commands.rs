@@ -5,8 +5,8 @@ use model::{Level, Timestamp};
 
 use super::*;
 use crate::admit::{
-    BackupChoice, BegunWork, Refusal, RestoreRequest, Revival, SavedKind, SavedVolume, VolumeHistories,
-    VolumeHistory, WorkDecision,
+    BackupChoice, BegunWork, Refusal, RestoreRequest, Revival, SavedVolume, VolumeHistories, VolumeHistory,
+    WorkDecision,
 };
 
 const BACKUP: &str = "backup.to=/backups,backup.secret=key";
@@ -30,7 +30,6 @@ fn histories(text: &str) -> VolumeHistories {
             "?" => history.problems.push("n1 cannot list the backups".into()),
             _ => history.saved.push(SavedVolume {
                 id: id.split('+').next().unwrap().into(),
-                kind: node.map_or(SavedKind::Backup, |_| SavedKind::Snapshot),
                 at: Timestamp(time),
                 node,
                 restic_id: node.map_or(format!("abcd{at}ef"), |_| String::new()),

@@ -9,7 +9,7 @@ const AUTO: &str = "standby.interval=10s,standby.max_loss=30s,standby.failover=a
 
 impl Hosts {
     fn promote(&mut self, node: Option<u128>) -> Result<u64, String> {
-        self.command(|group| Ok(group.promote(&group.best_copy(node.map(NodeId))?)))
+        self.command(|group| Ok(group.promote(&group.best_copy(node.map(NodeId))?, WorkKind::Promotion)))
     }
 
     fn remove_node(&mut self, node: u128, force: bool) -> Result<(), String> {

@@ -295,10 +295,13 @@ fn backups_fire_once_do_not_pile_up_and_are_tried_again_a_few_times() {
     hosts.steps(4);
     let details = hosts.described().1;
     assert_eq!(
-        (details.outcomes.len(), details.backup_error.as_str()),
+        (details.stored.outcomes.len(), details.backup_error.as_str()),
         (2 + RETRIES_MAX, "")
     );
-    assert!(details.last_backup.is_some() && hosts.state.volume("wal").unwrap().upkeep.last_backup.is_none());
+    assert!(
+        details.stored.last_backup.is_some()
+            && hosts.state.volume("wal").unwrap().upkeep.last_backup.is_none()
+    );
 }
 
 #[test]

@@ -55,7 +55,10 @@ fn the_newest_backup_is_read_back_on_its_schedule_and_a_failure_stays_until_a_su
     hosts.skip(3600);
     let details = hosts.described().1;
     assert_eq!(
-        (details.last_read_back, details.read_back_error.as_str()),
+        (
+            details.stored.last_read_back,
+            details.stored.read_back_error.as_str()
+        ),
         (None, "changed")
     );
     hosts.fault = |_, report| report.results.clear();
@@ -65,8 +68,11 @@ fn the_newest_backup_is_read_back_on_its_schedule_and_a_failure_stays_until_a_su
     hosts.fault = |_, _| {};
     hosts.steps(3);
     let details = hosts.described().1;
-    assert!(details.last_read_back.is_some() && details.read_back_error.is_empty());
-    assert_eq!(details.next_read_back, Some(model::Timestamp(4 * 3_600_000)));
+    assert!(details.stored.last_read_back.is_some() && details.stored.read_back_error.is_empty());
+    assert_eq!(
+        details.stored.next_read_back,
+        Some(model::Timestamp(4 * 3_600_000))
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
 use manager_core::State;
-use manager_core::admit::{HistorySources, SavedKind, SavedVolume, VolumeHistory};
+use manager_core::admit::{HistorySources, SavedVolume, VolumeHistory};
 use manager_core::volumes::host_name;
 use model::{NodeId, Timestamp};
 use proto::copies::copies_client::CopiesClient;
@@ -56,11 +56,6 @@ impl From<CollectedHistory> for VolumeHistory {
         }: CollectedHistory,
     ) -> Self {
         let read = |(node, line): (_, types::SavedContents)| SavedVolume {
-            kind: match line.kind() {
-                types::SavedKind::Snapshot => SavedKind::Snapshot,
-                types::SavedKind::Diverged => SavedKind::Diverged,
-                types::SavedKind::Backup => SavedKind::Backup,
-            },
             id: line.id,
             at: Timestamp(line.at_ms),
             node,
