@@ -182,6 +182,11 @@ impl Refusal {
         Self::new(RefusalKind::Forbidden, message)
     }
 
+    /// The refusal of a request that the present condition of an object forbids.
+    pub(crate) fn not_now(message: String) -> Self {
+        Self::new(RefusalKind::InUse, message)
+    }
+
     fn taken(kind: Kind, name: &str) -> Self {
         let kind = kind.as_str();
         let message = format!(

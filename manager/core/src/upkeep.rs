@@ -31,13 +31,15 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use model::object::{Activity, Availability, Node, Object, Task, Volume};
-use model::{Level, Timestamp, VolumeId};
+use model::object::{Activity, Availability, Object, Task, Volume};
+use model::{Level, NodeId, Timestamp, VolumeId};
 
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
 pub use duties::{duties, nodes_with_new_duties};
 pub(crate) use group::Group;
 pub use group::HomeLoss;
+pub(crate) use handover::refuse_during;
+pub(crate) use promotion::in_seconds;
 pub use promotion::{BestCopy, is_being_proven};
 pub(crate) use removal::record_of_removal;
 pub use removal::{PendingRemoval, pending_removals};
@@ -167,12 +169,12 @@ fn candidates(state: &State, reports: &VolumeReports) -> BTreeSet<VolumeId> {
     all
 }
 
-fn is_drained(node: &Node) -> bool {
-    node.spec.availability == Availability::Drain
+fn is_drained(state: &State, node: NodeId) -> bool {
+    (state.node(node)).is_some_and(|n| n.spec.availability == Availability::Drain)
 }
 
 fn must_leave_home(state: &State, volume: &Volume) -> bool {
-    (volume.home).is_some_and(|home| state.node(home).is_none_or(|node| is_drained(node)))
+    (volume.home).is_some_and(|home| state.node(home).is_none() || is_drained(state, home))
 }
 
 /// Whether [`plan`] must run after a log entry. `state` contains the entry.
@@ -182,7 +184,7 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
     let task_matters = |task: &Task| {
         on_disk(&task.spec).next().is_some()
             && (state.protects(task.service)
-                || (task.node.and_then(|id| state.node(id))).is_some_and(|node| is_drained(node))
+                || task.node.is_some_and(|node| is_drained(state, node))
                 || state.has_upkeep()
                     && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_upkeep(v))))
     };

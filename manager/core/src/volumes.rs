@@ -258,17 +258,14 @@ pub(crate) fn record_use(scratch: &mut Scratch, service: ServiceId) {
 
 /// Forgets the volumes with the scope `node` that no service uses any more. Their folders stay on the nodes.
 pub(crate) fn forget_unused(scratch: &mut Scratch) {
-    let of_nodes = |state: &State| -> Vec<Arc<Volume>> {
-        let all = state.volumes().filter(|v| v.scope == VolumeScope::Node);
-        all.cloned().collect()
-    };
     if scratch.level() < Level::HOMES || !scratch.volumes().any(|v| v.scope == VolumeScope::Node) {
         return;
     }
     let of_services = scratch.services().flat_map(|s| shared_by(s));
     let of_tasks = scratch.tasks().flat_map(|t| of_task(t));
     let used: BTreeSet<String> = of_services.chain(of_tasks).map(|(name, _)| name).collect();
-    for volume in of_nodes(scratch).iter().filter(|v| !used.contains(&v.name)) {
-        scratch.delete(Key::Volume(volume.id));
+    let unused = (scratch.volumes()).filter(|v| v.scope == VolumeScope::Node && !used.contains(&v.name));
+    for id in Vec::from_iter(unused.map(|v| v.id)) {
+        scratch.delete(Key::Volume(id));
     }
 }

@@ -103,6 +103,22 @@ impl Upkeep {
             .drain(..self.outcomes.len().saturating_sub(OUTCOMES_MAX));
     }
 
+    /// Ends the part of a node as a standby or a leftover.
+    pub fn forget_copy(&mut self, node: NodeId) {
+        self.standbys.retain(|standby| *standby != node);
+        self.leftovers.retain(|left| left.node != node);
+    }
+
+    /// Makes a node a leftover, whatever its part was before.
+    pub fn leave_copy(&mut self, node: NodeId, now: Timestamp) {
+        self.forget_copy(node);
+        self.leftovers.push(Leftover {
+            node,
+            until: now + LEFTOVER_TIME,
+            is_expired: false,
+        });
+    }
+
     /// The nodes besides the home that have a part in the upkeep. A node may come more than once.
     pub fn other_nodes(&self) -> impl Iterator<Item = NodeId> {
         (self.standbys.iter().copied())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Meta, Moment, Upkeep, VolumeOwner};
-use crate::spec::VolumeScope;
+use crate::spec::{BackupSpec, VolumeScope};
 use crate::{Bytes, NodeId, VolumeId};
 
 /// A named volume of services whose files are on the disk of a node.
@@ -41,6 +41,21 @@ impl Volume {
     /// a new volume can have the same name.
     pub fn is_removed(&self) -> bool {
         !self.upkeep.deleting.is_empty()
+    }
+
+    /// The settings for backups.
+    pub fn backup(&self) -> Option<&BackupSpec> {
+        self.upkeep.protection.backup.as_ref()
+    }
+
+    /// The next home, during a move or a restore.
+    pub fn target(&self) -> Option<NodeId> {
+        self.upkeep.handover.as_ref().map(|handover| handover.target)
+    }
+
+    /// The home, and then the other nodes that have a part in the upkeep. A node may come more than once.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.home.into_iter().chain(self.upkeep.other_nodes())
     }
 
     /// The name by which the volumes of one group find each other.

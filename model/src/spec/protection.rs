@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Labels, Mount, MountKind, Schedule, check_name};
+use super::{Labels, Mount, MountKind, check_name};
 use crate::units::{format_duration, parse_duration};
 use crate::{Timestamp, cron};
 
@@ -156,13 +156,9 @@ impl BackupSpec {
         }
     }
 
-    /// The times of backups; `None` if there are backups only on request.
-    pub fn times(&self) -> Option<Schedule> {
-        (!self.schedule.is_empty()).then(|| Schedule {
-            cron: self.schedule.clone(),
-            timezone: self.timezone.clone(),
-            ..Schedule::default()
-        })
+    /// The first time after `after` at which a backup begins; `None` if that happens only on request.
+    pub fn next_backup(&self, after: Timestamp) -> Option<Timestamp> {
+        (!self.schedule.is_empty()).then(|| cron::next_run(&self.schedule, &self.timezone, after).ok())?
     }
 
     /// The first time after `after` at which the newest backup is read back; `None` if that happens only on request.
@@ -180,21 +176,14 @@ impl BackupSpec {
             return Err("backup.secret is missing: name a secret with the line RESTIC_PASSWORD=…".into());
         }
         check_name("secret", &self.secret).map_err(|e| format!("backup.secret: {e}"))?;
-        if !self.verify.is_empty() {
-            cron::next_run(&self.verify, &self.timezone, Timestamp(0))
-                .map_err(|why| format!("backup.verify: {why}"))?;
-        }
-        match self.times() {
-            Some(times) => drop(
-                cron::next_run(&times.cron, &times.timezone, Timestamp(0))
-                    .map_err(|why| format!("backup.schedule: {why}"))?,
-            ),
-            None if self.timezone.is_empty() || !self.verify.is_empty() => {}
-            None => {
-                return Err(
-                    "backup.timezone needs backup.schedule: add it, or leave out the time zone".into(),
-                );
+        for (key, times) in [("verify", &self.verify), ("schedule", &self.schedule)] {
+            if !times.is_empty() {
+                cron::next_run(times, &self.timezone, Timestamp(0))
+                    .map_err(|why| format!("backup.{key}: {why}"))?;
             }
+        }
+        if !self.timezone.is_empty() && self.schedule.is_empty() && self.verify.is_empty() {
+            return Err("backup.timezone needs backup.schedule: add it, or leave out the time zone".into());
         }
         Ok(())
     }

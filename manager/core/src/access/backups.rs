@@ -21,9 +21,7 @@ use crate::volumes::{self, owner};
 /// [`Refusal`] with the exception that the policy of the volume's stack lacks.
 pub fn check_backup(state: &State, rights: &Rights, name: &str, backup: &BackupSpec) -> Result<(), Refusal> {
     let stack = owner::of(state, name).stack();
-    let known = state
-        .volume(name)
-        .and_then(|volume| volume.upkeep.protection.backup.as_ref());
+    let known = state.volume(name).and_then(|volume| volume.backup());
     if !is_confined(state, rights, stack)
         || known.is_some_and(|known| (&known.to, &known.secret) == (&backup.to, &backup.secret))
     {
@@ -59,10 +57,8 @@ pub(super) fn check_change(before: &State, rights: &Rights, volume: &Volume) -> 
         .filter(|new| old.as_ref() != Some(new))
         .and_then(|new| Some((new.volume, new.backup?)));
     let written = volume
-        .upkeep
-        .protection
-        .backup
-        .clone()
+        .backup()
+        .cloned()
         .map(|backup| (volume.name.clone(), backup));
     (written.into_iter().chain(read))
         .try_for_each(|(name, backup)| check_backup(before, rights, &name, &backup))
@@ -83,7 +79,7 @@ fn check_copies(before: &State, rights: &Rights, volume: &Volume) -> Result<(), 
         verdict.add(&format!("volume {name}"), violation);
         verdict.close(stack, instead)
     };
-    let (old, backup) = (before.volume(name), volume.upkeep.protection.backup.as_ref());
+    let (old, backup) = (before.volume(name), volume.backup());
     if old
         .zip(backup)
         .is_some_and(|(old, backup)| loses_backups(old, backup))

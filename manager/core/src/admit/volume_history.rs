@@ -69,12 +69,9 @@ impl VolumeHistory {
                 RefusalKind::NotFound,
                 format!("volume {name} has no {what}: {way_out}"),
             ),
-            Some(problem) => Refusal::new(
-                RefusalKind::InUse,
-                format!(
-                    "volume {name} has no {what} in the part of its history that can be read: {problem}. Repair that and try again, or {way_out}"
-                ),
-            ),
+            Some(problem) => Refusal::not_now(format!(
+                "volume {name} has no {what} in the part of its history that can be read: {problem}. Repair that and try again, or {way_out}"
+            )),
         }
     }
 }
@@ -94,9 +91,7 @@ impl BackupChoice {
     /// # Errors
     /// [`Refusal`] if the place is malformed, or only one of both is known.
     pub fn of(&self, state: &State, name: &str) -> Result<Option<BackupSpec>, Refusal> {
-        let own = state
-            .volume(name)
-            .and_then(|volume| volume.upkeep.protection.backup.as_ref());
+        let own = state.volume(name).and_then(|volume| volume.backup());
         if own.is_none() && *self == Self::default() {
             return Ok(None);
         }
@@ -198,12 +193,9 @@ pub fn history_sources(
     }
     let is_up = |node: &NodeId| state.node(*node).is_some_and(|n| !n.status.is_away());
     let home = volume.and_then(|volume| volume.home);
-    let others = volume.into_iter().flat_map(|volume| volume.upkeep.other_nodes());
     let mut seen = BTreeSet::new();
-    let all = home
-        .into_iter()
-        .chain(others)
-        .chain(reports.nodes_with(name).map(|(node, _)| node));
+    let known = volume.into_iter().flat_map(|volume| volume.nodes());
+    let all = known.chain(reports.nodes_with(name).map(|(node, _)| node));
     let all = Vec::from_iter(all.filter(|node| state.node(*node).is_some() && seen.insert(*node)));
     for node in all.iter().take(NODES_MAX) {
         if is_up(node) {
@@ -226,7 +218,7 @@ pub fn history_sources(
         return Ok(sources);
     };
     sources.expects_backups = volume.is_some_and(|volume| {
-        let own = volume.upkeep.protection.backup.as_ref();
+        let own = volume.backup();
         volume.upkeep.has_repository() && own.is_some_and(|own| own.to == backup.to)
     });
     let successor = || {

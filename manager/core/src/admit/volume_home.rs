@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{
-    Key, LEFTOVER_TIME, Leftover, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole, WorkOutcome,
-};
+use model::object::{Key, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole, WorkOutcome};
 use model::spec::{NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
 use model::{Bytes, Level, NodeId};
 
 use super::{Admitted, Refusal, RefusalKind, level};
 use crate::state::{Kind, Scratch, State, has_upkeep, volume_id};
-use crate::upkeep::{Group, VolumeReports, pending_removals, record_of_removal};
+use crate::upkeep::{Group, VolumeReports, pending_removals, record_of_removal, refuse_during};
 use crate::volumes::{self, host_name};
 
 /// Maximum number of volumes or services that one message names.
@@ -82,14 +80,11 @@ pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refu
     if names.is_empty() {
         return check_standby_removal(state, node).and_then(|()| check_options_removal(state, node));
     }
-    Err(Refusal::new(
-        RefusalKind::InUse,
-        format!(
-            "node {} has the only copy with all writes of these volumes: {}: move each one with `rswarm volume move NAME`, give it up with `rswarm volume reset NAME`, or use --force, after which their tasks wait",
-            host_name(state, node),
-            Vec::from_iter(names.into_iter().take(NAMED_MAX)).join(", ")
-        ),
-    ))
+    Err(Refusal::not_now(format!(
+        "node {} has the only copy with all writes of these volumes: {}: move each one with `rswarm volume move NAME`, give it up with `rswarm volume reset NAME`, or use --force, after which their tasks wait",
+        host_name(state, node),
+        Vec::from_iter(names.into_iter().take(NAMED_MAX)).join(", ")
+    )))
 }
 
 /// Refuses the removal of a node that may have the last copy of a volume whose home is lost.
@@ -98,7 +93,7 @@ fn check_standby_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
     let is_last = |v: &&Arc<Volume>| v.may_have_data && !v.home.iter().chain(&v.upkeep.standbys).any(is_up);
     state.volumes_kept_by(node).find(is_last).map_or(Ok(()), |volume| {
         let (host, name) = (host_name(state, node), &volume.name);
-        Err(Refusal::new(RefusalKind::InUse, format!(
+        Err(Refusal::not_now(format!(
             "node {host} may have the last copy of volume {name}, whose home is lost: start the node and run `rswarm volume promote {name}`, or use --force"
         )))
     })
@@ -118,7 +113,7 @@ fn check_options_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
         "only node {} has the driver or options of volume {name}, so its tasks would get an empty folder: create it with them on another node, give them in the service, or use --force",
         host_name(state, node)
     );
-    Err(Refusal::new(RefusalKind::InUse, why))
+    Err(Refusal::not_now(why))
 }
 
 /// Gives a volume other contents: the folder that `node` has under its name, or without a node an empty folder. No
@@ -139,7 +134,8 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
     if known.is_none() && !is_reported {
         return Err(missing(name));
     }
-    known.map_or(Ok(()), |volume| check_no_handover(volume))?;
+    let handover = known.and_then(|volume| volume.upkeep.handover.as_ref());
+    refuse_during(state, name, handover).map_err(Refusal::not_now)?;
     let home = match node.map(|node| state.find(Kind::Node, node)).transpose()? {
         Some(Key::Node(id)) => Some(id),
         Some(_) | None => None,
@@ -170,19 +166,16 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
                 "volume {name} is in use by task {}, which is stopping: try again when it has ended",
                 task.name()
             );
-            return Err(Refusal::new(RefusalKind::InUse, why));
+            return Err(Refusal::not_now(why));
         }
-        return Err(Refusal::new(
-            RefusalKind::InUse,
-            format!(
-                "volume {name} is in use by task {}: stop it first ({})",
-                task.name(),
-                match task.slot {
-                    SlotKey::Replica(_) => format!("rswarm service scale {}=0", task.service_name),
-                    SlotKey::Node(_) => format!("rswarm service rm {}", task.service_name),
-                }
-            ),
-        ));
+        return Err(Refusal::not_now(format!(
+            "volume {name} is in use by task {}: stop it first ({})",
+            task.name(),
+            match task.slot {
+                SlotKey::Replica(_) => format!("rswarm service scale {}=0", task.service_name),
+                SlotKey::Node(_) => format!("rswarm service rm {}", task.service_name),
+            }
+        )));
     }
     let id = volume_id(name);
     if home.is_none() || known.is_none_or(|v| v.home != home) || placed.is_empty() {
@@ -244,27 +237,12 @@ fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upke
         .home
         .filter(|node| has_upkeep(old) && state.node(*node).is_some())
     {
-        let until = state.time() + LEFTOVER_TIME;
-        upkeep.leftovers.push(Leftover {
-            node,
-            until,
-            is_expired: false,
-        });
+        upkeep.leave_copy(node, state.time());
     }
-    upkeep.standbys.retain(|node| Some(*node) != home);
-    upkeep.leftovers.retain(|left| Some(left.node) != home);
+    if let Some(home) = home {
+        upkeep.forget_copy(home);
+    }
     upkeep
-}
-
-fn check_no_handover(volume: &Volume) -> Result<(), Refusal> {
-    if volume.upkeep.handover.is_none() {
-        return Ok(());
-    }
-    let name = &volume.name;
-    let why = format!(
-        "volume {name} is being moved or restored: wait for the end, or use `rswarm volume move --cancel {name}`"
-    );
-    Err(Refusal::new(RefusalKind::InUse, why))
 }
 
 /// Removes volumes, and tells their nodes to delete the files. If one of them is in use, none is removed.
@@ -284,24 +262,18 @@ pub fn remove_volumes(state: &State, reports: &VolumeReports, names: &[String]) 
             .chain(volumes::tasks_with(state, name).map(|t| &t.service_name))
             .next()
         {
-            return Err(Refusal::new(
-                RefusalKind::InUse,
-                format!(
-                    "volume {name} is in use by service {user}: remove the service, and wait until its tasks have ended"
-                ),
-            ));
+            return Err(Refusal::not_now(format!(
+                "volume {name} is in use by service {user}: remove the service, and wait until its tasks have ended"
+            )));
         }
-        check_no_handover(volume)?;
+        refuse_during(state, name, volume.upkeep.handover.as_ref()).map_err(Refusal::not_now)?;
         let hosts = BTreeSet::from_iter(volume.upkeep.other_nodes().map(|node| host_name(state, node)));
         if state.level() >= Level::REMOVALS {
             if let Some(record) = record_of_removal(state, reports, volume) {
                 if scratch.removed_volumes().nth(REMOVED_MAX - 1).is_some() {
-                    return Err(Refusal::new(
-                        RefusalKind::InUse,
-                        format!(
-                            "volume {name} cannot be removed now, because {REMOVED_MAX} removed volumes wait for nodes: start these nodes, or remove them with `rswarm node rm`"
-                        ),
-                    ));
+                    return Err(Refusal::not_now(format!(
+                        "volume {name} cannot be removed now, because {REMOVED_MAX} removed volumes wait for nodes: start these nodes, or remove them with `rswarm node rm`"
+                    )));
                 }
                 scratch.put(Object::Volume(Arc::new(record)));
             }

@@ -7,7 +7,7 @@ use model::spec::{VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
 
 use super::volume_history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
-use super::volume_work::{BegunWork, WorkDecision, begun, group, not_now};
+use super::volume_work::{BegunWork, WorkDecision, begun, group};
 use super::{Refusal, RefusalKind, level, volume_settings};
 use crate::state::State;
 use crate::upkeep::{Group, VolumeReports};
@@ -179,7 +179,7 @@ impl<'a> ContentsChoice<'a> {
             let has_own = self
                 .state
                 .volume(name)
-                .is_some_and(|volume| volume.upkeep.protection.backup.is_some());
+                .is_some_and(|volume| volume.backup().is_some());
             // The place of the request may have backups of a volume without settings.
             let may_have = |own: &VolumeHistory| {
                 !own.problems.is_empty() || own.saved.iter().any(|line| line.node.is_none())
@@ -276,7 +276,7 @@ pub fn restore_volume(
     if is_new || group.loss_of_home().is_some() {
         group.recall_backup(&sources, line.at);
     }
-    let (number, node) = group.begin_restore(&sources, node).map_err(not_now)?;
+    let (number, node) = group.begin_restore(&sources, node).map_err(Refusal::not_now)?;
 
     let work = BegunWork {
         number,
@@ -305,10 +305,7 @@ fn node_beside_others(state: &State, group: &Group<'_>, original: &str, is_new: 
     if group.home().as_ref().is_some_and(is_up) {
         return None;
     }
-    let next_home = |v: &Volume| {
-        let target = v.upkeep.handover.as_ref().map(|handover| handover.target);
-        target.or(v.home.filter(|_| v.may_have_data)).filter(is_up)
-    };
+    let next_home = |v: &Volume| v.target().or(v.home.filter(|_| v.may_have_data)).filter(is_up);
     let users = Users::of_specs(state);
     let has_one_folder = |name: &str| state.volume(name).is_none_or(|v| v.scope == VolumeScope::Cluster);
     let (mates, services) = users.group(state, &group.volumes()[0].name, |_| Vec::new(), has_one_folder);

@@ -206,12 +206,7 @@ pub(super) fn check_secret_removal(state: &State, key: Key) -> Result<(), Refusa
     };
     let secret = &secret.spec.name;
     let needs = |v: &&Arc<Volume>| {
-        !v.upkeep.is_set_by_services
-            && v.upkeep
-                .protection
-                .backup
-                .as_ref()
-                .is_some_and(|backup| backup.secret == *secret)
+        !v.upkeep.is_set_by_services && v.backup().is_some_and(|backup| backup.secret == *secret)
     };
     let Some(Volume { name, .. }) = state.volumes().find(needs).map(Arc::as_ref) else {
         return Ok(());
@@ -219,7 +214,7 @@ pub(super) fn check_secret_removal(state: &State, key: Key) -> Result<(), Refusa
     let why = format!(
         "secret {secret} is in use by the backups of volume {name}: first name another one with `rswarm volume update {name} backup.secret=NAME`, or end them with `backup=`"
     );
-    Err(Refusal::new(RefusalKind::InUse, why))
+    Err(Refusal::not_now(why))
 }
 
 /// Refuses `failover: auto` while a task of the group would run on without the managers.

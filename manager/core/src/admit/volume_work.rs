@@ -1,17 +1,15 @@
 //! Decides about the commands that begin work on a volume: moves, promotions, snapshots and backups, and about its settings.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use model::object::{Key, WorkKind};
 use model::spec::{Protection, check_name};
-use model::units::format_duration;
 use model::{Level, NodeId, Timestamp};
 
 use super::volume_history::{LATEST, VolumeHistory, named_node};
 use super::{Admitted, Refusal, RefusalKind, level, volume_settings};
 use crate::state::{State, volume_id};
-use crate::upkeep::{Group, VolumeReports};
+use crate::upkeep::{Group, VolumeReports, in_seconds};
 use crate::volumes::host_name;
 
 /// Maximum number of keys in one `volume update`. A volume has 17 settings.
@@ -73,11 +71,6 @@ impl BegunWork {
     }
 }
 
-/// The refusal of a request that the present condition of a volume forbids.
-pub(super) fn not_now(why: String) -> Refusal {
-    Refusal::new(RefusalKind::InUse, why)
-}
-
 /// The group of the volume `name`, for a request that needs the level with copies. `what` names the request.
 pub(super) fn group<'a>(
     state: &'a State,
@@ -136,7 +129,7 @@ pub fn move_volume(
     let mut group = group(state, reports, name, "a move", now)?;
     let (number, target) = group
         .begin_move(named_node(state, name, node)?)
-        .map_err(not_now)?;
+        .map_err(Refusal::not_now)?;
     Ok(begun(group, name, work(number, String::new(), Some(target))))
 }
 
@@ -148,7 +141,7 @@ pub fn cancel_handover(state: &State, reports: &VolumeReports, name: &str, now: 
     let mut group = group(state, reports, name, "a move", now)?;
     let (number, home) = match group.turn_back() {
         Some((number, old)) => (number, Some(old)),
-        None => (group.cancel().map_err(not_now)?.number, group.home()),
+        None => (group.cancel().map_err(Refusal::not_now)?.number, group.home()),
     };
     Ok(begun(group, name, work(number, String::new(), home)))
 }
@@ -166,19 +159,19 @@ pub fn promote_volume(
     now: Timestamp,
 ) -> WorkDecision {
     let mut group = group(state, reports, name, "a promotion", now)?;
-    let copy = group.best_copy(named_node(state, name, node)?).map_err(not_now)?;
+    let copy = group
+        .best_copy(named_node(state, name, node)?)
+        .map_err(Refusal::not_now)?;
     if !accept_loss {
-        let loss = format_duration(Duration::from_secs(
-            copy.loss.as_secs() + u64::from(copy.loss.subsec_nanos() > 0),
-        ));
-        return Err(not_now(format!(
+        let loss = in_seconds(copy.loss);
+        return Err(Refusal::not_now(format!(
             "volume {name}: the copy on {} is from {}, and lacks up to {loss} of writes: wait for the home, or accept that with --accept-loss",
             host_name(state, copy.node),
             copy.at.rfc3339()
         )));
     }
     (group.check_proven(&copy))
-        .map_err(|why| not_now(format!("volume {name}: {why}: try again in a moment")))?;
+        .map_err(|why| Refusal::not_now(format!("volume {name}: {why}: try again in a moment")))?;
     let number = group.promote(&copy, WorkKind::Promotion);
     Ok(begun(group, name, work(number, String::new(), Some(copy.node))))
 }
@@ -204,9 +197,11 @@ pub fn snapshot_volume(
         let message = format!("volume {name}: the ID {id} is taken: choose another one, or leave it out");
         return Err(Refusal::new(RefusalKind::AlreadyExists, message));
     }
-    let (number, id) = group.add_order(WorkKind::Snapshot, id, None).map_err(not_now)?;
+    let (number, id) = group
+        .add_order(WorkKind::Snapshot, id, None)
+        .map_err(Refusal::not_now)?;
     if let Some(problem) = on_home.problems.first() {
-        return Err(not_now(format!(
+        return Err(Refusal::not_now(format!(
             "volume {name}: the ID {id} may be taken, because {problem}: try again, or leave the ID out"
         )));
     }
@@ -229,11 +224,13 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
         }
     }
     if !volumes.iter().any(|own| own == name) {
-        return Err(not_now(format!(
+        return Err(Refusal::not_now(format!(
             "volume {name} has no place for backups: give it `backup` in its stack file, or use `rswarm volume update {name} backup.to=PLACE backup.secret=NAME`"
         )));
     }
-    let (number, id) = group.add_order(WorkKind::Backup, "", None).map_err(not_now)?;
+    let (number, id) = group
+        .add_order(WorkKind::Backup, "", None)
+        .map_err(Refusal::not_now)?;
     let ordered = BegunWork {
         volumes,
         ..work(number, id, group.home())
@@ -272,7 +269,7 @@ fn password_warning(state: &State, secret: &str) -> Option<String> {
 /// [`Refusal`] if there is none.
 pub fn cancel_backups(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
     let mut group = group(state, reports, name, "a backup", now)?;
-    let (home, order) = (group.home(), group.cancel_backups().map_err(not_now)?);
+    let (home, order) = (group.home(), group.cancel_backups().map_err(Refusal::not_now)?);
     Ok(begun(group, name, work(order.number, order.id, home)))
 }
 
@@ -291,18 +288,18 @@ pub fn verify_volume(
     let what = format!("volume {name}: a verification");
     level::require(state, Level::VERIFY, &what, "not do it")?;
     if backup.is_empty() {
-        let number = group.order_verification(name).map_err(not_now)?;
+        let number = group.order_verification(name).map_err(Refusal::not_now)?;
         return Ok(begun(group, name, work(number, String::new(), None)));
     }
     check_name("backup", backup).map_err(|error| Refusal::invalid(format!("volume {name}: {error}")))?;
-    let place = (state.volume(name)).and_then(|volume| volume.upkeep.protection.backup.as_ref());
+    let place = (state.volume(name)).and_then(|volume| volume.backup());
     let place = place.ok_or_else(|| {
-        not_now(format!(
+        Refusal::not_now(format!(
             "volume {name} has no place for backups: leave out --backup to verify its standbys"
         ))
     })?;
     volume_settings::check_secret(state, name, place)?;
-    let number = group.order_read_back(name, backup).map_err(not_now)?;
+    let number = group.order_read_back(name, backup).map_err(Refusal::not_now)?;
     let ordered = BegunWork {
         volumes: vec![name.to_owned()],
         ..work(number, backup.to_owned(), group.home())
@@ -323,7 +320,7 @@ pub fn cancel_verifications(
     let mut group = group(state, reports, name, "a verification", now)?;
     let kinds = [WorkKind::Verification, WorkKind::ReadBack];
     let order = group.fail_orders(&kinds, "an operator has cancelled it").ok_or_else(|| {
-        not_now(format!(
+        Refusal::not_now(format!(
             "volume {name} has no verification in progress: `rswarm volume inspect --cluster {name}` lists the finished ones"
         ))
     })?;
@@ -366,14 +363,14 @@ pub fn remove_snapshot(
     let mut readers = sources
         .filter(|(_, source)| source.id == id && source.backup.is_none() && names.contains(&source.volume));
     if let Some((volume, _)) = readers.next() {
-        return Err(not_now(format!(
+        return Err(Refusal::not_now(format!(
             "volume {name}: the restore of {} reads {id}: wait for its end",
             volume.name
         )));
     }
     let (number, id) = group
         .add_order(WorkKind::Removal, id, line.node)
-        .map_err(not_now)?;
+        .map_err(Refusal::not_now)?;
     Ok(begun(group, name, work(number, id, line.node)))
 }
 
@@ -428,7 +425,9 @@ pub fn update_volume(
         let what = format!("volume {name}: standby.verify or backup.verify");
         level::require(state, Level::VERIFY, &what, "lose the setting")?;
     }
-    group.set_protection(name, protection.clone()).map_err(not_now)?;
+    group
+        .set_protection(name, protection.clone())
+        .map_err(Refusal::not_now)?;
     if let Some(backup) = protection
         .backup
         .as_ref()

@@ -201,8 +201,7 @@ pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -
         }
         if volume.scope == VolumeScope::Cluster {
             volume.home = Some(node);
-            volume.upkeep.standbys.retain(|standby| *standby != node);
-            volume.upkeep.leftovers.retain(|left| left.node != node);
+            volume.upkeep.forget_copy(node);
             claims.push(volume.claim());
         }
         // A volume that an operator resets meanwhile must not be claimed with its old epoch.

@@ -66,7 +66,6 @@ impl UpkeepIndex {
     }
 
     pub(super) fn replace(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
-        let nodes = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
         if let Some(old) = old.filter(|volume| volume.is_removed()) {
             self.removed.remove(&old.id);
         }
@@ -76,15 +75,14 @@ impl UpkeepIndex {
         if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
             self.by_group.remove(&(volume_id(old.group()), old.id));
             self.closed.remove(&old.id);
-            for node in nodes(old) {
+            for node in old.nodes() {
                 self.by_node.remove(&(node, old.id));
             }
         }
         if let Some(new) = new.filter(|volume| has_upkeep(volume)) {
             self.by_group.insert((volume_id(new.group()), new.id));
             self.closed.extend(is_closed(new).then_some(new.id));
-            self.by_node
-                .extend(nodes(new).into_iter().map(|node| (node, new.id)));
+            self.by_node.extend(new.nodes().map(|node| (node, new.id)));
         }
     }
 }

@@ -244,10 +244,7 @@ impl Group<'_> {
             .rfind(|outcome| outcome.kind == WorkKind::Backup);
         let last_backup = last_backup.filter(|_| upkeep.protection.backup.is_some());
         let is_verification = |order: &VolumeOrder| order.kind == WorkKind::Verification;
-        let workers = upkeep
-            .handover
-            .iter()
-            .map(|h| h.target)
+        let workers = (volume.target().into_iter())
             .chain(volume.home)
             .chain(upkeep.orders.iter().filter_map(|order| order.node))
             // The transfer to a standby is not the progress of other work.
@@ -272,11 +269,7 @@ impl Group<'_> {
                 .filter(|name| *name != volume.name)
                 .collect(),
             copies: standbys.chain(leftovers).collect(),
-            pause: volume
-                .home
-                .and_then(|home| self.report(home, volume))
-                .map(|r| r.pause)
-                .unwrap_or_default(),
+            pause: self.home_report(volume).map(|r| r.pause).unwrap_or_default(),
             backup_error: last_backup
                 .map(|outcome| outcome.error.clone())
                 .unwrap_or_default(),

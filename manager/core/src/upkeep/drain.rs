@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{HandoverPhase, Volume, VolumeRole, WorkKind, WorkOutcome};
+use model::object::{HandoverPhase, Volume, WorkKind, WorkOutcome};
 
 use super::group::Group;
 use super::way_back::START_MAX;
@@ -19,12 +19,9 @@ const DOUBLINGS_MAX: usize = 6;
 impl Group<'_> {
     /// Whether the home is drained, and has data that a service needs.
     pub(super) fn must_leave(&self) -> bool {
-        let is_drained = self
-            .home()
-            .and_then(|home| self.state.node(home))
-            .is_some_and(|n| super::is_drained(n));
-        is_drained
-            && self.volumes.iter().any(|v| v.may_have_data)
+        self.home()
+            .is_some_and(|home| super::is_drained(self.state, home))
+            && self.may_have_data()
             && (!self.users.is_empty() || self.unfinished_task().is_some())
     }
 
@@ -40,10 +37,7 @@ impl Group<'_> {
         let Some(home) = self.home().filter(|_| must_leave) else {
             return self.forget_stranding();
         };
-        if !self.is_ready(home)
-            || self.outsider.is_some()
-            || self.volumes.iter().any(|v| v.role == VolumeRole::Take)
-        {
+        if !self.is_ready(home) || self.outsider.is_some() || self.is_arriving() {
             return;
         }
         let leaves =

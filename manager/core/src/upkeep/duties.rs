@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::object::{Key, Kind, NodeState, Object, Secret, Service, SlotKey, Task, Volume};
+use model::object::{Key, NodeState, Object, Secret, Service, SlotKey, Task, Volume};
 use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
 
+use crate::routes::secret_named;
 use crate::state::{State, has_upkeep};
 use crate::txn::Changes;
 use crate::volumes::on_disk;
@@ -39,10 +40,7 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
     let lives = LazyCell::new(|| state.lives());
     let duty = |volume: &Arc<Volume>| {
         let upkeep = &volume.upkeep;
-        let is_target = upkeep
-            .handover
-            .as_ref()
-            .is_some_and(|handover| handover.target == node);
+        let is_target = volume.target() == Some(node);
         let home = volume.home.and_then(|home| state.node(home));
         // A missing image ends a handover, so that the tasks run on. Without a home none runs, and the data must come back anyway.
         let is_rescue = is_target && home.is_none_or(|home| home.status.state == NodeState::Down);
@@ -93,21 +91,14 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
 fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a Arc<Secret>> {
     let upkeep = &volume.upkeep;
     let writes = volume.home == Some(node) && upkeep.orders.iter().any(|order| order.kind.uses_repository());
-    let restore = upkeep
-        .handover
-        .as_ref()
-        .filter(|handover| handover.target == node);
+    let restore = upkeep.handover.as_ref().filter(|h| h.target == node);
     let read = restore.and_then(|handover| handover.restore.as_ref()?.backup.as_ref());
-    let place = read.or(upkeep.protection.backup.as_ref().filter(|_| writes))?;
-    let Key::Secret(id) = state.named(Kind::Secret, &place.secret)? else {
-        return None;
-    };
-    state.secret(id)
+    let place = read.or(volume.backup().filter(|_| writes))?;
+    secret_named(state, &place.secret)
 }
 
 /// The nodes whose duties a log entry may have changed. `state` contains the entry.
 pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeId> {
-    let nodes_of = |volume: &Volume| Vec::from_iter(volume.upkeep.other_nodes().chain(volume.home));
     let reach = |object: &Option<Object>| match object {
         Some(Object::Node(node)) => Some((
             node.description.address.clone(),
@@ -128,7 +119,7 @@ pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeI
             if let Object::Volume(volume) = object
                 && (has_upkeep(volume) || volume.is_removed())
             {
-                nodes.extend(nodes_of(volume));
+                nodes.extend(volume.nodes());
                 nodes.extend(volume.upkeep.deleting.iter().copied());
             }
         }
@@ -138,7 +129,7 @@ pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeI
                 || image(&change.before) != image(&change.after));
     }
     if concerns_all {
-        nodes.extend(state.volumes_with_upkeep().flat_map(|volume| nodes_of(volume)));
+        nodes.extend(state.volumes_with_upkeep().flat_map(|volume| volume.nodes()));
     }
     nodes
 }

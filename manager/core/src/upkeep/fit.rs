@@ -139,7 +139,9 @@ impl Group<'_> {
             Some(n) if n.status.is_away() => {
                 Err("the node is disconnected: start its daemon, or choose another one".into())
             }
-            Some(n) if super::is_drained(n) => Err("the node is drained: make it active first".into()),
+            Some(_) if super::is_drained(self.state, id) => {
+                Err("the node is drained: make it active first".into())
+            }
             Some(node) => Ok(node),
         }
     }
@@ -201,12 +203,7 @@ impl Group<'_> {
     /// The volumes of other groups that are on their way to a node.
     fn arriving(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
         self.state.volumes_kept_by(node).filter(move |v| {
-            let arrives = v
-                .upkeep
-                .handover
-                .as_ref()
-                .is_some_and(|handover| handover.target == node);
-            arrives && v.home != Some(node) && self.volumes.iter().all(|own| own.id != v.id)
+            v.target() == Some(node) && v.home != Some(node) && self.volumes.iter().all(|own| own.id != v.id)
         })
     }
 

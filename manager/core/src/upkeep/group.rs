@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{
-    Key, LEFTOVER_TIME, Leftover, NodeState, Object, Origin, Task, Volume, VolumeRole, WorkKind, WorkOutcome,
+    Key, Leftover, NodeState, Object, Origin, Task, Volume, VolumeRole, WorkKind, WorkOutcome,
 };
 use model::spec::VolumeScope;
 use model::task_state::DesiredState;
@@ -235,8 +235,30 @@ impl<'a> Group<'a> {
             .filter(|report| report.version == volume.meta.version)
     }
 
+    /// Whether a node has acted on the present version of all volumes.
+    pub(super) fn has_reported(&self, node: NodeId) -> bool {
+        (self.volumes.iter()).all(|v| self.current_report(node, v).is_some())
+    }
+
+    pub(super) fn home_report(&self, volume: &Volume) -> Option<&'a VolumeReport> {
+        self.report(volume.home?, volume)
+    }
+
+    /// Whether the home must still make a folder from a copy or a restore.
+    pub(super) fn is_arriving(&self) -> bool {
+        self.volumes.iter().any(|v| v.role == VolumeRole::Take)
+    }
+
+    pub(super) fn may_have_data(&self) -> bool {
+        self.volumes.iter().any(|v| v.may_have_data)
+    }
+
+    pub(super) fn are_home_folders(&self, folder: HomeFolder) -> bool {
+        self.volumes.iter().all(|v| self.home_folder(v) == folder)
+    }
+
     pub(super) fn home_folder(&self, volume: &Volume) -> HomeFolder {
-        let Some(report) = volume.home.and_then(|home| self.report(home, volume)) else {
+        let Some(report) = self.home_report(volume) else {
             return HomeFolder::Unknown;
         };
         let is_missing = report.folder == FolderState::Missing;
@@ -260,11 +282,7 @@ impl<'a> Group<'a> {
 
     /// Whether the home is up, and has reported all folders.
     pub(super) fn is_home_sound(&self) -> bool {
-        self.home().is_some_and(|home| self.is_ready(home))
-            && self
-                .volumes
-                .iter()
-                .all(|v| self.home_folder(v) == HomeFolder::Present)
+        self.home().is_some_and(|home| self.is_ready(home)) && self.are_home_folders(HomeFolder::Present)
     }
 
     /// The first volume whose folder is gone, as the home says about its present version.
@@ -396,7 +414,7 @@ impl<'a> Group<'a> {
             v.upkeep.leftovers.clone_from(&leftovers);
             v.upkeep.group.clone_from(&name);
             if v.scope == VolumeScope::Node {
-                standbys.iter().for_each(|node| leave_copy(v, *node, now));
+                standbys.iter().for_each(|node| v.upkeep.leave_copy(*node, now));
             }
         });
     }
@@ -419,17 +437,6 @@ impl<'a> Group<'a> {
     }
 }
 
-/// Makes a node a leftover of a volume, whatever its part was before.
-pub(super) fn leave_copy(volume: &mut Volume, node: NodeId, now: Timestamp) {
-    volume.upkeep.standbys.retain(|standby| *standby != node);
-    volume.upkeep.leftovers.retain(|left| left.node != node);
-    volume.upkeep.leftovers.push(Leftover {
-        node,
-        until: now + LEFTOVER_TIME,
-        is_expired: false,
-    });
-}
-
 impl Decision {
     pub(super) fn store(self, scratch: &mut Scratch) {
         let mut has_reopened = false;
@@ -439,8 +446,9 @@ impl Decision {
                 volume.upkeep.last_backup.is_some() && scratch.level() >= Level::VOLUME_OWNERS;
             scratch.require_unchanged(Key::Volume(volume.id));
             for known in old.as_deref().into_iter().chain([&volume]) {
-                let nodes = known.home.into_iter().chain(known.upkeep.other_nodes());
-                nodes.for_each(|node| scratch.require_unchanged(Key::Node(node)));
+                known
+                    .nodes()
+                    .for_each(|node| scratch.require_unchanged(Key::Node(node)));
             }
             let has_new_tasks =
                 |old: &Volume| old.epoch != volume.epoch || is_closed(old) && !is_closed(&volume);

@@ -11,9 +11,9 @@ use model::units::format_duration;
 use model::volume_duty::{FolderState, VolumeReport};
 use model::{Bytes, NodeId, Timestamp};
 
-use super::group::{Group, HomeFolder, leave_copy};
+use super::group::{Group, HomeFolder};
 use crate::state::State;
-use crate::volumes::{is_unfilled, next_epoch, uses};
+use crate::volumes::{host_name, is_unfilled, next_epoch, uses};
 
 /// Time in which the tasks must have ended, in addition to their grace periods.
 pub(super) const STOPPING_MAX: Duration = Duration::from_secs(120);
@@ -35,7 +35,7 @@ pub(super) fn change_home(
     now: Timestamp,
 ) {
     if let Some(old) = volume.home.filter(|old| *old != node) {
-        leave_copy(volume, old, now);
+        volume.upkeep.leave_copy(old, now);
     }
     // After `swarm restore`, a node may have an epoch that the managers have never known.
     let found = seen
@@ -44,8 +44,7 @@ pub(super) fn change_home(
     volume.epoch = next_epoch(state, volume).max(found.map_or(0, |epoch| epoch.saturating_add(1)));
     (volume.home, volume.role, volume.may_have_data) = (Some(node), VolumeRole::Take, true);
     let upkeep = &mut volume.upkeep;
-    upkeep.standbys.retain(|standby| *standby != node);
-    upkeep.leftovers.retain(|left| left.node != node);
+    upkeep.forget_copy(node);
     upkeep
         .ancestry
         .retain(|end| moment.is_some_and(|last| end.epoch < last.epoch));
@@ -54,6 +53,20 @@ pub(super) fn change_home(
         .ancestry
         .drain(..upkeep.ancestry.len().saturating_sub(ANCESTRY_MAX));
     (upkeep.origin, upkeep.handover) = (Some(origin), None);
+}
+
+/// Refuses other work on the volume `name` if there is a handover.
+pub(crate) fn refuse_during(state: &State, name: &str, handover: Option<&Handover>) -> Result<(), String> {
+    let Some(handover) = handover else { return Ok(()) };
+    let work = if handover.kind == WorkKind::Restore {
+        "is being restored on"
+    } else {
+        "moves to"
+    };
+    Err(format!(
+        "volume {name} {work} {}: wait until that ends, or run `rswarm volume move --cancel {name}`",
+        host_name(state, handover.target)
+    ))
 }
 
 impl Group<'_> {
@@ -68,20 +81,9 @@ impl Group<'_> {
 
     /// Refuses other work during a handover.
     pub(super) fn check_no_handover(&self) -> Result<(), String> {
-        let name = self.name();
         let beside = self.outsider.as_ref().and_then(|other| self.state.volume(other));
         let handover = self.handover().or_else(|| beside?.upkeep.handover.as_ref());
-        handover.map_or(Ok(()), |handover| {
-            let work = if handover.kind == WorkKind::Restore {
-                "is being restored on"
-            } else {
-                "moves to"
-            };
-            Err(format!(
-                "volume {name} {work} {}: wait until that ends, or run `rswarm volume move --cancel {name}`",
-                self.host(handover.target)
-            ))
-        })
+        refuse_during(self.state, self.name(), handover)
     }
 
     /// Whether the home says that no task has made a folder yet, so that a move has nothing to copy.
@@ -94,7 +96,7 @@ impl Group<'_> {
             copies.any(|copy| copy.moment.epoch == v.epoch && copy.moment.at >= v.meta.created_at)
         };
         let is_unmade = |v: &Volume| {
-            let report = v.home.and_then(|home| self.report(home, v));
+            let report = self.home_report(v);
             let is_missing = report.is_some_and(|r| r.folder == FolderState::Missing);
             self.home_folder(v) == HomeFolder::Unmade
                 && (v.role == VolumeRole::Reset || v.role == VolumeRole::Create && is_missing)
@@ -149,7 +151,7 @@ impl Group<'_> {
                 self.host(home)
             ));
         }
-        if self.volumes.iter().any(|v| v.role == VolumeRole::Take) {
+        if self.is_arriving() {
             return Err(format!(
                 "volume {name} is still arriving on its home: try again in a moment"
             ));
@@ -200,7 +202,7 @@ impl Group<'_> {
             let restore = sources.and_then(|all| all.get(&v.name).cloned());
             v.upkeep.way_back = None;
             if v.upkeep.leftovers.iter().any(|left| left.node == target) {
-                leave_copy(v, target, now);
+                v.upkeep.leave_copy(target, now);
             }
             v.upkeep.handover = (sources.is_none() || restore.is_some()).then_some(Handover {
                 number,
@@ -271,7 +273,7 @@ impl Group<'_> {
                 v.upkeep.record(outcome.clone());
             }
             if v.home != Some(target) && !v.upkeep.standbys.contains(&target) {
-                leave_copy(v, target, now);
+                v.upkeep.leave_copy(target, now);
             }
         });
     }
@@ -296,8 +298,8 @@ impl Group<'_> {
                 .map_err(|why| format!("{}: {why}", self.host(target)))?;
         }
         let is_restore = handover.kind == WorkKind::Restore;
-        let is_current = |v: &Volume| v.home.is_none_or(|home| self.current_report(home, v).is_some());
-        if !is_restore && (self.loss_of_home().is_some() || self.volumes.iter().all(is_current)) {
+        let is_current = self.home().is_none_or(|home| self.has_reported(home));
+        if !is_restore && (self.loss_of_home().is_some() || is_current) {
             self.check_source()?;
         }
         for volume in self.handed_over().filter(|_| is_restore || !self.has_nothing()) {
@@ -421,7 +423,7 @@ impl Group<'_> {
         handover: &Handover,
         volume: &Volume,
     ) -> Result<Option<(Origin, Option<Moment>)>, String> {
-        let at_home = volume.home.and_then(|home| self.report(home, volume));
+        let at_home = self.home_report(volume);
         let at_home = at_home.filter(|report| report.sealed_for == handover.number);
         let sealed = at_home.and_then(|report| report.sealed.as_ref());
         let at_target = self.report(handover.target, volume);
@@ -449,8 +451,8 @@ impl Group<'_> {
     /// Changes the home if both nodes have done their parts for all volumes.
     fn finish(&mut self, handover: &Handover) -> Result<(), String> {
         let (outcome, target, now) = (self.outcome_of(handover), handover.target, self.now);
-        let is_current = |v: &Volume| v.home.is_some_and(|home| self.current_report(home, v).is_some());
-        if handover.kind != WorkKind::Restore && self.has_nothing() && self.volumes.iter().all(is_current) {
+        let is_current = self.home().is_some_and(|home| self.has_reported(home));
+        if handover.kind != WorkKind::Restore && self.has_nothing() && is_current {
             self.edit(|v| {
                 (v.home, v.epoch, v.upkeep.handover) = (Some(target), v.epoch + 1, None);
                 v.upkeep.record(outcome.clone());

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::cron;
 use model::object::{
     Cluster, HandoverPhase, LATEST, ORDERS_MAX, RestoreSource, Volume, VolumeOrder, WorkKind, WorkOutcome,
 };
-use model::spec::BackupSpec;
 use model::volume_duty::WorkResult;
 use model::{Bytes, Level, NodeId, Timestamp};
 
@@ -23,19 +21,12 @@ pub(super) const RETRIES_MAX: usize = 4;
 pub(super) const SET_BACK_MIN: Duration = Duration::from_secs(300);
 
 fn is_part_of(order: &VolumeOrder, volume: &Volume) -> bool {
-    volume.upkeep.orders.contains(order)
-        && (order.kind != WorkKind::Backup || volume.upkeep.protection.backup.is_some())
+    volume.upkeep.orders.contains(order) && (order.kind != WorkKind::Backup || volume.backup().is_some())
 }
 
 /// The first time after `after` at which the schedule of a volume starts a backup.
 fn next_backup(volume: &Volume, after: Timestamp) -> Option<Timestamp> {
-    let times = volume
-        .upkeep
-        .protection
-        .backup
-        .as_ref()
-        .and_then(BackupSpec::times)?;
-    cron::next_run(&times.cron, &times.timezone, after).ok()
+    volume.backup()?.next_backup(after)
 }
 
 /// Records the outcome of an order in a volume that has it. `saved` is the time of the contents.
@@ -103,7 +94,7 @@ impl Group<'_> {
     /// Why a node cannot do an order now; `None` as the node means the home.
     fn obstacle(&self, kind: WorkKind, node: Option<NodeId>) -> Option<String> {
         let name = self.name();
-        if kind == WorkKind::Backup && self.volumes.iter().all(|v| v.upkeep.protection.backup.is_none()) {
+        if kind == WorkKind::Backup && self.volumes.iter().all(|v| v.backup().is_none()) {
             return Some(format!(
                 "volume {name} has no place for backups: set backup.to and backup.secret in its stack file, or with `rswarm volume update`"
             ));

@@ -12,7 +12,7 @@ use model::units::format_duration;
 use model::volume_duty::FolderState;
 use model::{NodeId, Timestamp};
 
-use super::group::{Group, HomeLoss, leave_copy};
+use super::group::{Group, HomeLoss};
 use super::handover::change_home;
 use super::reports::VolumeReports;
 use crate::state::{State, has_upkeep};
@@ -32,7 +32,7 @@ pub struct BestCopy {
 }
 
 /// A time for people, rounded up to seconds.
-pub(super) fn in_seconds(time: Duration) -> String {
+pub(crate) fn in_seconds(time: Duration) -> String {
     format_duration(Duration::from_secs(
         time.as_secs() + u64::from(time.subsec_nanos() > 0),
     ))
@@ -118,10 +118,7 @@ impl Group<'_> {
     fn usable_copies(&self) -> Vec<BestCopy> {
         let upkeep = &self.first().upkeep;
         let may_be_changed = |node| {
-            let is_stale = self
-                .volumes
-                .iter()
-                .any(|v| self.current_report(node, v).is_none());
+            let is_stale = !self.has_reported(node);
             let is_target = self.handover().is_some_and(|handover| handover.target == node);
             is_target && !upkeep.standbys.contains(&node)
                 || (upkeep.leftovers.iter()).any(|left| left.node == node && (left.is_expired || is_stale))
@@ -226,7 +223,7 @@ impl Group<'_> {
         if let Some(doubt) = self.doubt_about_life() {
             return doubt;
         }
-        let Some(saved) = self.volumes.iter().find(|v| v.upkeep.protection.backup.is_some()) else {
+        let Some(saved) = self.volumes.iter().find(|v| v.backup().is_some()) else {
             return format!("bring its home back, or start empty with `rswarm volume reset {name}`");
         };
         let backup = saved.upkeep.last_backup.map_or("the newest backup".into(), |at| {
@@ -358,15 +355,10 @@ impl Group<'_> {
 
     fn copy_within(&self, max_loss: Duration) -> Result<BestCopy, String> {
         let upkeep = &self.first().upkeep;
-        let has_reported = |node: NodeId| {
-            self.volumes
-                .iter()
-                .all(|v| self.current_report(node, v).is_some())
-        };
         if let Some(silent) = upkeep
             .standbys
             .iter()
-            .find(|node| !self.is_away(**node) && !has_reported(**node))
+            .find(|node| !self.is_away(**node) && !self.has_reported(**node))
         {
             return Err(format!(
                 "the standby on {} has not reported yet",
@@ -377,7 +369,7 @@ impl Group<'_> {
         for copy in self
             .usable_copies()
             .into_iter()
-            .filter(|copy| has_reported(copy.node))
+            .filter(|copy| self.has_reported(copy.node))
         {
             let host = self.host(copy.node);
             let why = if copy.lag > max_loss {
@@ -402,8 +394,7 @@ impl Group<'_> {
             return;
         }
         let missed = |volume: &Volume| {
-            let nodes = volume.upkeep.other_nodes().chain(volume.home);
-            let epochs = nodes.filter_map(|node| {
+            let epochs = volume.nodes().filter_map(|node| {
                 let report = self.current_report(node, volume)?;
                 let copied = report
                     .copy
@@ -441,8 +432,7 @@ impl Group<'_> {
             .cluster()
             .is_some_and(|cluster| cluster.security.epoch > 0);
         let must_ask = |volume: &Volume, node: NodeId, start: Moment| {
-            let mut known = volume.upkeep.other_nodes().chain(volume.home);
-            let has_duty = has_upkeep(volume) && known.any(|other| other == node);
+            let has_duty = has_upkeep(volume) && volume.nodes().any(|other| other == node);
             // A host may have brought the folder from another cluster.
             let was_member = self
                 .state
@@ -464,7 +454,7 @@ impl Group<'_> {
         let now = self.now;
         match found {
             Some((node, _)) if Some(node) == self.home() => _ = self.take_number(),
-            Some((node, _)) => self.edit(|v| leave_copy(v, node, now)),
+            Some((node, _)) => self.edit(|v| v.upkeep.leave_copy(node, now)),
             None => {}
         }
     }

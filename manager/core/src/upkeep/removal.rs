@@ -36,8 +36,7 @@ pub(crate) fn record_of_removal(state: &State, reports: &VolumeReports, volume: 
     let has_only_copies = reports
         .copies()
         .filter(|(own, node)| *own == name && has_no_folder(*node));
-    let nodes: BTreeSet<NodeId> = (volume.home.into_iter())
-        .chain(volume.upkeep.other_nodes())
+    let nodes: BTreeSet<NodeId> = (volume.nodes())
         .chain(has_only_copies.map(|(_, node)| node))
         .filter(|node| state.node(*node).is_some())
         .collect();

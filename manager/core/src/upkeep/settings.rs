@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::cron;
 use model::object::{Availability, NodeState, Volume, WorkKind};
 use model::spec::{BackupSpec, Failover, Mount, OnDisconnect, Protection, StandbySpec, VolumeScope};
 
@@ -43,10 +42,8 @@ fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timesta
     let has_backups = volume.upkeep.had_backup && volume.upkeep.has_repository();
     let old = std::mem::replace(&mut volume.upkeep.protection.backup, backup);
     let new = volume.upkeep.protection.backup.as_ref();
-    let times = new.and_then(BackupSpec::times);
-    if times != old.as_ref().and_then(BackupSpec::times) {
-        volume.upkeep.next_backup =
-            times.and_then(|times| cron::next_run(&times.cron, &times.timezone, calendar).ok());
+    if new.map(|b| (&b.schedule, &b.timezone)) != old.as_ref().map(|b| (&b.schedule, &b.timezone)) {
+        volume.upkeep.next_backup = new.and_then(|backup| backup.next_backup(calendar));
     }
     if new.map(|b| (&b.verify, &b.timezone)) != old.as_ref().map(|b| (&b.verify, &b.timezone)) {
         volume.upkeep.next_read_back = new.and_then(|backup| backup.next_read_back(calendar));
@@ -135,7 +132,7 @@ impl<'a> Group<'a> {
                 .any(|v| v.upkeep.protection != Protection::default())
         };
         let places = |group: &Self| {
-            let place = |v: &Volume| Some(v.upkeep.protection.backup.as_ref()?.to.clone());
+            let place = |v: &Volume| Some(v.backup()?.to.clone());
             Vec::from_iter(group.volumes.iter().map(place))
         };
         let (had_any, old_places) = (has_any(self), places(self));

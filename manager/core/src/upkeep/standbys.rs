@@ -7,7 +7,7 @@ use model::spec::{StandbySpec, VolumeScope};
 use model::volume_duty::FolderState;
 use model::{NodeId, Timestamp};
 
-use super::group::{Group, HomeFolder, leave_copy};
+use super::group::{Group, HomeFolder};
 use crate::state::has_work;
 use crate::volumes::is_unfilled;
 
@@ -29,7 +29,7 @@ impl Group<'_> {
         let is_given_up =
             contact.is_some_and(|at| self.has_come(at + spec.max_loss.clamp(PATIENCE.0, PATIENCE.1)));
         !is_given_up
-            && !super::is_drained(node)
+            && !super::is_drained(self.state, id)
             && self.suits_users(node).is_ok()
             && self.has_no_stray_folder(node).is_ok()
     }
@@ -41,11 +41,11 @@ impl Group<'_> {
         let Some(spec) = self.first().upkeep.protection.standby else {
             return old
                 .into_iter()
-                .for_each(|node| self.edit(|v| leave_copy(v, node, now)));
+                .for_each(|node| self.edit(|v| v.upkeep.leave_copy(node, now)));
         };
         let is_gone = |v: &Volume| self.home_folder(v) == HomeFolder::Gone;
         let has_source = self.home().is_some_and(|home| self.is_ready(home))
-            && self.volumes.iter().any(|v| v.may_have_data)
+            && self.may_have_data()
             && !self.volumes.iter().any(is_gone);
         if !has_source {
             return;
@@ -84,7 +84,7 @@ impl Group<'_> {
             .iter()
             .find(|node| !good.contains(node) && (is_replaced || !may_have_copy(**node)));
         if let Some(node) = surplus {
-            self.edit(|v| leave_copy(v, *node, now));
+            self.edit(|v| v.upkeep.leave_copy(*node, now));
         }
     }
 
@@ -114,11 +114,8 @@ impl Group<'_> {
     pub(super) fn expire_leftovers(&mut self) {
         let is_needless = self.is_home_sound() || is_unfilled(self.first());
         // A new leader changes nothing before the home has reported.
-        let is_unknown = self.home().is_some_and(|home| !self.is_away(home))
-            && self
-                .volumes
-                .iter()
-                .all(|v| self.home_folder(v) == HomeFolder::Unknown);
+        let is_unknown =
+            self.home().is_some_and(|home| !self.is_away(home)) && self.are_home_folders(HomeFolder::Unknown);
         let target = self.handover().map(|handover| handover.target);
         let old = self.first().upkeep.leftovers.clone();
         let mut leftovers = old.clone();
@@ -191,10 +188,7 @@ impl Group<'_> {
     pub(super) fn judge_lateness(&mut self) {
         let upkeep = &self.first().upkeep;
         let (standbys, was_late) = (upkeep.standbys.clone(), upkeep.is_late);
-        let spec = upkeep
-            .protection
-            .standby
-            .filter(|_| self.volumes.iter().any(|v| v.may_have_data));
+        let spec = upkeep.protection.standby.filter(|_| self.may_have_data());
         let is_late = spec.is_some_and(|spec| {
             let verdicts = standbys
                 .iter()

@@ -14,7 +14,7 @@ const STANDBYS: &str = "standbys";
 pub(super) const MENDING_PATIENCE: Duration = Duration::from_secs(60);
 
 fn next_read_back(volume: &Volume, after: Timestamp) -> Option<Timestamp> {
-    volume.upkeep.protection.backup.as_ref()?.next_read_back(after)
+    volume.backup()?.next_read_back(after)
 }
 
 impl Group<'_> {

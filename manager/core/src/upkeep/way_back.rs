@@ -164,7 +164,7 @@ impl Group<'_> {
             Err(why) => why,
         };
         // A task may fail before the folders have arrived, and only a folder can move.
-        if self.volumes.iter().any(is_untaken) {
+        if self.is_arriving() {
             if self.has_come(limit) {
                 self.end_move(back.number, &format!("{host}: {why}"));
             }
@@ -180,7 +180,7 @@ impl Group<'_> {
     /// A restore does not undo itself: the operator may need these files, also if the program does not start with them.
     fn judge_restore(&mut self, back: &WayBack, limit: Timestamp) {
         // The successor of a failed task is planned only after the new epoch has begun.
-        let is_untaken = self.volumes.iter().any(|v| v.role == VolumeRole::Take);
+        let is_untaken = self.is_arriving();
         let name = self.name().to_owned();
         let unfinished = |why: &str| {
             format!(
@@ -219,7 +219,7 @@ impl Group<'_> {
     /// Takes back a move whose services do not run on the target yet. Returns the number of the move, and the old home.
     pub(crate) fn turn_back(&mut self) -> Option<(u64, NodeId)> {
         let back = self.way_back().filter(|_| self.handover().is_none())?.clone();
-        if self.volumes.iter().any(|v| v.role == VolumeRole::Take)
+        if self.is_arriving()
             || self.watches_restore()
             || self.home() == Some(back.node)
             || self.is_away(back.node)
