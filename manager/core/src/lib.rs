@@ -26,6 +26,9 @@ pub mod plan;
 // Another loop of the leader moves volumes, and looks after their standbys and backups.
 pub mod upkeep;
 
+// The result of a request.
+mod decision;
+
 // The leader tells each node its tasks, and when a task may stop.
 pub mod assignments;
 pub mod challenge_acks;

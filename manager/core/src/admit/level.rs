@@ -10,6 +10,7 @@ use model::spec::{ServiceMode, ServiceSpec};
 use model::{Level, NodeId};
 
 use super::{Refusal, RefusalKind};
+pub(crate) use crate::decision::require_level as require;
 use crate::state::State;
 
 /// Maximum number of node names in the text of a refusal.
@@ -30,22 +31,6 @@ pub fn knows(written: Level, hostname: &str, level: Level) -> Result<(), Refusal
              newer version of rswarm there. The tasks on this host continue to run"
         ),
     ))
-}
-
-/// Refuses a feature that needs a higher level than the cluster has. `they_would` describes what hosts that know only
-/// the present level would do with the feature.
-///
-/// # Errors
-/// [`Refusal`] with the command that raises the level.
-pub(crate) fn require(state: &State, level: Level, what: &str, they_would: &str) -> Result<(), Refusal> {
-    let written = state.level();
-    if written >= level {
-        return Ok(());
-    }
-    Err(Refusal::invalid(format!(
-        "E_LEVEL: {what}: this needs level {level}, but the cluster uses level {written}, and hosts that know only level \
-         {written} would {they_would}: raise the level with rswarm swarm update --level newest"
-    )))
 }
 
 /// Refuses a question about `subject`, of which a cluster below `level` has nothing. An empty answer would mislead.
