@@ -1,6 +1,6 @@
 //! A task with a volume of the scope `cluster` is placed only on the home of this volume, and claims it there (I50).
 
-use manager_core::volumes;
+use manager_core::state::volumes;
 use model::object::Object;
 use model::spec::VolumeScope;
 

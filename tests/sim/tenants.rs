@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use manager_core::access::{self, PolicyChanges};
 use manager_core::admit::{self, Steer};
-use manager_core::upkeep::VolumeReports;
+use manager_core::volumes::replication::VolumeReports;
 use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, State};
 use model::access::{Grant, Rights, Role};
 use model::object::{NodeSpec, Object};

@@ -25,17 +25,11 @@ mod stack;
 mod stack_removal;
 mod stack_rollback;
 mod validate;
-mod volume;
-mod volume_history;
-mod volume_home;
-mod volume_owner;
-mod volume_restore;
-mod volume_settings;
-mod volume_work;
 
 use model::object::Object;
 
 use crate::state::{Kind, Scratch, State, user_of_object};
+use crate::volumes::admission::protection;
 
 pub use attachment::{AttachRequest, attach_container, detach_container};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
@@ -56,18 +50,20 @@ pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks};
 pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
-pub use volume_history::{BackupChoice, HistorySources, LATEST, SavedVolume, VolumeHistory, history_sources};
-pub use volume_home::{missing as missing_volume, rehome_volume, remove_volumes};
-pub use volume_owner::reassign_volume;
-pub use volume_restore::{RestoreRequest, VolumeHistories, restore_volume};
-pub use volume_settings::check_sizes;
-pub use volume_work::{
-    BegunWork, WorkDecision, back_up_volume, cancel_backups, cancel_handover, cancel_verifications,
-    move_volume, promote_volume, remove_snapshot, snapshot_volume, update_volume, verify_volume,
-};
 
 pub use crate::decision::{Admitted, Refusal, RefusalKind};
 pub use crate::txn::{StackChange, StackVerdict};
+pub use crate::volumes::admission::history::{
+    BackupChoice, HistorySources, LATEST, SavedVolume, VolumeHistory, history_sources,
+};
+pub use crate::volumes::admission::home::{missing as missing_volume, rehome_volume, remove_volumes};
+pub use crate::volumes::admission::owner::reassign_volume;
+pub use crate::volumes::admission::protection::check_sizes;
+pub use crate::volumes::admission::restore::{RestoreRequest, VolumeHistories, restore_volume};
+pub use crate::volumes::admission::work::{
+    BegunWork, WorkDecision, back_up_volume, cancel_backups, cancel_handover, cancel_verifications,
+    move_volume, promote_volume, remove_snapshot, snapshot_volume, update_volume, verify_volume,
+};
 
 /// Refuses the request if it was based on another version of the object: if `expected` is given and differs from
 /// `found`.
@@ -97,7 +93,7 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
         if let Some(user) = user_of_object(&scratch, key) {
             return Err(Refusal::in_use(kind, reference, &user));
         }
-        volume_settings::check_secret_removal(&scratch, key)?;
+        protection::check_secret_removal(&scratch, key)?;
         scratch.delete(key);
         keys.push(key);
     }

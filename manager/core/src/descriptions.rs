@@ -6,7 +6,7 @@ use model::object::{NodeDescription, NodeVolumes, PortInUse, ReportedVolume, Vol
 use model::{Level, NodeId};
 
 use crate::state::State;
-use crate::volumes::owner;
+use crate::state::volumes::owner;
 
 /// The used ports, the disk state and the volumes that nodes reported to one leader after they registered.
 #[derive(Debug, Default)]

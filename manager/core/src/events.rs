@@ -206,7 +206,7 @@ fn volume_events(change: &Change) -> Vec<ClusterEvent> {
         )
     };
     // An automatic rollback has no user who could get a warning.
-    let losses = crate::upkeep::weaker_settings(&was.protection, &is.protection);
+    let losses = crate::volumes::replication::weaker_settings(&was.protection, &is.protection);
     let weakened = (!losses.is_empty()).then(|| event("update", vec![("weakened", losses.join("; "))]));
     let new = is
         .outcomes

@@ -23,8 +23,8 @@ pub mod admit;
 // The leader's loop: changes of the state become the next transaction.
 pub mod plan;
 
-// Another loop of the leader moves volumes, and looks after their standbys and backups.
-pub mod upkeep;
+// Requests about volumes, and another loop of the leader, which moves them and looks after their standbys and backups.
+pub mod volumes;
 
 // The result of a request.
 mod decision;
@@ -67,7 +67,6 @@ pub mod host_ports;
 pub mod members;
 pub mod node_health;
 pub mod routes;
-pub mod volumes;
 
 // The replicated state, and the transactions that change it.
 pub mod state;
@@ -96,8 +95,6 @@ mod readiness_tests;
 mod route_tests;
 #[cfg(test)]
 mod stack_tests;
-#[cfg(test)]
-mod volume_tests;
 
 pub use admit::{Admitted, Refusal, RefusalKind};
 pub use plan::{Dirty, Plan, PlanLimits, plan};

@@ -31,8 +31,8 @@ pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use update::drop_prepared;
 
+use crate::state::volumes;
 use crate::state::{Scratch, State};
-use crate::volumes;
 
 /// The tasks of one slot of a service, oldest first.
 pub(crate) type SlotTasks = Vec<Arc<Task>>;

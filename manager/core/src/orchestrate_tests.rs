@@ -20,7 +20,7 @@ use crate::node_health::UnregisteredNodes;
 use crate::plan::{Dirty, Plan, PlanLimits, plan_within};
 use crate::state::State;
 use crate::txn::{Action, Entry, Txn};
-use crate::upkeep::{self, VolumeReports};
+use crate::volumes::replication::{self, VolumeReports};
 
 /// Creates a worker node that is ready.
 pub(crate) fn node(id: u128, hostname: &str) -> Node {
@@ -132,7 +132,7 @@ impl Sim {
         };
         let changes = self.state.apply(&entry).expect("decided on this very state");
         self.dirty.add(&changes);
-        if upkeep::concerns(&self.state, &changes) {
+        if replication::concerns(&self.state, &changes) {
             self.upkeep_at = Some(self.now);
         }
         self.state.check().expect("sound after every entry");
@@ -218,7 +218,7 @@ impl Sim {
 
     /// Applies a plan for the upkeep of volumes. Returns whether it changed anything.
     fn plan_upkeep(&mut self) -> bool {
-        let next = upkeep::plan(&self.state, &mut self.reports, self.now);
+        let next = replication::plan(&self.state, &mut self.reports, self.now);
         let is_due = self.upkeep_at.is_some_and(|at| at <= self.now);
         assert!(
             is_due || next.txn.is_empty(),
@@ -232,7 +232,7 @@ impl Sim {
         }
         self.commit(next.txn);
         assert_eq!(
-            upkeep::plan(&self.state, &mut self.reports, self.now).txn,
+            replication::plan(&self.state, &mut self.reports, self.now).txn,
             Txn::default()
         );
         true

@@ -15,9 +15,9 @@ use crate::node_health::UnregisteredNodes;
 use crate::orchestrate;
 use crate::schedule;
 use crate::stacks;
+use crate::state::volumes;
 use crate::state::{Budget, Scratch, State, is_closed, is_stranded};
 use crate::txn::{Changes, Txn};
-use crate::volumes;
 
 /// The objects that the next call of [`plan`] must check, because they or related objects changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -24,8 +24,8 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
+use crate::state::volumes;
 use crate::state::{Fullness, NodeClass, Scratch, State};
-use crate::volumes;
 
 /// The constraint that keeps tasks off managers.
 pub(crate) const OFF_MANAGERS: &str = "node.role==worker";

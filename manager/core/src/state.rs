@@ -13,7 +13,7 @@ pub(crate) mod stack_history;
 mod stack_names;
 mod tasks_by_node;
 mod users;
-mod volumes;
+pub mod volumes;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ pub(crate) use scratch::Scratch;
 pub use stack_names::stack_by_name;
 pub(crate) use stack_names::stack_of_service;
 pub(crate) use users::{references, refers_to, user_of, user_of_object};
-pub use volumes::has_upkeep;
-pub(crate) use volumes::{has_work, is_closed, is_stranded, says_stranded};
+pub use volumes::index::has_upkeep;
+pub(crate) use volumes::index::{has_work, is_closed, is_stranded, says_stranded};
 
 /// All objects that the cluster stores. A clone is cheap, and does not change with the original.
 #[derive(Debug, Clone, Default)]
@@ -81,7 +81,7 @@ pub struct State {
     files: OrdSet<(VolumeId, NodeId)>,
     /// The volumes that reserve space or that their homes must adopt, by their homes.
     by_home: OrdSet<(NodeId, VolumeId)>,
-    upkeep: volumes::UpkeepIndex,
+    upkeep: volumes::index::UpkeepIndex,
     dependencies: dependencies::DependencyIndex,
     loads: node_loads::NodeLoads,
     // The value is the holder: within one entry the next holder may be written before the last one releases the

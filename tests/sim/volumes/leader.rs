@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::upkeep::{self, VolumeReports};
+use manager_core::volumes::replication::{self, VolumeReports};
 use manager_core::{Action, Changes, State, Txn};
 use model::object::{Object, WorkKind};
 use model::volume_duty::VolumeDuty;
@@ -40,16 +40,16 @@ impl UpkeepLead {
     pub fn register(&mut self, state: &State, node: NodeId) {
         self.reports.forget(node);
         self.is_due = true;
-        self.duties.insert(node, (upkeep::duties(state, node), true));
+        self.duties.insert(node, (replication::duties(state, node), true));
     }
 }
 
 impl Cluster {
     /// Sends the duties that an entry has changed, and tells the ledger about new epochs.
     pub(in crate::sim) fn tell_duties(&mut self, changes: &Changes) {
-        self.upkeep.is_due |= upkeep::concerns(&self.state, changes);
-        for node in upkeep::nodes_with_new_duties(&self.state, changes) {
-            let mut duties = upkeep::duties(&self.state, node);
+        self.upkeep.is_due |= replication::concerns(&self.state, changes);
+        for node in replication::nodes_with_new_duties(&self.state, changes) {
+            let mut duties = replication::duties(&self.state, node);
             if self.flaw == Some(VolumeFlaw::SecretForAll) {
                 duties
                     .iter_mut()
@@ -178,7 +178,7 @@ impl Cluster {
         if !std::mem::take(&mut self.upkeep.is_due) && self.upkeep.wake.is_none_or(|at| at > now) {
             return Ok(false);
         }
-        let plan = upkeep::plan(&self.state, &mut self.upkeep.reports, now);
+        let plan = replication::plan(&self.state, &mut self.upkeep.reports, now);
         self.upkeep.wake = plan.wake;
         if plan.txn.is_empty() {
             return Ok(false);
@@ -209,7 +209,7 @@ impl Cluster {
     /// What it has missed.
     pub(in crate::sim) fn upkeep_is_settled(&mut self) -> Result<(), String> {
         let now = self.managers.log_now(self.now);
-        let again = upkeep::plan(&self.state, &mut self.upkeep.reports.clone(), now);
+        let again = replication::plan(&self.state, &mut self.upkeep.reports.clone(), now);
         if !again.txn.is_empty() {
             return Err(format!(
                 "plan_is_settled: the leader had nothing left to do for volumes, but a new plan has {:?}",
@@ -217,7 +217,7 @@ impl Cluster {
             ));
         }
         let mut nodes = self.upkeep.duties.iter().filter(|_| self.flaw.is_none());
-        match nodes.find(|(node, (sent, _))| *sent != upkeep::duties(&self.state, **node)) {
+        match nodes.find(|(node, (sent, _))| *sent != replication::duties(&self.state, **node)) {
             Some((node, _)) => Err(format!(
                 "views_are_whole (I10): the leader has not sent node {} its present duties",
                 node.0

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use agent_core::volume_upkeep::LocalVolume;
-use manager_core::{admit, volumes};
+use manager_core::admit;
+use manager_core::state::volumes;
 use model::object::{Volume, VolumeRole};
 use model::{NodeId, Timestamp};
 

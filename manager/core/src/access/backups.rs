@@ -12,7 +12,7 @@ use super::verdict::PolicyVerdict;
 use super::violations;
 use crate::admit::Refusal;
 use crate::state::State;
-use crate::volumes::{self, owner};
+use crate::state::volumes::{self, owner};
 
 /// Checks that a user may let nodes use a place and a secret for the volume `name`. Those that the volume has already pass, even if an
 /// administrator has set them.

@@ -12,7 +12,7 @@ use super::volume_owner_tests::declared;
 use crate::admit::{self, Admitted, BackupChoice, Refusal, RestoreRequest, SavedVolume, VolumeHistory};
 use crate::orchestrate_tests::Sim;
 use crate::state::State;
-use crate::upkeep::VolumeReports;
+use crate::volumes::replication::VolumeReports;
 use crate::{Action, audit};
 
 /// Decides about a command for the volume `shop_data`.

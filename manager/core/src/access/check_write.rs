@@ -14,9 +14,9 @@ use super::visible::{lacks_role, stack_of};
 use super::{backups, violations};
 use crate::admit::Refusal;
 use crate::routes;
+use crate::state::volumes::owner;
 use crate::state::{State, stack_of_service};
 use crate::txn::{Action, Change, Entry, Txn};
-use crate::volumes::owner;
 
 /// Checks that a user with `rights` may change `before` by `txn`. `needs` is the least role for the call. The refusal may name a
 /// foreign stack, so users get it only through [`decide_as`](super::decide_as).

@@ -12,8 +12,8 @@ use super::violations::avoids_managers;
 use crate::routes::service_named;
 use crate::schedule::OFF_MANAGERS;
 use crate::schedule::filter::suits;
+use crate::state::volumes;
 use crate::state::{State, stack_of_service};
-use crate::volumes;
 
 /// Completes a spec that a user sends for `stack`; without one, for the stack of the service or of its label. It comes before
 /// admission, so that the same file gives the same spec again.

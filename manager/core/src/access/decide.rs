@@ -10,9 +10,9 @@ use super::neighbours::owner_of;
 use super::policy::allows;
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind};
+use crate::state::volumes::on_disk;
 use crate::state::{State, stack_of_service};
 use crate::txn::Action;
-use crate::volumes::on_disk;
 
 /// Makes a decision for a user with `rights`, and checks its result. `needs` is the least role for the call.
 ///

@@ -8,8 +8,8 @@ use model::NetworkId;
 use model::object::{Key, NodeRole, Object, Service};
 use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX};
 
+use crate::state::volumes::{owner, with_service_name};
 use crate::state::{Kind, State, stack_by_name, stack_of_service};
-use crate::volumes::{owner, with_service_name};
 
 /// One stack in a state. Each fact that needs a look at all services is found once, and only if a spec asks for it.
 pub(super) struct Neighbourhood<'a> {

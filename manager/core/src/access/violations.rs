@@ -18,7 +18,7 @@ use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
 use super::policy::{allows, loses_backups, spelled};
 use crate::schedule::OFF_MANAGERS;
 use crate::state::Kind;
-use crate::volumes::with_service_name;
+use crate::state::volumes::with_service_name;
 
 /// A setting, and its value in the spelling of an exception.
 pub(super) type Violation = (S, String);

@@ -9,8 +9,8 @@ use model::spec::STACK_LABEL;
 
 use super::policy::{is_shared, is_shared_volume};
 use crate::admit::Refusal;
+use crate::state::volumes::owner;
 use crate::state::{FindError, Kind, State, stack_by_name, stack_of_service};
-use crate::volumes::owner;
 
 pub(super) fn stack_of_task<'a>(state: &'a State, task: &'a Task) -> Option<&'a str> {
     let Some(service) = state.service(task.service) else {

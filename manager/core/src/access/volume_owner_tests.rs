@@ -13,7 +13,7 @@ use crate::descriptions::DescriptionChanges;
 use crate::orchestrate_tests::Sim;
 use crate::routes::service_named;
 use crate::state::Kind;
-use crate::upkeep::VolumeReports;
+use crate::volumes::replication::VolumeReports;
 
 /// The mount of a volume that the file of a stack declares.
 pub(super) fn declared(name: &str, stack: &str) -> Mount {

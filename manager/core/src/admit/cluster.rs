@@ -207,7 +207,7 @@ pub(super) fn put_cluster(scratch: &mut Scratch, cluster: Cluster) {
         crate::schedule::survey::record_all(scratch);
     }
     if old < Level::VOLUME_OWNERS && new >= Level::VOLUME_OWNERS {
-        crate::volumes::owner::record_all(scratch);
+        crate::state::volumes::owner::record_all(scratch);
     }
 }
 

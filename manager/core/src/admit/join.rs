@@ -269,7 +269,7 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
     let gets_homes = !request.keep_nodes
         && cluster.level < Level::HOMES
         && request.description.level >= Level::HOMES
-        && (state.tasks()).any(|t| t.node.is_some() && crate::volumes::of_task(t).next().is_some());
+        && (state.tasks()).any(|t| t.node.is_some() && crate::state::volumes::of_task(t).next().is_some());
     if gets_homes {
         cluster.level = Level::HOMES;
     }

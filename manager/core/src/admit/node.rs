@@ -12,6 +12,7 @@ use model::{Level, NodeId, Timestamp};
 use super::{Admitted, Refusal, RefusalKind, check_version, level, validate};
 use crate::members;
 use crate::state::{Kind, Scratch, State};
+use crate::volumes::admission::home;
 
 /// Changes labels, availability and role of a node. `reached` contains the managers that answer at the moment.
 ///
@@ -45,7 +46,7 @@ pub fn update_node(
     spec.drain = drain(state, &node, &spec, now)?;
     let mut warnings = Vec::new();
     if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
-        warnings.extend(super::volume_home::drain_warnings(
+        warnings.extend(home::drain_warnings(
             state,
             node.id,
             spec.drain.unwrap_or_default().order,
@@ -216,7 +217,7 @@ pub fn remove_nodes(state: &State, references: &[String], force: bool) -> Result
             ));
         }
         if !force {
-            super::volume_home::check_node_removal(&scratch, id)?;
+            home::check_node_removal(&scratch, id)?;
             check_leases(&scratch, &node, reference)?;
         }
         super::join::orphan(&mut scratch, id, "its node was removed");

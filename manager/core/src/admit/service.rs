@@ -17,12 +17,13 @@ use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check, t
 
 use super::{
     Admitted, Refusal, check_version, dependencies, health, job, level, network, owner, route, spelling,
-    validate, volume, volume_settings,
+    validate,
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
 use crate::orchestrate::revision;
 use crate::state::{Kind, Scratch, State};
+use crate::volumes::admission::{mounts, protection};
 
 /// Creates a service.
 ///
@@ -42,8 +43,8 @@ pub fn create_service(
     let mut warnings = Vec::new();
     let id = add(&mut scratch, spec, now, ids, &mut warnings)?;
     dependencies::check(state, &scratch, [id])?;
-    volume::check_agreement(&scratch, [id], &mut warnings)?;
-    volume_settings::check(state, &scratch, &[id], &mut warnings)?;
+    mounts::check_agreement(&scratch, [id], &mut warnings)?;
+    protection::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
     Ok(Admitted {
         warnings,
@@ -79,7 +80,7 @@ pub(super) fn insert(
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
-    volume::check_settings(scratch, &spec)?;
+    mounts::check_settings(scratch, &spec)?;
     write_for_level(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
@@ -325,7 +326,7 @@ fn placement_beyond(spec: &ServiceSpec) -> Option<&'static str> {
 const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
-    volume::warn(state, spec, warnings);
+    mounts::warn(state, spec, warnings);
     let update = &spec.update;
     let fewest = |replicas: u32| spec.autoscale.as_ref().map_or(replicas, |rule| rule.min.max(1));
     if let ServiceMode::Replicated { replicas } = spec.mode
@@ -388,8 +389,8 @@ pub fn update_service(
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
     dependencies::check(state, &scratch, [id])?;
-    volume::check_agreement(&scratch, [id], &mut warnings)?;
-    volume_settings::check(state, &scratch, &[id], &mut warnings)?;
+    mounts::check_agreement(&scratch, [id], &mut warnings)?;
+    protection::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
     Ok(Admitted {
         warnings,
@@ -436,7 +437,7 @@ pub(super) fn change(
     ignore_unconfined(scratch, &mut spec, warnings);
     check_level(scratch, &spec)?;
     volume_options(scratch, &spec)?;
-    volume::check_settings(scratch, &spec)?;
+    mounts::check_settings(scratch, &spec)?;
     write_for_level(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
@@ -566,7 +567,7 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
             s.is_asleep = false;
         });
         if let Some(scaled) = scratch.service(id).filter(|_| *replicas > 1) {
-            volume::warn(&scratch, &scaled.spec, &mut warnings);
+            mounts::warn(&scratch, &scaled.spec, &mut warnings);
         }
         keys.push(key);
     }

@@ -18,6 +18,7 @@ use super::{
 use crate::orchestrate::shortfall::has_failed_for_good;
 use crate::state::{Kind, Scratch, State, references, refers_to, user_of_object};
 use crate::txn::{Action, StackChange, StackVerdict};
+use crate::volumes::admission::{mounts, protection};
 use crate::{allocate, stacks};
 
 /// Maximum number of services in one stack. With this limit, the transaction that deploys a stack fits into one Raft
@@ -249,8 +250,8 @@ impl<'a> StackUpdate<'a> {
             deployed.map_err(|refusal| self.with_orphan(refusal, &namespace, &given, &ports))?;
         }
         let services = self.services();
-        super::volume::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
-        super::volume_settings::check(self.state, &self.scratch, &services, &mut self.warnings)?;
+        mounts::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
+        protection::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
         super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);

@@ -13,8 +13,8 @@ use model::{Level, NodeId, TaskId, Timestamp};
 use super::node::waits_for_daemon;
 use super::{Wake, lost, make_task};
 use crate::schedule::constraint;
+use crate::state::volumes;
 use crate::state::{Scratch, State};
-use crate::volumes;
 
 /// Stops the tasks of a service whose volumes are being handed over. Each slot gets a successor with the spec that it ran, whatever its
 /// restart policy and its history say, unless its task must not repeat. Returns whether any task has to wait for a handover.

@@ -10,7 +10,7 @@ use model::task_state::TaskState;
 use crate::admit::{self, RefusalKind};
 use crate::orchestrate_tests::{Sim, spec};
 use crate::txn::{Action, Txn};
-use crate::volume_tests::service;
+use crate::volumes::tests::service;
 
 fn put(sim: &mut Sim, object: Object) {
     sim.commit(Txn {

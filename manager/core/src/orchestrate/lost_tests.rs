@@ -281,7 +281,7 @@ fn a_job_that_must_not_repeat_fails_when_its_lease_has_ended_it() {
             as_job(spec, RestartCondition::None);
             spec.task.on_disconnect = LEASE;
             if has_volume {
-                spec.task.container.mounts = vec![crate::volume_tests::volume("data", None)];
+                spec.task.container.mounts = vec![crate::volumes::tests::volume("data", None)];
             }
         });
         set_status(&mut sim, silent(NodeState::Down, 20, false));

@@ -9,8 +9,8 @@ use model::{Level, NodeId, ServiceId};
 
 use super::lost;
 use crate::schedule::filter;
+use crate::state::volumes;
 use crate::state::{Scratch, State};
-use crate::volumes;
 
 /// The nodes on which a global service should have a task: they are ready, take tasks, and satisfy the constraints. A job also waits
 /// for a disconnected node, because a short run would end without it.

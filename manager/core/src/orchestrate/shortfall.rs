@@ -12,7 +12,7 @@ use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{by_slot, lost, node};
 use crate::schedule::explain::TASKS_MAX;
 use crate::state::State;
-use crate::volumes::{host_name, node_argument};
+use crate::state::volumes::{host_name, node_argument};
 
 /// The reasons for the first [`TASKS_MAX`] slots without a ready task, each with the name of the slot. Tasks that wait
 /// for a node are left out, because the scheduler explains them.

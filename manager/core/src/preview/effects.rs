@@ -12,7 +12,7 @@ use super::simulation::Simulation;
 use super::{HOSTS_MAX, is_in};
 use crate::orchestrate::{by_slot, dependencies, shortfall};
 use crate::state::State;
-use crate::volumes::host_name;
+use crate::state::volumes::host_name;
 
 /// Maximum number of different reasons for which the tasks of one service are listed without a node.
 pub(super) const REASONS_MAX: usize = 5;

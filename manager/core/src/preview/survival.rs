@@ -114,7 +114,11 @@ pub(super) fn survive_within(
         return Err(Refusal::new(RefusalKind::NotFound, message));
     }
     // Without homes, a task would start elsewhere without its files, and the simulation would count that as survival.
-    if (services.iter()).any(|service| crate::volumes::on_disk(&service.spec.task).next().is_some()) {
+    if (services.iter()).any(|service| {
+        crate::state::volumes::on_disk(&service.spec.task)
+            .next()
+            .is_some()
+    }) {
         let subject = format!("stack {namespace} has volumes, and answers about their loss");
         admit::level::has(state, model::Level::HOMES, &subject)?;
     }

@@ -8,8 +8,8 @@ use model::{Bytes, NanoCpus, ServiceId, TaskId};
 
 use super::filter::{self, ExclusionReason};
 use super::homes::{HomeRule, VolumeNeeds, waits_for_handover, way_out};
+use crate::state::volumes::{host_name, successor};
 use crate::state::{State, says_stranded};
-use crate::volumes::{host_name, successor};
 use crate::{allocate, host_ports};
 
 /// Whether one node is suitable for a task, with the reason if it is not.
@@ -176,7 +176,8 @@ fn asked_of(refused: ExclusionReason, task: &Task) -> String {
             }
         }
         ExclusionReason::VolumeSpace => {
-            let sizes = crate::volumes::of_task(task).filter_map(|(name, volume)| Some((name, volume.size?)));
+            let sizes =
+                crate::state::volumes::of_task(task).filter_map(|(name, volume)| Some((name, volume.size?)));
             list.extend(sizes.map(|(name, size)| format!("{name} reserves {size}")));
         }
         ExclusionReason::Affinity => list.clone_from(&placement.affinity),

@@ -9,8 +9,8 @@ use model::{Bytes, Level, NodeId};
 
 use super::constraint::all_hold;
 use super::survey::{Survey, earlier_tasks, has_one_task, survey};
+use crate::state::volumes::{self, host_name};
 use crate::state::{State, is_closed, is_stranded};
-use crate::volumes::{self, host_name};
 
 /// The nodes that the volumes of a task allow. The default allows every node.
 #[derive(Debug, Default)]

@@ -9,8 +9,9 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId};
 
 use super::{ClosedNodes, NodeChoice, ServiceLoad, representative, spread};
+use crate::allocate;
 use crate::state::State;
-use crate::{allocate, volumes};
+use crate::state::volumes;
 
 /// The tasks of a service that should move to nodes with fewer tasks of this service, in the order of their moves. Each
 /// move is planned on the result of the one before.

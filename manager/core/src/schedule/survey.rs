@@ -9,10 +9,10 @@ use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
-use crate::state::{Scratch, State};
-use crate::volumes::{
+use crate::state::volumes::{
     blank, is_bound, is_lost_unwritten, of_task, owner, services_with, shared_by, uses, writes_to,
 };
+use crate::state::{Scratch, State};
 
 /// A volume as it will be stored when a task that uses it gets a node.
 #[derive(Debug, Clone)]

@@ -1,152 +1,270 @@
-//! Indexes of the volumes that have upkeep, and of the settings that services give to them.
-//! Plain volumes are in none of them, so that placing a task writes none.
+//! The homes of volumes: which node has the data of a volume, and which services use it.
+//!
+//! The entry that places the first task of a volume also sets its home. From then on, all tasks that use the volume run
+//! there or wait.
 
+pub(super) mod index;
+pub mod owner;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
-use model::object::{HandoverPhase, Service, Volume, VolumeRole, WorkKind, WorkOutcome};
-use model::spec::{Mount, Protection};
-use model::{NodeId, ServiceId, VolumeId};
+use model::object::{
+    Key, Meta, Node, NodeState, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeContent,
+    VolumeRole, WorkKind, WorkOutcome,
+};
+use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
+use model::task_state::TaskState;
+use model::{Bytes, Level, NodeId, ServiceId, template};
 
-use super::{State, volume_id};
+use crate::state::{Scratch, State, has_upkeep, is_closed, is_stranded, volume_id};
 
-/// Whether a volume needs work of the managers or of its nodes, alone or as a part of its group.
-pub fn has_upkeep(volume: &Volume) -> bool {
-    !volume.upkeep.group.is_empty() || volume.upkeep.last_work > 0 || has_work(volume)
-}
+/// The least step of an epoch when a restored cluster replaces a home. Few volumes move so often between two backups of the cluster.
+const LIFE_STEP: u64 = 1000;
 
-/// Whether a volume itself has settings, copies or work. After their end, its home may still have a seal or a mirror to remove.
-pub(crate) fn has_work(volume: &Volume) -> bool {
-    let upkeep = &volume.upkeep;
-    upkeep.is_set_by_services
-        || upkeep.protection != Protection::default()
-        || !upkeep.orders.is_empty()
-        || upkeep.way_back.is_some()
-        || upkeep.other_nodes().next().is_some()
-        || volume.role == VolumeRole::Take
-        || is_stranded(volume)
-}
-
-/// Whether an outcome says that no node can take a volume from its drained home. It stays only as long as that is so.
-pub(crate) fn says_stranded(outcome: &WorkOutcome) -> bool {
-    outcome.kind == WorkKind::Drain && outcome.node.is_none()
-}
-
-/// Whether no node can take a volume from its drained home.
-pub(crate) fn is_stranded(volume: &Volume) -> bool {
-    volume.upkeep.outcomes.iter().any(says_stranded)
-}
-
-/// Whether no task may use a volume, because it is about to get another home or other contents.
-pub(crate) fn is_closed(volume: &Volume) -> bool {
-    (volume.upkeep.handover.as_ref()).is_some_and(|handover| handover.phase >= HandoverPhase::Stopping)
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct UpkeepIndex {
-    /// The volumes, each after the id of its group's name.
-    by_group: OrdSet<(VolumeId, VolumeId)>,
-    by_node: OrdSet<(NodeId, VolumeId)>,
-    closed: OrdSet<VolumeId>,
-    /// The settings in the labels of each service that has some, by the target of their mount.
-    given: OrdMap<ServiceId, Arc<[(String, Protection)]>>,
-    removed: OrdSet<VolumeId>,
-}
-
-impl UpkeepIndex {
-    /// Translates the labels of a new spec, so that no plan reads them. Without a service, it forgets them.
-    pub(super) fn translate(&mut self, id: ServiceId, service: Option<&Service>) {
-        let mounts = service.iter().flat_map(|s| &s.spec.task.container.mounts);
-        let given = Vec::from_iter(mounts.filter_map(|m| m.protection().map(|own| (m.target.clone(), own))));
-        if !given.is_empty() {
-            self.given.insert(id, given.into());
-        } else if self.given.contains_key(&id) {
-            self.given.remove(&id);
-        }
+/// The epoch for the next contents of a volume. A restored cluster that replaces a removed home leaps to the time in milliseconds, because
+/// the original cluster and other restores of it count on from the same epoch.
+pub(crate) fn next_epoch(state: &State, volume: &Volume) -> u64 {
+    if state.lives().len() > 1 && volume.home.is_some_and(|home| state.node(home).is_none()) {
+        return volume.epoch.saturating_add(LIFE_STEP).max(state.time().0);
     }
+    volume.epoch.saturating_add(1)
+}
 
-    pub(super) fn replace(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
-        if let Some(old) = old.filter(|volume| volume.is_removed()) {
-            self.removed.remove(&old.id);
-        }
-        if let Some(new) = new.filter(|volume| volume.is_removed()) {
-            self.removed.insert(new.id);
-        }
-        if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
-            self.by_group.remove(&(volume_id(old.group()), old.id));
-            self.closed.remove(&old.id);
-            for node in old.nodes() {
-                self.by_node.remove(&(node, old.id));
+/// The record of a new volume, without an owner and a home. Its epoch follows those of the removed volumes with its name whose files
+/// still exist. So managers that have missed a removal recognize the new folder as the later one.
+pub(crate) fn blank(state: &State, name: String) -> Volume {
+    let removed = state.removed_volumes().filter(|old| old.name == name);
+    let epoch = removed.map(|old| old.epoch).max().unwrap_or(0).saturating_add(1);
+    Volume {
+        id: volume_id(&name),
+        meta: Meta::default(),
+        name,
+        owner: None,
+        is_reassigned: false,
+        scope: VolumeScope::Cluster,
+        home: None,
+        epoch,
+        role: VolumeRole::Create,
+        may_have_data: false,
+        size: Bytes(0),
+        upkeep: Upkeep::default(),
+    }
+}
+
+/// Whether a folder has its epoch from a restored cluster that the record of the volume does not know: a drill, or a lost successor.
+pub(crate) fn is_of_other_life(volume: &Volume, folder_epoch: u64) -> bool {
+    folder_epoch.saturating_sub(volume.epoch) >= LIFE_STEP
+}
+
+/// The volumes of a task spec whose files are on the disk of a node.
+pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
+    spec.container.mounts.iter().filter_map(Mount::disk_volume)
+}
+
+/// The volumes of a task that can have a home, each with its name for this task.
+pub fn of_task(task: &Task) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
+    on_disk(&task.spec).filter_map(|v| Some((template::volume_name(v.name, task)?, v)))
+}
+
+/// Fills in the one field of a template that all tasks of a service have in common.
+pub(crate) fn with_service_name(template: &str, service: &str) -> String {
+    (template.replace("{{.Service.Name}}", service)).replace("{{ .Service.Name }}", service)
+}
+
+/// Whether a task mounts the volume with this name.
+pub(crate) fn uses(task: &Task, name: &str) -> bool {
+    // Claims need no template. A task has none for a volume that got its home later.
+    task.volumes.iter().any(|claim| claim.name == name)
+        || task.volumes.len() < on_disk(&task.spec).count() && of_task(task).any(|(own, _)| own == name)
+}
+
+/// Whether a volume was made for a restore that has not succeeded yet.
+pub fn is_unfilled(volume: &Volume) -> bool {
+    volume.home.is_none() && volume.role == VolumeRole::Take
+}
+
+/// The volumes of a task that the managers know.
+fn known_to<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Volume>> {
+    of_task(task).filter_map(|(name, _)| state.volume(&name))
+}
+
+/// Whether a handover keeps a task from one of its volumes.
+pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
+    let is_closed_here = |v: &Arc<Volume>| is_closed(v) && (task.node.is_none() || task.node == v.home);
+    state.has_closed_volumes() && known_to(state, task).any(is_closed_here)
+}
+
+/// Whether a task has data on its node, so that no other node can run it before a move.
+pub(crate) fn has_data_on_its_node(state: &State, task: &Task) -> bool {
+    known_to(state, task).any(|v| v.may_have_data && v.home.is_some() && v.home == task.node)
+}
+
+/// Whether a task on a drained node has data there that the managers will move.
+pub(crate) fn waits_for_move(state: &State, task: &Task) -> bool {
+    let here = || known_to(state, task).filter(|v| v.home.is_some() && v.home == task.node);
+    state.level() >= Level::COPIES && here().any(|v| v.may_have_data) && !here().any(|v| is_stranded(v))
+}
+
+/// Whether an outcome is that of a move that has failed.
+pub(crate) fn is_failed_move(outcome: &WorkOutcome) -> bool {
+    matches!(outcome.kind, WorkKind::Move | WorkKind::Drain) && !outcome.error.is_empty()
+}
+
+/// Whether an outcome is that of a move or a restore that has failed.
+pub(crate) fn is_failed_handover(outcome: &WorkOutcome) -> bool {
+    is_failed_move(outcome) || outcome.kind == WorkKind::Restore && !outcome.error.is_empty()
+}
+
+/// Whether a task has failed after a failed move or restore, and its volume has got another epoch since. That work is to blame, so the slot
+/// gets a successor whatever its restart policy says.
+pub(crate) fn has_failed_by_handover(state: &State, task: &Task) -> bool {
+    let is_arrival = |o: &&WorkOutcome| {
+        let changes_home = matches!(
+            o.kind,
+            WorkKind::Move | WorkKind::Drain | WorkKind::Restore | WorkKind::Promotion | WorkKind::Failover
+        );
+        changes_home && o.node == task.node && o.at <= task.over_at()
+    };
+    let has_gone_back = |claim: &VolumeClaim| {
+        let volume = state.volume(&claim.name).filter(|v| v.epoch > claim.epoch);
+        let arrival = volume.and_then(|v| v.upkeep.outcomes.iter().rfind(is_arrival));
+        // A failed restore stays the last arrival for long, and a task that has done its work must not repeat it.
+        let has_failed = task.status.state != TaskState::Complete;
+        arrival.is_some_and(|o| is_failed_move(o) || has_failed && is_failed_handover(o))
+    };
+    matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    ) && task.volumes.iter().any(has_gone_back)
+}
+
+/// Whether a task can write to the volume with this name. A task that only reads, such as one for backups, says nothing
+/// about where the data is.
+pub(crate) fn writes_to(task: &Task, name: &str) -> bool {
+    of_task(task).any(|(own, volume)| own == name && is_written(&task.spec, volume))
+}
+
+/// Whether a spec mounts one of its volumes without `read_only`.
+pub(crate) fn is_written(spec: &TaskSpec, volume: DiskVolume<'_>) -> bool {
+    (spec.container.mounts.iter()).any(|m| !m.read_only && m.disk_volume() == Some(volume))
+}
+
+/// The volumes that all slots of a service share, each with its name.
+pub(crate) fn shared_by(service: &Service) -> impl Iterator<Item = (String, DiskVolume<'_>)> {
+    on_disk(&service.spec.task)
+        .filter(|v| !v.is_named_by_slot())
+        .filter_map(|v| Some((template::volume_name_in(v.name, service.id, &service.spec, 1)?, v)))
+}
+
+/// The services whose slots share the volume with this name.
+pub(crate) fn services_with<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
+    state
+        .services()
+        .filter(move |s| shared_by(s).any(|(own, _)| own == name))
+}
+
+/// The tasks that use a volume and have not ended, also those without a node.
+pub(crate) fn tasks_with<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = &'a Arc<Task>> {
+    let uses = move |t: &&Arc<Task>| !t.status.state.is_terminal() && of_task(t).any(|(own, _)| own == name);
+    state.tasks().filter(uses)
+}
+
+/// The host name of a node, or words for a node that the cluster does not have any more.
+pub fn host_name(state: &State, node: NodeId) -> String {
+    state.node(node).map_or_else(
+        || format!("the removed node {}", node.short()),
+        |n| match successor(state, n) {
+            Some(_) => format!("{} (the earlier node {})", n.description.hostname, node.short()),
+            None => n.description.hostname.clone(),
+        },
+    )
+}
+
+/// The word for a node in a command: its host name, or its ID if another node has the same name.
+pub(crate) fn node_argument(state: &State, node: NodeId) -> String {
+    let name = state.node(node).map(|n| &n.description.hostname);
+    let is_shared = |name: &String| (state.nodes()).any(|n| n.id != node && n.description.hostname == *name);
+    (name.filter(|name| !is_shared(name))).map_or_else(|| node.short(), String::clone)
+}
+
+/// The ready node with the host name of a node that is down. A host that was installed again has joined as such a node.
+pub(crate) fn successor(state: &State, node: &Node) -> Option<NodeId> {
+    if node.status.state != NodeState::Down {
+        return None;
+    }
+    let mut ready = state
+        .nodes()
+        .filter(|other| other.status.state == NodeState::Ready);
+    let found = ready.find(|other| other.description.hostname == node.description.hostname);
+    found.map(|other| other.id)
+}
+
+/// Whether a volume must stay on its home: the home may have data, or a task there is about to write some.
+pub fn is_bound(state: &State, volume: &Volume) -> bool {
+    let claims = |t: &Arc<Task>| {
+        (!t.status.state.is_terminal() || may_have_written(t))
+            && (t.volumes.iter()).any(|c| (&c.name, c.epoch) == (&volume.name, volume.epoch))
+    };
+    (volume.home).is_some_and(|home| volume.may_have_data || state.tasks_of_node(home).any(claims))
+}
+
+/// Whether the home of a volume is down, and has last reported that nothing was written to it. Then the volume may begin again on another
+/// node. A host that answers runs its tasks without a daemon, so nobody knows what they have written.
+pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
+    let says_so = |home: &Arc<Node>| {
+        home.status.state == NodeState::Down
+            && !home.status.host_answers
+            && (home.description.volumes.get(&volume.name))
+                .is_some_and(|v| v.content == VolumeContent::Unwritten)
+    };
+    matches!(volume.role, VolumeRole::Create | VolumeRole::Home)
+        && !has_upkeep(volume)
+        && volume.home.and_then(|home| state.node(home)).is_some_and(says_so)
+}
+
+/// Whether a task has run, or ended without proof that it has not.
+fn may_have_written(task: &Task) -> bool {
+    let never_started = task.status.state == TaskState::Rejected && task.spec.container.pre_start.is_empty();
+    task.running_at.is_some() || (task.status.state.is_terminal() && !never_started)
+}
+
+/// Records which volumes the tasks of a service have used. The home must not create such a volume again.
+pub(crate) fn record_use(scratch: &mut Scratch, service: ServiceId) {
+    let is_first = |c: &VolumeClaim| c.role != VolumeRole::Home;
+    let tasks = scratch.tasks_of_service(service);
+    let tasks: Vec<Arc<Task>> = (tasks.filter(|t| t.volumes.iter().any(is_first) && may_have_written(t)))
+        .cloned()
+        .collect();
+    for task in tasks {
+        for claim in &task.volumes {
+            let is_claimed = |v: &&Arc<Volume>| (v.epoch, v.home) == (claim.epoch, task.node);
+            let Some(known) = scratch.volume(&claim.name).filter(is_claimed) else {
+                continue;
+            };
+            // A task that got its claim while it ran has not made its agent record the epoch.
+            let started = task.running_at.filter(|at| *at >= known.meta.created_at);
+            let role = started.map_or(known.role, |_| VolumeRole::Home);
+            if (role, true) != (known.role, known.may_have_data) {
+                let mut used = (**known).clone();
+                (used.role, used.may_have_data) = (role, true);
+                used.upkeep.origin.take_if(|_| role == VolumeRole::Home);
+                scratch.put(Object::Volume(Arc::new(used)));
             }
         }
-        if let Some(new) = new.filter(|volume| has_upkeep(volume)) {
-            self.by_group.insert((volume_id(new.group()), new.id));
-            self.closed.extend(is_closed(new).then_some(new.id));
-            self.by_node.extend(new.nodes().map(|node| (node, new.id)));
-        }
     }
 }
 
-impl State {
-    /// The settings that a mount of a service gives to its volume.
-    pub(crate) fn protection_by(&self, service: ServiceId, mount: &Mount) -> Option<&Protection> {
-        let mut given = self.upkeep.given.get(&service)?.iter();
-        given
-            .find(|(target, _)| *target == mount.target)
-            .map(|(_, own)| own)
+/// Forgets the volumes with the scope `node` that no service uses any more. Their folders stay on the nodes.
+pub(crate) fn forget_unused(scratch: &mut Scratch) {
+    if scratch.level() < Level::HOMES || !scratch.volumes().any(|v| v.scope == VolumeScope::Node) {
+        return;
     }
-
-    /// Whether a service gives settings to a volume.
-    pub(crate) fn protects(&self, service: ServiceId) -> bool {
-        self.upkeep.given.contains_key(&service)
-    }
-
-    /// The services that give settings to a volume.
-    pub(crate) fn protecting_services(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.upkeep.given.keys().filter_map(|id| self.service(*id))
-    }
-
-    /// The records of removed volumes whose files some nodes still have.
-    pub(crate) fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
-        (self.upkeep.removed.iter()).filter_map(|id| self.volumes.get(id))
-    }
-
-    /// The nodes that must still delete the files of a removed volume with this name. A node may come more than once.
-    pub(crate) fn nodes_deleting<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
-        let records = self.removed_volumes().filter(move |volume| volume.name == name);
-        records.flat_map(|volume| volume.upkeep.deleting.iter().copied())
-    }
-
-    /// Whether the files that a node has under a name are those of a removed volume.
-    pub(crate) fn is_deleting(&self, node: NodeId, name: &str) -> bool {
-        self.nodes_deleting(name).any(|other| other == node)
-    }
-
-    /// Whether any volume has upkeep.
-    pub(crate) fn has_upkeep(&self) -> bool {
-        !self.upkeep.by_group.is_empty()
-    }
-
-    /// Whether a handover keeps the tasks from any volume.
-    pub(crate) fn has_closed_volumes(&self) -> bool {
-        !self.upkeep.closed.is_empty()
-    }
-
-    /// The volumes that have upkeep.
-    pub(crate) fn volumes_with_upkeep(&self) -> impl Iterator<Item = &Arc<Volume>> {
-        (self.upkeep.by_group.iter()).filter_map(|(_, id)| self.volumes.get(id))
-    }
-
-    /// The volumes with upkeep that are stored as members of the group with this name.
-    pub(crate) fn volumes_of_group(&self, name: &str) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
-        let group = volume_id(name);
-        let ids = (self.upkeep.by_group).range((group, VolumeId(0))..=(group, VolumeId(u128::MAX)));
-        ids.filter_map(|(_, id)| self.volumes.get(id))
-    }
-
-    /// The volumes in whose upkeep a node has a part.
-    pub(crate) fn volumes_kept_by(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
-        let ids = (self.upkeep.by_node).range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
-        ids.filter_map(|(_, id)| self.volumes.get(id))
+    let of_services = scratch.services().flat_map(|s| shared_by(s));
+    let of_tasks = scratch.tasks().flat_map(|t| of_task(t));
+    let used: BTreeSet<String> = of_services.chain(of_tasks).map(|(name, _)| name).collect();
+    let unused = (scratch.volumes()).filter(|v| v.scope == VolumeScope::Node && !used.contains(&v.name));
+    for id in Vec::from_iter(unused.map(|v| v.id)) {
+        scratch.delete(Key::Volume(id));
     }
 }

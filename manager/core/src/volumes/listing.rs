@@ -6,8 +6,8 @@ use model::object::{Availability, NodeState, Volume, VolumeContent, VolumeRole, 
 use model::spec::VolumeScope;
 use model::{Bytes, NodeId};
 
-use super::{host_name, is_unfilled, of_task, shared_by};
 use crate::state::State;
+use crate::state::volumes::{host_name, is_unfilled, of_task, shared_by};
 
 /// One volume with its home and its users.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use model::spec::{Mount, ServiceMode, volume_group};
 use model::task_state::DesiredState;
 use model::{NodeId, template};
 
-use super::{of_task, on_disk, shared_by};
 use crate::state::State;
+use crate::state::volumes::{of_task, on_disk, shared_by};
 
 /// One slot of a service, or all of its slots.
 #[derive(Debug, Clone)]

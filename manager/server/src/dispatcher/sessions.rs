@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use manager_core::State;
 use manager_core::node_health::{HeartbeatMonitor, UnregisteredNodes, heartbeat_for};
-use manager_core::{State, upkeep};
+use manager_core::volumes::replication;
 use model::ids::IdSource;
 use model::object::TunnelKey;
 use model::volume_duty::VolumeDuty;
@@ -139,7 +140,7 @@ impl Sessions {
         let Some(session) = nodes.sessions.get_mut(&node) else {
             return true;
         };
-        let duties = upkeep::duties(&self.log.read(), node);
+        let duties = replication::duties(&self.log.read(), node);
         if duties == session.duties {
             return true;
         }
@@ -267,7 +268,7 @@ impl Sessions {
         let info = NodeInfo::new(state, node, &self.current_cluster_info());
         let mut nodes = self.nodes();
         // The state is read under the lock, so that `send_duties` finds this session for each later change.
-        let duties = upkeep::duties(&self.log.read(), node);
+        let duties = replication::duties(&self.log.read(), node);
         let first = wire::SessionMessage {
             session: id.clone(),
             volume_duties: (!duties.is_empty()).then(|| all_duties(&duties)),

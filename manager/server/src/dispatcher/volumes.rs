@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::upkeep::{self, VolumeReports};
+use manager_core::volumes::replication::{self, VolumeReports};
 use manager_core::{Admitted, Refusal, State, admit};
 use model::NodeId;
 use model::object::{ORDERS_MAX, Volume};
@@ -55,7 +55,7 @@ impl ClusterVolumes {
     pub(crate) fn reviewed(&self, state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
         let used = |volume: &Volume| Some(self.reports().get(volume.home?, &volume.name)?.used);
         admit::check_sizes(state, &admitted, |volume| used(volume).unwrap_or_default())?;
-        let mut weakened = upkeep::weakened(state, &admitted.txn);
+        let mut weakened = replication::weakened(state, &admitted.txn);
         weakened.retain(|text| !admitted.warnings.contains(text));
         admitted.warnings.extend(weakened);
         Ok(admitted)
@@ -134,7 +134,7 @@ async fn lead(sessions: &Sessions) {
         };
         match event {
             Some(LogEvent::Applied(changes)) => {
-                waiting.extend(upkeep::nodes_with_new_duties(&sessions.log.read(), &changes))
+                waiting.extend(replication::nodes_with_new_duties(&sessions.log.read(), &changes))
             }
             Some(LogEvent::Replaced) => waiting.extend(sessions.active_nodes()),
             None => return,

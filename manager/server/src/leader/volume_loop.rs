@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::{Action, State, Txn, upkeep};
+use manager_core::volumes::replication;
+use manager_core::{Action, State, Txn};
 use model::NodeId;
 use model::object::{Object, WorkKind};
 
@@ -33,7 +34,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
         // A plan reserves space on disks, so it needs the turn.
         let turn = writer.turn().await;
         while subscription.try_next().is_some() {}
-        let plan = upkeep::plan(&log.with_calendar(log.read()), &mut volumes.reports(), log.now());
+        let plan = replication::plan(&log.with_calendar(log.read()), &mut volumes.reports(), log.now());
         if !plan.txn.is_empty() {
             let failovers = failovers(&log.read(), &plan.txn);
             crash::point("leader.before_volume_commit");
@@ -56,7 +57,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
         loop {
             tokio::select! {
                 event = subscription.next() => match event {
-                    Some(LogEvent::Applied(changes)) if !upkeep::concerns(&log.read(), &changes) => {}
+                    Some(LogEvent::Applied(changes)) if !replication::concerns(&log.read(), &changes) => {}
                     Some(_) => break,
                     None => return,
                 },

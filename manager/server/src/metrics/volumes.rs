@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
-use manager_core::upkeep::{self, VolumeDetails, VolumeReports};
-use manager_core::{State, volumes};
+use manager_core::State;
+use manager_core::state::volumes;
+use manager_core::volumes::replication::{self, VolumeDetails, VolumeReports};
 use model::Timestamp;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -47,7 +48,7 @@ fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 12] {
 }
 
 #[rustfmt::skip]
-fn of_standby(copy: &upkeep::VolumeCopy) -> [VolumeMetric; 3] {
+fn of_standby(copy: &replication::VolumeCopy) -> [VolumeMetric; 3] {
     let time = |at: Option<Timestamp>| at.map(|at| number(at.0 / 1000));
     [
         ("standby_lag_seconds", "Time of writes that a standby lacks at most", copy.lag.map(|lag| lag.as_secs_f64())),
@@ -68,7 +69,7 @@ pub(super) fn add(registry: &mut Registry, state: &State, reports: &VolumeReport
                 .set(value);
         }
     };
-    for (row, details) in upkeep::describe(state, Some(reports), &[], now) {
+    for (row, details) in replication::describe(state, Some(reports), &[], now) {
         let Some(details) = details else { continue };
         let stack = volumes::owner::of(state, &row.name)
             .stack()

@@ -2,8 +2,8 @@
 
 use manager_core::State;
 use manager_core::access::Sight;
-use manager_core::upkeep::{self, VolumeDetails};
-use manager_core::volumes::{host_name, owner};
+use manager_core::state::volumes::{host_name, owner};
+use manager_core::volumes::replication::{self, VolumeDetails};
 use model::{NodeId, Timestamp};
 use proto::{control as wire, types};
 
@@ -17,7 +17,7 @@ pub(super) fn describe(
 ) -> Vec<wire::ClusterVolume> {
     let (volumes, now) = (&cluster.dispatcher.volumes, cluster.log.now());
     let reports = volumes.has_reports().then(|| volumes.reports());
-    let rows = upkeep::describe(sight.state, reports.as_deref(), names, now);
+    let rows = replication::describe(sight.state, reports.as_deref(), names, now);
     let seen = rows.into_iter().filter(|(row, _)| sight.sees_volume(&row.name));
     let all = seen.map(|(mut row, details)| {
         row.services.retain(|name| sight.sees_service(name));
@@ -25,7 +25,7 @@ pub(super) fn describe(
             .home
             .map(|(id, host)| (id.to_string(), host))
             .unwrap_or_default();
-        let pending = upkeep::pending_removals(sight.state, reports.as_deref(), &row.name);
+        let pending = replication::pending_removals(sight.state, reports.as_deref(), &row.name);
         let removals = pending.into_iter().map(|pending| wire::PendingRemoval {
             node: pending.host,
             is_away: pending.is_away,
@@ -58,7 +58,7 @@ pub(super) fn host(state: &State, node: Option<NodeId>) -> String {
 fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::VolumeDetails {
     let host = |node| host(sight.state, node);
     let millis = |at: Option<Timestamp>| at.unwrap_or_default().0;
-    let copy = |copy: upkeep::VolumeCopy| wire::VolumeCopy {
+    let copy = |copy: replication::VolumeCopy| wire::VolumeCopy {
         node: copy.host,
         node_id: copy.node.to_string(),
         is_standby: copy.is_standby,

@@ -11,7 +11,7 @@ use manager_core::admit::{
     self, BackupChoice, BegunWork, HistorySources, RestoreRequest, VolumeHistories, VolumeHistory,
     WorkDecision,
 };
-use manager_core::upkeep::{self, VolumeReports};
+use manager_core::volumes::replication::{self, VolumeReports};
 use manager_core::{Kind, Refusal, State};
 use model::Timestamp;
 use model::access::{Rights, Role};
@@ -289,7 +289,7 @@ impl Volumes for VolumesRpc {
         let needs = (Role::Deploy, name.clone());
         for _ in 0..PROOF_WAIT.0 {
             let (volumes, now) = (&call.cluster.dispatcher.volumes, call.cluster.log.now());
-            if !(accept_loss && upkeep::is_being_proven(&call.state, &volumes.reports(), &name, now)) {
+            if !(accept_loss && replication::is_being_proven(&call.state, &volumes.reports(), &name, now)) {
                 break;
             }
             tokio::time::sleep(PROOF_WAIT.1).await;

@@ -8,7 +8,7 @@ use super::*;
 use crate::admit::{self, Admitted, Revival};
 use crate::orchestrate_tests::{Sim, node, spec};
 use crate::txn::{Action, Txn};
-use crate::volume_tests::service;
+use crate::volumes::tests::service;
 
 /// A cluster at the level `written` whose only node is a manager that knows the level `known`.
 fn cluster(written: u32, known: u32) -> Sim {

@@ -6,7 +6,8 @@ use manager_core::access::Sight;
 use manager_core::orchestrate::shortfall;
 use manager_core::plan::why_too_large;
 use manager_core::schedule::explain;
-use manager_core::{Kind, PlanLimits, State, admit, upkeep};
+use manager_core::volumes::replication;
+use manager_core::{Kind, PlanLimits, State, admit};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, Revision, Service, Task};
 use proto::control as wire;
@@ -197,7 +198,7 @@ pub(super) fn service_why(
     let said = said.into_iter().filter(|_| is_asked);
     let volumes = &cluster.dispatcher.volumes;
     let reports = volumes.has_reports().then(|| volumes.reports());
-    let of_volumes = |task: &Task| upkeep::why(state, reports.as_ref()?, task, cluster.log.now());
+    let of_volumes = |task: &Task| replication::why(state, reports.as_ref()?, task, cluster.log.now());
     // A task that fails on a home without its folder knows nothing of standbys and backups.
     let lacking = lacking.into_iter().flat_map(|(name, message)| {
         let task = state

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use manager_core::access::{self, Sight};
-use manager_core::volumes::owner;
+use manager_core::state::volumes::owner;
 use manager_core::{Refusal, State};
 use model::NodeId;
 use model::access::Role;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use manager_core::Kind;
 use manager_core::access::Sight;
-use manager_core::volumes::owner;
+use manager_core::state::volumes::owner;
 use model::access::{Rights, Role};
 use model::spec::ImageRef;
 use prost::{DecodeError, Message};

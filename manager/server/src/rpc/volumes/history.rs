@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{OptionFuture, join_all};
 use manager_core::State;
 use manager_core::admit::{HistorySources, SavedVolume, VolumeHistory};
-use manager_core::volumes::host_name;
+use manager_core::state::volumes::host_name;
 use model::{NodeId, Timestamp};
 use proto::copies::copies_client::CopiesClient;
 use proto::copies::{ListSavedReply, ListSavedRequest};

@@ -12,8 +12,8 @@ use model::volume_duty::FolderState;
 use model::{Bytes, NodeId};
 
 use super::reports::VolumeReports;
+use crate::state::volumes::host_name;
 use crate::state::{Scratch, State, volume_id};
-use crate::volumes::host_name;
 
 /// A node that has not deleted the files of a removed volume yet.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -48,10 +48,10 @@ pub(crate) use settings::{few_nodes, unfenced};
 pub use weakening::weakened;
 pub(crate) use weakening::weaker_settings;
 
+use crate::state::volumes::{of_task, on_disk};
 use crate::state::{Scratch, State, has_upkeep, volume_id};
 use crate::txn::{Changes, Txn};
 use crate::volumes::users::{Users, VolumeUser};
-use crate::volumes::{of_task, on_disk};
 
 /// Maximum number of steps for one group in one plan. No chain of steps is so long.
 const STEPS_MAX: usize = 24;

@@ -9,7 +9,7 @@ use model::{NodeId, Timestamp};
 
 use super::group::{Group, HomeFolder};
 use crate::state::has_work;
-use crate::volumes::is_unfilled;
+use crate::state::volumes::is_unfilled;
 
 /// A standby that is down is replaced after `max_loss`, but within these bounds. A reboot must not cost a new copy.
 const PATIENCE: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(600));

@@ -13,7 +13,7 @@ use model::{Bytes, NodeId, Timestamp};
 
 use super::group::{Group, HomeFolder};
 use crate::state::State;
-use crate::volumes::{host_name, is_unfilled, next_epoch, uses};
+use crate::state::volumes::{host_name, is_unfilled, next_epoch, uses};
 
 /// Time in which the tasks must have ended, in addition to their grace periods.
 pub(super) const STOPPING_MAX: Duration = Duration::from_secs(120);

@@ -6,12 +6,13 @@ use model::object::{RestoreSource, Volume, WorkKind};
 use model::spec::{VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
 
-use super::volume_history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
-use super::volume_work::{BegunWork, WorkDecision, begun, group};
-use super::{Refusal, RefusalKind, level, volume_settings};
+use super::history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
+use super::protection;
+use super::work::{BegunWork, WorkDecision, begun, group};
+use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
 use crate::state::State;
-use crate::upkeep::{Group, VolumeReports};
-use crate::volumes::host_name;
+use crate::state::volumes::host_name;
+use crate::volumes::replication::{Group, VolumeReports};
 use crate::volumes::users::Users;
 
 /// A request to give a volume earlier contents.
@@ -203,7 +204,7 @@ impl<'a> ContentsChoice<'a> {
         for name in names {
             let backup = places.remove(name).filter(|_| line.node.is_none());
             match &backup {
-                Some(backup) => volume_settings::check_secret(self.state, name, backup)?,
+                Some(backup) => protection::check_secret(self.state, name, backup)?,
                 None if line.node.is_none() => continue,
                 None => {}
             }
@@ -242,7 +243,7 @@ pub fn restore_volume(
     check_name("volume", target)?;
     let is_new = !to.is_empty() || state.volume(name).is_none() && !request.backups.from.is_empty();
     let mut group = if is_new {
-        level::require(
+        require_level(
             state,
             Level::COPIES,
             &format!("volume {name}: a restore"),
@@ -296,7 +297,7 @@ pub fn restore_volume(
         ));
     }
     let (admitted, work) = begun(group, target, work);
-    Ok((super::Admitted { warnings, ..admitted }, work))
+    Ok((Admitted { warnings, ..admitted }, work))
 }
 
 /// The node for a restore without a live home, so that volumes which are restored one by one come together. `original` has the history.

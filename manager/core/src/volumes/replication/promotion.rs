@@ -15,8 +15,8 @@ use model::{NodeId, Timestamp};
 use super::group::{Group, HomeLoss};
 use super::handover::change_home;
 use super::reports::VolumeReports;
+use crate::state::volumes::is_of_other_life;
 use crate::state::{State, has_upkeep};
-use crate::volumes::is_of_other_life;
 
 /// A whole copy of all volumes of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

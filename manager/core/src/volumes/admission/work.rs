@@ -6,11 +6,12 @@ use model::object::{Key, WorkKind};
 use model::spec::{Protection, check_name};
 use model::{Level, NodeId, Timestamp};
 
-use super::volume_history::{LATEST, VolumeHistory, named_node};
-use super::{Admitted, Refusal, RefusalKind, level, volume_settings};
+use super::history::{LATEST, VolumeHistory, named_node};
+use super::protection;
+use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::state::volumes::host_name;
 use crate::state::{State, volume_id};
-use crate::upkeep::{Group, VolumeReports, in_seconds};
-use crate::volumes::host_name;
+use crate::volumes::replication::{Group, VolumeReports, in_seconds};
 
 /// Maximum number of keys in one `volume update`. A volume has 17 settings.
 const SETTINGS_MAX: usize = 32;
@@ -80,7 +81,7 @@ pub(super) fn group<'a>(
     now: Timestamp,
 ) -> Result<Group<'a>, Refusal> {
     check_name("volume", name)?;
-    level::require(
+    require_level(
         state,
         Level::COPIES,
         &format!("volume {name}: {what}"),
@@ -218,7 +219,7 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
     let (mut volumes, mut warning) = (Vec::new(), None);
     for volume in group.volumes() {
         if let Some(backup) = &volume.upkeep.protection.backup {
-            volume_settings::check_secret(state, &volume.name, backup)?;
+            protection::check_secret(state, &volume.name, backup)?;
             warning = warning.or_else(|| password_warning(state, &backup.secret));
             volumes.push(volume.name.clone());
         }
@@ -286,7 +287,7 @@ pub fn verify_volume(
 ) -> WorkDecision {
     let mut group = group(state, reports, name, "a verification", now)?;
     let what = format!("volume {name}: a verification");
-    level::require(state, Level::VERIFY, &what, "not do it")?;
+    require_level(state, Level::VERIFY, &what, "not do it")?;
     if backup.is_empty() {
         let number = group.order_verification(name).map_err(Refusal::not_now)?;
         return Ok(begun(group, name, work(number, String::new(), None)));
@@ -298,7 +299,7 @@ pub fn verify_volume(
             "volume {name} has no place for backups: leave out --backup to verify its standbys"
         ))
     })?;
-    volume_settings::check_secret(state, name, place)?;
+    protection::check_secret(state, name, place)?;
     let number = group.order_read_back(name, backup).map_err(Refusal::not_now)?;
     let ordered = BegunWork {
         volumes: vec![name.to_owned()],
@@ -423,7 +424,7 @@ pub fn update_volume(
     let protection = protection.map_err(|why| Refusal::invalid(format!("volume {name}: {why}")))?;
     if protection.settings().keys().any(|key| key.ends_with(".verify")) {
         let what = format!("volume {name}: standby.verify or backup.verify");
-        level::require(state, Level::VERIFY, &what, "lose the setting")?;
+        require_level(state, Level::VERIFY, &what, "lose the setting")?;
     }
     group
         .set_protection(name, protection.clone())
@@ -433,9 +434,9 @@ pub fn update_volume(
         .as_ref()
         .filter(|_| protection.backup != old.backup)
     {
-        volume_settings::check_secret(state, name, backup)?;
+        protection::check_secret(state, name, backup)?;
     }
-    let few_nodes = volume_settings::check_update(state, name, &protection)?;
+    let few_nodes = protection::check_update(state, name, &protection)?;
     let (mut admitted, _) = begun(group, name, BegunWork::default());
     admitted.warnings.extend(
         unset

@@ -13,9 +13,9 @@ use model::volume_duty::{FolderState, VolumeReport};
 use model::{Bytes, Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
+use crate::state::volumes::{self, host_name};
 use crate::state::{Scratch, State, has_upkeep, is_closed};
 use crate::volumes::users::{Users, VolumeUser};
-use crate::volumes::{self, host_name};
 
 /// Time between two searches for a node while none has room.
 const ROOM_WAIT: Duration = Duration::from_secs(15);

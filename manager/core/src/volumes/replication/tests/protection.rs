@@ -6,9 +6,9 @@ use model::spec::Protection;
 use super::*;
 use crate::events::events;
 use crate::txn::{Change, Changes};
-use crate::upkeep::orders::{RETRIES_MAX, RETRY_FIRST};
-use crate::upkeep::{CHANGES_MAX, nodes_with_new_duties, plan};
-use crate::volume_tests::volume;
+use crate::volumes::replication::orders::{RETRIES_MAX, RETRY_FIRST};
+use crate::volumes::replication::{CHANGES_MAX, nodes_with_new_duties, plan};
+use crate::volumes::tests::volume;
 
 const HOURLY: &str = "backup.to=/b,backup.secret=key,backup.schedule=0 * * * *";
 

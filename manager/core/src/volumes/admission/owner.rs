@@ -6,9 +6,9 @@ use model::Level;
 use model::object::{Key, Object, Volume, VolumeOwner};
 use model::spec::check_name;
 
-use super::{Admitted, Refusal, RefusalKind, level};
+use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::state::volumes;
 use crate::state::{Scratch, State, stack_of_service};
-use crate::volumes;
 
 /// Gives a volume the owner with this text. The tasks that use the volume keep it.
 ///
@@ -16,7 +16,7 @@ use crate::volumes;
 /// [`Refusal`] if the text is no owner, or if the managers have no record of the volume.
 pub fn reassign_volume(state: &State, name: &str, owner: &str) -> Result<Admitted, Refusal> {
     check_name("volume", name)?;
-    level::require(
+    require_level(
         state,
         Level::VOLUME_OWNERS,
         &format!("volume {name}: an owner"),

@@ -9,7 +9,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, Timestamp};
 
 use super::group::{Group, HomeLoss};
-use crate::volumes::is_failed_move;
+use crate::state::volumes::is_failed_move;
 
 /// A task must run on the new home for as long as a rollout would watch it, within these bounds. Without a health check, a program
 /// that ends at once counts as running first.

@@ -1,7 +1,7 @@
 //! Tests of the orders that prove standbys and backups.
 
 use super::*;
-use crate::upkeep::verification::MENDING_PATIENCE;
+use crate::volumes::replication::verification::MENDING_PATIENCE;
 
 fn lose_copy(node: u128, report: &mut VolumeReport) {
     if node == 3 {

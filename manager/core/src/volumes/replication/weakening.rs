@@ -10,8 +10,8 @@ use super::group::Group;
 use super::reports::VolumeReports;
 use super::settings::few_nodes;
 use crate::state::State;
+use crate::state::volumes::host_name;
 use crate::txn::{Action, Entry, Txn};
-use crate::volumes::host_name;
 use crate::volumes::users::Users;
 
 /// Maximum number of warnings for one request. Further ones are only counted.

@@ -9,10 +9,10 @@ use model::spec::{NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
 use model::{Bytes, Level, NodeId};
 
-use super::{Admitted, Refusal, RefusalKind, level};
+use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::state::volumes::{self, host_name};
 use crate::state::{Kind, Scratch, State, has_upkeep, volume_id};
-use crate::upkeep::{Group, VolumeReports, pending_removals, record_of_removal, refuse_during};
-use crate::volumes::{self, host_name};
+use crate::volumes::replication::{Group, VolumeReports, pending_removals, record_of_removal, refuse_during};
 
 /// Maximum number of volumes or services that one message names.
 const NAMED_MAX: usize = 10;
@@ -20,7 +20,7 @@ const NAMED_MAX: usize = 10;
 const REMOVED_MAX: usize = NODE_VOLUMES_MAX;
 
 /// Tells what a drain means for the services that have volumes on the node.
-pub(super) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
+pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
     let (host, reports) = (host_name(state, node), VolumeReports::new(state.time()));
     let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
     let warning = |task: &Arc<Task>| {
@@ -67,7 +67,7 @@ pub(super) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
 }
 
 /// Refuses the removal of a node that has the only copy of a volume.
-pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
+pub(crate) fn check_node_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
     let at_home = state
         .volumes()
         .filter(|v| v.home == Some(node) && v.may_have_data);
@@ -123,7 +123,7 @@ fn check_options_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
 /// [`Refusal`] if the volume or the node is missing, during a move, or while a task that uses the volume may run.
 pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Admitted, Refusal> {
     check_name("volume", name)?;
-    level::require(
+    require_level(
         state,
         Level::HOMES,
         &format!("volume {name}: a home"),

@@ -11,9 +11,9 @@ use super::group::{Group, HomeFolder, HomeLoss};
 use super::promotion::in_seconds;
 use super::reports::VolumeReports;
 use crate::state::State;
+use crate::state::volumes::{is_unfilled, of_task};
 use crate::volumes::listing::{self, VolumeRow};
 use crate::volumes::users::Users;
-use crate::volumes::{is_unfilled, of_task};
 
 /// The copies of a volume with the scope `cluster`, and the work on it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

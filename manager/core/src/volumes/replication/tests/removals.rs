@@ -5,9 +5,9 @@ use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
 use crate::admit;
-use crate::upkeep::promotion::may_have_missed;
-use crate::upkeep::{Group, describe, duties};
-use crate::volume_tests::{on, service};
+use crate::volumes::replication::promotion::may_have_missed;
+use crate::volumes::replication::{Group, describe, duties};
+use crate::volumes::tests::{on, service};
 
 /// The volume `data` is removed while its standby on node 2 is down.
 fn removed_without_its_standby(level: Level) -> Hosts {

@@ -7,10 +7,10 @@ use model::spec::{FailureAction, RestartCondition, ServiceMode, UpdateOrder, Vol
 use model::task_state::TaskState;
 
 use super::*;
-use crate::upkeep::drain::{PARALLEL_MAX, RETRY_FIRST};
-use crate::upkeep::handover::{FAILED_KEPT, FINISHING_MAX, STOPPING_MAX};
-use crate::upkeep::way_back::{RETURN_AGAIN, START_MAX};
-use crate::volume_tests::volume;
+use crate::volumes::replication::drain::{PARALLEL_MAX, RETRY_FIRST};
+use crate::volumes::replication::handover::{FAILED_KEPT, FINISHING_MAX, STOPPING_MAX};
+use crate::volumes::replication::way_back::{RETURN_AGAIN, START_MAX};
+use crate::volumes::tests::volume;
 
 const NEVER_PREPARED: Fault = |_, report| report.prepared_for = 0;
 

@@ -10,8 +10,9 @@ use model::volume_duty::FolderState;
 use model::{Bytes, NodeId, TaskId};
 
 use super::group::Group;
+use crate::allocate;
 use crate::schedule::{OFF_MANAGERS, constraint, explain, filter};
-use crate::{allocate, volumes};
+use crate::state::volumes;
 
 /// Maximum number of nodes whose reasons one message has.
 const NAMED_MAX: usize = 3;

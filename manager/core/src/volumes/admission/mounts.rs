@@ -10,13 +10,13 @@ use model::spec::{
 };
 use model::{Bytes, Level, ServiceId};
 
-use super::{Refusal, level};
+use crate::decision::{Refusal, require_level};
 use crate::schedule::{constraint, survey};
 use crate::state::State;
-use crate::volumes::{self, host_name};
+use crate::state::volumes::{self, host_name};
 
 /// Refuses the settings of a volume that hosts with an older build do not know.
-pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+pub(crate) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     for mount in &spec.task.container.mounts {
         let MountKind::Volume { name, labels, .. } = &mount.kind else {
             continue;
@@ -24,14 +24,14 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
         let volume = if name.is_empty() { &mount.target } else { name };
         let require = |setting: &str, they_would| {
             let what = format!("service {}: volume {volume}: {setting}", spec.name);
-            level::require(state, Level::HOMES, &what, they_would)
+            require_level(state, Level::HOMES, &what, they_would)
         };
         if mount.has_protection() {
             let what = format!(
                 "service {}: volume {volume}: standby, backup or max_pause",
                 spec.name
             );
-            level::require(state, Level::COPIES, &what, "make no copy")?;
+            require_level(state, Level::COPIES, &what, "make no copy")?;
         }
         // An older manager drops all settings of a mount with an unknown key, also if that key has no effect.
         let mut keys = labels.keys().filter_map(|label| protection_key(label));
@@ -40,7 +40,7 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
                 "service {}: volume {volume}: standby.verify or backup.verify",
                 spec.name
             );
-            level::require(state, Level::VERIFY, &what, "make no copy")?;
+            require_level(state, Level::VERIFY, &what, "make no copy")?;
         }
         if labels.contains_key(VOLUME_SIZE_LABEL) {
             require("a size", "ignore it")?;
@@ -57,7 +57,7 @@ pub(super) fn check_settings(state: &State, spec: &ServiceSpec) -> Result<(), Re
 /// Refuses services that disagree about the scope or the size of a volume, and warns about a volume that gets no home because of
 /// its users, or on which a service outside the request runs the same program. `state` contains the result of the whole request,
 /// so that a stack can change the scope for all its services at once.
-pub(super) fn check_agreement(
+pub(crate) fn check_agreement(
     state: &State,
     services: impl IntoIterator<Item = ServiceId>,
     warnings: &mut Vec<String>,
@@ -156,7 +156,7 @@ fn has_many_tasks(spec: &ServiceSpec) -> bool {
 }
 
 /// Warns about settings with which several tasks write to one volume, or with which no task can reach it.
-pub(super) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
+pub(crate) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     let service = &spec.name;
     let is_many = has_many_tasks(spec);
     for mount in &spec.task.container.mounts {

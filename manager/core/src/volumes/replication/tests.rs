@@ -22,7 +22,7 @@ use super::{Group, VolumeDetails, VolumeReports, describe, duties};
 use crate::admit;
 use crate::orchestrate_tests::Sim;
 use crate::txn::{Action, Txn};
-use crate::volume_tests::{on, service};
+use crate::volumes::tests::{on, service};
 
 /// Changes a report before the node with this number sends it.
 type Fault = fn(u128, &mut VolumeReport);

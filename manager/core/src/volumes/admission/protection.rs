@@ -8,13 +8,13 @@ use model::spec::{BackupSpec, DiskVolume, OnDisconnect, Protection, VolumeScope}
 use model::units::format_duration;
 use model::{Bytes, ServiceId};
 
-use super::{Admitted, Refusal, RefusalKind};
+use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::routes::secret_named;
 use crate::schedule::survey;
 use crate::state::State;
+use crate::state::volumes;
 use crate::txn::Action;
-use crate::upkeep::{few_nodes, unfenced};
-use crate::volumes;
+use crate::volumes::replication::{few_nodes, unfenced};
 use crate::volumes::users::{Users, VolumeUser};
 
 /// One mount of a volume that can have a home.
@@ -50,7 +50,7 @@ fn slots_of(service: &Arc<Service>) -> [VolumeUser; 2] {
 
 /// Checks the groups of volumes that the `services` of a request use. `after` contains the result of the whole request. Only a group
 /// with a changed service gets warnings, and its first slot stands for the others.
-pub(super) fn check(
+pub(crate) fn check(
     before: &State,
     after: &State,
     services: &[ServiceId],
@@ -200,7 +200,7 @@ pub(super) fn check_secret(state: &State, volume: &str, backup: &BackupSpec) -> 
 }
 
 /// Refuses the removal of a secret that `volume update` has given to the backups of a volume.
-pub(super) fn check_secret_removal(state: &State, key: Key) -> Result<(), Refusal> {
+pub(crate) fn check_secret_removal(state: &State, key: Key) -> Result<(), Refusal> {
     let Some(Object::Secret(secret)) = state.object(key) else {
         return Ok(());
     };

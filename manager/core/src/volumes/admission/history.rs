@@ -10,12 +10,13 @@ use model::object::{Key, Secret};
 use model::spec::{BackupSpec, VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
 
-use super::volume_home::missing;
-use super::{Refusal, RefusalKind, level, volume_settings};
+use super::home::missing;
+use super::protection;
+use crate::decision::{Refusal, RefusalKind, require_level};
 use crate::routes::secret_named;
+use crate::state::volumes::host_name;
 use crate::state::{Kind, State};
-use crate::upkeep::{Group, VolumeReports};
-use crate::volumes::host_name;
+use crate::volumes::replication::{Group, VolumeReports};
 
 /// Maximum number of nodes that are asked for the history of one volume. A volume with standbys and former homes has about ten.
 const NODES_MAX: usize = 32;
@@ -164,7 +165,7 @@ pub fn history_sources(
     now: Timestamp,
 ) -> Result<HistorySources, Refusal> {
     check_name("volume", name)?;
-    level::require(
+    require_level(
         state,
         Level::COPIES,
         &format!("volume {name}: snapshots and backups"),
@@ -228,7 +229,7 @@ pub fn history_sources(
     };
     let reader = (named.filter(is_up).or(home.filter(is_up)).or_else(successor))
         .or_else(|| state.nodes().map(|node| node.id).find(is_up));
-    sources.backup_problem = volume_settings::check_secret(state, name, backup)
+    sources.backup_problem = protection::check_secret(state, name, backup)
         .err()
         .map(|refusal| refusal.to_string());
     if sources.backup_problem.is_none() {

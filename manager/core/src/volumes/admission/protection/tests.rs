@@ -247,7 +247,7 @@ fn the_volume_of_each_slot_needs_stop_after_for_failover_auto() {
 #[test]
 fn each_request_that_weakens_a_protection_says_so() {
     let said = |sim: &Sim, made: Result<Admitted, Refusal>| {
-        crate::upkeep::weakened(&sim.state, &made.unwrap().txn).join("\n")
+        crate::volumes::replication::weakened(&sim.state, &made.unwrap().txn).join("\n")
     };
     let backup = |more: &str| format!("{BACKUP} {more}");
     let standby = |more: &str| format!("data standby.copies=1 {more}");

@@ -10,9 +10,9 @@ use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
 
 use crate::routes::secret_named;
+use crate::state::volumes::on_disk;
 use crate::state::{State, has_upkeep};
 use crate::txn::Changes;
-use crate::volumes::on_disk;
 use crate::volumes::users::Users;
 
 /// Maximum number of images, and of tasks, in one duty.

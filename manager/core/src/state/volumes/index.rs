@@ -1,0 +1,152 @@
+//! Indexes of the volumes that have upkeep, and of the settings that services give to them.
+//! Plain volumes are in none of them, so that placing a task writes none.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use model::object::{HandoverPhase, Service, Volume, VolumeRole, WorkKind, WorkOutcome};
+use model::spec::{Mount, Protection};
+use model::{NodeId, ServiceId, VolumeId};
+
+use crate::state::{State, volume_id};
+
+/// Whether a volume needs work of the managers or of its nodes, alone or as a part of its group.
+pub fn has_upkeep(volume: &Volume) -> bool {
+    !volume.upkeep.group.is_empty() || volume.upkeep.last_work > 0 || has_work(volume)
+}
+
+/// Whether a volume itself has settings, copies or work. After their end, its home may still have a seal or a mirror to remove.
+pub(crate) fn has_work(volume: &Volume) -> bool {
+    let upkeep = &volume.upkeep;
+    upkeep.is_set_by_services
+        || upkeep.protection != Protection::default()
+        || !upkeep.orders.is_empty()
+        || upkeep.way_back.is_some()
+        || upkeep.other_nodes().next().is_some()
+        || volume.role == VolumeRole::Take
+        || is_stranded(volume)
+}
+
+/// Whether an outcome says that no node can take a volume from its drained home. It stays only as long as that is so.
+pub(crate) fn says_stranded(outcome: &WorkOutcome) -> bool {
+    outcome.kind == WorkKind::Drain && outcome.node.is_none()
+}
+
+/// Whether no node can take a volume from its drained home.
+pub(crate) fn is_stranded(volume: &Volume) -> bool {
+    volume.upkeep.outcomes.iter().any(says_stranded)
+}
+
+/// Whether no task may use a volume, because it is about to get another home or other contents.
+pub(crate) fn is_closed(volume: &Volume) -> bool {
+    (volume.upkeep.handover.as_ref()).is_some_and(|handover| handover.phase >= HandoverPhase::Stopping)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::state) struct UpkeepIndex {
+    /// The volumes, each after the id of its group's name.
+    by_group: OrdSet<(VolumeId, VolumeId)>,
+    by_node: OrdSet<(NodeId, VolumeId)>,
+    closed: OrdSet<VolumeId>,
+    /// The settings in the labels of each service that has some, by the target of their mount.
+    given: OrdMap<ServiceId, Arc<[(String, Protection)]>>,
+    removed: OrdSet<VolumeId>,
+}
+
+impl UpkeepIndex {
+    /// Translates the labels of a new spec, so that no plan reads them. Without a service, it forgets them.
+    pub(in crate::state) fn translate(&mut self, id: ServiceId, service: Option<&Service>) {
+        let mounts = service.iter().flat_map(|s| &s.spec.task.container.mounts);
+        let given = Vec::from_iter(mounts.filter_map(|m| m.protection().map(|own| (m.target.clone(), own))));
+        if !given.is_empty() {
+            self.given.insert(id, given.into());
+        } else if self.given.contains_key(&id) {
+            self.given.remove(&id);
+        }
+    }
+
+    pub(in crate::state) fn replace(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
+        if let Some(old) = old.filter(|volume| volume.is_removed()) {
+            self.removed.remove(&old.id);
+        }
+        if let Some(new) = new.filter(|volume| volume.is_removed()) {
+            self.removed.insert(new.id);
+        }
+        if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
+            self.by_group.remove(&(volume_id(old.group()), old.id));
+            self.closed.remove(&old.id);
+            for node in old.nodes() {
+                self.by_node.remove(&(node, old.id));
+            }
+        }
+        if let Some(new) = new.filter(|volume| has_upkeep(volume)) {
+            self.by_group.insert((volume_id(new.group()), new.id));
+            self.closed.extend(is_closed(new).then_some(new.id));
+            self.by_node.extend(new.nodes().map(|node| (node, new.id)));
+        }
+    }
+}
+
+impl State {
+    /// The settings that a mount of a service gives to its volume.
+    pub(crate) fn protection_by(&self, service: ServiceId, mount: &Mount) -> Option<&Protection> {
+        let mut given = self.upkeep.given.get(&service)?.iter();
+        given
+            .find(|(target, _)| *target == mount.target)
+            .map(|(_, own)| own)
+    }
+
+    /// Whether a service gives settings to a volume.
+    pub(crate) fn protects(&self, service: ServiceId) -> bool {
+        self.upkeep.given.contains_key(&service)
+    }
+
+    /// The services that give settings to a volume.
+    pub(crate) fn protecting_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.upkeep.given.keys().filter_map(|id| self.service(*id))
+    }
+
+    /// The records of removed volumes whose files some nodes still have.
+    pub(crate) fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        (self.upkeep.removed.iter()).filter_map(|id| self.volumes.get(id))
+    }
+
+    /// The nodes that must still delete the files of a removed volume with this name. A node may come more than once.
+    pub(crate) fn nodes_deleting<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
+        let records = self.removed_volumes().filter(move |volume| volume.name == name);
+        records.flat_map(|volume| volume.upkeep.deleting.iter().copied())
+    }
+
+    /// Whether the files that a node has under a name are those of a removed volume.
+    pub(crate) fn is_deleting(&self, node: NodeId, name: &str) -> bool {
+        self.nodes_deleting(name).any(|other| other == node)
+    }
+
+    /// Whether any volume has upkeep.
+    pub(crate) fn has_upkeep(&self) -> bool {
+        !self.upkeep.by_group.is_empty()
+    }
+
+    /// Whether a handover keeps the tasks from any volume.
+    pub(crate) fn has_closed_volumes(&self) -> bool {
+        !self.upkeep.closed.is_empty()
+    }
+
+    /// The volumes that have upkeep.
+    pub(crate) fn volumes_with_upkeep(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        (self.upkeep.by_group.iter()).filter_map(|(_, id)| self.volumes.get(id))
+    }
+
+    /// The volumes with upkeep that are stored as members of the group with this name.
+    pub(crate) fn volumes_of_group(&self, name: &str) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
+        let group = volume_id(name);
+        let ids = (self.upkeep.by_group).range((group, VolumeId(0))..=(group, VolumeId(u128::MAX)));
+        ids.filter_map(|(_, id)| self.volumes.get(id))
+    }
+
+    /// The volumes in whose upkeep a node has a part.
+    pub(crate) fn volumes_kept_by(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        let ids = (self.upkeep.by_node).range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
+        ids.filter_map(|(_, id)| self.volumes.get(id))
+    }
+}

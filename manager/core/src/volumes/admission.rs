@@ -1,0 +1,12 @@
+//! Decides about the requests that concern volumes. [`crate::admit`] offers them together with all other requests.
+
+// The commands for volumes.
+pub(crate) mod history;
+pub(crate) mod home;
+pub(crate) mod owner;
+pub(crate) mod restore;
+pub(crate) mod work;
+
+// The checks of the volumes in the specs of services.
+pub(crate) mod mounts;
+pub(crate) mod protection;
