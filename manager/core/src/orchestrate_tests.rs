@@ -69,8 +69,8 @@ pub(crate) struct Sim {
     pub(crate) dead: BTreeSet<NodeId>,
     dirty: Dirty,
     pub(crate) reports: VolumeReports,
-    /// When the loop for the upkeep of volumes runs next.
-    pub(crate) upkeep_at: Option<Timestamp>,
+    /// When the loop for the replication of volumes runs next.
+    pub(crate) replication_at: Option<Timestamp>,
     /// Whether a plan looks only at the objects that have changed, and at no time.
     pub(crate) follows_changes: bool,
     pub(crate) limits: PlanLimits,
@@ -88,7 +88,7 @@ impl Sim {
             dead: BTreeSet::new(),
             dirty: Dirty::default(),
             reports: VolumeReports::new(START),
-            upkeep_at: None,
+            replication_at: None,
             follows_changes: false,
             limits: PlanLimits::default(),
             fewest: usize::MAX,
@@ -133,7 +133,7 @@ impl Sim {
         let changes = self.state.apply(&entry).expect("decided on this very state");
         self.dirty.add(&changes);
         if replication::concerns(&self.state, &changes) {
-            self.upkeep_at = Some(self.now);
+            self.replication_at = Some(self.now);
         }
         self.state.check().expect("sound after every entry");
     }
@@ -209,23 +209,23 @@ impl Sim {
             let next = self.plan();
             if !next.txn.is_empty() {
                 self.commit(next.txn);
-            } else if !self.plan_upkeep() {
+            } else if !self.plan_replication() {
                 return;
             }
         }
         panic!("{PLANS_MAX} plans were not enough: {:?}", self.tasks("web"));
     }
 
-    /// Applies a plan for the upkeep of volumes. Returns whether it changed anything.
-    fn plan_upkeep(&mut self) -> bool {
+    /// Applies a plan for the replication of volumes. Returns whether it changed anything.
+    fn plan_replication(&mut self) -> bool {
         let next = replication::plan(&self.state, &mut self.reports, self.now);
-        let is_due = self.upkeep_at.is_some_and(|at| at <= self.now);
+        let is_due = self.replication_at.is_some_and(|at| at <= self.now);
         assert!(
             is_due || next.txn.is_empty(),
             "nothing has woken the loop for {next:?}"
         );
         if is_due {
-            self.upkeep_at = next.wake;
+            self.replication_at = next.wake;
         }
         if next.txn.is_empty() {
             return false;

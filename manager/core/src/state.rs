@@ -43,7 +43,7 @@ pub(crate) use scratch::Scratch;
 pub use stack_names::stack_by_name;
 pub(crate) use stack_names::stack_of_service;
 pub(crate) use users::{references, refers_to, user_of, user_of_object};
-pub use volumes::index::has_upkeep;
+pub use volumes::index::has_replication;
 pub(crate) use volumes::index::{has_work, is_closed, is_stranded, says_stranded};
 
 /// All objects that the cluster stores. A clone is cheap, and does not change with the original.
@@ -81,7 +81,7 @@ pub struct State {
     files: OrdSet<(VolumeId, NodeId)>,
     /// The volumes that reserve space or that their homes must adopt, by their homes.
     by_home: OrdSet<(NodeId, VolumeId)>,
-    upkeep: volumes::index::UpkeepIndex,
+    replication: volumes::index::ReplicationIndex,
     dependencies: dependencies::DependencyIndex,
     loads: node_loads::NodeLoads,
     // The value is the holder: within one entry the next holder may be written before the last one releases the
@@ -589,7 +589,7 @@ impl State {
                     .service(o.id)
                     .is_none_or(|old| !Arc::ptr_eq(&old.spec, &o.spec))
                 {
-                    self.upkeep.translate(o.id, Some(&o));
+                    self.replication.translate(o.id, Some(&o));
                 }
                 self.services.insert(o.id, o);
             }
@@ -607,7 +607,7 @@ impl State {
             Object::Volume(o) => {
                 let entry = home_entry(&o);
                 let old = self.volumes.insert(o.id, o.clone());
-                self.upkeep.replace(old.as_deref(), Some(&o));
+                self.replication.replace(old.as_deref(), Some(&o));
                 self.unindex_home(old);
                 self.by_home.extend(entry);
             }
@@ -709,7 +709,7 @@ impl State {
                 self.nodes.remove(&id);
             }
             Key::Service(id) => {
-                self.upkeep.translate(id, None);
+                self.replication.translate(id, None);
                 self.services.remove(&id);
             }
             Key::Task(id) => {
@@ -725,7 +725,7 @@ impl State {
             Key::Access(id) => self.access.delete(id),
             Key::Volume(id) => {
                 let old = self.volumes.remove(&id);
-                self.upkeep.replace(old.as_deref(), None);
+                self.replication.replace(old.as_deref(), None);
                 self.unindex_home(old);
             }
         }
@@ -788,7 +788,7 @@ impl State {
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity
             || rebuilt.files != self.files
-            || rebuilt.upkeep != self.upkeep
+            || rebuilt.replication != self.replication
             || rebuilt.dependencies != self.dependencies
             || !rebuilt.loads.agrees(&self.loads)
             || rebuilt.addresses != self.addresses

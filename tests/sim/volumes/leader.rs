@@ -40,7 +40,8 @@ impl UpkeepLead {
     pub fn register(&mut self, state: &State, node: NodeId) {
         self.reports.forget(node);
         self.is_due = true;
-        self.duties.insert(node, (replication::duties(state, node), true));
+        self.duties
+            .insert(node, (replication::assignments(state, node), true));
     }
 }
 
@@ -48,8 +49,8 @@ impl Cluster {
     /// Sends the duties that an entry has changed, and tells the ledger about new epochs.
     pub(in crate::sim) fn tell_duties(&mut self, changes: &Changes) {
         self.upkeep.is_due |= replication::concerns(&self.state, changes);
-        for node in replication::nodes_with_new_duties(&self.state, changes) {
-            let mut duties = replication::duties(&self.state, node);
+        for node in replication::nodes_with_new_assignments(&self.state, changes) {
+            let mut duties = replication::assignments(&self.state, node);
             if self.flaw == Some(VolumeFlaw::SecretForAll) {
                 duties
                     .iter_mut()
@@ -217,7 +218,7 @@ impl Cluster {
             ));
         }
         let mut nodes = self.upkeep.duties.iter().filter(|_| self.flaw.is_none());
-        match nodes.find(|(node, (sent, _))| *sent != replication::duties(&self.state, **node)) {
+        match nodes.find(|(node, (sent, _))| *sent != replication::assignments(&self.state, **node)) {
             Some((node, _)) => Err(format!(
                 "views_are_whole (I10): the leader has not sent node {} its present duties",
                 node.0

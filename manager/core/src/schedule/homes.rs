@@ -172,7 +172,7 @@ fn barred_nodes(state: &State, task: &Task, surveys: &[Survey]) -> Vec<(BTreeSet
 fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
     if let Some(why) = surveys
         .iter()
-        .filter(|_| state.has_upkeep())
+        .filter(|_| state.has_replication())
         .find_map(|s| held_back(state, &s.volume))
     {
         return HomeRule::Nowhere(why);

@@ -94,7 +94,7 @@ pub(crate) fn survey(
     let mut volume = match known {
         Some(old) => Volume {
             epoch: old.epoch + 1,
-            upkeep: upkeep_of_other_contents(&old.upkeep),
+            upkeep: replication_of_other_contents(&old.upkeep),
             ..(**old).clone()
         },
         None => blank(state, name),
@@ -111,7 +111,7 @@ pub(crate) fn survey(
 }
 
 /// What stays when a volume gets another scope. The new contents descend from no copy, so the nodes keep their copies as diverged ones.
-fn upkeep_of_other_contents(old: &Upkeep) -> Upkeep {
+fn replication_of_other_contents(old: &Upkeep) -> Upkeep {
     Upkeep {
         standbys: old.standbys.clone(),
         leftovers: old.leftovers.clone(),

@@ -1,12 +1,12 @@
-//! The upkeep of volumes: the leader calls [`plan`] in a loop of its own. It turns the state and the reports of nodes into moves,
+//! The replication of volumes: the leader calls [`plan`] in a loop of its own. It turns the state and the reports of nodes into moves,
 //! standbys, failovers and backups.
 //!
 //! All decisions concern a group: the volumes of one home that have a common task or service. The orchestrator stops the tasks for a
 //! handover, and the scheduler lets their successors wait.
 
 // What nodes and operators are told.
+mod assignments;
 mod details;
-mod duties;
 mod weakening;
 
 // The steps of a plan. Commands use the same functions.
@@ -34,8 +34,8 @@ use std::collections::BTreeSet;
 use model::object::{Activity, Availability, Object, Task, Volume};
 use model::{Level, NodeId, Timestamp, VolumeId};
 
+pub use assignments::{assignments, nodes_with_new_assignments};
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
-pub use duties::{duties, nodes_with_new_duties};
 pub(crate) use group::Group;
 pub use group::HomeLoss;
 pub(crate) use handover::refuse_during;
@@ -49,7 +49,7 @@ pub use weakening::weakened;
 pub(crate) use weakening::weaker_settings;
 
 use crate::state::volumes::{of_task, on_disk};
-use crate::state::{Scratch, State, has_upkeep, volume_id};
+use crate::state::{Scratch, State, has_replication, volume_id};
 use crate::txn::{Changes, Txn};
 use crate::volumes::users::{Users, VolumeUser};
 
@@ -60,7 +60,7 @@ const CHANGES_MAX: usize = 512;
 
 /// The result of one call of [`plan`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct UpkeepPlan {
+pub struct ReplicationPlan {
     /// The next transaction; empty if nothing must change.
     pub txn: Txn,
     /// The time of the next call if nothing happens before; absent: only a change or a report needs one.
@@ -68,14 +68,14 @@ pub struct UpkeepPlan {
 }
 
 /// Plans the next transaction. After it is applied, the next plan is empty, unless several hundred volumes had to change.
-pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> UpkeepPlan {
+pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> ReplicationPlan {
     if state.level() < Level::COPIES {
-        return UpkeepPlan::default();
+        return ReplicationPlan::default();
     }
     reports.observe(state);
     let mut open = candidates(state, reports);
     if open.is_empty() && state.removed_volumes().next().is_none() {
-        return UpkeepPlan::default();
+        return ReplicationPlan::default();
     }
     let (users, mut scratch, mut wake) = (Users::of(state), Scratch::new(state), None);
     for record in state.removed_volumes() {
@@ -105,7 +105,7 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Upkee
             group.into_decision().store(&mut scratch);
         }
     }
-    UpkeepPlan {
+    ReplicationPlan {
         txn: scratch.into_txn(),
         wake,
     }
@@ -142,9 +142,9 @@ fn step<'a>(group: &mut Group<'a>) -> bool {
     })
 }
 
-/// The volumes that have upkeep, or may get some.
+/// The volumes that have replication, or may get some.
 fn candidates(state: &State, reports: &VolumeReports) -> BTreeSet<VolumeId> {
-    let mut all: BTreeSet<VolumeId> = state.volumes_with_upkeep().map(|v| v.id).collect();
+    let mut all: BTreeSet<VolumeId> = state.volumes_with_replication().map(|v| v.id).collect();
     for (name, start) in reports.epoch_starts() {
         all.extend(
             state
@@ -180,13 +180,13 @@ fn must_leave_home(state: &State, volume: &Volume) -> bool {
 /// Whether [`plan`] must run after a log entry. `state` contains the entry.
 pub fn concerns(state: &State, changes: &Changes) -> bool {
     let is_tended =
-        |volume: &Volume| has_upkeep(volume) || volume.is_removed() || must_leave_home(state, volume);
+        |volume: &Volume| has_replication(volume) || volume.is_removed() || must_leave_home(state, volume);
     let task_matters = |task: &Task| {
         on_disk(&task.spec).next().is_some()
             && (state.protects(task.service)
                 || task.node.is_some_and(|node| is_drained(state, node))
-                || state.has_upkeep()
-                    && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_upkeep(v))))
+                || state.has_replication()
+                    && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_replication(v))))
     };
     let matters = |object: &Object| {
         if let Object::Task(task) = object {

@@ -140,7 +140,7 @@ impl Sessions {
         let Some(session) = nodes.sessions.get_mut(&node) else {
             return true;
         };
-        let duties = replication::duties(&self.log.read(), node);
+        let duties = replication::assignments(&self.log.read(), node);
         if duties == session.duties {
             return true;
         }
@@ -268,7 +268,7 @@ impl Sessions {
         let info = NodeInfo::new(state, node, &self.current_cluster_info());
         let mut nodes = self.nodes();
         // The state is read under the lock, so that `send_duties` finds this session for each later change.
-        let duties = replication::duties(&self.log.read(), node);
+        let duties = replication::assignments(&self.log.read(), node);
         let first = wire::SessionMessage {
             session: id.clone(),
             volume_duties: (!duties.is_empty()).then(|| all_duties(&duties)),

@@ -133,9 +133,10 @@ async fn lead(sessions: &Sessions) {
             () = tokio::time::sleep(RETRY), if !waiting.is_empty() => continue,
         };
         match event {
-            Some(LogEvent::Applied(changes)) => {
-                waiting.extend(replication::nodes_with_new_duties(&sessions.log.read(), &changes))
-            }
+            Some(LogEvent::Applied(changes)) => waiting.extend(replication::nodes_with_new_assignments(
+                &sessions.log.read(),
+                &changes,
+            )),
             Some(LogEvent::Replaced) => waiting.extend(sessions.active_nodes()),
             None => return,
         }

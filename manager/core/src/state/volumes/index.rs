@@ -1,4 +1,4 @@
-//! Indexes of the volumes that have upkeep, and of the settings that services give to them.
+//! Indexes of the volumes that have replication, and of the settings that services give to them.
 //! Plain volumes are in none of them, so that placing a task writes none.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use model::{NodeId, ServiceId, VolumeId};
 use crate::state::{State, volume_id};
 
 /// Whether a volume needs work of the managers or of its nodes, alone or as a part of its group.
-pub fn has_upkeep(volume: &Volume) -> bool {
+pub fn has_replication(volume: &Volume) -> bool {
     !volume.upkeep.group.is_empty() || volume.upkeep.last_work > 0 || has_work(volume)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn is_closed(volume: &Volume) -> bool {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::state) struct UpkeepIndex {
+pub(in crate::state) struct ReplicationIndex {
     /// The volumes, each after the id of its group's name.
     by_group: OrdSet<(VolumeId, VolumeId)>,
     by_node: OrdSet<(NodeId, VolumeId)>,
@@ -53,7 +53,7 @@ pub(in crate::state) struct UpkeepIndex {
     removed: OrdSet<VolumeId>,
 }
 
-impl UpkeepIndex {
+impl ReplicationIndex {
     /// Translates the labels of a new spec, so that no plan reads them. Without a service, it forgets them.
     pub(in crate::state) fn translate(&mut self, id: ServiceId, service: Option<&Service>) {
         let mounts = service.iter().flat_map(|s| &s.spec.task.container.mounts);
@@ -72,14 +72,14 @@ impl UpkeepIndex {
         if let Some(new) = new.filter(|volume| volume.is_removed()) {
             self.removed.insert(new.id);
         }
-        if let Some(old) = old.filter(|volume| has_upkeep(volume)) {
+        if let Some(old) = old.filter(|volume| has_replication(volume)) {
             self.by_group.remove(&(volume_id(old.group()), old.id));
             self.closed.remove(&old.id);
             for node in old.nodes() {
                 self.by_node.remove(&(node, old.id));
             }
         }
-        if let Some(new) = new.filter(|volume| has_upkeep(volume)) {
+        if let Some(new) = new.filter(|volume| has_replication(volume)) {
             self.by_group.insert((volume_id(new.group()), new.id));
             self.closed.extend(is_closed(new).then_some(new.id));
             self.by_node.extend(new.nodes().map(|node| (node, new.id)));
@@ -90,7 +90,7 @@ impl UpkeepIndex {
 impl State {
     /// The settings that a mount of a service gives to its volume.
     pub(crate) fn protection_by(&self, service: ServiceId, mount: &Mount) -> Option<&Protection> {
-        let mut given = self.upkeep.given.get(&service)?.iter();
+        let mut given = self.replication.given.get(&service)?.iter();
         given
             .find(|(target, _)| *target == mount.target)
             .map(|(_, own)| own)
@@ -98,17 +98,17 @@ impl State {
 
     /// Whether a service gives settings to a volume.
     pub(crate) fn protects(&self, service: ServiceId) -> bool {
-        self.upkeep.given.contains_key(&service)
+        self.replication.given.contains_key(&service)
     }
 
     /// The services that give settings to a volume.
     pub(crate) fn protecting_services(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.upkeep.given.keys().filter_map(|id| self.service(*id))
+        self.replication.given.keys().filter_map(|id| self.service(*id))
     }
 
     /// The records of removed volumes whose files some nodes still have.
     pub(crate) fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
-        (self.upkeep.removed.iter()).filter_map(|id| self.volumes.get(id))
+        (self.replication.removed.iter()).filter_map(|id| self.volumes.get(id))
     }
 
     /// The nodes that must still delete the files of a removed volume with this name. A node may come more than once.
@@ -122,31 +122,31 @@ impl State {
         self.nodes_deleting(name).any(|other| other == node)
     }
 
-    /// Whether any volume has upkeep.
-    pub(crate) fn has_upkeep(&self) -> bool {
-        !self.upkeep.by_group.is_empty()
+    /// Whether any volume has replication.
+    pub(crate) fn has_replication(&self) -> bool {
+        !self.replication.by_group.is_empty()
     }
 
     /// Whether a handover keeps the tasks from any volume.
     pub(crate) fn has_closed_volumes(&self) -> bool {
-        !self.upkeep.closed.is_empty()
+        !self.replication.closed.is_empty()
     }
 
-    /// The volumes that have upkeep.
-    pub(crate) fn volumes_with_upkeep(&self) -> impl Iterator<Item = &Arc<Volume>> {
-        (self.upkeep.by_group.iter()).filter_map(|(_, id)| self.volumes.get(id))
+    /// The volumes that have replication.
+    pub(crate) fn volumes_with_replication(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        (self.replication.by_group.iter()).filter_map(|(_, id)| self.volumes.get(id))
     }
 
-    /// The volumes with upkeep that are stored as members of the group with this name.
+    /// The volumes with replication that are stored as members of the group with this name.
     pub(crate) fn volumes_of_group(&self, name: &str) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
         let group = volume_id(name);
-        let ids = (self.upkeep.by_group).range((group, VolumeId(0))..=(group, VolumeId(u128::MAX)));
+        let ids = (self.replication.by_group).range((group, VolumeId(0))..=(group, VolumeId(u128::MAX)));
         ids.filter_map(|(_, id)| self.volumes.get(id))
     }
 
-    /// The volumes in whose upkeep a node has a part.
+    /// The volumes in whose replication a node has a part.
     pub(crate) fn volumes_kept_by(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
-        let ids = (self.upkeep.by_node).range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
+        let ids = (self.replication.by_node).range((node, VolumeId(0))..=(node, VolumeId(u128::MAX)));
         ids.filter_map(|(_, id)| self.volumes.get(id))
     }
 }

@@ -11,7 +11,7 @@ use model::{Bytes, Level, NodeId};
 
 use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
 use crate::state::volumes::{self, host_name};
-use crate::state::{Kind, Scratch, State, has_upkeep, volume_id};
+use crate::state::{Kind, Scratch, State, has_replication, volume_id};
 use crate::volumes::replication::{Group, VolumeReports, pending_removals, record_of_removal, refuse_during};
 
 /// Maximum number of volumes or services that one message names.
@@ -206,7 +206,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
     Ok(Admitted::new(scratch, vec![Key::Volume(id)]))
 }
 
-/// The upkeep of a volume whose contents descend from none of its copies, so that nodes set these aside.
+/// The replication of a volume whose contents descend from none of its copies, so that nodes set these aside.
 fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upkeep {
     let mut upkeep = Upkeep {
         ancestry: Vec::new(),
@@ -232,10 +232,10 @@ fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upke
     {
         upkeep.last_work = upkeep.next_work(state.time());
     }
-    // The former home may have a seal or a mirror, and needs a duty to turn its folder into a diverged copy.
+    // The former home may have a seal or a mirror, and needs an assignment to turn its folder into a diverged copy.
     if let Some(node) = old
         .home
-        .filter(|node| has_upkeep(old) && state.node(*node).is_some())
+        .filter(|node| has_replication(old) && state.node(*node).is_some())
     {
         upkeep.leave_copy(node, state.time());
     }

@@ -56,7 +56,7 @@ pub(crate) fn check(
     services: &[ServiceId],
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
-    if after.protecting_services().next().is_none() && !after.has_upkeep() {
+    if after.protecting_services().next().is_none() && !after.has_replication() {
         return Ok(());
     }
     let (all, mut seen) = (Users::of_specs(after), BTreeSet::new());

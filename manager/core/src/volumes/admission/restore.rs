@@ -84,10 +84,10 @@ impl<'a> ContentsChoice<'a> {
 
     /// The line of a volume with the same contents as `line`, in the same place.
     fn twin(&self, name: &str, line: &SavedVolume) -> Option<&'a SavedVolume> {
-        // A backup that was repeated after a crash can have one ID for two moments.
-        let is_of_moment = |own: &SavedVolume| line.node.is_some() || own.at == line.at;
+        // A backup that was repeated after a crash can have one ID for two points in time.
+        let is_of_same_time = |own: &SavedVolume| line.node.is_some() || own.at == line.at;
         self.lines(name).find(|own| {
-            (&own.id, own.node, &own.life) == (&line.id, line.node, &line.life) && is_of_moment(own)
+            (&own.id, own.node, &own.life) == (&line.id, line.node, &line.life) && is_of_same_time(own)
         })
     }
 
@@ -209,7 +209,7 @@ impl<'a> ContentsChoice<'a> {
                 None => {}
             }
             let Some(own) = self.twin(name, line) else {
-                return Err(self.lacks(name, &format!("contents {} of the same moment", line.id)));
+                return Err(self.lacks(name, &format!("contents {} of the same point in time", line.id)));
             };
             // Two lives with one schedule give their backups the same IDs.
             let is_shared = backup.is_some()

@@ -150,7 +150,7 @@ pub fn cancel_handover(state: &State, reports: &VolumeReports, name: &str, now: 
 /// Makes the copy on `node`, or the newest copy, the home of a group whose home is lost.
 ///
 /// # Errors
-/// [`Refusal`] if the home has its folder, if no node has a whole copy, or without `accept_loss`: that one says how much is lost.
+/// [`Refusal`] if the home has its folder, if no node has a consistent copy, or without `accept_loss`: that one says how much is lost.
 pub fn promote_volume(
     state: &State,
     reports: &VolumeReports,

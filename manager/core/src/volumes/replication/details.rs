@@ -55,7 +55,7 @@ pub struct VolumeCopy {
     pub host: String,
     /// Whether the node keeps the copy up to date.
     pub is_standby: bool,
-    /// The time of writes that the copy lacks at most; absent: it is not whole, or its node is silent.
+    /// The time of writes that the copy lacks at most; absent: it is not consistent, or its node is silent.
     pub lag: Option<Duration>,
     /// When a copy that is no standby is deleted.
     pub until: Option<Timestamp>,
@@ -133,7 +133,7 @@ impl Group<'_> {
                     String::new()
                 }
             ),
-            Err(_) => format!("No node that is up has a whole copy: {}", self.last_resort()),
+            Err(_) => format!("No node that is up has a consistent copy: {}", self.last_resort()),
         };
         let failover = self.failover().and_then(Result::err);
         let failover = failover.map(|why| format!("The managers do not fail over now: {why}. "));

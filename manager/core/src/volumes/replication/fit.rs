@@ -54,7 +54,7 @@ impl Group<'_> {
         ))
     }
 
-    /// All nodes but the home, the best first: a node that has not failed, has a copy, and has few duties and tasks.
+    /// All nodes but the home, the best first: a node that has not failed, has a copy, and has few assignments and tasks.
     pub(super) fn ranked_nodes(&self) -> Vec<NodeId> {
         let upkeep = &self.first().upkeep;
         let rank = |node: &Arc<Node>| {

@@ -14,7 +14,7 @@ use model::{Bytes, Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
 use crate::state::volumes::{self, host_name};
-use crate::state::{Scratch, State, has_upkeep, is_closed};
+use crate::state::{Scratch, State, has_replication, is_closed};
 use crate::volumes::users::{Users, VolumeUser};
 
 /// Time between two searches for a node while none has room.
@@ -141,7 +141,7 @@ impl<'a> Group<'a> {
         let mut fixed: BTreeMap<String, bool> = BTreeMap::new();
         let mut is_fixed = |v: &Volume| {
             let has_handover = || stored(v).any(|other| other.upkeep.handover.is_some());
-            has_upkeep(v) && *fixed.entry(v.group().to_owned()).or_insert_with(has_handover)
+            has_replication(v) && *fixed.entry(v.group().to_owned()).or_insert_with(has_handover)
         };
         let is_seed_fixed = is_fixed(seed);
         let member = |name: &str| {
@@ -150,7 +150,7 @@ impl<'a> Group<'a> {
         };
         let is_idle = |name: &str| all_users.of_volume(state, name).is_empty();
         let mates = |name: &str| {
-            // Volumes without users stay together, so that their copies keep the same moments.
+            // Volumes without users stay together, so that their copies keep the same points in time.
             let kept =
                 stored(member(name)).filter(|other| is_seed_fixed || is_idle(name) && is_idle(&other.name));
             let mut linked = Vec::from_iter(kept.map(|other| other.name.clone()));
@@ -380,7 +380,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Gives all volumes the same group name, standbys and leftovers. Volumes without any upkeep get no group name.
+    /// Gives all volumes the same group name, standbys and leftovers. Volumes without any replication get no group name.
     pub(super) fn align(&mut self) {
         let (home, now) = (self.home(), self.now);
         let is_other = |node: NodeId| Some(node) != home && self.state.node(node).is_some();
@@ -403,7 +403,7 @@ impl<'a> Group<'a> {
             (volume.upkeep.standbys, volume.upkeep.leftovers) = (standbys.clone(), leftovers.clone());
             volume.upkeep.group.clear();
         }
-        let is_named = members.len() > 1 && members.iter().any(has_upkeep);
+        let is_named = members.len() > 1 && members.iter().any(has_replication);
         let name = if is_named {
             self.name().to_owned()
         } else {

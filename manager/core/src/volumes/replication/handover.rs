@@ -417,7 +417,7 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// The contents with which the target begins, and the moment from which they descend; `None` while a node has work to do.
+    /// The contents with which the target begins, and the point in time from which they descend; `None` while a node has work to do.
     fn start_of(
         &self,
         handover: &Handover,

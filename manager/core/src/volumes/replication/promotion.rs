@@ -16,9 +16,9 @@ use super::group::{Group, HomeLoss};
 use super::handover::change_home;
 use super::reports::VolumeReports;
 use crate::state::volumes::is_of_other_life;
-use crate::state::{State, has_upkeep};
+use crate::state::{State, has_replication};
 
-/// A whole copy of all volumes of a group.
+/// A consistent copy of all volumes of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BestCopy {
     /// The node with the copy.
@@ -57,9 +57,9 @@ pub fn is_being_proven(state: &State, reports: &VolumeReports, name: &str, now: 
 }
 
 impl Group<'_> {
-    /// The moment of a whole copy from which a volume descends, or which has come after a removed home.
+    /// The point in time of a consistent copy from which a volume descends, or which has come after a removed home.
     /// A copy of an earlier volume with the same name does not count.
-    fn moment_on(&self, node: NodeId, volume: &Volume) -> Option<Moment> {
+    fn point_in_time_on(&self, node: NodeId, volume: &Volume) -> Option<Moment> {
         let moment = self.report(node, volume)?.copy.as_ref()?.moment;
         let is_later = moment.epoch > volume.epoch
             && !is_of_other_life(volume, moment.epoch)
@@ -69,8 +69,11 @@ impl Group<'_> {
 
     /// The copy on a node, if it has all volumes at one time.
     pub(super) fn copy_on(&self, node: NodeId) -> Option<BestCopy> {
-        let at = self.moment_on(node, self.first())?.at;
-        let has = |v: &Volume| self.moment_on(node, v).is_some_and(|moment| moment.at == at);
+        let at = self.point_in_time_on(node, self.first())?.at;
+        let has = |v: &Volume| {
+            self.point_in_time_on(node, v)
+                .is_some_and(|moment| moment.at == at)
+        };
         self.volumes.iter().all(has).then(|| BestCopy {
             node,
             at,
@@ -132,13 +135,13 @@ impl Group<'_> {
         copies
     }
 
-    /// Whether a node is still to compare its copy with the manifest. Its duty asks for that while the home is away.
+    /// Whether a node is still to compare its copy with the manifest. Its assignment asks for that while the home is away.
     fn is_proving(&self, node: NodeId) -> bool {
         let is_unproven = |v: &Volume| self.report(node, v).is_some_and(|report| report.is_unproven);
         self.home().is_some_and(|home| self.is_away(home)) && self.volumes.iter().any(is_unproven)
     }
 
-    /// Checks that a copy may become the home. A damaged copy is not whole after its proof, so the next one gets its turn.
+    /// Checks that a copy may become the home. A damaged copy is not consistent after its proof, so the next one gets its turn.
     ///
     /// # Errors
     /// One sentence while the proof is in progress.
@@ -166,7 +169,7 @@ impl Group<'_> {
     /// The newest copy, or that of `node`.
     ///
     /// # Errors
-    /// One sentence with the way out if the home is not lost, or if no node that is up has a whole copy.
+    /// One sentence with the way out if the home is not lost, or if no node that is up has a consistent copy.
     pub(crate) fn best_copy(&self, node: Option<NodeId>) -> Result<BestCopy, String> {
         let name = self.name();
         if self.loss_of_home().is_none() && !self.volumes.iter().any(|v| self.is_unreadable_and_idle(v)) {
@@ -196,7 +199,7 @@ impl Group<'_> {
             format!("{} is down, or has no", self.host(node))
         });
         Err(format!(
-            "{place} whole copy of volume {}: {}. After a reset or a restore, a damaged copy stays as a diverged copy, which `rswarm volume restore --to` can read",
+            "{place} consistent copy of volume {}: {}. After a reset or a restore, a damaged copy stays as a diverged copy, which `rswarm volume restore --to` can read",
             self.names().join(" and "),
             self.last_resort()
         ))
@@ -384,7 +387,7 @@ impl Group<'_> {
             };
             first_reason.get_or_insert(why);
         }
-        Err(first_reason.unwrap_or_else(|| "no standby that is up has a whole copy".into()))
+        Err(first_reason.unwrap_or_else(|| "no standby that is up has a consistent copy".into()))
     }
 
     /// Takes over an epoch that the managers have missed, as after `--force-new-cluster`. A home with an older folder then counts as
@@ -420,8 +423,8 @@ impl Group<'_> {
         self.effects.stops.extend(stale);
     }
 
-    /// Gives a duty to a node that has none, but a folder of a later epoch. This stops no task: [`Self::accept_missed_epoch`] waits for
-    /// the report about that duty.
+    /// Gives an assignment to a node that has none, but a folder of a later epoch. This stops no task: [`Self::accept_missed_epoch`] waits for
+    /// the report about that assignment.
     pub(super) fn ask_about_later_folder(&mut self) {
         if self.loss_of_home() == Some(HomeLoss::Removed) || self.handover().is_some() {
             return;
@@ -432,7 +435,7 @@ impl Group<'_> {
             .cluster()
             .is_some_and(|cluster| cluster.security.epoch > 0);
         let must_ask = |volume: &Volume, node: NodeId, start: Moment| {
-            let has_duty = has_upkeep(volume) && volume.nodes().any(|other| other == node);
+            let has_assignment = has_replication(volume) && volume.nodes().any(|other| other == node);
             // A host may have brought the folder from another cluster.
             let was_member = self
                 .state
@@ -442,7 +445,7 @@ impl Group<'_> {
                 .report(node, volume)
                 .is_some_and(|r| r.folder == FolderState::Claimed && r.folder_epoch == start.epoch);
             (was_revived || volume.home == Some(node))
-                && !has_duty
+                && !has_assignment
                 && was_member
                 && has_folder
                 && may_have_missed(volume, start)

@@ -1,6 +1,6 @@
 //! The removal of volumes. A removed volume leaves a record until each node has confirmed that its files are deleted.
 //!
-//! A new volume can have the name meanwhile. A node that has not confirmed gets no task and no other duty for this name, so its late
+//! A new volume can have the name meanwhile. A node that has not confirmed gets no task and no other assignment for this name, so its late
 //! deletion meets only the old files.
 
 use std::collections::BTreeSet;

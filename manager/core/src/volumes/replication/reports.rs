@@ -22,9 +22,9 @@ pub struct VolumeReports {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NodeReports {
     volumes: NodeVolumeReports,
-    /// For each volume: since when the node has the same state of the folder, and has or lacks a whole copy.
+    /// For each volume: since when the node has the same state of the folder, and has or lacks a consistent copy.
     unchanged_since: BTreeMap<String, Timestamp>,
-    /// When each folder without a duty got its epoch, if that is not the first one.
+    /// When each folder without an assignment got its epoch, if that is not the first one.
     epoch_starts: BTreeMap<String, Moment>,
 }
 
@@ -85,7 +85,7 @@ impl VolumeReports {
         is_news
     }
 
-    /// The names and epochs of the folders that have no duty, and not their first epoch.
+    /// The names and epochs of the folders that have no assignment, and not their first epoch.
     pub(super) fn epoch_starts(&self) -> impl Iterator<Item = (&String, &Moment)> {
         self.nodes.values().flat_map(|own| &own.epoch_starts)
     }
@@ -132,7 +132,7 @@ impl VolumeReports {
         self.last_at.get(&node).copied().unwrap_or(self.since)
     }
 
-    /// Since when a node has the same state of a volume's folder, and has or lacks a whole copy.
+    /// Since when a node has the same state of a volume's folder, and has or lacks a consistent copy.
     pub(super) fn unchanged_since(&self, node: NodeId, name: &str) -> Option<Timestamp> {
         self.nodes.get(&node)?.unchanged_since.get(name).copied()
     }

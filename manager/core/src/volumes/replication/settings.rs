@@ -123,7 +123,7 @@ impl<'a> Group<'a> {
         all
     }
 
-    /// Changes the settings of each volume. Their end counts as work, so that the home keeps its duty until it has removed the mirror.
+    /// Changes the settings of each volume. Their end counts as work, so that the home keeps its assignment until it has removed the mirror.
     fn edit_settings(&mut self, change: impl FnMut(&mut Volume)) {
         let has_any = |group: &Self| {
             group

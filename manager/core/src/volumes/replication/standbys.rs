@@ -34,7 +34,7 @@ impl Group<'_> {
             && self.has_no_stray_folder(node).is_ok()
     }
 
-    /// Adds and drops standbys. A standby with a whole copy stays until those that replace it have one, too. While the home is lost,
+    /// Adds and drops standbys. A standby with a consistent copy stays until those that replace it have one, too. While the home is lost,
     /// all standbys stay.
     pub(super) fn choose_standbys(&mut self) {
         let (old, now) = (self.first().upkeep.standbys.clone(), self.now);
@@ -119,7 +119,7 @@ impl Group<'_> {
         let target = self.handover().map(|handover| handover.target);
         let old = self.first().upkeep.leftovers.clone();
         let mut leftovers = old.clone();
-        // Without its duty, a node would forget its hindrance, and be chosen as a standby again.
+        // Without its assignment, a node would forget its hindrance, and be chosen as a standby again.
         leftovers.retain(|left| {
             let is_hindered = !left.is_expired && self.hindrance(left.node).is_some();
             Some(left.node) == target || is_hindered || !self.has_nothing_left(left.node)
@@ -133,7 +133,7 @@ impl Group<'_> {
         }
     }
 
-    /// Ends the duty of the home when all work has ended, and it has neither a seal nor a mirror. Then the volumes are plain ones again.
+    /// Ends the assignment of the home when all work has ended, and it has neither a seal nor a mirror. Then the volumes are plain ones again.
     pub(super) fn release_home(&mut self) {
         let is_clean = |v: &Volume| {
             let report = v.home.and_then(|home| self.current_report(home, v));

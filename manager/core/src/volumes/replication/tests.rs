@@ -1,4 +1,4 @@
-//! A cluster whose nodes do their duties at once, for the tests of the upkeep of volumes.
+//! A cluster whose nodes do their assignments at once, for the tests of the replication of volumes.
 
 mod commands;
 mod handovers;
@@ -18,7 +18,7 @@ use model::spec::{MountKind, OnDisconnect, PROTECTION_LABEL_PREFIX, ServiceSpec}
 use model::volume_duty::{Contents, FolderState, NodeVolumeReports, VolumeReport, WorkResult};
 use model::{Bytes, NodeId};
 
-use super::{Group, VolumeDetails, VolumeReports, describe, duties};
+use super::{Group, VolumeDetails, VolumeReports, assignments, describe};
 use crate::admit;
 use crate::orchestrate_tests::Sim;
 use crate::txn::{Action, Txn};
@@ -130,28 +130,28 @@ impl Hosts {
     fn work(&mut self, node: u128) {
         let mut disk = self.disks.remove(&node).unwrap_or_default();
         disk.values_mut().for_each(|report| report.version = 0);
-        for duty in duties(&self.state, NodeId(node)) {
-            let report = disk.entry(duty.volume.name.clone()).or_default();
-            report.version = duty.volume.meta.version;
-            if duty.volume.is_removed() {
+        for assignment in assignments(&self.state, NodeId(node)) {
+            let report = disk.entry(assignment.volume.name.clone()).or_default();
+            report.version = assignment.volume.meta.version;
+            if assignment.volume.is_removed() {
                 *report = VolumeReport {
                     version: report.version,
                     ..VolumeReport::default()
                 };
                 continue;
             }
-            self.do_duty(NodeId(node), &duty.volume, report);
+            self.do_assignment(NodeId(node), &assignment.volume, report);
         }
         self.disks.insert(node, disk.clone());
         disk.retain(|_, report| report.version > 0 || report.folder == FolderState::Claimed);
         disk.values_mut().for_each(|report| (self.fault)(node, report));
         let sim = &mut self.sim;
         if sim.reports.record(NodeId(node), disk, sim.now) {
-            sim.upkeep_at = Some(sim.now);
+            sim.replication_at = Some(sim.now);
         }
     }
 
-    fn do_duty(&self, node: NodeId, volume: &Volume, report: &mut VolumeReport) {
+    fn do_assignment(&self, node: NodeId, volume: &Volume, report: &mut VolumeReport) {
         let (upkeep, is_home) = (&volume.upkeep, volume.home == Some(node));
         let handover = upkeep.handover.as_ref();
         let moment = Moment {
@@ -256,7 +256,7 @@ impl Hosts {
     }
 
     fn new_leader(&mut self) {
-        (self.reports, self.upkeep_at) = (VolumeReports::new(self.now), Some(self.now));
+        (self.reports, self.replication_at) = (VolumeReports::new(self.now), Some(self.now));
     }
 
     fn data(&self) -> &Volume {
@@ -317,16 +317,16 @@ fn assert_has(text: &str, words: &str) {
 }
 
 #[test]
-fn plain_volumes_give_no_duty_and_their_tasks_do_not_wake_the_loop() {
+fn plain_volumes_give_no_assignment_and_their_tasks_do_not_wake_the_loop() {
     let mut hosts = Hosts::with(3, database(""));
     hosts.add(on(service("other", 1, &["own"]), "n2"));
     hosts.update(|spec| spec.task.force_update += 1);
     hosts.settle();
     for _ in 0..10 {
         hosts.step_agents();
-        assert_eq!(hosts.upkeep_at, None);
+        assert_eq!(hosts.replication_at, None);
         hosts.settle();
     }
-    assert!(!hosts.state.has_upkeep() && duties(&hosts.state, NodeId(1)).is_empty());
+    assert!(!hosts.state.has_replication() && assignments(&hosts.state, NodeId(1)).is_empty());
     assert_eq!(hosts.described().1.group, ["wal"]);
 }

@@ -10,7 +10,7 @@ use super::orders::SET_BACK_MIN;
 
 /// The ID of the order for the standbys. A group has one such order at a time.
 const STANDBYS: &str = "standbys";
-/// A verification waits so long for a standby that has no whole copy and receives none.
+/// A verification waits so long for a standby that has no consistent copy and receives none.
 pub(super) const MENDING_PATIENCE: Duration = Duration::from_secs(60);
 
 fn next_read_back(volume: &Volume, after: Timestamp) -> Option<Timestamp> {

@@ -178,14 +178,14 @@ fn each_refusal_names_the_volume_and_the_way_out() {
 
 #[test]
 #[rustfmt::skip]
-fn a_restore_takes_one_moment_of_the_group() {
+fn a_restore_takes_one_point_in_time_of_the_group() {
     let mut hosts = with_backups();
     check(&hosts, &[
         ("restore data latest | data:b1 wal:b1 data:b2 wal:b2 data:s@1 wal:s@1", "ok data+wal b2 on 1"),
         ("restore data latest | data:b1 wal:b1 data:b2", "ok data+wal b1 on 1. volume data has a newer backup"),
         ("restore data latest only= | data:b1 wal:b1 data:b2", "ok data b2 on 1. volume wal keeps its contents"),
-        ("restore data latest | data:b1 wal:b2", "volume wal has no contents b1 of the same moment: choose an ID from `rswarm volume history wal`, or restore data alone"),
-        ("restore data b1 | data:b1 wal:b1+5", "volume wal has no contents b1 of the same moment"),
+        ("restore data latest | data:b1 wal:b2", "volume wal has no contents b1 of the same point in time: choose an ID from `rswarm volume history wal`, or restore data alone"),
+        ("restore data b1 | data:b1 wal:b1+5", "volume wal has no contents b1 of the same point in time"),
         ("restore data latest | data:b1 wal:?", "n1 cannot list the backups"),
         ("restore data abcd2 | data:b1 wal:b1 data:b2 wal:b2", "ok data+wal b2"),
         ("restore data abcd | data:b1 wal:b1 data:b2 wal:b2", "give more of restic's ID"),
@@ -353,9 +353,9 @@ fn a_restored_cluster_ends_the_old_work_and_gets_its_volumes_from_backups() {
     assert_eq!(sources(&hosts, "data").unwrap().reader.unwrap().0, NodeId(9));
     carry_out(&mut hosts, "restore data latest | data:b1 wal:b1");
     assert!(
-        duties(&hosts.state, NodeId(9))
+        assignments(&hosts.state, NodeId(9))
             .iter()
-            .all(|duty| duty.secret.is_some() && duty.images.is_empty())
+            .all(|assignment| assignment.secret.is_some() && assignment.images.is_empty())
     );
     hosts.steps(40);
     let epoch = hosts.data().epoch;
@@ -373,8 +373,11 @@ fn a_restored_cluster_ends_the_old_work_and_gets_its_volumes_from_backups() {
     let made = admit::update_cluster(&hosts.state, None, &changes);
     hosts.admit(made);
     carry_out(&mut hosts, "backup data");
-    let duty = duties(&hosts.state, NodeId(9)).remove(0);
-    assert_eq!((duty.life, duty.is_first_life), (NodeId(9).short(), false));
+    let assignment = assignments(&hosts.state, NodeId(9)).remove(0);
+    assert_eq!(
+        (assignment.life, assignment.is_first_life),
+        (NodeId(9).short(), false)
+    );
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn a_move_stops_the_task_only_for_the_last_changes_and_leaves_nothing_behind() {
     hosts.move_to(3).unwrap();
     hosts.steps(4);
     assert_eq!((hosts.host_of("web"), hosts.described().0), (1, "moving"));
-    assert_eq!(duties(&hosts.state, NodeId(3))[1].images, ["db"]);
+    assert_eq!(assignments(&hosts.state, NodeId(3))[1].images, ["db"]);
     assert_has(&hosts.move_to(2).unwrap_err(), "--cancel");
     assert!(admit::rehome_volume(&hosts.state, "data", Some("n1")).is_err());
     hosts.fault = |_, report| report.sealed = None;
@@ -46,7 +46,7 @@ fn a_move_stops_the_task_only_for_the_last_changes_and_leaves_nothing_behind() {
         ("", 1)
     );
     hosts.skip(24 * 3600);
-    assert!(!hosts.state.has_upkeep(), "{:?}", hosts.upkeep());
+    assert!(!hosts.state.has_replication(), "{:?}", hosts.upkeep());
 }
 
 #[test]
@@ -416,9 +416,9 @@ fn a_restore_descends_from_the_old_contents_only_on_the_same_home() {
             .command(|g| g.begin_restore(&sources(&["data", "wal"]), target.map(NodeId)))
             .unwrap();
         let has_secret = |node| {
-            duties(&hosts.state, NodeId(node))
+            assignments(&hosts.state, NodeId(node))
                 .iter()
-                .any(|duty| duty.secret.is_some())
+                .any(|assignment| assignment.secret.is_some())
         };
         assert_eq!(
             (hosts.described().0, has_secret(home), has_secret(3 - home)),
@@ -452,7 +452,7 @@ fn a_restore_of_one_volume_keeps_the_group_together_and_its_failure_ends_the_sea
         (hosts.outcome().error.as_str(), hosts.disks[&1]["data"].sealed_for),
         ("n1: disk full", 0)
     );
-    assert!(!hosts.state.has_upkeep());
+    assert!(!hosts.state.has_replication());
     hosts.fault = |_, _| {};
     hosts
         .command(|g| g.begin_restore(&sources(&["data"]), None))

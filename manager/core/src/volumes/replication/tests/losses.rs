@@ -56,7 +56,7 @@ fn an_operator_promotes_the_newest_copy_and_is_told_what_it_lacks() {
 }
 
 #[test]
-fn a_copy_counts_only_if_it_has_all_volumes_at_one_moment_of_their_past() {
+fn a_copy_counts_only_if_it_has_all_volumes_at_one_point_in_time_of_their_past() {
     let changes: [fn(&mut VolumeReport); 4] = [
         |report| report.copy = None,
         |report| report.copy.as_mut().unwrap().moment.at.0 -= 1,
@@ -77,7 +77,7 @@ fn a_copy_counts_only_if_it_has_all_volumes_at_one_moment_of_their_past() {
         hosts.lose(1, 13);
         assert_has(
             &hosts.promote(None).unwrap_err(),
-            "no node that is up has a whole copy",
+            "no node that is up has a consistent copy",
         );
         assert_has(&hosts.why(), "rswarm volume restore data latest");
     }
@@ -349,9 +349,9 @@ fn a_plain_volume_takes_over_a_missed_epoch_that_its_node_confirms() {
         for epoch in epochs {
             assert_eq!(hosts.data().epoch, 1, "{name}");
             let report = VolumeReport {
-                version: duties(&hosts.state, node)
+                version: assignments(&hosts.state, node)
                     .first()
-                    .map_or(0, |duty| duty.volume.meta.version),
+                    .map_or(0, |assignment| assignment.volume.meta.version),
                 folder: FolderState::Claimed,
                 folder_epoch: epoch,
                 ..VolumeReport::default()
@@ -362,7 +362,7 @@ fn a_plain_volume_takes_over_a_missed_epoch_that_its_node_confirms() {
             hosts
                 .reports
                 .record_epoch_starts(node, [("data".to_owned(), Moment { epoch, at })].into());
-            hosts.upkeep_at = Some(now);
+            hosts.replication_at = Some(now);
             hosts.settle();
         }
         let runs_on = hosts.live("web").iter().any(|t| t.id == task);

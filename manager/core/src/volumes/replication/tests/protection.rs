@@ -7,7 +7,7 @@ use super::*;
 use crate::events::events;
 use crate::txn::{Change, Changes};
 use crate::volumes::replication::orders::{RETRIES_MAX, RETRY_FIRST};
-use crate::volumes::replication::{CHANGES_MAX, nodes_with_new_duties, plan};
+use crate::volumes::replication::{CHANGES_MAX, nodes_with_new_assignments, plan};
 use crate::volumes::tests::volume;
 
 const HOURLY: &str = "backup.to=/b,backup.secret=key,backup.schedule=0 * * * *";
@@ -98,7 +98,7 @@ fn the_volumes_of_slots_are_groups_of_their_own_with_spread_standbys() {
     protect(&mut spec, "standby.copies=1");
     hosts.add(spec);
     assert_eq!(hosts.state.volume("many-110").unwrap().group(), "log11");
-    let kept = [1, 2, 3].map(|node| duties(&hosts.state, NodeId(node)).len());
+    let kept = [1, 2, 3].map(|node| assignments(&hosts.state, NodeId(node)).len());
     assert!(
         kept.iter().sum::<usize>() == 48 && kept.iter().all(|count| (14..=18).contains(count)),
         "{kept:?}"
@@ -125,7 +125,7 @@ fn standbys_suit_the_users_and_a_lack_of_them_is_late_with_an_event() {
     let changes = hosts.changes_since(before);
     assert_eq!(events(&changes)[0].attributes["late.new"], "false");
     assert_eq!(
-        nodes_with_new_duties(&hosts.state, &changes),
+        nodes_with_new_assignments(&hosts.state, &changes),
         [1, 2, 3].map(NodeId).into()
     );
 }
@@ -155,7 +155,7 @@ fn a_new_session_does_not_make_a_standby_late() {
     hosts.skip(600);
     hosts.silent.insert(2);
     hosts.reports.forget(NodeId(2));
-    hosts.upkeep_at = Some(hosts.now);
+    hosts.replication_at = Some(hosts.now);
     hosts.steps(1);
     assert!(!hosts.upkeep().is_late);
 }
@@ -170,7 +170,7 @@ fn a_folder_is_never_created_again_although_its_first_task_was_not_seen_running(
         Ok(())
     });
     unseen.unwrap();
-    hosts.upkeep_at = Some(hosts.now);
+    hosts.replication_at = Some(hosts.now);
     hosts.steps(1);
     assert_eq!(hosts.data().role, VolumeRole::Home);
 }
@@ -185,7 +185,11 @@ fn a_standby_is_replaced_when_it_stays_down_or_is_drained_but_never_while_the_ho
     hosts.silent.insert(4);
     hosts.drain(3);
     hosts.steps(2);
-    assert_eq!(hosts.standbys(), [3, 4], "the only whole copy stays up to date");
+    assert_eq!(
+        hosts.standbys(),
+        [3, 4],
+        "the only consistent copy stays up to date"
+    );
     hosts.silent.remove(&4);
     hosts.steps(2);
     assert_eq!(hosts.standbys(), [4]);
@@ -264,8 +268,13 @@ fn orders_are_bounded_have_different_ids_and_end_with_an_outcome() {
 #[test]
 fn backups_fire_once_do_not_pile_up_and_are_tried_again_a_few_times() {
     let mut hosts = Hosts::with(2, database(HOURLY));
-    let has_secret =
-        |hosts: &Hosts| Vec::from_iter(duties(&hosts.state, NodeId(1)).iter().map(|d| d.secret.is_some()));
+    let has_secret = |hosts: &Hosts| {
+        Vec::from_iter(
+            assignments(&hosts.state, NodeId(1))
+                .iter()
+                .map(|d| d.secret.is_some()),
+        )
+    };
     assert_eq!(has_secret(&hosts), [false, false]);
     hosts.fault = |_, report| report.results.clear();
     (0..3).for_each(|_| hosts.skip(3600));
@@ -311,7 +320,7 @@ fn a_calendar_that_was_ahead_holds_back_no_backup() {
         let sim = &mut hosts.sim;
         let calendar = model::Timestamp(sim.now.0 + hours_ahead * 3_600_000);
         sim.state = (sim.state).with_calendar(crate::calendar::CalendarOffset::between(sim.now, calendar));
-        sim.upkeep_at = Some(sim.now);
+        sim.replication_at = Some(sim.now);
         hosts.steps(4);
         assert_eq!(
             hosts.upkeep().next_backup,

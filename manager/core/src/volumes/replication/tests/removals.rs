@@ -6,7 +6,7 @@ use model::{Level, NodeId};
 use super::{Hosts, assert_has, database};
 use crate::admit;
 use crate::volumes::replication::promotion::may_have_missed;
-use crate::volumes::replication::{Group, describe, duties};
+use crate::volumes::replication::{Group, assignments, describe};
 use crate::volumes::tests::{on, service};
 
 /// The volume `data` is removed while its standby on node 2 is down.
@@ -28,7 +28,7 @@ fn a_removed_volume_is_listed_until_its_last_node_has_confirmed() {
     let mut hosts = removed_without_its_standby(Level::REMOVALS);
     let (row, _) = describe(&hosts.state, None, &["data".into()], hosts.now).remove(0);
     assert_eq!((row.state, row.copies), ("removing", vec!["n2".to_owned()]));
-    assert!(duties(&hosts.state, NodeId(2))[0].volume.is_removed());
+    assert!(assignments(&hosts.state, NodeId(2))[0].volume.is_removed());
     hosts.revive(2);
     hosts.steps(5);
     assert!(describe(&hosts.state, None, &["data".into()], hosts.now).is_empty());

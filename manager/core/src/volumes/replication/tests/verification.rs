@@ -63,7 +63,11 @@ fn the_newest_backup_is_read_back_on_its_schedule_and_a_failure_stays_until_a_su
     );
     hosts.fault = |_, report| report.results.clear();
     hosts.skip(3600);
-    let secrets = Vec::from_iter(duties(&hosts.state, NodeId(1)).iter().map(|d| d.secret.is_some()));
+    let secrets = Vec::from_iter(
+        assignments(&hosts.state, NodeId(1))
+            .iter()
+            .map(|d| d.secret.is_some()),
+    );
     assert_eq!(secrets, [true, false]);
     hosts.fault = |_, _| {};
     hosts.steps(3);

@@ -1,4 +1,4 @@
-//! What each node must know for its part in the upkeep of volumes.
+//! What each node must know for its part in the replication of volumes.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -11,11 +11,11 @@ use model::volume_duty::VolumeDuty;
 
 use crate::routes::secret_named;
 use crate::state::volumes::on_disk;
-use crate::state::{State, has_upkeep};
+use crate::state::{State, has_replication};
 use crate::txn::Changes;
 use crate::volumes::users::Users;
 
-/// Maximum number of images, and of tasks, in one duty.
+/// Maximum number of images, and of tasks, in one assignment.
 const IMAGES_MAX: usize = 16;
 
 /// A task of a service with only its demands on a host. A node that may never run it gets no variable and no command.
@@ -34,11 +34,11 @@ fn demands(service: &Service, slot: Option<u32>) -> Task {
     }
 }
 
-/// The duties of a node, sorted by the names of their volumes.
-pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
+/// The assignments of a node, sorted by the names of their volumes.
+pub fn assignments(state: &State, node: NodeId) -> Vec<VolumeDuty> {
     let users = LazyCell::new(|| Users::of(state));
     let lives = LazyCell::new(|| state.lives());
-    let duty = |volume: &Arc<Volume>| {
+    let assignment = |volume: &Arc<Volume>| {
         let upkeep = &volume.upkeep;
         let is_target = volume.target() == Some(node);
         let home = volume.home.and_then(|home| state.node(home));
@@ -80,7 +80,7 @@ pub fn duties(state: &State, node: NodeId) -> Vec<VolumeDuty> {
         .collect();
     let kept = (state.volumes_kept_by(node)).filter(|volume| !waiting.contains(volume.group()));
     let removed = (state.removed_volumes()).filter(|volume| volume.upkeep.deleting.contains(&node));
-    let mut all: Vec<VolumeDuty> = kept.chain(removed).map(duty).collect();
+    let mut all: Vec<VolumeDuty> = kept.chain(removed).map(assignment).collect();
     all.sort_by(|a, b| a.volume.name.cmp(&b.volume.name));
     // A node has one report for each name.
     all.dedup_by(|a, b| a.volume.name == b.volume.name);
@@ -97,8 +97,8 @@ fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a
     secret_named(state, &place.secret)
 }
 
-/// The nodes whose duties a log entry may have changed. `state` contains the entry.
-pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeId> {
+/// The nodes whose assignments a log entry may have changed. `state` contains the entry.
+pub fn nodes_with_new_assignments(state: &State, changes: &Changes) -> BTreeSet<NodeId> {
     let reach = |object: &Option<Object>| match object {
         Some(Object::Node(node)) => Some((
             node.description.address.clone(),
@@ -117,19 +117,19 @@ pub fn nodes_with_new_duties(state: &State, changes: &Changes) -> BTreeSet<NodeI
     for change in &changes.items {
         for object in change.before.iter().chain(&change.after) {
             if let Object::Volume(volume) = object
-                && (has_upkeep(volume) || volume.is_removed())
+                && (has_replication(volume) || volume.is_removed())
             {
                 nodes.extend(volume.nodes());
                 nodes.extend(volume.upkeep.deleting.iter().copied());
             }
         }
-        concerns_all |= state.has_upkeep()
+        concerns_all |= state.has_replication()
             && (matches!(change.key, Key::Secret(_))
                 || reach(&change.before) != reach(&change.after)
                 || image(&change.before) != image(&change.after));
     }
     if concerns_all {
-        nodes.extend(state.volumes_with_upkeep().flat_map(|volume| volume.nodes()));
+        nodes.extend(state.volumes_with_replication().flat_map(|volume| volume.nodes()));
     }
     nodes
 }
