@@ -27,6 +27,8 @@ pub struct UpkeepMemory {
     /// The standbys need a round from this time or later at once, because the host shuts down.
     pub last_round_from: Option<Timestamp>,
     transfer: Transfer,
+    /// Whether a pull has brought a moment, and none has failed since.
+    pub(super) is_following: bool,
     /// The last step [`VolumeStep::FetchImages`] that succeeded.
     pub(super) fetched: Option<VolumeStep>,
     /// The last step [`VolumeStep::Prove`] that ended a proof.
@@ -120,6 +122,11 @@ impl UpkeepMemory {
             // The mirror may be older than the last round, and the next round needs no space for a second one.
             self.round.iter_mut().for_each(|round| round.after_work = 0);
             self.setbacks.remove(ROUND);
+        }
+        if matches!(step, VolumeStep::Pull(_)) {
+            self.is_following = result
+                .as_ref()
+                .is_ok_and(|done| self.is_following || done.pulled.is_some());
         }
         match result {
             Ok(success) => {

@@ -1,13 +1,14 @@
 //! Which node may read the files of a volume, and which contents a receiver accepts.
 
-use model::NodeId;
 use model::object::{Moment, WorkKind};
+use model::{NodeId, Timestamp};
 
 use super::group::{GroupMember, VolumeGroup, common_time, names, unused_id};
 use super::home::lack;
 use super::step::{PullRequest, PullSource, VolumeStep};
 
-/// An epoch, and two times in milliseconds between which its folder has given out no moment.
+/// An epoch, and two times in milliseconds between which its folder has given out no moment. A gap that ends at `u64::MAX`
+/// stands for lost gaps: it covers all moments of its epoch and of the earlier ones.
 pub type EpochGap = (u64, u64, u64);
 
 /// The answer of a home to a pull.
@@ -97,8 +98,10 @@ impl<'a> VolumeGroup<'a> {
         let mut members = self.requested(request).ok()?;
         let lost = members.iter().zip(gaps).find_map(|(member, gaps)| {
             let own = member.local.copy_moment()?;
-            let has_own =
-                |(epoch, from, to): &EpochGap| *epoch == own.epoch && *from < own.at.0 && own.at.0 < *to;
+            let has_own = |&(epoch, from, to): &EpochGap| match to {
+                u64::MAX => own.epoch <= epoch,
+                _ => own.epoch == epoch && from < own.at.0 && own.at.0 < to,
+            };
             gaps.iter().any(has_own).then_some(own.at)
         })?;
         members.retain(|member| member.local.copy.whole.is_some());
@@ -106,6 +109,14 @@ impl<'a> VolumeGroup<'a> {
             volumes: names(&members),
             id: unused_id(&members, "diverged", lost),
         })
+    }
+
+    /// Whether this node must store the gaps that come with an offer of the time `at`. A disk that is put back breaks the call of a
+    /// standby, or delays the next round. So a punctual round over an unbroken series of calls brings no gap with a lost moment.
+    pub fn must_keep_gaps(&self, request: &PullRequest, at: Timestamp) -> bool {
+        let is_punctual = |last: Timestamp| at <= last + self.interval() * 3 / 2;
+        !(self.memory.is_following
+            && matches!(request.source, PullSource::Mirror(Some(last)) if is_punctual(last)))
     }
 
     /// Checks the moments that a home offers for a pull of mirrors or sealed folders, in the order of the request.

@@ -832,3 +832,53 @@ fn copies_are_saved_if_one_is_inside_a_gap_of_its_own_epoch() {
         assert_eq!(saves_both, is_saved.then_some(true), "{name}");
     }
 }
+
+#[test]
+fn lost_gaps_cover_all_earlier_epochs() {
+    let request = PullRequest {
+        volumes: vec![("a".into(), 2)],
+        source: PullSource::Mirror(None),
+    };
+    for (copy_epoch, lost_epoch, is_saved) in [(1, 1, true), (1, 7, true), (2, 1, false)] {
+        let node = standby().copy(copy_epoch, 30);
+        let step = node
+            .group()
+            .save_lost_writes(&request, &[vec![(lost_epoch, 0, u64::MAX)]]);
+        assert_eq!(step.is_some(), is_saved, "{copy_epoch} {lost_epoch}");
+    }
+}
+
+#[test]
+fn a_standby_stores_gaps_only_after_a_break_or_a_delay() {
+    let mut node = standby();
+    let request = |source| PullRequest {
+        volumes: Vec::new(),
+        source,
+    };
+    let next = request(PullSource::Mirror(Some(NOW)));
+    let (step, interval) = (VolumeStep::Pull(next.clone()), node.group().interval());
+    let pulled = StepSuccess {
+        pulled: Some(NOW),
+        ..StepSuccess::default()
+    };
+    let broken = StepFailure {
+        why: "the call has ended".into(),
+        is_transient: true,
+    };
+    for (name, result, is_stored) in [
+        ("no round since the start", Ok(StepSuccess::default()), true),
+        ("a round", Ok(pulled.clone()), false),
+        ("a wait after it", Ok(StepSuccess::default()), false),
+        ("a broken call", Err(broken), true),
+        ("a wait after that", Ok(StepSuccess::default()), true),
+        ("the next round", Ok(pulled), false),
+    ] {
+        node.memory.record(&step, result, NOW);
+        let group = node.group();
+        assert_eq!(group.must_keep_gaps(&next, NOW + interval), is_stored, "{name}");
+        assert!(group.must_keep_gaps(&next, NOW + interval * 2), "{name}");
+        for source in [PullSource::Mirror(None), PullSource::Sealed(WORK)] {
+            assert!(group.must_keep_gaps(&request(source), NOW), "{name}");
+        }
+    }
+}

@@ -157,7 +157,7 @@ impl RunningStep {
             };
             self.store().describe_copy(&record).map_err(lasting)?;
             // A move or a promotion can make each whole copy the home.
-            if !is_live {
+            if !is_live && self.view.group().must_keep_gaps(request, moments[0].at) {
                 self.store().keep_gaps(name, gaps);
             }
             let open = || Replica::open(&self.store().copy_folder(name));

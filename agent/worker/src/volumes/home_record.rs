@@ -132,11 +132,18 @@ impl Volumes {
             .unwrap_or_default())
     }
 
-    /// The gaps of a record, and those of earlier epochs. A damaged file must not stop the standbys for ever.
+    /// The gaps of a record, and those of earlier epochs. With a damaged file, each copy of an earlier epoch may have lost writes.
     pub(super) fn gaps_up_to(&self, name: &str, home: &HomeRecord) -> Vec<EpochGap> {
-        let kept = records::read_json::<GapsRecord>(&self.gaps_file(name))
-            .inspect_err(|damage| tracing::warn!(volume = name, "{damage}: remove it"));
-        let mut gaps = kept.ok().flatten().unwrap_or_default().gaps;
+        let mut gaps = match records::read_json::<GapsRecord>(&self.gaps_file(name)) {
+            Ok(kept) => kept.unwrap_or_default().gaps,
+            Err(damage) => {
+                tracing::warn!(
+                    volume = name,
+                    "{damage}, so copies of earlier epochs become diverged copies: remove the file when all standbys are up to date"
+                );
+                vec![(home.epoch.saturating_sub(1), 0, u64::MAX)]
+            }
+        };
         gaps.retain(|(epoch, ..)| *epoch < home.epoch);
         gaps.extend(home.gaps.iter().map(|(from, to)| (home.epoch, *from, *to)));
         gaps
@@ -184,5 +191,20 @@ mod tests {
         for (from, to) in &home.gaps {
             assert!(!moments.iter().any(|at| from < at && at < to));
         }
+    }
+
+    #[test]
+    fn damaged_gaps_are_not_missing_gaps() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        let home = HomeRecord {
+            epoch: 3,
+            gaps: vec![(5, 9)],
+            ..HomeRecord::default()
+        };
+        assert_eq!(volumes.gaps_up_to("data", &home), [(3, 5, 9)]);
+        fs::create_dir(dir.path().join("data")).unwrap();
+        fs::write(volumes.gaps_file("data"), "").unwrap();
+        assert_eq!(volumes.gaps_up_to("data", &home), [(2, 0, u64::MAX), (3, 5, 9)]);
     }
 }
