@@ -90,7 +90,7 @@ pub(crate) enum MountKinds {
 ///
 /// # Errors
 /// The kernel does not show them, for example because this process has too many open files.
-pub(crate) fn read_mounts(container: &ContainerInfo, kinds: MountKinds) -> io::Result<Vec<MountLocation>> {
+fn read_mounts(container: &ContainerInfo, kinds: MountKinds) -> io::Result<Vec<MountLocation>> {
     let is_wanted: fn(&&str) -> bool = match kinds {
         MountKinds::All => |_| true,
         MountKinds::Writable => {
@@ -107,6 +107,26 @@ pub(crate) fn read_mounts(container: &ContainerInfo, kinds: MountKinds) -> io::R
 /// All mounts by [`read_mounts`].
 pub(crate) fn mounts_of(container: &ContainerInfo) -> io::Result<Vec<MountLocation>> {
     read_mounts(container, MountKinds::All)
+}
+
+/// Those of the `listed` containers that have one of these volumes mounted, each with the key of the first such volume.
+///
+/// # Errors
+/// The error of the list, or of [`read_mounts`].
+pub(crate) fn users<K: Copy>(
+    listed: io::Result<Vec<ContainerInfo>>,
+    volumes: &[(K, MountLocation)],
+    kinds: MountKinds,
+) -> io::Result<Vec<(K, ContainerInfo)>> {
+    let mut users = Vec::new();
+    for container in
+        listed.map_err(|e| io::Error::new(e.kind(), format!("cannot list the containers: {e}")))?
+    {
+        let mounts = read_mounts(&container, kinds)?;
+        let used = volumes.iter().find(|(_, at)| contains(&mounts, Some(at)));
+        users.extend(used.map(|(key, _)| (*key, container)));
+    }
+    Ok(users)
 }
 
 /// Whether a volume, or a folder in the volume, is among the mounts.

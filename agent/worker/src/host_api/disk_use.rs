@@ -77,7 +77,7 @@ fn containers(runtime: &Runtime) -> Vec<Item> {
 
 fn volumes(runtime: &Runtime, volumes: &Volumes) -> io::Result<Vec<Item>> {
     let mut mounts: Vec<MountLocation> = Vec::new();
-    for container in runtime.list() {
+    for container in runtime.try_list()? {
         mounts.extend(mount_table::mounts_of(&container)?);
     }
     let servers = FileServers::of_host();

@@ -9,7 +9,7 @@ use crate::blocking::blocking;
 use crate::clock::now;
 use crate::container_labels::NAME_LABEL;
 use crate::file_servers::{FileServers, SHORT_PATIENCE};
-use crate::mount_table;
+use crate::mount_table::{self, MountKinds};
 use crate::volumes::{VolumeError, VolumeRecord, Volumes};
 
 /// Describes a volume. Blocks.
@@ -112,7 +112,7 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         };
         (names.iter().map(record).collect::<Result<_, _>>()?, Vec::new())
     };
-    let containers: Vec<_> = (host.runtime.list().into_iter())
+    let containers: Vec<_> = (host.runtime.try_list().map_err(unreadable)?.into_iter())
         .map(|c| mount_table::mounts_of(&c).map(|mounts| (mounts, c.id)))
         .collect::<Result<_, _>>()
         .map_err(unreadable)?;
@@ -298,20 +298,15 @@ fn check_unused(host: &HostService, names: &[String]) -> Result<(), Status> {
             names.join(", ")
         ))
     };
-    let locations: Vec<_> = names
-        .iter()
-        .map(|name| host.volumes.location(name).map(|at| (name, at)))
-        .collect::<Result<_, _>>()
-        .map_err(unknown)?;
-    for user in host.runtime.try_list().map_err(unknown)? {
-        let mounts = mount_table::mounts_of(&user).map_err(unknown)?;
-        let mut locations = locations.iter();
-        if let Some((name, _)) = locations.find(|(_, at)| mount_table::contains(&mounts, at.as_ref())) {
-            let container = user.labels.get(NAME_LABEL).unwrap_or(&user.id);
-            return Err(Status::failed_precondition(format!(
-                "volume {name} is in use by container {container}: remove the service of this container first"
-            )));
-        }
+    let mut locations = Vec::new();
+    for name in names {
+        locations.extend(host.volumes.location(name).map_err(unknown)?.map(|at| (name, at)));
     }
-    Ok(())
+    let users = mount_table::users(host.runtime.try_list(), &locations, MountKinds::All).map_err(unknown)?;
+    users.first().map_or(Ok(()), |(name, user)| {
+        let container = user.labels.get(NAME_LABEL).unwrap_or(&user.id);
+        Err(Status::failed_precondition(format!(
+            "volume {name} is in use by container {container}: remove the service of this container first"
+        )))
+    })
 }

@@ -10,7 +10,7 @@ use runtime::{ContainerInfo, Hold};
 use super::context::TaskContext;
 use crate::clock::boottime;
 use crate::container_labels::{NAME_LABEL, SERVICE_ID_LABEL};
-use crate::mount_table::{MountKinds, contains, read_mounts};
+use crate::mount_table::{self, MountKinds};
 use crate::volume_gates::{VolumeWriters, WriterGate};
 
 /// How long a snapshot or a seal waits for starts and copies that have begun.
@@ -77,7 +77,7 @@ impl TaskContext {
     ) -> Result<Vec<ContainerInfo>, String> {
         let locate = |name: &String| {
             let location = self.volumes.location(name).map_err(|error| error.to_string())?;
-            location.ok_or_else(|| {
+            location.map(|at| ((), at)).ok_or_else(|| {
                 format!(
                     "cannot tell which containers use {}: check this folder",
                     self.volumes.path(name).display()
@@ -85,19 +85,8 @@ impl TaskContext {
             })
         };
         let locations = volumes.iter().map(locate).collect::<Result<Vec<_>, _>>()?;
-        let mut users = Vec::new();
-        let all = self.runtime.try_list();
-        for container in all.map_err(|error| format!("cannot list the containers: {error}"))? {
-            let mounts = read_mounts(&container, kinds)
-                .map_err(|error| format!("cannot read the mounts of container {}: {error}", container.id))?;
-            users.extend(
-                locations
-                    .iter()
-                    .any(|volume| contains(&mounts, Some(volume)))
-                    .then_some(container),
-            );
-        }
-        Ok(users)
+        let users = mount_table::users(self.runtime.try_list(), &locations, kinds).map_err(chain)?;
+        Ok(users.into_iter().map(|(_, user)| user).collect())
     }
 
     /// The names of the containers that run with one of these volumes, and words for a start or copy in progress. May block.

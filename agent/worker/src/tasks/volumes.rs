@@ -1,11 +1,13 @@
 //! Mounts and fills the volumes of a container before it starts, and unmounts them after its end.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::TaskId;
 use model::spec::LOCAL_DRIVER;
+use runtime::ContainerInfo;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -16,7 +18,7 @@ use super::host_paths::StartProgress;
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::file_servers::{self, FileServers, LONG_PATIENCE, SHORT_PATIENCE};
-use crate::mount_table::{MountLocation, contains, mounts_of};
+use crate::mount_table::{self, MountKinds, MountLocation};
 use crate::volume_gates::WriterGate;
 use crate::volumes::{VolumeUse, Volumes};
 use causes::chain;
@@ -24,13 +26,17 @@ use causes::chain;
 /// Longest wait of an ended container for its turn at a volume, and for an unmount from a silent file server.
 const RELEASE_LIMIT: Duration = Duration::from_secs(10);
 
+/// Whether one of the `listed` containers other than `container` has a volume mounted. After an error, any of them may have it.
+fn has_other_user(listed: io::Result<Vec<ContainerInfo>>, container: &str, volume: &MountLocation) -> bool {
+    let users = mount_table::users(listed, &[((), volume.clone())], MountKinds::All);
+    let users = users.inspect_err(|error| tracing::warn!(%error, "a volume counts as in use"));
+    !users.is_ok_and(|users| users.iter().all(|(_, user)| user.id == container))
+}
+
 impl TaskContext {
-    /// Whether a running container other than `container` has a volume mounted. One whose mounts cannot be read may have it.
+    /// [`has_other_user`] among the containers of this host.
     pub(crate) fn is_mounted_elsewhere(&self, container: &str, volume: &MountLocation) -> bool {
-        let others = self.runtime.list().into_iter().filter(|c| c.id != container);
-        others
-            .map(|c| mounts_of(&c))
-            .any(|all| all.ok().is_none_or(|all| contains(&all, Some(volume))))
+        has_other_user(self.runtime.try_list(), container, volume)
     }
 
     /// Mounts the volumes of a container, and fills empty ones with the files of the image. The container must exist, and
@@ -209,5 +215,16 @@ mod tests {
             let patience = if waits { 3 * limit } else { 100 * limit };
             assert_eq!(timeout(patience, end).await.is_err(), waits, "{name}");
         }
+    }
+
+    #[test]
+    fn a_volume_is_in_use_while_the_containers_cannot_be_listed() {
+        let volume = mount_table::location_of(std::path::Path::new("/")).unwrap();
+        assert!(!has_other_user(Ok(Vec::new()), "", &volume));
+        assert!(has_other_user(
+            Err(io::Error::other("too many open files")),
+            "",
+            &volume
+        ));
     }
 }
