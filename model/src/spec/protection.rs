@@ -156,6 +156,24 @@ impl BackupSpec {
         }
     }
 
+    /// Refuses `s3://BUCKET/PATH`, as the tools of AWS write it. This is no part of [`Self::check`], because a stored place may have a
+    /// host with such a short name.
+    ///
+    /// # Errors
+    /// One sentence with the right spellings.
+    pub fn check_host(&self) -> Result<(), String> {
+        match self
+            .to
+            .strip_prefix("s3://")
+            .and_then(|rest| rest.split_once('/'))
+        {
+            Some((first, path)) if !first.contains(['.', ':']) => Err(format!(
+                "backup.to lacks the host before the bucket: write s3://HOST/{first}/{path}, at AWS with the host s3.REGION.amazonaws.com. If {first} is the host, write s3:https://{first}/{path}"
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// The first time after `after` at which a backup begins; `None` if that happens only on request.
     pub fn next_backup(&self, after: Timestamp) -> Option<Timestamp> {
         (!self.schedule.is_empty()).then(|| cron::next_run(&self.schedule, &self.timezone, after).ok())?

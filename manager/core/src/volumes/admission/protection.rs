@@ -78,6 +78,7 @@ pub(crate) fn check(
                     check_scope(after, name, &group)?;
                 }
                 if let Some(backup) = &protection.backup {
+                    check_place(before, name, backup)?;
                     check_secret(after, name, backup)?;
                 }
                 check_fenced(after, name, protection, &users)?;
@@ -178,6 +179,20 @@ fn check_scope(state: &State, name: &str, group: &[VolumeUse<'_>]) -> Result<(),
     Err(Refusal::invalid(format!(
         "volume {name} can have no standby or backup: {why}. {way_out}, or remove these settings"
     )))
+}
+
+/// Refuses a place that seems to lack its host, unless a volume has it already.
+pub(super) fn check_place(state: &State, volume: &str, backup: &BackupSpec) -> Result<(), Refusal> {
+    let mut known = state
+        .volumes()
+        .filter_map(|v| v.upkeep.protection.backup.as_ref());
+    let why = backup
+        .check_host()
+        .err()
+        .filter(|_| known.all(|own| own.to != backup.to));
+    why.map_or(Ok(()), |why| {
+        Err(Refusal::invalid(format!("volume {volume}: {why}")))
+    })
 }
 
 /// Refuses backups whose secret is missing, or has no value that the managers can send to a node.

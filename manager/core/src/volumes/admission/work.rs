@@ -434,6 +434,7 @@ pub fn update_volume(
         .as_ref()
         .filter(|_| protection.backup != old.backup)
     {
+        protection::check_place(state, name, backup)?;
         protection::check_secret(state, name, backup)?;
     }
     let few_nodes = protection::check_update(state, name, &protection)?;

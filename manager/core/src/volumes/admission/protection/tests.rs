@@ -120,6 +120,10 @@ fn settings_that_cannot_protect_the_data_are_refused() {
             vec![service("a", &["data backup.to=/b backup.secret=other"])],
             "secret other for its backups does not exist",
         ),
+        (
+            vec![service("a", &["data backup.to=s3://shop/db backup.secret=key"])],
+            "write s3://HOST/shop/db",
+        ),
     ] {
         let refusal = deploy(&mut Sim::new(2), services, Some("one"))
             .unwrap_err()

@@ -444,3 +444,21 @@ fn a_volume_that_returns_to_a_place_expects_its_repository() {
         assert_eq!(hosts.upkeep().has_repository(), is_expected);
     }
 }
+
+#[test]
+fn a_new_place_needs_a_host_before_its_bucket() {
+    let mut hosts = with_backups();
+    check(
+        &hosts,
+        &[("update data backup.to=s3://minio/b", "s3:https://minio/b")],
+    );
+    for to in ["s3:https://minio/b", "s3://minio:9000/b"] {
+        carry_out(&mut hosts, &format!("update data backup.to={to}"));
+    }
+    let mut stored = hosts.upkeep().protection.clone();
+    stored.backup.as_mut().unwrap().to = "s3://minio/b".into();
+    hosts
+        .command(|group| group.set_protection("data", stored))
+        .unwrap();
+    carry_out(&mut hosts, "update data backup.keep.last=3");
+}
