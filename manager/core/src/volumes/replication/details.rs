@@ -88,7 +88,8 @@ pub fn describe(
         };
         let group = Group::around(state, reports.unwrap_or(&none), &users, volume, now);
         if group.loss_of_home() == Some(HomeLoss::Emptied) && volume.upkeep.handover.is_none() {
-            (row.state, row.is_blocked) = ("data lost", true);
+            row.state = group.later_home().map_or("data lost", |_| "needs adopt");
+            row.is_blocked = true;
         }
         (row, Some(group.details(volume, reports.is_some())))
     });

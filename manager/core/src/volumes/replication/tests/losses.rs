@@ -376,6 +376,16 @@ fn a_plain_volume_takes_over_a_missed_epoch_that_its_node_confirms() {
             hosts.assert_at(1, 2);
         } else if expected == 2 {
             assert_eq!(later, Some(node));
+            let older = VolumeReport {
+                version: hosts.data().meta.version,
+                folder: FolderState::Claimed,
+                folder_epoch: 1,
+                ..VolumeReport::default()
+            };
+            hosts
+                .reports
+                .record(NodeId(1), [("data".to_owned(), older)].into(), now);
+            assert_eq!(hosts.described().0, "needs adopt");
         }
     }
 }
