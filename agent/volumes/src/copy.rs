@@ -21,19 +21,9 @@ use crate::tree::{self, FileTree};
 use crate::walk::{FolderUse, FolderWalk};
 
 fn parent_and_name(path: &Path) -> Result<(&Path, &[u8])> {
-    let parts = path
-        .parent()
-        .zip(path.file_name())
-        .ok_or(Errno::INVAL)
-        .at("use the folder", path, b"")?;
-    Ok((
-        if parts.0.as_os_str().is_empty() {
-            Path::new(".")
-        } else {
-            parts.0
-        },
-        parts.1.as_bytes(),
-    ))
+    let name = (path.file_name().ok_or(Errno::INVAL)).at("use the folder", path, b"")?;
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    Ok((parent.unwrap_or(Path::new(".")), name.as_bytes()))
 }
 
 pub(crate) fn create_private_folder(folder: &Path) -> Result<()> {

@@ -172,15 +172,8 @@ pub(crate) fn patch_folder(
         }
         let file = patcher.open_file(&entry, old.as_ref())?;
         let changed = diff(old.as_ref().map(|old| &old.entry), &entry);
-        let mut numbers: Vec<u64> = entry
-            .segments()
-            .map(|(number, _)| number)
-            .chain(changed.iter().copied())
-            .collect();
-        numbers.sort_unstable();
-        numbers.dedup();
         let mut segments = Vec::new();
-        for number in numbers {
+        for number in entry.segments_and(changed.iter().copied()) {
             progress.check()?;
             if changed.binary_search(&number).is_ok() {
                 let patch = next_patch()?.expect("both sides have computed the same difference");

@@ -1,6 +1,7 @@
 //! One name in a manifest, the order of names, and the difference between two entries. Nothing here touches a file.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use rustix::fs::FileType;
 use serde::{Deserialize, Serialize};
@@ -78,6 +79,12 @@ impl Entry {
 
     pub(crate) fn segments(&self) -> impl Iterator<Item = (u64, Hash)> {
         self.segments.as_chunks().0.iter().map(split_segment)
+    }
+
+    /// The numbers of [`Self::segments`] and of `others`, in order and each once.
+    pub(crate) fn segments_and(&self, others: impl IntoIterator<Item = u64>) -> Vec<u64> {
+        let own = self.segments().map(|(segment, _)| segment);
+        Vec::from_iter(BTreeSet::from_iter(own.chain(others)))
     }
 
     /// The position of a segment among [`Self::segments`], and its hash.
@@ -177,13 +184,7 @@ pub(crate) fn diff(have: Option<&Entry>, want: &Entry) -> Vec<u64> {
     if have.size == want.size && have.segments == want.segments {
         return Vec::new();
     }
-    let mut segments: Vec<u64> = have
-        .segments()
-        .chain(want.segments())
-        .map(|(segment, _)| segment)
-        .collect();
-    segments.sort_unstable();
-    segments.dedup();
+    let mut segments = have.segments_and(want.segments().map(|(segment, _)| segment));
     segments.retain(|&segment| {
         let length = segment_length(want.size, segment);
         length > 0

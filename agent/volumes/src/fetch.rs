@@ -4,7 +4,6 @@ use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::SystemTime;
 
@@ -35,11 +34,9 @@ const ENTRIES_BYTES_MAX: u64 = 16 << 30;
 pub(crate) struct Fetcher<'a> {
     link: &'a dyn SourceLink,
     progress: &'a CopyProgress,
-    /// Empty until the source has told it.
-    checksum: String,
+    /// Absent until a live source has told it.
+    checksum: Option<String>,
     salt: u32,
-    pub received: AtomicU64,
-    pub changed: AtomicU64,
 }
 
 impl<'a> Fetcher<'a> {
@@ -49,31 +46,27 @@ impl<'a> Fetcher<'a> {
             .unwrap_or_default()
             .subsec_micros()
             % 8;
-        let checksum = checksum.unwrap_or_default().to_owned();
         Self {
             link,
             progress,
-            checksum,
+            checksum: checksum.map(str::to_owned),
             salt,
-            received: 0.into(),
-            changed: 0.into(),
         }
     }
 
     fn ask(&self, request: SourceRequest) -> Result<SourceAnswer> {
         self.progress.check()?;
         let request = SourceRequest {
-            checksum: self.checksum.clone(),
+            checksum: self.checksum.clone().unwrap_or_default(),
             salt: self.salt,
             ..request
         };
         let packed = self.link.call(wire::pack(&request));
         self.progress.check()?;
         let packed = packed.map_err(CopyError::Link)?;
-        self.received.fetch_add(packed.len() as u64, Ordering::Relaxed);
         self.progress.count_received(packed.len() as u64);
         let answer: SourceAnswer = wire::unpack(&packed)?;
-        if !self.checksum.is_empty() && answer.checksum != self.checksum {
+        if self.checksum.as_ref().is_some_and(|own| *own != answer.checksum) {
             return Err(CopyError::SourceChanged);
         }
         Ok(answer)
@@ -81,7 +74,7 @@ impl<'a> Fetcher<'a> {
 
     /// Builds the entries of the source from the pages of `have` and those that differ, and checks them.
     pub(crate) fn entries(&mut self, have: &FolderManifest) -> Result<(RecordFile, FolderTotals)> {
-        if self.checksum == have.checksum() {
+        if self.checksum == Some(have.checksum()) {
             return Ok((have.entries.clone(), check_entries(&have.entries)?));
         }
         let (folder, space) = (&*have.entries.folder, SpaceGuard::default());
@@ -108,7 +101,7 @@ impl<'a> Fetcher<'a> {
             Ok(())
         })?;
         let entries = RecordFile::new(Arc::new(file), folder)?;
-        if entries.checksum.to_string() != self.checksum {
+        if self.checksum != Some(entries.checksum.to_string()) {
             return invalid("a manifest with a wrong checksum");
         }
         let totals = check_entries(&entries)?;
@@ -142,7 +135,7 @@ impl<'a> Fetcher<'a> {
             {
                 return invalid("a manifest that is empty or too large");
             }
-            self.checksum = answer.checksum;
+            self.checksum = Some(answer.checksum);
             for page in answer.pages {
                 let mut left = page.length;
                 if let Some((from, _)) = known
@@ -190,7 +183,6 @@ impl<'a> Fetcher<'a> {
                 return invalid("other segments than were asked for");
             }
             for (index, mut delta) in answer.deltas.into_iter().enumerate() {
-                self.changed.fetch_add(delta.data.len() as u64, Ordering::Relaxed);
                 partial.blocks.append(&mut delta.blocks);
                 partial.zero_blocks.append(&mut delta.zero_blocks);
                 partial.known_pages.append(&mut delta.known_pages);

@@ -51,7 +51,6 @@ pub use error::CopyError;
 pub use mirror::{Freezer, RenewReport, renew_mirrors};
 pub use progress::CopyProgress;
 pub use proof::ProofCursor;
-pub use pull::PullReport;
 pub use replica::Replica;
 pub use source::{CopySource, FolderScanner};
 pub use state::{CopyLabel, ReplicaStatus, WholeCopy};

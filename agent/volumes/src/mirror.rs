@@ -270,14 +270,10 @@ impl<'a> MirrorPass<'a> {
         } else {
             segments_with_data(&from.file, size).at("read", &live.path, path)?
         };
-        segments.extend(
-            old.iter()
-                .flat_map(|old| old.entry.segments())
-                .map(|(segment, _)| segment),
-        );
+        if let Some(old) = old {
+            segments = old.entry.segments_and(segments);
+        }
         segments.retain(|segment| segment_length(size, *segment) > 0);
-        segments.sort_unstable();
-        segments.dedup();
         // While the writers run, they need the other processors.
         let threads = if self.pause.is_some() { processors() } else { 1 };
         let stored = spread(&segments, threads, |&segment| {

@@ -2,12 +2,7 @@
 //!
 //! A pull hashes what it writes. So a pass has proven all bytes, although the contents at its end are not those at its beginning.
 
-use std::collections::BTreeSet;
-use std::fs::File;
-use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
-
-use rustix::fs::OFlags;
 
 use crate::blocks::{CHUNK, SEGMENT, hash_segment, segment_hash, segment_length, segments_with_data};
 use crate::entry::{Entry, order};
@@ -15,8 +10,7 @@ use crate::error::{Attempt, CopyError, Result, below};
 use crate::progress::CopyProgress;
 use crate::replica::{Replica, now_ms};
 use crate::scan::uncache;
-use crate::state::DAMAGE_MARK;
-use crate::tree::open_file;
+use crate::state::mark_damaged;
 
 /// The tasks wait for a promotion, and a full read of a large copy takes hours. Two days cover the daily check and its duration.
 const PROMOTION_PROOF_LASTS_MS: u64 = 48 * 60 * 60 * 1000;
@@ -56,12 +50,7 @@ impl Replica {
             }
             Err(CopyError::Damaged(_)) => {
                 *cursor = ProofCursor::default();
-                // With the mark, the next pull reads all bytes, and fetches those that differ.
-                File::create(self.folder.join(DAMAGE_MARK)).at(
-                    "create",
-                    &self.folder,
-                    DAMAGE_MARK.as_bytes(),
-                )?;
+                mark_damaged(&self.folder)?;
             }
             Ok(false) | Err(_) => {}
         }
@@ -103,14 +92,12 @@ impl Replica {
             }
             let damaged =
                 || CopyError::Damaged(format!("{:?} differs from its manifest", below(&tree.path, path)));
-            let opened = open_file(tree.root.as_fd(), path, OFlags::RDONLY).at("open", &tree.path, path)?;
-            let (file, _) = opened.ok_or_else(damaged)?;
+            let file = tree.open_to_read(path)?.ok_or_else(damaged)?;
             let stored = segments_with_data(&file, entry.size).at("read", &tree.path, path)?;
-            let segments = BTreeSet::from_iter(entry.segments().map(|(number, _)| number).chain(stored));
             let first = if position.is_eq() { cursor.segment } else { 0 };
             // The cache may have the right bytes long after the disk has lost them.
             uncache(&file, 0, 0);
-            for &segment in segments.range(first..) {
+            for segment in entry.segments_and(stored).into_iter().filter(|n| *n >= first) {
                 progress.check()?;
                 let began = Instant::now();
                 match hash_segment(&file, entry.size, segment) {

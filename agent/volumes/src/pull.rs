@@ -2,11 +2,9 @@
 
 use std::fs::File;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread;
 
 use crate::delta::{NeededSegments, patch_folder};
-use crate::entry::FolderTotals;
 use crate::error::{Attempt, CopyError, Result};
 use crate::fetch::{Fetcher, PatchPipeline};
 use crate::journal::{JOURNAL, JournalReader, JournalWriter};
@@ -19,27 +17,6 @@ use crate::wire::SourceLink;
 
 /// The entries that the journal leads to.
 const STAGED_ENTRIES: &str = "journal.entries";
-
-/// What a pull has moved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct PullReport {
-    /// Bytes of the answers, as they were sent.
-    pub received: u64,
-    /// Bytes of the blocks that differed.
-    pub changed: u64,
-    /// The counts and sizes of the source.
-    pub totals: FolderTotals,
-}
-
-fn report(fetcher: &Fetcher<'_>, totals: FolderTotals) -> PullReport {
-    let [received, changed] =
-        [&fetcher.received, &fetcher.changed].map(|count| count.load(Ordering::Relaxed));
-    PullReport {
-        received,
-        changed,
-        totals,
-    }
-}
 
 impl Replica {
     /// Fetches what differs, and writes it to the files at once. A failed pull leaves the replica not whole, and the next continues it.
@@ -55,7 +32,7 @@ impl Replica {
         link: &dyn SourceLink,
         wanted: Option<&WholeCopy>,
         progress: &CopyProgress,
-    ) -> Result<PullReport> {
+    ) -> Result<()> {
         self.finish_applying(progress)?;
         let have = self.survey(false, progress)?;
         self.pull_in_place(&have, link, wanted, progress)
@@ -67,12 +44,9 @@ impl Replica {
         link: &dyn SourceLink,
         wanted: Option<&WholeCopy>,
         progress: &CopyProgress,
-    ) -> Result<PullReport> {
+    ) -> Result<()> {
         let mut fetcher = Fetcher::new(link, wanted.map(|wanted| wanted.checksum.as_str()), progress);
         let (want, totals) = fetcher.entries(have)?;
-        if wanted.is_some_and(|wanted| wanted.checksum != want.checksum.to_string()) {
-            return Err(CopyError::SourceChanged);
-        }
         self.begin_patching(false)?;
         self.remove_journal()?;
         progress.begin_step(totals.used);
@@ -87,8 +61,7 @@ impl Replica {
             );
             patch_folder(patcher, &have.hashes, &want, &mut || pipeline.next(), progress)
         })?;
-        self.end_patching(manifest, wanted.map(|wanted| (wanted.label, &want)), progress)?;
-        Ok(report(&fetcher, totals))
+        self.end_patching(manifest, wanted.map(|wanted| (wanted.label, &want)), progress)
     }
 
     /// Fetches what differs into a journal, and syncs it. The replica stays whole with its old label until [`Self::apply`]. The next call
@@ -103,7 +76,7 @@ impl Replica {
         link: &dyn SourceLink,
         wanted: &WholeCopy,
         progress: &CopyProgress,
-    ) -> Result<PullReport> {
+    ) -> Result<()> {
         self.finish_applying(progress)?;
         let have = self.survey(false, progress)?;
         if self.state.status.whole.is_none() {
@@ -117,14 +90,10 @@ impl Replica {
             self.remove_journal()?;
             let is_new = self.state.status.whole.as_ref() != Some(wanted);
             self.save(None, |state| state.status.staged = is_new.then(|| wanted.clone()))?;
-            let totals = have.totals;
             self.surveyed = is_new.then_some(have);
-            return Ok(report(&fetcher, totals));
+            return Ok(());
         }
-        let (want, totals) = fetcher.entries(&have)?;
-        if wanted.checksum != want.checksum.to_string() {
-            return Err(CopyError::SourceChanged);
-        }
+        let (want, _) = fetcher.entries(&have)?;
         let written = self.write_journal(&have, &want, &fetcher, progress);
         if matches!(written, Err(CopyError::DiskFull { .. })) {
             self.discard_staged()?;
@@ -134,7 +103,7 @@ impl Replica {
         self.save(None, |state| state.status.staged = Some(wanted.clone()))?;
         crash::point("volume.stage.after_mark");
         self.surveyed = Some(have);
-        Ok(report(&fetcher, totals))
+        Ok(())
     }
 
     fn write_journal(

@@ -3,15 +3,10 @@
 //! Databases change pages that are smaller than a block. So the receiver first asks only which blocks differ, reads its own versions of
 //! them, and sends a hint for each of their pages. The source then leaves out the pages that the receiver has.
 
-use std::fs::File;
-use std::os::fd::AsFd;
-
-use rustix::fs::OFlags;
-
 use crate::blocks::{BLOCK, PAGE, SEGMENT, ZERO, block_hash, block_length, read_padded};
 use crate::delta::NeededSegment;
 use crate::error::{Attempt, Result, invalid};
-use crate::tree::{FileTree, open_file};
+use crate::tree::FileTree;
 use crate::wire::{EQUAL_HINT, NO_HINT, SegmentDelta, SegmentRequest, hint};
 
 const PAGES_IN_BLOCK: u32 = 4;
@@ -21,11 +16,6 @@ const _: () = assert!(PAGES * PAGE == BLOCK);
 /// Whether the second round trip may save bytes for this segment.
 pub(crate) fn is_worth_refining(need: &NeededSegment) -> bool {
     need.present.iter().filter(|hash| **hash != ZERO).count() > 1
-}
-
-fn open_own(tree: &FileTree, need: &NeededSegment) -> Result<Option<File>> {
-    let opened = open_file(tree.root.as_fd(), &need.path, OFlags::RDONLY);
-    Ok(opened.at("open", &tree.path, &need.path)?.map(|(file, _)| file))
 }
 
 /// On the receiver: adds the hints for the pages of the blocks that `differing` lists.
@@ -40,7 +30,7 @@ pub(crate) fn add_page_hints(
     // If nearly all blocks differ, the file was written anew.
     let is_sparse_change = is_worth_refining(need) && differing.blocks.len() * 8 <= need.present.len() * 7;
     let file = is_sparse_change
-        .then(|| open_own(tree, need))
+        .then(|| tree.open_to_read(&need.path))
         .transpose()?
         .flatten();
     let mut buffer = vec![0; file.as_ref().map_or(0, |_| BLOCK)];
@@ -98,7 +88,7 @@ pub(crate) fn fill_in_known_pages(
 ) -> Result<()> {
     let pages = std::mem::take(&mut delta.known_pages);
     let file = (!pages.is_empty())
-        .then(|| open_own(tree, need))
+        .then(|| tree.open_to_read(&need.path))
         .transpose()?
         .flatten();
     for number in pages {

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use rustix::io::Errno;
 
-use crate::copy::{copy_folder, create_private_folder, remove_folder, rename_folder};
+use crate::copy::{create_private_folder, remove_folder, rename_folder};
 use crate::entry::Entry;
 use crate::error::{Attempt, CopyError, Result, below};
 use crate::manifest::{FolderManifest, RecordFile};
@@ -212,15 +212,6 @@ impl Replica {
         self.status().whole.ok_or(CopyError::NotWhole)?;
         let kind = Served::Replica(self.folder.clone());
         Ok(CopySource::new(self.tree()?, self.stored_manifest()?, kind))
-    }
-
-    /// Checks the replica, and copies its files with [`copy_folder`].
-    ///
-    /// # Errors
-    /// Those of [`Self::check`] and [`copy_folder`].
-    pub fn copy_to(&mut self, to: &Path, progress: &CopyProgress) -> Result<WholeCopy> {
-        let whole = self.check(progress)?;
-        copy_folder(&self.files(), to, progress).map(|_| whole)
     }
 
     /// Checks the replica, renames its files to the missing or empty folder `to`, and removes the rest. After a crash, either the replica

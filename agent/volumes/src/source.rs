@@ -1,15 +1,12 @@
 //! Answers the requests of receivers from a folder and its manifest.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rustix::fs::OFlags;
 
 use crate::blocks::{BLOCK, SEGMENT, ZERO, block_hash, block_length, read_padded, segment_length};
 use crate::entry::FolderTotals;
@@ -18,8 +15,8 @@ use crate::manifest::{FolderManifest, ManifestPage, ManifestRecord};
 use crate::progress::CopyProgress;
 use crate::refine::leave_out_known_pages;
 use crate::scan::scan;
-use crate::state::{DAMAGE_MARK, ReplicaState, boot};
-use crate::tree::{self, FileTree};
+use crate::state::{ReplicaState, boot, mark_damaged};
+use crate::tree::FileTree;
 use crate::walk::FolderUse;
 use crate::wire::{
     self, EQUAL_HINT, NO_HINT, PAGES_PER_ANSWER, PARTS_MAX, PAYLOAD_MAX, PageSummary, SegmentDelta,
@@ -143,8 +140,7 @@ impl ServedFolder {
                 if whole.is_none_or(|whole| whole.checksum != self.manifest.checksum()) {
                     return CopyError::SourceChanged;
                 }
-                let marked = File::create(folder.join(DAMAGE_MARK)).at("write to", folder, b"");
-                marked
+                mark_damaged(folder)
                     .err()
                     .unwrap_or_else(|| CopyError::Damaged(format!("{path:?} differs from its hashes")))
             }
@@ -256,9 +252,7 @@ impl ServedFolder {
         }
         delta.data = vec![0; bytes];
         // A live file that has vanished is sent as zeros. The next pass removes it.
-        if let Some((file, _)) =
-            tree::open_file(self.tree.root.as_fd(), path, OFlags::RDONLY).at("open", root, path)?
-        {
+        if let Some(file) = self.tree.open_to_read(path)? {
             let mut start = 0;
             for run in delta.blocks.chunk_by(|a, b| a + 1 == *b) {
                 let end = bytes.min(start + run.len() * BLOCK);

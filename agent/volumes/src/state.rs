@@ -83,6 +83,11 @@ pub(crate) fn checksums(manifest: &FolderManifest) -> [String; 2] {
     [manifest.checksum(), manifest.notes.checksum.to_string()]
 }
 
+/// Makes the next pull or renewal read all bytes of a replica, and replace those that differ.
+pub(crate) fn mark_damaged(folder: &Path) -> Result<()> {
+    fs::write(folder.join(DAMAGE_MARK), "").at("create", folder, DAMAGE_MARK.as_bytes())
+}
+
 pub(crate) fn remove_file(folder: &Path, name: &str) -> Result<()> {
     match fs::remove_file(folder.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

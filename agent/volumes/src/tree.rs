@@ -40,6 +40,12 @@ impl FileTree {
             path: path.to_owned(),
         })
     }
+
+    /// Opens a file below the root with [`open_file`].
+    pub(crate) fn open_to_read(&self, path: &[u8]) -> Result<Option<File>> {
+        let opened = open_file(self.root.as_fd(), path, OFlags::RDONLY).at("open", &self.path, path)?;
+        Ok(opened.map(|(file, _)| file))
+    }
 }
 
 pub(crate) fn open_below(folder: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> Result<OwnedFd, Errno> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{XattrFlags, setxattr};
 
 use super::picture::*;
-use crate::{CopyError, Replica};
+use crate::{CopyError, Replica, copy_folder};
 
 /// Mounts a new file system, and returns its image. The loop device ends with the mounts of the test.
 fn mount_disk(folder: &Path, kind: &str) -> PathBuf {
@@ -52,7 +52,7 @@ fn copies_are_equal(from: &Path, to: &Path) {
         standby.apply(&idle()).expect(&what);
         assert_eq!(standby.verify(&idle()).expect(&what), wanted);
         let snapshot = to.join(format!("snapshot-{at}"));
-        standby.copy_to(&snapshot, &idle()).expect(&what);
+        copy_folder(&standby.files(), &snapshot, &idle()).expect(&what);
         for copy in [mirror.files(), standby.files(), snapshot] {
             assert_same(&site.live, &copy, &what);
         }

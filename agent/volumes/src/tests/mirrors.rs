@@ -139,8 +139,7 @@ fn live_passes_survive_names_that_change_all_the_time() {
                 dice.change(&site.live, 1);
             }
         }));
-        let passes =
-            (0..8).try_for_each(|_| target.pull(&scanner.scan_live(&idle())?, None, &idle()).map(drop));
+        let passes = (0..8).try_for_each(|_| target.pull(&scanner.scan_live(&idle())?, None, &idle()));
         let renewed = site.renew(&mut mirror, 1, || {
             is_done.store(true, Ordering::SeqCst);
             writer.take().unwrap().join().unwrap();

@@ -36,7 +36,7 @@ fn random_folders_and_changes_give_equal_copies() {
                 .pull(&scanner.scan_sealed(&idle()).unwrap(), Some(&wanted), &idle())
                 .expect(&what);
             let snapshot = site.root.join(format!("snapshot-{at}"));
-            standby.copy_to(&snapshot, &idle()).expect(&what);
+            copy_folder(&standby.files(), &snapshot, &idle()).expect(&what);
             for copy in [mirror.files(), standby.files(), target.files(), snapshot] {
                 assert_same(&site.live, &copy, &format!("{what}, {copy:?}"));
             }
@@ -99,12 +99,12 @@ fn a_small_change_among_many_files_sends_little() {
     let mut replica = site.pulled("copy", 1);
     write_at(&site.live.join("large"), 4 * MIB + 5, b"x");
     let (source, wanted) = site.sealed(2);
-    let report = replica.pull(&source, Some(&wanted), &idle()).unwrap();
-    assert_eq!(report.changed, 16 << 10);
-    assert!(report.received < 12 << 10, "{report:?}");
+    let progress = idle();
+    replica.pull(&source, Some(&wanted), &progress).unwrap();
+    assert!(progress.received() < 12 << 10, "less than a block: {progress:?}");
     let bytes = 1200 * 9 + 5 * MIB as u64;
     assert_eq!(
-        report.totals,
+        replica.status().totals,
         FolderTotals {
             entries: 1201,
             files: 1201,
@@ -141,9 +141,10 @@ fn a_broken_transfer_continues_where_it_was() {
         fs::write(site.live.join("a"), noise(1, 3 * MIB)).unwrap();
         fs::write(site.live.join("b"), noise(2, 2 * MIB)).unwrap();
         let (source, wanted) = site.sealed(2);
+        let progress = idle();
         let fetch = |replica: &mut Replica, link: &dyn SourceLink| match is_staged {
-            true => replica.stage(link, &wanted, &idle()),
-            false => replica.pull(link, Some(&wanted), &idle()),
+            true => replica.stage(link, &wanted, &progress),
+            false => replica.pull(link, Some(&wanted), &progress),
         };
         assert!(matches!(
             fetch(&mut replica, &Halfway(source.clone())),
@@ -155,7 +156,8 @@ fn a_broken_transfer_continues_where_it_was() {
             is_staged.then_some(label(1))
         );
         assert_eq!(replica.status().last_whole, Some(label(1)));
-        assert_eq!(fetch(&mut replica, &source).unwrap().changed, 2 * MIB as u64);
+        fetch(&mut replica, &source).unwrap();
+        assert_eq!(progress.received() / MIB as u64, 5, "each file travels once");
         assert_eq!(replica.apply(&idle()).unwrap(), wanted);
         assert_same(&site.live, &replica.files(), "");
     }
@@ -179,10 +181,7 @@ fn a_changed_replica_is_not_whole_until_it_is_mended() {
     for change in changes {
         let_files_age();
         change(&replica.files());
-        assert!(matches!(
-            replica.copy_to(&site.root.join("x"), &idle()),
-            Err(CopyError::Damaged(_))
-        ));
+        assert!(matches!(replica.check(&idle()), Err(CopyError::Damaged(_))));
         assert!(matches!(
             site.replica("copy").into_folder(&site.root.join("x"), &idle()),
             Err(CopyError::NotWhole)

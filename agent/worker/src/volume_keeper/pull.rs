@@ -140,19 +140,11 @@ impl RunningStep {
         self.begin_to_fill(activity, more)?;
         let _buffers = runtime::BufferReuse::begin();
         let mut copies = Vec::new();
-        for (index, (name, offer)) in (0..).zip(names.into_iter().zip(offered)) {
-            let gaps = gaps_of(&offer);
-            let w::OfferedContents {
-                moment,
-                checksum,
-                labels,
-                created_ms,
-                ..
-            } = offer;
+        for (index, ((name, offer), gaps)) in (0..).zip(names.into_iter().zip(offered).zip(gaps)) {
             let record = VolumeRecord {
                 name: name.clone(),
-                labels,
-                created_ms,
+                labels: offer.labels,
+                created_ms: offer.created_ms,
                 ..VolumeRecord::default()
             };
             self.store().describe_copy(&record).map_err(lasting)?;
@@ -162,12 +154,12 @@ impl RunningStep {
             }
             let open = || Replica::open(&self.store().copy_folder(name));
             let mut copy = opened.remove(name).map_or_else(open, Ok).map_err(copy_failure)?;
-            let received = match moment.filter(|_| !is_live) {
+            let received = match offer.moment.filter(|_| !is_live) {
                 Some(moment) => copy.stage(
                     &link.about(index),
                     &WholeCopy {
                         label: label_of(moment.into()),
-                        checksum,
+                        checksum: offer.checksum,
                     },
                     &self.progress,
                 ),
