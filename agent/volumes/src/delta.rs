@@ -172,13 +172,15 @@ pub(crate) fn patch_folder(
         }
         let file = patcher.open_file(&entry, old.as_ref())?;
         let changed = diff(old.as_ref().map(|old| &old.entry), &entry);
-        let mut segments = Vec::new();
+        let (mut segments, mut new_bytes) = (Vec::new(), 0);
         for number in entry.segments_and(changed.iter().copied()) {
             progress.check()?;
             if changed.binary_search(&number).is_ok() {
                 let patch = next_patch()?.expect("both sides have computed the same difference");
+                new_bytes += patch.delta.data.len();
                 patch
                     .write(&file, &space)
+                    .and_then(|()| patcher.sync_early(&file, &mut new_bytes))
                     .at("write", &patcher.tree.path, &entry.path)?;
                 segments.push(hashes.store(number, &patch.hashes, None)?);
                 crash::point("volume.patch.after_segment");

@@ -41,16 +41,12 @@ pub(crate) struct Fetcher<'a> {
 
 impl<'a> Fetcher<'a> {
     pub(crate) fn new(link: &'a dyn SourceLink, checksum: Option<&str>, progress: &'a CopyProgress) -> Self {
-        let salt = SystemTime::UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default()
-            .subsec_micros()
-            % 8;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Self {
             link,
             progress,
             checksum: checksum.map(str::to_owned),
-            salt,
+            salt: now.subsec_micros(),
         }
     }
 

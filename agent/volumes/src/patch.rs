@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
 
 use rustix::fs::{self as sys, AtFlags, FallocateFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
@@ -23,6 +24,8 @@ use crate::tree::{self, FileTree, Inode, open_below, unless_gone};
 const UNSYNCED_MAX: usize = 512;
 /// Syncs that wait together share a commit of the file system's journal.
 const SYNC_THREADS: usize = 8;
+/// A file is synced in the background after so many new bytes. For fewer, the sync costs more than their writing.
+const EARLY_SYNC_STEP: usize = 2 << 20;
 /// The free space is checked after each so many bytes.
 const RESERVE_STEP: u64 = 16 << 20;
 
@@ -31,6 +34,8 @@ const RESERVE_STEP: u64 = 16 << 20;
 pub(crate) struct Unsynced {
     paths: BTreeSet<Vec<u8>>,
     pub is_everything: bool,
+    /// The kernel tells only one sync about a failed write, so the result of this one counts.
+    early_sync: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl Unsynced {
@@ -39,6 +44,10 @@ impl Unsynced {
         if !self.is_everything {
             self.paths.insert(path.to_vec());
         }
+    }
+
+    fn end_early_sync(&mut self) -> io::Result<()> {
+        (self.early_sync.take()).map_or(Ok(()), |sync| sync.join().expect("a sync does not panic"))
     }
 
     pub(crate) fn sync(&mut self, tree: &FileTree) -> Result<()> {
@@ -59,6 +68,7 @@ impl Unsynced {
                 unless_gone(sync()).at("sync", &tree.path, path)
             })?;
         }
+        self.end_early_sync().at("sync", &tree.path, b"")?;
         self.is_everything = false;
         Ok(())
     }
@@ -293,6 +303,18 @@ impl<'a> Patcher<'a> {
             file.set_len(entry.size).at("set the length of", root, path)?;
         }
         Ok(PatchedFile { file, was_known })
+    }
+
+    /// Lets the disk write the `new_bytes` of a file while more arrive, so that little is left for the last sync. It never waits.
+    pub(crate) fn sync_early(&mut self, patched: &PatchedFile, new_bytes: &mut usize) -> io::Result<()> {
+        let running = self.unsynced.early_sync.as_ref();
+        if *new_bytes >= EARLY_SYNC_STEP && running.is_none_or(JoinHandle::is_finished) {
+            self.unsynced.end_early_sync()?;
+            let file = patched.file.try_clone()?;
+            self.unsynced.early_sync = Some(thread::spawn(move || file.sync_data()));
+            *new_bytes = 0;
+        }
+        Ok(())
     }
 
     /// Sets the properties of a file. Returns its stamp, unless the next scan must read it.

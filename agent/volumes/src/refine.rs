@@ -3,7 +3,9 @@
 //! Databases change pages that are smaller than a block. So the receiver first asks only which blocks differ, reads its own versions of
 //! them, and sends a hint for each of their pages. The source then leaves out the pages that the receiver has.
 
-use crate::blocks::{BLOCK, PAGE, SEGMENT, ZERO, block_hash, block_length, read_padded};
+use std::cell::LazyCell;
+
+use crate::blocks::{BLOCK, PAGE, SEGMENT, ZERO, block_length, read_padded};
 use crate::delta::NeededSegment;
 use crate::error::{Attempt, Result, invalid};
 use crate::tree::FileTree;
@@ -12,6 +14,30 @@ use crate::wire::{EQUAL_HINT, NO_HINT, SegmentDelta, SegmentRequest, hint};
 const PAGES_IN_BLOCK: u32 = 4;
 const PAGES: usize = PAGES_IN_BLOCK as usize;
 const _: () = assert!(PAGES * PAGE == BLOCK);
+
+/// The key for the hints of pages in one pull.
+///
+/// BLAKE3 is slow for inputs as short as a page, so the universal hash NH shrinks the page first. A hint proves nothing: the receiver
+/// hashes each block that it has put together. A release with other hints finds no equal pages, and whole blocks travel.
+struct PageKey([u8; PAGE]);
+
+impl PageKey {
+    fn new(salt: u32) -> Self {
+        let (mut key, mut hasher) = ([0; PAGE], blake3::Hasher::new());
+        hasher.update(&salt.to_le_bytes()).finalize_xof().fill(&mut key);
+        Self(key)
+    }
+
+    fn hint(&self, page: &[u8]) -> u32 {
+        let ((pairs, rest), mut sum) = (page.as_chunks::<16>(), 0u128);
+        for (pair, key) in pairs.iter().zip(self.0.as_chunks::<16>().0) {
+            let keyed = u128::from_le_bytes(*pair).wrapping_add(u128::from_le_bytes(*key));
+            sum = sum.wrapping_add((keyed >> 64) * (keyed & u128::from(u64::MAX)));
+        }
+        let hash = blake3::hash(&[&sum.to_le_bytes()[..], rest].concat());
+        hint(hash.as_bytes(), 0)
+    }
+}
 
 /// Whether the second round trip may save bytes for this segment.
 pub(crate) fn is_worth_refining(need: &NeededSegment) -> bool {
@@ -33,6 +59,7 @@ pub(crate) fn add_page_hints(
         .then(|| tree.open_to_read(&need.path))
         .transpose()?
         .flatten();
+    let key = LazyCell::new(|| PageKey::new(salt));
     let mut buffer = vec![0; file.as_ref().map_or(0, |_| BLOCK)];
     for (block, block_hint) in (0u32..).zip(&mut request.hints) {
         if !is_listed(&differing.blocks, block) {
@@ -42,18 +69,13 @@ pub(crate) fn add_page_hints(
             }
         } else if let Some(file) = file.as_ref().filter(|_| need.present[block as usize] != ZERO) {
             let own = &mut buffer[..block_length(need.length, block as usize)];
+            let offset = need.segment * SEGMENT + u64::from(block) * BLOCK as u64;
             // A block that cannot be read is sent whole.
-            if read_padded(
-                file,
-                own,
-                need.segment * SEGMENT + u64::from(block) * BLOCK as u64,
-            )
-            .is_ok()
-            {
+            if read_padded(file, own, offset).is_ok() {
                 request.hinted_blocks.push(block);
                 request
                     .page_hints
-                    .extend(own.chunks(PAGE).map(|page| hint(&block_hash(page), salt)));
+                    .extend(own.chunks(PAGE).map(|page| key.hint(page)));
                 request
                     .page_hints
                     .resize(request.hinted_blocks.len() * PAGES, NO_HINT);
@@ -65,6 +87,7 @@ pub(crate) fn add_page_hints(
 
 /// On the source: replaces the pages that the receiver has by zeros, which compress to nothing.
 pub(crate) fn leave_out_known_pages(delta: &mut SegmentDelta, request: &SegmentRequest, salt: u32) {
+    let key = LazyCell::new(|| PageKey::new(salt));
     for (block, data) in delta.blocks.iter().zip(delta.data.chunks_mut(BLOCK)) {
         let position = request.hinted_blocks.binary_search(block).ok();
         let hints = position.and_then(|position| request.page_hints.chunks(PAGES).nth(position));
@@ -72,7 +95,7 @@ pub(crate) fn leave_out_known_pages(delta: &mut SegmentDelta, request: &SegmentR
             .zip(data.chunks_mut(PAGE))
             .zip(hints.unwrap_or_default())
         {
-            if *theirs != NO_HINT && *theirs == hint(&block_hash(page), salt) {
+            if *theirs != NO_HINT && *theirs == key.hint(page) {
                 page.fill(0);
                 delta.known_pages.push(number);
             }

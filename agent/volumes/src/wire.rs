@@ -35,7 +35,7 @@ pub(crate) struct SourceRequest {
     pub ranges: Vec<EntriesRange>,
     #[prost(message, repeated, tag = "4")]
     pub segments: Vec<SegmentRequest>,
-    /// Selects the bytes of a hash that make its hint.
+    /// Selects the bytes of a hash that make its hint, and the key for the hints of pages.
     #[prost(uint32, tag = "5")]
     pub salt: u32,
     /// Whether the answer only lists the differing blocks, without their data.

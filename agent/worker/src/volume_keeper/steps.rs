@@ -25,6 +25,8 @@ use crate::volumes::saved::Shelf;
 const STANDBY_FETCH_WAIT: Duration = Duration::from_secs(10);
 /// So long after the last pull of a move, the stopped tasks wait for no second walk through the copy.
 const LOOK_LASTS: Duration = Duration::from_secs(1);
+/// Bytes per second at which a former home reads its last changes again. The tasks start meanwhile, and nodes may share their hardware.
+const LEAVING_RATE: u64 = 1_000_000_000;
 
 /// [`blame`] for one step.
 type Blame<'a> = &'a dyn Fn(StepFailure) -> StepFailure;
@@ -384,6 +386,7 @@ impl RunningStep {
             (RetiredPlace::Diverged(id), _) => diverge(id, "files that were in the way of the volume")?,
             (RetiredPlace::Copy, None) => return Err("it is not sealed".into()),
             (RetiredPlace::Copy, Some(FolderSeal { number, contents })) => {
+                self.progress.limit_rate(LEAVING_RATE);
                 let source = self
                     .group
                     .volume(name)?
