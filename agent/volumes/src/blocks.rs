@@ -102,13 +102,15 @@ pub(crate) fn segments_with_data(file: &File, size: u64) -> io::Result<Vec<u64>>
     Ok(segments)
 }
 
-/// Reads a segment, and returns the hashes of its blocks.
-pub(crate) fn hash_segment(file: &File, size: u64, segment: u64) -> io::Result<Vec<Hash>> {
+/// Reads a segment in steps of `step` bytes, which are whole blocks, and returns the hashes of its blocks.
+pub(crate) fn hash_segment(file: &File, size: u64, segment: u64, step: usize) -> io::Result<Vec<Hash>> {
     let length = segment_length(size, segment);
-    let mut buffer = vec![0; length.min(CHUNK)];
+    let mut buffer = vec![0u8; length.min(step) + PAGE];
+    // A read past the cache needs an aligned buffer.
+    let aligned = buffer.as_ptr().align_offset(PAGE);
     let mut hashes = Vec::with_capacity(length.div_ceil(BLOCK));
-    for start in (0..length).step_by(CHUNK) {
-        let chunk = &mut buffer[..CHUNK.min(length - start)];
+    for start in (0..length).step_by(step) {
+        let chunk = &mut buffer[aligned..][..step.min(length - start)];
         read_padded(file, chunk, segment * SEGMENT + start as u64)?;
         hashes.extend(chunk.chunks(BLOCK).map(block_hash));
     }

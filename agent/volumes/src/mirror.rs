@@ -16,6 +16,7 @@ use crate::manifest::{FolderManifest, ManifestRecord, ManifestWriter};
 use crate::patch::{PatchedFile, Patcher, SpaceGuard};
 use crate::progress::{CopyProgress, PauseClock, processors, spread};
 use crate::replica::Replica;
+use crate::scan::Reread;
 use crate::state::{CopyLabel, boot};
 use crate::tree::{self, FileTree};
 use crate::walk::{FolderUse, FolderWalk, FoundFile};
@@ -86,7 +87,7 @@ pub fn renew_mirrors(
     for (live, mirror) in group {
         let live = FileTree::open(live)?;
         mirror.finish_applying(progress)?;
-        let manifest = mirror.survey(false, progress)?;
+        let manifest = mirror.survey(Reread::Nothing, progress)?;
         let has_live_stamps = mirror.state.renewed_in.as_deref() == Some(boot());
         renewals.push(Renewal {
             live,

@@ -2,9 +2,12 @@
 //!
 //! A pull hashes what it writes. So a pass has proven all bytes, although the contents at its end are not those at its beginning.
 
+use std::fs::File;
 use std::time::{Duration, Instant};
 
-use crate::blocks::{CHUNK, SEGMENT, hash_segment, segment_hash, segment_length, segments_with_data};
+use rustix::fs::{AtFlags, OFlags, StatxFlags, fcntl_setfl, statx};
+
+use crate::blocks::{CHUNK, PAGE, SEGMENT, hash_segment, segment_hash, segment_length, segments_with_data};
 use crate::entry::{Entry, order};
 use crate::error::{Attempt, CopyError, Result, below};
 use crate::progress::CopyProgress;
@@ -14,6 +17,8 @@ use crate::state::mark_damaged;
 
 /// The tasks wait for a promotion, and a full read of a large copy takes hours. Two days cover the daily check and its duration.
 const PROMOTION_PROOF_LASTS_MS: u64 = 48 * 60 * 60 * 1000;
+/// Bytes of one read past the cache. A sync of a task waits behind at most one of them.
+const DIRECT_READ: usize = 256 << 10;
 
 /// How far a pass of [`Replica::verify_part`] is. The default is its beginning.
 #[derive(Debug, Default)]
@@ -95,20 +100,26 @@ impl Replica {
             let file = tree.open_to_read(path)?.ok_or_else(damaged)?;
             let stored = segments_with_data(&file, entry.size).at("read", &tree.path, path)?;
             let first = if position.is_eq() { cursor.segment } else { 0 };
-            // The cache may have the right bytes long after the disk has lost them.
-            uncache(&file, 0, 0);
+            // A check with a rate leaves the cache as it is: the tasks need their files there, and the next pull those of the copy.
+            let is_direct = progress.has_rate_limit() && bypass_cache(&file, entry.size);
+            let step = if is_direct { DIRECT_READ } else { CHUNK };
+            if !is_direct {
+                // The cache may have the right bytes long after the disk has lost them.
+                uncache(&file, first * SEGMENT, 0);
+            }
             for segment in entry.segments_and(stored).into_iter().filter(|n| *n >= first) {
                 progress.check()?;
                 let began = Instant::now();
-                match hash_segment(&file, entry.size, segment) {
+                match hash_segment(&file, entry.size, segment, step) {
                     Ok(blocks) if segment_hash(&blocks) == entry.hash_of(segment) => {}
                     Err(error) if error.raw_os_error() != Some(libc::EIO) => {
                         return Err(error).at("read", &tree.path, path);
                     }
                     Ok(_) | Err(_) => return Err(damaged()),
                 }
-                // A check must not push the files of the tasks out of the cache.
-                uncache(&file, segment * SEGMENT, SEGMENT);
+                if !is_direct && progress.has_rate_limit() {
+                    uncache(&file, segment * SEGMENT, SEGMENT);
+                }
                 let length = segment_length(entry.size, segment);
                 cursor.path.clone_from(path);
                 (cursor.segment, cursor.done) = (segment + 1, cursor.done + length as u64);
@@ -122,4 +133,14 @@ impl Replica {
         }
         Ok(true)
     }
+}
+
+/// Lets the reads of a file go past the cache, and returns whether they do. That needs a `size` of whole pages, as databases have.
+fn bypass_cache(file: &File, size: u64) -> bool {
+    // Without an alignment, a file system may accept the flag and use the cache all the same.
+    let fits = |alignment: u32| (1..=PAGE).contains(&(alignment as usize));
+    size.is_multiple_of(PAGE as u64)
+        && statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)
+            .is_ok_and(|status| fits(status.stx_dio_mem_align) && fits(status.stx_dio_offset_align))
+        && fcntl_setfl(file, OFlags::DIRECT | OFlags::NOATIME).is_ok()
 }

@@ -12,6 +12,7 @@ use crate::manifest::{FolderManifest, RecordFile};
 use crate::patch::Patcher;
 use crate::progress::CopyProgress;
 use crate::replica::Replica;
+use crate::scan::Reread;
 use crate::state::{WholeCopy, keep_file, remove_file};
 use crate::wire::SourceLink;
 
@@ -34,7 +35,7 @@ impl Replica {
         progress: &CopyProgress,
     ) -> Result<()> {
         self.finish_applying(progress)?;
-        let have = self.survey(false, progress)?;
+        let have = self.survey(Reread::Nothing, progress)?;
         self.pull_in_place(&have, link, wanted, progress)
     }
 
@@ -78,7 +79,7 @@ impl Replica {
         progress: &CopyProgress,
     ) -> Result<()> {
         self.finish_applying(progress)?;
-        let have = self.survey(false, progress)?;
+        let have = self.survey(Reread::Nothing, progress)?;
         if self.state.status.whole.is_none() {
             return self.pull_in_place(&have, link, Some(wanted), progress);
         }

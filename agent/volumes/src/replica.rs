@@ -19,7 +19,7 @@ use crate::error::{Attempt, CopyError, Result, below};
 use crate::manifest::{FolderManifest, RecordFile};
 use crate::patch::Unsynced;
 use crate::progress::CopyProgress;
-use crate::scan::scan;
+use crate::scan::{Reread, scan};
 use crate::source::{CopySource, Served};
 use crate::state::{
     CopyLabel, DAMAGE_MARK, ReplicaState, ReplicaStatus, WholeCopy, boot, checksums, remove_file,
@@ -28,7 +28,7 @@ use crate::tree::FileTree;
 use crate::walk::FolderUse;
 
 const FILES: &str = "files";
-/// A proof counts for an hour while the tasks run, because a full read then costs no downtime.
+/// Before a move, a proof of many small files counts for an hour. Reading a million of them takes minutes.
 const PROOF_LASTS_MS: u64 = 60 * 60 * 1000;
 /// A copy with at most so many bytes and files is read within seconds, so it is read before each use.
 const SMALL_COPY: (u64, u64) = if cfg!(test) {
@@ -136,7 +136,7 @@ impl Replica {
     /// # Errors
     /// [`CopyError::NotWhole`]; [`CopyError::Damaged`], after which the replica is not whole; [`CopyError::Io`].
     pub fn check(&mut self, progress: &CopyProgress) -> Result<WholeCopy> {
-        self.check_whole(false, progress)
+        self.check_whole(Reread::Nothing, progress)
     }
 
     /// Like [`Self::check`], but reads every byte from the disk. It also finds the damage that a disk has done. A success sets
@@ -146,31 +146,25 @@ impl Replica {
     /// Those of [`Self::check`].
     pub fn verify(&mut self, progress: &CopyProgress) -> Result<WholeCopy> {
         let began = now_ms();
-        let whole = self.check_whole(true, progress)?;
+        let whole = self.check_whole(Reread::Everything, progress)?;
         self.save(None, |state| state.status.proven_at_ms = Some(began))?;
         Ok(whole)
     }
 
-    /// [`Self::check`] if the copy is large and [`Self::verify`] has succeeded within an hour, and otherwise [`Self::verify`].
-    ///
-    /// # Errors
-    /// Those of [`Self::check`].
-    pub fn prove(&mut self, progress: &CopyProgress) -> Result<WholeCopy> {
-        if self.is_proven(PROOF_LASTS_MS) {
-            self.check(progress)
-        } else {
-            self.verify(progress)
-        }
-    }
-
-    /// [`Self::prove`] for a replica that need not be whole. Afterwards its manifest is true, so the next pull mends all damage.
+    /// [`Self::verify`] for a replica that need not be whole. Afterwards its manifest is true, so the next pull mends all damage. Of a
+    /// copy with many files and a recent proof, it reads only the large files.
     ///
     /// # Errors
     /// [`CopyError::Damaged`] if the replica was whole until now; [`CopyError::Io`].
     pub fn take_stock(&mut self, progress: &CopyProgress) -> Result<()> {
         self.finish_applying(progress)?;
-        match self.prove(progress) {
-            Err(CopyError::NotWhole) => self.survey(true, progress).map(drop),
+        let proven = if self.state.status.totals.files > SMALL_COPY.1 && self.is_proven(PROOF_LASTS_MS) {
+            self.check_whole(Reread::LargeFiles, progress)
+        } else {
+            self.verify(progress)
+        };
+        match proven {
+            Err(CopyError::NotWhole) => self.survey(Reread::Everything, progress).map(drop),
             proven => proven.map(drop),
         }
     }
@@ -181,7 +175,7 @@ impl Replica {
     /// [`CopyError::Io`].
     pub fn look_ahead(&mut self, progress: &CopyProgress) -> Result<()> {
         self.finish_applying(progress)?;
-        self.surveyed = Some(self.survey(false, progress)?);
+        self.surveyed = Some(self.survey(Reread::Nothing, progress)?);
         Ok(())
     }
 
@@ -197,9 +191,9 @@ impl Replica {
         (totals.used > bytes || totals.files > files) && age.is_some_and(|age| age < within_ms)
     }
 
-    fn check_whole(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<WholeCopy> {
+    fn check_whole(&mut self, reread: Reread, progress: &CopyProgress) -> Result<WholeCopy> {
         self.state.status.whole.as_ref().ok_or(CopyError::NotWhole)?;
-        self.survey(reads_all, progress)?;
+        self.survey(reread, progress)?;
         let damaged = || CopyError::Damaged(format!("the files in {:?} have changed", self.files()));
         self.state.status.whole.clone().ok_or_else(damaged)
     }
@@ -290,16 +284,16 @@ impl Replica {
     }
 
     /// Returns the manifest of the files as they are. If somebody has changed them, the replica is not whole any more.
-    pub(crate) fn survey(&mut self, reads_all: bool, progress: &CopyProgress) -> Result<FolderManifest> {
+    pub(crate) fn survey(&mut self, reread: Reread, progress: &CopyProgress) -> Result<FolderManifest> {
         let is_marked = exists(&self.folder.join(DAMAGE_MARK))?;
-        let reads_all = reads_all || is_marked;
-        if let Some(manifest) = self.surveyed.take().filter(|_| !reads_all) {
+        let reread = if is_marked { Reread::Everything } else { reread };
+        if let Some(manifest) = self.surveyed.take().filter(|_| reread == Reread::Nothing) {
             return Ok(manifest);
         }
         let stored = self.state.read_manifest(&self.folder);
         let is_trusted = stored.is_some() && !is_marked;
         let last = stored.map_or_else(|| FolderManifest::empty(&self.folder), Ok)?;
-        let found = scan(&self.tree()?, &last, FolderUse::Private, reads_all, progress)?;
+        let found = scan(&self.tree()?, &last, FolderUse::Private, reread, progress)?;
         if is_trusted && checksums(&found) == checksums(&last) {
             return Ok(last);
         }
@@ -344,7 +338,7 @@ impl Replica {
         if let Some((_, expected)) = whole {
             // The survey before the patch has found the stored entries.
             if !self.state.has_entries_of(&manifest) {
-                manifest = scan(&tree, &manifest, FolderUse::Private, false, progress)?;
+                manifest = scan(&tree, &manifest, FolderUse::Private, Reread::Nothing, progress)?;
             }
             if manifest.entries.checksum != expected.checksum {
                 let path = below(&tree.path, &first_difference(&manifest.entries, expected)?);

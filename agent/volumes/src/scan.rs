@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::blocks::{BLOCK, SEGMENT, UNKNOWN, hash_segment, segment_length, segments_with_data};
+use crate::blocks::{BLOCK, CHUNK, UNKNOWN, hash_segment, segment_length, segments_with_data};
 use crate::entry::Entry;
 use crate::error::{Attempt, Result};
 use crate::manifest::{FolderManifest, HashFile, ManifestRecord, ManifestWriter};
@@ -14,12 +14,22 @@ use crate::progress::{CopyProgress, processors, spread};
 use crate::tree::{self, FileTree};
 use crate::walk::{FolderUse, FolderWalk, FoundFile};
 
-/// With `reads_all`, no stamp counts.
+/// The files that a scan reads although their stamps are unchanged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reread {
+    Nothing,
+    LargeFiles,
+    Everything,
+}
+
+/// From this size on, the bytes of a file cost more than finding and opening it.
+const LARGE_FILE: u64 = 1 << 20;
+
 pub(crate) fn scan(
     tree: &FileTree,
     last: &FolderManifest,
     usage: FolderUse,
-    reads_all: bool,
+    reread: Reread,
     progress: &CopyProgress,
 ) -> Result<FolderManifest> {
     let mut walk = FolderWalk::new(tree, Some(&last.entries.folder), usage)?;
@@ -31,9 +41,11 @@ pub(crate) fn scan(
             writer.push(&ManifestRecord::new(found.entry, []))?;
             continue;
         }
+        let is_due =
+            reread == Reread::Everything || reread == Reread::LargeFiles && found.entry.size >= LARGE_FILE;
         let mut old = known.find(&found.entry.path)?;
         if let Some(mut record) =
-            old.take_if(|old| !reads_all && old.note.stamp == Some(tree::stamp(&found.status)))
+            old.take_if(|old| !is_due && old.note.stamp == Some(tree::stamp(&found.status)))
         {
             // The status is the judge of the properties: a file system may have rounded those that were set.
             record.entry = Entry {
@@ -80,17 +92,13 @@ fn read_file(
     let stored = spread(&segments, threads, |&segment| {
         progress.check()?;
         let (length, began) = (segment_length(entry.size, segment), Instant::now());
-        let blocks = match hash_segment(file, entry.size, segment) {
+        let blocks = match hash_segment(file, entry.size, segment, CHUNK) {
             // A bad sector in a replica is damage like any other: the next pull writes the segment again.
             Err(error) if is_replica && error.raw_os_error() == Some(libc::EIO) => {
                 vec![UNKNOWN; length.div_ceil(BLOCK)]
             }
             read => read.at("read", &tree.path, &entry.path)?,
         };
-        if is_replica && is_paced {
-            // A check in the background must not push the files of the tasks out of the cache.
-            uncache(file, segment * SEGMENT, SEGMENT);
-        }
         progress.pace(length as u64, began)?;
         progress.advance(length as u64);
         hashes.store(segment, &blocks, old)

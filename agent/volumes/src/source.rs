@@ -14,7 +14,7 @@ use crate::error::{Attempt, CopyError, Result, below, invalid};
 use crate::manifest::{FolderManifest, ManifestPage, ManifestRecord};
 use crate::progress::CopyProgress;
 use crate::refine::leave_out_known_pages;
-use crate::scan::scan;
+use crate::scan::{Reread, scan};
 use crate::state::{ReplicaState, boot, mark_damaged};
 use crate::tree::FileTree;
 use crate::walk::FolderUse;
@@ -356,7 +356,7 @@ impl FolderScanner {
                 Some(last) => last.clone(),
                 None => FolderManifest::empty(&scanner.scratch)?,
             };
-            scan(&tree, &last, usage, false, progress)
+            scan(&tree, &last, usage, Reread::Nothing, progress)
         })?;
         self.last = Some(manifest.clone());
         Ok(CopySource::new(tree, manifest, kind))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{XattrFlags, setxattr};
 
 use super::picture::*;
-use crate::{CopyError, Replica, copy_folder};
+use crate::{CopyError, ProofCursor, Replica, copy_folder};
 
 /// Mounts a new file system, and returns its image. The loop device ends with the mounts of the test.
 fn mount_disk(folder: &Path, kind: &str) -> PathBuf {
@@ -89,24 +89,31 @@ fn copies_are_equal_between_xfs_and_btrfs() {
 fn bytes_that_rot_below_the_cache_of_ext4_are_found_and_mended() {
     with_own_mounts(|site| {
         let image = mount_disk(&site.root.join("disk"), "ext4");
-        let data = noise(1, 100_000);
+        let data = noise(1, MIB);
         fs::write(site.live.join("table"), &data).unwrap();
+        (0..10).for_each(|number| fs::write(site.live.join(number.to_string()), "").unwrap());
         let mut copy = site.pulled("disk/copy", 1);
         assert_eq!(copy.status().proven_at_ms, None);
         let (slow, began) = (idle(), Instant::now());
-        slow.limit_rate(1_000_000);
-        copy.prove(&slow).unwrap();
+        slow.limit_rate(10_000_000);
+        copy.take_stock(&slow).unwrap();
         assert!(began.elapsed() >= Duration::from_millis(100) && copy.status().proven_at_ms.is_some());
 
-        assert_eq!(fs::read(copy.files().join("table")).unwrap(), data);
         let disk = fs::read(&image).unwrap();
         let block = disk.chunks(512).position(|block| block == &data[..512]);
-        write_at(&image, block.unwrap() * 512, b"rotten");
-        copy.prove(&idle()).expect("a proof lasts");
-        assert!(matches!(copy.verify(&idle()), Err(CopyError::Damaged(_))));
-        assert_eq!((copy.status().whole, copy.status().proven_at_ms), (None, None));
-        copy.take_stock(&idle()).unwrap();
-        site.pulled("disk/copy", 2).verify(&idle()).unwrap();
-        assert_same(&site.live, &copy.files(), "");
+        for is_move in [true, false] {
+            assert_eq!(fs::read(copy.files().join("table")).unwrap(), data);
+            write_at(&image, block.unwrap() * 512, b"rotten");
+            let mut cursor = ProofCursor::default();
+            let found = match is_move {
+                true => copy.take_stock(&idle()).err(),
+                false => copy.verify_part(&mut cursor, Duration::MAX, &slow).err(),
+            };
+            assert!(matches!(found, Some(CopyError::Damaged(_))), "{is_move}");
+            assert_eq!((copy.status().whole, copy.status().proven_at_ms), (None, None));
+            copy = site.pulled("disk/copy", 2);
+            assert!(copy.verify_part(&mut cursor, Duration::MAX, &slow).unwrap());
+            assert_same(&site.live, &copy.files(), "");
+        }
     });
 }
