@@ -26,7 +26,10 @@ pub(super) fn order<'a>(group: &VolumeGroup<'a>) -> Option<OpenOrder<'a>> {
 fn due(group: &VolumeGroup, member: GroupMember) -> Option<Timestamp> {
     let (volume, copy) = (member.volume(), &member.local.copy);
     let period = volume.upkeep.protection.standby?.verify_period();
+    let last_round = member.copy_time().filter(|_| is_home_away(group));
     match (copy.proven_at, group.memory.damages.get(&volume.name)) {
+        // A promotion may rely on an old proof. Until it comes, a new check costs no downtime.
+        (Some(at), _) if Some(at) < last_round => last_round,
         (Some(at), _) => Some(at + period),
         (None, Some(damage)) => Some(damage.at + period.min(RECHECK_AFTER)),
         (None, None) => Some(copy.made_at? + period),
@@ -93,7 +96,8 @@ impl VolumeGroup<'_> {
         let is_recent =
             |member: &GroupMember| member.copy_time().is_some_and(|at| now < at + self.interval());
         let is_checking = wanted(&mut Choice::new(self, now)).is_some();
-        (is_checking && self.members.iter().all(is_recent) || due_proof(self).is_some()).then_some(PEEK)
+        let expects_no_round = self.members.iter().all(is_recent) || is_home_away(self);
+        (is_checking && expects_no_round || due_proof(self).is_some()).then_some(PEEK)
     }
 }
 

@@ -19,7 +19,10 @@ impl RunningStep {
     pub(super) async fn verify(self: Arc<Self>, name: String, number: u64) -> StepResult {
         let keeper = self.keeper.clone();
         let _turn = if number == 0 {
-            self.progress.limit_rate(SCHEDULED_RATE);
+            // Without the home, a promotion may end the check at any time.
+            if !self.view.duties.iter().any(|duty| duty.is_home_away) {
+                self.progress.limit_rate(SCHEDULED_RATE);
+            }
             let turn = tokio::time::timeout(PART, keeper.checks.acquire());
             let Ok(turn) = self.unless_cancelled(turn).await? else {
                 return Ok(StepSuccess::default());
