@@ -9,6 +9,7 @@ mod link;
 mod pull;
 mod removal;
 mod reports;
+mod repository;
 mod room;
 mod running;
 mod serve;

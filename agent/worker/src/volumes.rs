@@ -157,7 +157,7 @@ impl Volumes {
         self.root.join(name).join(DATA)
     }
 
-    /// The snapshots, backups and restores of a volume.
+    /// The snapshots, diverged copies and restores of a volume.
     pub(crate) fn saved(&self, name: &str) -> saved::SavedFolders {
         saved::SavedFolders::new(&self.root, name)
     }

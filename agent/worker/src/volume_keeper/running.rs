@@ -43,6 +43,14 @@ pub(super) fn copy_failure(error: CopyError) -> StepFailure {
     }
 }
 
+/// The failure for an error in the proof of a mirror. Damage passes, because the next round mends it from the live files.
+pub(super) fn proof_failure(error: CopyError) -> StepFailure {
+    StepFailure {
+        is_transient: matches!(error, CopyError::Damaged(_)),
+        why: chain(error),
+    }
+}
+
 /// One step in progress.
 pub(super) struct RunningStep {
     pub(super) keeper: Arc<VolumeKeeper>,
@@ -101,7 +109,7 @@ impl RunningStep {
         self.room()?.check_since(before).err()
     }
 
-    /// Notes the progress of a snapshot, a backup or a restore, and returns whether it should go on.
+    /// Notes the progress of work on a repository, and returns whether it should go on.
     pub(super) fn count(&self, done: u64, total: u64) -> bool {
         self.counts[0].store(done, Ordering::Relaxed);
         self.counts[1].store(total, Ordering::Relaxed);

@@ -20,6 +20,7 @@ use volume_copies::{CopyError, CopyProgress, CopySource};
 use super::VolumeKeeper;
 use super::group::{CancelOnDrop, GroupView, KeptGroup, MirrorReader};
 use super::link::{ALIVE_EVERY, QUESTIONS_MAX};
+use super::repository::list_backups;
 use crate::blocking::blocking;
 use crate::volumes::Volumes;
 
@@ -85,8 +86,16 @@ impl Copies for CopiesService {
             .map(|_| self.lists.clone().try_acquire_owned());
         let turn = turn.transpose().map_err(busy)?;
         let saved = self.keeper.store().saved(&request.volume);
-        let (listed, _) = blocking(move || (saved.list(&request), turn)).await?;
-        listed.map(Response::new).map_err(Status::internal)
+        let list = move || {
+            let _turn = turn;
+            let mut saved = saved.list().map_err(Status::internal)?;
+            let backup_problem = list_backups(&request, &mut saved).err().unwrap_or_default();
+            Ok::<_, Status>(w::ListSavedReply {
+                saved,
+                backup_problem,
+            })
+        };
+        blocking(list).await?.map(Response::new)
     }
 
     async fn pull(

@@ -12,7 +12,7 @@ use model::volume_duty::Contents;
 use model::{Bytes, Timestamp};
 use volume_copies::{CopyError, CopyLabel, CopyProgress, Freezer, Replica};
 
-use super::running::{RunningStep, StepResult, copy_failure, lasting, passing};
+use super::running::{RunningStep, StepResult, copy_failure, lasting, passing, proof_failure};
 use super::verify::SCHEDULED_RATE;
 use crate::blocking::blocking;
 use crate::images::FetchStatus;
@@ -27,9 +27,6 @@ const STANDBY_FETCH_WAIT: Duration = Duration::from_secs(10);
 const LOOK_LASTS: Duration = Duration::from_secs(1);
 /// Bytes per second at which a former home reads its last changes again. The tasks start meanwhile, and nodes may share their hardware.
 const LEAVING_RATE: u64 = 1_000_000_000;
-
-/// [`blame`] for one step.
-type Blame<'a> = &'a dyn Fn(StepFailure) -> StepFailure;
 
 /// The volumes that a step works on, and words for it that follow "cannot".
 pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
@@ -78,14 +75,6 @@ fn each<T>(all: &[T], work: impl FnMut(&T) -> Result<(), String>) -> StepResult 
     Ok(StepSuccess::default())
 }
 
-/// The failure for an error in the proof of a mirror. Damage passes, because the next round mends it from the live files.
-fn proof_failure(error: CopyError) -> StepFailure {
-    StepFailure {
-        is_transient: matches!(error, CopyError::Damaged(_)),
-        why: chain(error),
-    }
-}
-
 fn stored(bytes: Bytes) -> StepSuccess {
     StepSuccess {
         bytes,
@@ -96,64 +85,32 @@ fn stored(bytes: Bytes) -> StepSuccess {
 impl RunningStep {
     /// Does a step. It must not be dropped before its end, because a thread may be working on the folders.
     pub(super) async fn run(self: Arc<Self>, step: VolumeStep) -> StepResult {
-        use VolumeStep::{BackUp, FetchImages, Pull, Restore, Round, SaveSnapshot};
-        let keeper = self.keeper.clone();
-        let _turn = match &step {
-            Pull(request) => {
-                return self
-                    .pull(request.clone())
-                    .await
-                    .map_err(|failure| blame(&step, failure));
-            }
-            VolumeStep::Verify { volume, number } => {
-                let verified = self.verify(volume.clone(), *number).await;
-                return verified.map_err(|failure| blame(&step, failure));
-            }
-            FetchImages { images, number } => {
+        let result = match &step {
+            VolumeStep::FetchImages { images, number } => {
                 return self.unless_cancelled(self.fetch(images, *number == 0)).await?;
             }
+            VolumeStep::Pull(request) => self.pull(request.clone()).await,
+            VolumeStep::Verify { volume, number } => self.verify(volume.clone(), *number).await,
+            _ => self.run_in_turn(step.clone()).await,
+        };
+        result.map_err(|failure| blame(&step, failure))
+    }
+
+    /// Does a step on a thread, when the node has room for another one of its kind.
+    async fn run_in_turn(self: Arc<Self>, step: VolumeStep) -> StepResult {
+        use VolumeStep::{BackUp, ReadBack, Restore, Round, SaveSnapshot};
+        let keeper = self.keeper.clone();
+        let _turn = match &step {
             Round { .. } => Some(self.unless_cancelled(keeper.rounds.acquire()).await?),
-            BackUp { .. } | VolumeStep::ReadBack { .. } => {
-                Some(self.unless_cancelled(keeper.backups.acquire()).await?)
-            }
+            BackUp { .. } | ReadBack { .. } => Some(self.unless_cancelled(keeper.backups.acquire()).await?),
             Restore { .. } | SaveSnapshot { .. } => {
                 Some(self.unless_cancelled(keeper.saves.acquire()).await?)
             }
             _ => None,
         };
-        blocking(move || self.run_on_disk(&step)).await.map_err(lasting)?
-    }
-
-    fn run_on_disk(&self, step: &VolumeStep) -> StepResult {
-        use VolumeStep::{BackUp, DropRestoring, RemoveSaved, Restore, SaveSnapshot};
-        let (store, blame) = (self.store(), |failure| blame(step, failure));
-        // The errors of the saved contents name their volume.
-        match step {
-            Restore {
-                volume,
-                number,
-                source,
-            } => self.restore(volume, *number, source, &blame),
-            SaveSnapshot { volumes, id, .. } => self.save_snapshots(volumes, id, &blame),
-            BackUp {
-                volume, number, id, ..
-            } => self.back_up(volume, *number, id, &blame),
-            VolumeStep::ReadBack { volume, id, .. } => self.read_back(volume, id, &blame),
-            DropRestoring(name, number) => each(&[name], |name| {
-                store.give_up_source(name, || store.saved(name).discard_restore(*number))
-            }),
-            RemoveSaved { volumes, id, .. } => each(volumes, |name| {
-                store.saved(name).remove(id)?;
-                self.note(
-                    name,
-                    "forget",
-                    "removed a snapshot or a diverged copy",
-                    ("id", id.clone()),
-                );
-                Ok(())
-            }),
-            _ => self.change_folders(step).map_err(blame),
-        }
+        blocking(move || self.change_folders(&step))
+            .await
+            .map_err(lasting)?
     }
 
     pub(super) fn change_folders(&self, step: &VolumeStep) -> StepResult {
@@ -240,17 +197,32 @@ impl RunningStep {
             Round {
                 volumes, max_pause, ..
             } => self.round(volumes, *max_pause),
-            Wait(_)
-            | Conclude(_)
-            | Pull(_)
-            | FetchImages { .. }
-            | Restore { .. }
-            | SaveSnapshot { .. }
-            | BackUp { .. }
-            | ReadBack { .. }
-            | Verify { .. }
-            | DropRestoring(..)
-            | RemoveSaved { .. } => Ok(StepSuccess::default()),
+            Restore {
+                volume,
+                number,
+                source,
+            } => self.restore(volume, *number, source),
+            SaveSnapshot { volumes, id, .. } => self.save_snapshots(volumes, id),
+            BackUp {
+                volume, number, id, ..
+            } => self.back_up(volume, *number, id),
+            ReadBack { volume, id, .. } => self.read_back(volume, id),
+            DropRestoring(name, number) => each(&[name], |name| {
+                store.give_up_source(name, || store.saved(name).discard_restore(*number))
+            }),
+            RemoveSaved { volumes, id, .. } => each(volumes, |name| {
+                store.saved(name).remove(id)?;
+                self.note(
+                    name,
+                    "forget",
+                    "removed a snapshot or a diverged copy",
+                    ("id", id.clone()),
+                );
+                Ok(())
+            }),
+            Wait(_) | Conclude(_) | Pull(_) | FetchImages { .. } | Verify { .. } => {
+                Ok(StepSuccess::default())
+            }
         }
     }
 
@@ -447,7 +419,7 @@ impl RunningStep {
         })
     }
 
-    fn save_snapshots(&self, volumes: &[String], id: &str, blame: Blame) -> StepResult {
+    fn save_snapshots(&self, volumes: &[String], id: &str) -> StepResult {
         self.begin("checking the mirror");
         let mut mirrors = Vec::new();
         for name in volumes {
@@ -455,24 +427,19 @@ impl RunningStep {
                 let whole = mirror.verify(&self.progress)?;
                 Ok((mirror.files(), whole, mirror.status().totals.used))
             });
-            mirrors.push(verified.map_err(proof_failure).map_err(blame)?);
+            mirrors.push(verified.map_err(proof_failure)?);
         }
         let forget = || each(volumes, |name| self.store().saved(name).remove(id));
         forget()?;
         self.begin_to_fill(
             "storing a snapshot",
             mirrors.iter().map(|(_, _, used)| used).sum(),
-        )
-        .map_err(blame)?;
+        )?;
         let mut bytes = 0;
         for (name, (files, whole, _)) in volumes.iter().zip(mirrors) {
             let at = Timestamp(whole.label.at_ms);
-            let saved =
-                self.store()
-                    .saved(name)
-                    .snapshot(id, &files, at, Some(whole.checksum), &|done, total| {
-                        self.count(done, total)
-                    });
+            let folders = self.store().saved(name);
+            let saved = folders.snapshot(id, &files, at, Some(whole.checksum), &self.progress);
             // A snapshot is one moment of all volumes, or nothing.
             bytes += saved.map_err(lasting).inspect_err(|_| drop(forget()))?.0;
             crash::point("volume.after_snapshot");
@@ -483,75 +450,13 @@ impl RunningStep {
         Ok(stored(Bytes(bytes)))
     }
 
-    fn secret(&self, name: &str) -> Result<Option<&[u8]>, String> {
-        Ok(self
-            .view
-            .member(name)?
-            .0
-            .secret
-            .as_ref()
-            .map(|secret| secret.spec.data.as_slice()))
-    }
-
-    fn backup_secret(&self, name: &str) -> StepResult<&[u8]> {
-        let missing = "the secret in backup.secret does not exist: create it with `rswarm secret create`";
-        self.secret(name)
-            .map_err(lasting)?
-            .ok_or_else(|| lasting(missing))
-    }
-
-    fn read_back(&self, name: &str, id: &str, blame: Blame) -> StepResult {
-        self.begin("reading the backup");
-        let (duty, _) = self.view.member(name).map_err(lasting)?;
-        let secret = self.backup_secret(name).map_err(blame)?;
-        let read =
-            (self.store().saved(name)).read_back(duty, secret, id, &|done, total| self.count(done, total));
-        read.map(|()| StepSuccess::default()).map_err(lasting)
-    }
-
-    fn back_up(&self, name: &str, number: u64, id: &str, blame: Blame) -> StepResult {
-        self.begin("backing up");
-        let (duty, _) = self.view.member(name).map_err(lasting)?;
-        let saved = self.store().saved(name);
-        let secret = self.backup_secret(name).map_err(blame)?;
-        let mirror = Replica::open(&self.store().lent_folder(name, number));
-        let mut mirror = mirror.map_err(copy_failure).map_err(blame)?;
-        let whole = mirror
-            .verify(&self.progress)
-            .map_err(proof_failure)
-            .map_err(blame)?;
-        let (files, at, totals) = (
-            mirror.files(),
-            Timestamp(whole.label.at_ms),
-            mirror.status().totals,
-        );
-        let watcher = |done, total| self.count(done, total);
-        let backed_up = saved
-            .back_up(duty, secret, id, (&files, totals), at, &watcher)
-            .map_err(lasting)?;
-        crash::point("volume.after_backup");
-        self.note(name, "backup", "stored a backup", ("id", id.into()));
-        self.begin("removing old backups");
-        let warning = saved.thin_out(duty, secret, id, &watcher).err();
-        let warning = warning.map(|why| format!("old backups stay until the next backup: {why}"));
-        warning
-            .iter()
-            .for_each(|why| tracing::warn!(volume = name, "{why}"));
-        Ok(StepSuccess {
-            warning,
-            ..stored(backed_up)
-        })
-    }
-
-    fn restore(&self, name: &str, number: u64, source: &RestoreSource, blame: Blame) -> StepResult {
-        self.begin_to_fill("restoring", 0).map_err(blame)?;
-        let (store, secret) = (self.store(), self.secret(name).map_err(lasting)?);
+    fn restore(&self, name: &str, number: u64, source: &RestoreSource) -> StepResult {
+        self.begin_to_fill("restoring", 0)?;
+        let (store, saved) = (self.store(), self.store().saved(name));
         store
             .create_folder(&store.folder_of(name))
-            .map_err(|e| blame(lasting(format!("cannot create its folder: {e}"))))?;
-        let filled = store
-            .saved(name)
-            .fill(number, source, secret, &|done, total| self.count(done, total));
+            .map_err(|e| lasting(format!("cannot create its folder: {e}")))?;
+        let filled = saved.fill(number, |into| self.read_source(name, source, into));
         crash::point("volume.after_restore");
         filled.map(stored).map_err(lasting)
     }

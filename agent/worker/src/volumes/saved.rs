@@ -1,31 +1,24 @@
-//! The saved contents of a volume: snapshots and diverged copies on this node, backups, and the folders that a restore fills.
+//! The saved contents of a volume: snapshots and diverged copies on this node, and the folders that a restore fills.
 //!
-//! Each call blocks, and may be repeated after a crash. Its error is a sentence with the name of the volume. A folder is made and
+//! Each call blocks, and may be repeated after a crash. Its error is a sentence without the name of the volume. A folder is made and
 //! removed under a name with a dot in front, so a folder with its real name is whole.
 
-mod backups;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
 use std::{fs, io};
 
 use causes::chain;
-use model::object::RestoreSource;
-use model::spec::{BackupSpec, check_name};
-use model::volume_duty::VolumeDuty;
+use model::spec::check_name;
 use model::{Bytes, Timestamp};
-use proto::copies::{ListSavedReply, ListSavedRequest};
 use proto::types::{SavedContents, SavedKind};
 use serde::{Deserialize, Serialize};
 use volume_backup::check_space;
-use volume_copies::{CopyProgress, FolderScanner, FolderTotals, copy_folder, measure_folder, remove_folder};
+use volume_copies::{CopyProgress, FolderScanner, copy_folder, measure_folder, remove_folder};
 
-use self::backups::{VolumeRepository, author};
 use crate::records;
 
 /// The files of a snapshot or a diverged copy, in its folder.
@@ -40,11 +33,6 @@ const MAKING: &str = ".making";
 const REMOVING: &str = ".removing";
 /// The start of the name of a restored folder. The number of the restore follows.
 const RESTORING: &str = "restoring-";
-/// Time between two calls of a [`Watcher`].
-const WATCH_EVERY: Duration = Duration::from_millis(250);
-
-/// Gets the bytes that are done and the bytes in all, four times a second. It returns `false` to cancel the work.
-pub(crate) type Watcher<'a> = &'a (dyn Fn(u64, u64) -> bool + Sync);
 
 /// The two kinds of saved contents on the disk of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,39 +116,17 @@ fn with_scratch<T>(folder: &Path, work: impl FnOnce() -> Result<T, String>) -> R
     done.and_then(|value| removed.map(|()| value))
 }
 
-/// Copies a folder if the disk has the space, and returns the lengths of its files. The copy must have the `checksum`.
-fn copy(from: &Path, to: &Path, checksum: Option<String>, watcher: Watcher<'_>) -> Result<Bytes, String> {
-    let (progress, (running, ended)) = (&CopyProgress::default(), mpsc::channel::<()>());
-    let watch = || {
-        if !watcher(progress.done(), progress.total()) {
-            progress.cancel();
-        }
-    };
-    watch();
-    std::thread::scope(|scope| {
-        let _running = running;
-        scope.spawn(move || {
-            while ended.recv_timeout(WATCH_EVERY) == Err(RecvTimeoutError::Timeout) {
-                watch();
-            }
-        });
-        let parent = to.parent().unwrap_or(to);
-        check_space(parent, measure_folder(from, progress).map_err(chain)?.used)?;
-        let totals = copy_folder(from, to, progress).map_err(chain)?;
-        if let Some(checksum) = checksum
-            && checksum
-                != FolderScanner::new(to, parent)
-                    .scan_sealed(progress)
-                    .map_err(chain)?
-                    .checksum()
-        {
-            return Err(format!(
-                "the files in {} have changed since the snapshot was taken: restore another snapshot or a backup, and check the disk",
-                from.display()
-            ));
-        }
-        Ok(Bytes(totals.bytes))
-    })
+/// Copies a folder if the disk has the space, and returns the lengths of its files.
+fn copy(from: &Path, to: &Path, progress: &CopyProgress) -> Result<Bytes, String> {
+    let needed = measure_folder(from, progress).map_err(chain)?.used;
+    check_space(to.parent().unwrap_or(to), needed)?;
+    Ok(Bytes(copy_folder(from, to, progress).map_err(chain)?.bytes))
+}
+
+/// Reads all bytes of a folder that nobody changes.
+fn checksum_of(folder: &Path, progress: &CopyProgress) -> Result<String, String> {
+    let mut scanner = FolderScanner::new(folder, folder.parent().unwrap_or(folder));
+    Ok(scanner.scan_sealed(progress).map_err(chain)?.checksum())
 }
 
 fn write_record(entry: &Path, record: &SavedRecord) -> Result<(), String> {
@@ -182,6 +148,12 @@ fn read_record(entry: &Path) -> SavedRecord {
             checksum: None,
         }
     })
+}
+
+/// The checksum of a whole entry, if it has one.
+fn stored_checksum(entry: &Path) -> Result<Option<String>, String> {
+    let late = records::read_note(&entry.join(LATE_CHECKSUM)).map_err(chain)?;
+    Ok(read_record(entry).checksum.or(late))
 }
 
 impl SavedFolders {
@@ -221,11 +193,6 @@ impl SavedFolders {
         Ok(None)
     }
 
-    /// Adds to the error of `work` what was attempted.
-    fn attempt<T>(&self, action: &str, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-        work().map_err(|why| format!("cannot {action} volume {}: {why}", self.volume))
-    }
-
     fn records(&self, shelf: Shelf) -> Result<BTreeMap<String, SavedRecord>, String> {
         let mut all = BTreeMap::new();
         for id in names_in(&self.shelf_folder(shelf))? {
@@ -258,33 +225,31 @@ impl SavedFolders {
         mirror: &Path,
         at: Timestamp,
         checksum: Option<String>,
-        watcher: Watcher<'_>,
+        progress: &CopyProgress,
     ) -> Result<Bytes, String> {
-        self.attempt("make a snapshot of", || {
-            let entry = self.entry(Shelf::Snapshots, id)?;
-            match self.find(id)? {
-                Some(made) if made == entry => {
-                    return Ok(Bytes(read_record(&made).bytes.unwrap_or_default()));
-                }
-                Some(_) => return Err(format!("a diverged copy has the ID {id}: choose another one")),
-                None => create_private(&self.shelf_folder(Shelf::Snapshots))?,
+        let entry = self.entry(Shelf::Snapshots, id)?;
+        match self.find(id)? {
+            Some(made) if made == entry => {
+                return Ok(Bytes(read_record(&made).bytes.unwrap_or_default()));
             }
-            let making = self.folder().join(MAKING);
-            with_scratch(&making, || {
-                let bytes = copy(mirror, &making.join(FILES), None, watcher)?;
-                write_record(
-                    &making,
-                    &SavedRecord {
-                        at_ms: at.0,
-                        bytes: Some(bytes.0),
-                        note: String::new(),
-                        checksum,
-                    },
-                )?;
-                // An interrupted `keep` may have left a record under this ID.
-                let _ = fs::remove_file(entry.join(RECORD));
-                rename(&making, &entry).map(|()| bytes)
-            })
+            Some(_) => return Err(format!("a diverged copy has the ID {id}: choose another one")),
+            None => create_private(&self.shelf_folder(Shelf::Snapshots))?,
+        }
+        let making = self.folder().join(MAKING);
+        with_scratch(&making, || {
+            let bytes = copy(mirror, &making.join(FILES), progress)?;
+            write_record(
+                &making,
+                &SavedRecord {
+                    at_ms: at.0,
+                    bytes: Some(bytes.0),
+                    note: String::new(),
+                    checksum,
+                },
+            )?;
+            // An interrupted `keep` may have left a record under this ID.
+            let _ = fs::remove_file(entry.join(RECORD));
+            rename(&making, &entry).map(|()| bytes)
         })
     }
 
@@ -297,63 +262,57 @@ impl SavedFolders {
         at: Timestamp,
         note: &str,
     ) -> Result<String, String> {
-        self.attempt("keep the former files of", || {
-            let (mut free, mut number) = (id.to_owned(), 1);
-            while self.find(&free)?.is_some() {
-                number += 1;
-                free = format!("{id}-{number}");
-            }
-            let entry = self.entry(shelf, &free)?;
-            create_private(&self.shelf_folder(shelf))?;
-            create_private(&entry)?;
-            // Tasks may be waiting for this step, so the files are measured later.
-            write_record(
-                &entry,
-                &SavedRecord {
-                    at_ms: at.0,
-                    bytes: None,
-                    note: note.into(),
-                    checksum: None,
-                },
-            )?;
-            rename(folder, &entry.join(FILES)).map(|()| free)
-        })
+        let (mut free, mut number) = (id.to_owned(), 1);
+        while self.find(&free)?.is_some() {
+            number += 1;
+            free = format!("{id}-{number}");
+        }
+        let entry = self.entry(shelf, &free)?;
+        create_private(&self.shelf_folder(shelf))?;
+        create_private(&entry)?;
+        // Tasks may be waiting for this step, so the files are measured later.
+        write_record(
+            &entry,
+            &SavedRecord {
+                at_ms: at.0,
+                bytes: None,
+                note: note.into(),
+                checksum: None,
+            },
+        )?;
+        rename(folder, &entry.join(FILES)).map(|()| free)
     }
 
     /// Gives a snapshot from [`Self::keep`] its checksum. This reads all its bytes.
     pub(crate) fn add_checksum(&self, id: &str, progress: &CopyProgress) -> Result<(), String> {
-        self.attempt("compute the checksum of the former files of", || {
-            let entry = self.entry(Shelf::Snapshots, id)?;
-            let scanned = FolderScanner::new(&entry.join(FILES), &entry)
-                .scan_sealed(progress)
-                .map_err(chain)?;
-            let (file, temporary) = (entry.join(LATE_CHECKSUM), entry.join("checksum.new"));
-            files::replace(
-                &file,
-                temporary,
-                files::PRIVATE,
-                scanned.checksum().as_bytes(),
-                files::AfterPowerCut::OldOrNew,
-            )
-            .map_err(failed("write", &file))
-        })
+        let entry = self.entry(Shelf::Snapshots, id)?;
+        let scanned = FolderScanner::new(&entry.join(FILES), &entry)
+            .scan_sealed(progress)
+            .map_err(chain)?;
+        let (file, temporary) = (entry.join(LATE_CHECKSUM), entry.join("checksum.new"));
+        files::replace(
+            &file,
+            temporary,
+            files::PRIVATE,
+            scanned.checksum().as_bytes(),
+            files::AfterPowerCut::OldOrNew,
+        )
+        .map_err(failed("write", &file))
     }
 
     /// Deletes a snapshot or a diverged copy. A missing one is no error.
     pub(crate) fn remove(&self, id: &str) -> Result<(), String> {
-        self.attempt("remove saved contents of", || {
-            let removing = self.folder().join(REMOVING);
-            match self.find(id)? {
-                Some(entry) => with_scratch(&removing, || rename(&entry, &removing.join(id))),
-                None => remove_folder(&removing).map_err(chain),
-            }
-        })
+        let removing = self.folder().join(REMOVING);
+        match self.find(id)? {
+            Some(entry) => with_scratch(&removing, || rename(&entry, &removing.join(id))),
+            None => remove_folder(&removing).map_err(chain),
+        }
     }
 
     /// Deletes what a crash has left of a snapshot or a removal. Neither may run meanwhile.
     pub(crate) fn sweep(&self) -> Result<(), String> {
         let remove = |name| remove_folder(&self.folder().join(name)).map_err(chain);
-        self.attempt("clean up", || [MAKING, REMOVING].into_iter().try_for_each(remove))
+        [MAKING, REMOVING].into_iter().try_for_each(remove)
     }
 
     /// The files that the restore with this number has brought. The folder exists only when it is whole and on the disk.
@@ -368,141 +327,67 @@ impl SavedFolders {
     /// Deletes the folder of a restore, whole or not.
     pub(crate) fn discard_restore(&self, number: u64) -> Result<(), String> {
         let (whole, unfinished) = (self.restored(number), self.unfinished_restore(number));
-        self.attempt("remove the restored files of", || match exists(&whole)? {
+        match exists(&whole)? {
             true => with_scratch(&unfinished, || rename(&whole, &unfinished.join(FILES))),
             false => remove_folder(&unfinished).map_err(chain),
-        })
-    }
-
-    /// Makes the folder [`Self::restored`] from a backup, or from saved contents of any volume on this node. Returns the size of the files.
-    pub(crate) fn fill(
-        &self,
-        number: u64,
-        source: &RestoreSource,
-        secret: Option<&[u8]>,
-        watcher: Watcher<'_>,
-    ) -> Result<Bytes, String> {
-        self.attempt("restore", || {
-            let (whole, unfinished) = (self.restored(number), self.unfinished_restore(number));
-            if exists(&whole)? {
-                return Ok(Bytes(
-                    measure_folder(&whole, &CopyProgress::default())
-                        .map_err(chain)?
-                        .bytes,
-                ));
-            }
-            check_name("volume", &source.volume).map_err(chain)?;
-            let files = unfinished.join(FILES);
-            with_scratch(&unfinished, || {
-                let bytes = match (&source.backup, secret) {
-                    (Some(spec), Some(secret)) => VolumeRepository::new(spec, &source.volume, secret)?
-                        .restore(&source.id, &files, watcher)?,
-                    (Some(spec), None) => {
-                        return Err(format!("the secret {} is missing: create it", spec.secret));
-                    }
-                    (None, _) => {
-                        Self::new(&self.root, &source.volume).copy_out(&source.id, &files, watcher)?
-                    }
-                };
-                rename(&files, &whole).map(|()| bytes)
-            })
-        })
-    }
-
-    fn copy_out(&self, id: &str, to: &Path, watcher: Watcher<'_>) -> Result<Bytes, String> {
-        let missing = || {
-            format!(
-                "this node has no snapshot {id} of {0}: take an ID from `rswarm volume history {0}`",
-                self.volume
-            )
-        };
-        let entry = self.find(id)?.ok_or_else(missing)?;
-        let files = entry.join(FILES);
-        let late = entry.join(LATE_CHECKSUM);
-        let late = files::unless_missing(fs::read_to_string(&late)).map_err(failed("read", &late))?;
-        let bytes = copy(&files, to, read_record(&entry).checksum.or(late), watcher)?;
-        // A removal renames the folder before it deletes a file.
-        if exists(&files)? {
-            Ok(bytes)
-        } else {
-            Err(missing())
         }
     }
 
-    /// Backs up the files of a whole mirror, which nobody changes meanwhile. `totals` are those of its manifest.
-    /// Returns the bytes that the repository has gained.
-    pub(crate) fn back_up(
+    /// Lets `make` create a folder, which becomes [`Self::restored`], unless that exists. Returns the size of the files.
+    pub(crate) fn fill(
         &self,
-        duty: &VolumeDuty,
-        secret: &[u8],
-        id: &str,
-        (mirror, totals): (&Path, FolderTotals),
-        at: Timestamp,
-        watcher: Watcher<'_>,
+        number: u64,
+        make: impl FnOnce(&Path) -> Result<Bytes, String>,
     ) -> Result<Bytes, String> {
-        let volume = &duty.volume;
-        self.attempt("back up", || {
-            let spec =
-                (volume.upkeep.protection.backup.as_ref()).ok_or("it has no backup settings any more")?;
-            let new = volume_backup::NewBackup {
-                id: id.into(),
-                volume: self.volume.clone(),
-                author: author(duty),
-                folder: mirror.into(),
-                at_ms: at.0,
-                has_repository: volume.upkeep.has_repository(),
-                expected: Some((totals.entries, totals.bytes)),
-            };
-            VolumeRepository::new(spec, &self.volume, secret)?.back_up(new, watcher)
+        let (whole, unfinished) = (self.restored(number), self.unfinished_restore(number));
+        if exists(&whole)? {
+            let totals = measure_folder(&whole, &CopyProgress::default()).map_err(chain)?;
+            return Ok(Bytes(totals.bytes));
+        }
+        let files = unfinished.join(FILES);
+        with_scratch(&unfinished, || {
+            let bytes = make(&files)?;
+            rename(&files, &whole).map(|()| bytes)
         })
     }
 
-    /// Reads and checks all data of the backup `id`, and stores none.
-    pub(crate) fn read_back(
-        &self,
-        duty: &VolumeDuty,
-        secret: &[u8],
-        id: &str,
-        watcher: Watcher<'_>,
-    ) -> Result<(), String> {
-        self.attempt("read a backup of", || {
-            let backup = duty.volume.upkeep.protection.backup.as_ref();
-            let spec = backup.ok_or("it has no backup settings any more")?;
-            VolumeRepository::new(spec, &self.volume, secret)?.read_back(id, author(duty), watcher)
-        })
-    }
-
-    /// Removes the backups that the rules of the volume do not keep. `id` is the one that was just made.
-    pub(crate) fn thin_out(
-        &self,
-        duty: &VolumeDuty,
-        secret: &[u8],
-        id: &str,
-        watcher: Watcher<'_>,
-    ) -> Result<(), String> {
-        let backup = duty.volume.upkeep.protection.backup.as_ref();
-        let Some(spec) = backup.filter(|spec| spec.keep.counts() != [0; 6]) else {
-            return Ok(());
+    /// Copies a snapshot or a diverged copy, and compares the result with its checksum. Returns the size of the files.
+    pub(crate) fn copy_out(&self, id: &str, to: &Path, progress: &CopyProgress) -> Result<Bytes, String> {
+        let name = self.volume.as_str();
+        let missing = || {
+            format!(
+                "this node has no snapshot {id} of {name}: take an ID from `rswarm volume history {name}`"
+            )
         };
-        let rules = volume_backup::Retention {
-            author: author(duty),
-            newest: id.into(),
-            counts: spec.keep.counts(),
-            timezone: spec.timezone.clone(),
-        };
-        self.attempt("remove old backups of", || {
-            VolumeRepository::new(spec, &self.volume, secret)?.thin_out(rules, watcher)
-        })
+        let entry = self.find(id)?.ok_or_else(missing)?;
+        let (files, checksum) = (entry.join(FILES), stored_checksum(&entry)?);
+        let bytes = copy(&files, to, progress)?;
+        // A removal renames the folder before it deletes a file.
+        if !exists(&files)? {
+            return Err(missing());
+        }
+        if checksum.is_none() {
+            tracing::warn!(
+                volume = name,
+                "{id} has no checksum, so the restore cannot find damage in it"
+            );
+        } else if checksum != Some(checksum_of(to, progress)?) {
+            return Err(format!(
+                "the files in {} have changed since the snapshot was taken: restore another snapshot or a backup, and check the disk",
+                files.display()
+            ));
+        }
+        Ok(bytes)
     }
 
-    /// Lists the snapshots, the diverged copies and the backups. A repository that cannot be read is no error, but a part of the reply.
-    pub(crate) fn list(&self, request: &ListSavedRequest) -> Result<ListSavedReply, String> {
-        let mut reply = ListSavedReply::default();
+    /// Lists the snapshots and the diverged copies.
+    pub(crate) fn list(&self) -> Result<Vec<SavedContents>, String> {
+        let mut all = Vec::new();
         for (shelf, kind) in [
             (Shelf::Snapshots, SavedKind::Snapshot),
             (Shelf::Diverged, SavedKind::Diverged),
         ] {
-            for (id, mut record) in self.attempt("list the snapshots of", || self.records(shelf))? {
+            for (id, mut record) in self.records(shelf)? {
                 let entry = self.shelf_folder(shelf).join(&id);
                 if record.bytes.is_none()
                     && let Ok(totals) = measure_folder(&entry.join(FILES), &CopyProgress::default())
@@ -511,34 +396,16 @@ impl SavedFolders {
                     // After a failure, the next list measures again.
                     let _ = write_record(&entry, &record);
                 }
-                let (kind, at_ms, bytes, note) = (
-                    kind.into(),
-                    record.at_ms,
-                    record.bytes.unwrap_or_default(),
-                    record.note,
-                );
-                reply.saved.push(SavedContents {
+                all.push(SavedContents {
                     id,
-                    kind,
-                    at_ms,
-                    bytes,
-                    note,
+                    kind: kind.into(),
+                    at_ms: record.at_ms,
+                    bytes: record.bytes.unwrap_or_default(),
+                    note: record.note,
                     ..SavedContents::default()
                 });
             }
         }
-        if let Some(spec) = &request.backup {
-            let spec = BackupSpec {
-                to: spec.to.clone(),
-                secret: spec.secret.clone(),
-                ..BackupSpec::default()
-            };
-            let list = || VolumeRepository::new(&spec, &self.volume, &request.secret)?.list(&mut reply.saved);
-            reply.backup_problem = self
-                .attempt("list all backups of", list)
-                .err()
-                .unwrap_or_default();
-        }
-        Ok(reply)
+        Ok(all)
     }
 }

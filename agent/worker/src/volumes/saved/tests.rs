@@ -2,8 +2,6 @@
 
 use super::*;
 
-const GO_ON: Watcher<'static> = &|_, _| true;
-
 /// A volume `shop`, and a folder with one file.
 fn shop() -> (tempfile::TempDir, SavedFolders, PathBuf) {
     let root = tempfile::tempdir().unwrap();
@@ -16,24 +14,22 @@ fn shop() -> (tempfile::TempDir, SavedFolders, PathBuf) {
     (root, saved, files)
 }
 
-fn source(id: &str) -> RestoreSource {
-    RestoreSource {
-        volume: "shop".into(),
-        id: id.into(),
-        backup: None,
-    }
+/// Restores contents of the volume `shop`.
+fn restore(into: &SavedFolders, number: u64, id: &str) -> Result<Bytes, String> {
+    let from = SavedFolders::new(&into.root, "shop");
+    into.fill(number, |files| from.copy_out(id, files, &CopyProgress::default()))
 }
 
 #[test]
 fn a_snapshot_is_made_once_and_restored_into_another_volume() {
     let (root, saved, mirror) = shop();
     assert_eq!(
-        saved.snapshot("a", &mirror, Timestamp(5), None, GO_ON),
+        saved.snapshot("a", &mirror, Timestamp(5), None, &CopyProgress::default()),
         Ok(Bytes(3))
     );
     fs::write(mirror.join("rows"), "later").unwrap();
     assert_eq!(
-        saved.snapshot("a", &mirror, Timestamp(6), None, GO_ON),
+        saved.snapshot("a", &mirror, Timestamp(6), None, &CopyProgress::default()),
         Ok(Bytes(3))
     );
     assert_eq!(
@@ -43,7 +39,7 @@ fn a_snapshot_is_made_once_and_restored_into_another_volume() {
 
     let other = SavedFolders::new(root.path(), "other");
     for _ in 0..2 {
-        assert_eq!(other.fill(7, &source("a"), None, GO_ON), Ok(Bytes(3)));
+        assert_eq!(restore(&other, 7, "a"), Ok(Bytes(3)));
         assert_eq!(fs::read(other.restored(7).join("rows")).unwrap(), b"one");
     }
     assert_eq!(other.restores().unwrap(), [(7, true)].into());
@@ -60,11 +56,11 @@ fn a_snapshot_with_other_bytes_is_not_restored() {
     let scanned = FolderScanner::new(&mirror, root.path()).scan_sealed(&CopyProgress::default());
     let checksum = Some(scanned.unwrap().checksum());
     saved
-        .snapshot("a", &mirror, Timestamp(5), checksum, GO_ON)
+        .snapshot("a", &mirror, Timestamp(5), checksum, &CopyProgress::default())
         .unwrap();
-    assert_eq!(saved.fill(7, &source("a"), None, GO_ON), Ok(Bytes(3)));
+    assert_eq!(restore(&saved, 7, "a"), Ok(Bytes(3)));
     fs::write(root.path().join("shop/snapshots/a/_data/rows"), "rot").unwrap();
-    let refusal = saved.fill(8, &source("a"), None, GO_ON).unwrap_err();
+    let refusal = restore(&saved, 8, "a").unwrap_err();
     assert!(refusal.contains("have changed since"), "{refusal}");
     assert_eq!(saved.restores().unwrap(), [(7, true)].into());
 }
@@ -76,9 +72,9 @@ fn the_files_from_before_a_restore_are_compared_too() {
         .keep(Shelf::Snapshots, "a", &files, Timestamp(6), "")
         .unwrap();
     saved.add_checksum("a", &CopyProgress::default()).unwrap();
-    saved.fill(1, &source("a"), None, GO_ON).unwrap();
+    restore(&saved, 1, "a").unwrap();
     fs::write(saved.find("a").unwrap().unwrap().join(FILES).join("rows"), "rot").unwrap();
-    let refusal = saved.fill(2, &source("a"), None, GO_ON).unwrap_err();
+    let refusal = restore(&saved, 2, "a").unwrap_err();
     assert!(refusal.contains("have changed"), "{refusal}");
 }
 
@@ -96,23 +92,27 @@ fn work_that_did_not_end_never_counts() {
     fs::write(saved.folder().join("snapshots/a").join(RECORD), "{}").unwrap();
     assert!(!saved.has_any());
     assert_eq!(saved.restores().unwrap(), [(7, false)].into());
-    saved.snapshot("a", &mirror, Timestamp(5), None, GO_ON).unwrap();
-    saved.fill(7, &source("a"), None, GO_ON).unwrap();
+    saved
+        .snapshot("a", &mirror, Timestamp(5), None, &CopyProgress::default())
+        .unwrap();
+    restore(&saved, 7, "a").unwrap();
     assert_eq!(names_in(&saved.restored(7)).unwrap(), ["rows"]);
 
+    let cancelled = CopyProgress::default();
+    cancelled.cancel();
     for (refused, words) in [
         (
-            saved.snapshot("b", &mirror, Timestamp(5), None, &|_, _| false),
+            saved.snapshot("b", &mirror, Timestamp(5), None, &cancelled),
             "cancel",
         ),
         (
-            saved.snapshot("../b", &mirror, Timestamp(5), None, GO_ON),
+            saved.snapshot("../b", &mirror, Timestamp(5), None, &CopyProgress::default()),
             "no valid ID",
         ),
-        (saved.fill(8, &source("b"), None, GO_ON), "has no snapshot b"),
+        (restore(&saved, 8, "b"), "has no snapshot b"),
     ] {
         let why = refused.unwrap_err();
-        assert!(why.contains(words) && why.contains("volume shop"), "{why}");
+        assert!(why.contains(words), "{why}");
     }
     saved.sweep().unwrap();
     let mut names = names_in(&saved.folder()).unwrap();
@@ -123,7 +123,9 @@ fn work_that_did_not_end_never_counts() {
 #[test]
 fn a_kept_folder_replaces_nothing_and_survives_its_record() {
     let (_root, saved, files) = shop();
-    saved.snapshot("a", &files, Timestamp(5), None, GO_ON).unwrap();
+    saved
+        .snapshot("a", &files, Timestamp(5), None, &CopyProgress::default())
+        .unwrap();
     assert_eq!(
         saved
             .keep(Shelf::Diverged, "a", &files, Timestamp(6), "why")
@@ -132,7 +134,7 @@ fn a_kept_folder_replaces_nothing_and_survives_its_record() {
     );
     assert!(!files.exists());
     fs::write(saved.folder().join("snapshots/a").join(RECORD), "damaged").unwrap();
-    let listed = saved.list(&ListSavedRequest::default()).unwrap().saved;
+    let listed = saved.list().unwrap();
     let listed: Vec<_> = listed
         .iter()
         .map(|one| (&one.id[..], one.kind(), one.bytes, &one.note[..]))

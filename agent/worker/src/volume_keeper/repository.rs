@@ -1,0 +1,181 @@
+//! The requests of a node to the repository of a volume. Each call blocks.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use agent_core::volume_upkeep::StepSuccess;
+use model::Bytes;
+use model::object::{LATEST, RestoreSource};
+use model::spec::BackupSpec;
+use model::volume_duty::VolumeDuty;
+use proto::copies::ListSavedRequest;
+use proto::types::{SavedContents, SavedKind};
+use volume_backup::{
+    BackupAuthor, NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention,
+    StoredBackup, ask_repository,
+};
+use volume_copies::Replica;
+
+use super::running::{RunningStep, StepResult, copy_failure, lasting, proof_failure};
+
+/// Longest time for a list of backups. The manager and a user wait for it.
+const LIST_LIMIT: Duration = Duration::from_secs(25);
+
+/// The volume and the life for which a node writes and removes backups.
+fn author(duty: &VolumeDuty) -> BackupAuthor {
+    BackupAuthor {
+        lineage: duty.volume.meta.created_at.0,
+        life: duty.life.clone(),
+        is_first_life: duty.is_first_life,
+    }
+}
+
+/// Does an operation on the repository of a volume. Its errors name the repository.
+fn ask(
+    (spec, volume): (&BackupSpec, &str),
+    secret: &[u8],
+    operation: RepositoryOperation,
+    watcher: &dyn Fn(u64, u64) -> bool,
+) -> Result<RepositoryAnswer, String> {
+    spec.check()?;
+    let request = RepositoryRequest {
+        repository: spec.repository(volume),
+        secret: secret.to_vec(),
+        operation,
+    };
+    ask_repository(&request, watcher).map_err(|why| format!("{}: {why}", request.repository))
+}
+
+/// Adds the backups to `all`, if the request asks for them. After an error, it may have added those that can be read.
+pub(super) fn list_backups(request: &ListSavedRequest, all: &mut Vec<SavedContents>) -> Result<(), String> {
+    let Some(spec) = &request.backup else {
+        return Ok(());
+    };
+    let spec = BackupSpec {
+        to: spec.to.clone(),
+        secret: spec.secret.clone(),
+        ..BackupSpec::default()
+    };
+    let (place, name) = ((&spec, request.volume.as_str()), spec.repository(&request.volume));
+    let began = Instant::now();
+    let is_in_time = |_: u64, _: u64| began.elapsed() < LIST_LIMIT;
+    let answer = ask(place, &request.secret, RepositoryOperation::List, &is_in_time);
+    if answer.is_err() && began.elapsed() >= LIST_LIMIT {
+        return Err(format!("{name} does not answer in time: check it"));
+    }
+    let RepositoryAnswer { backups, damaged } = answer?;
+    all.extend(backups.into_iter().map(|backup| SavedContents {
+        note: backup.lineage.map_or("made by another program", |_| "").into(),
+        id: backup.id,
+        kind: SavedKind::Backup.into(),
+        at_ms: backup.at_ms,
+        bytes: backup.bytes,
+        restic_id: backup.restic_id,
+        life: backup.life,
+        ..SavedContents::default()
+    }));
+    match damaged {
+        0 => Ok(()),
+        count => Err(format!(
+            "{count} in {name} cannot be read: examine the repository with `restic check`"
+        )),
+    }
+}
+
+impl RunningStep {
+    /// [`ask`] with the secret in the duty. It shows the progress, and ends when the step is cancelled.
+    fn ask(
+        &self,
+        duty: &VolumeDuty,
+        place: (&BackupSpec, &str),
+        operation: RepositoryOperation,
+    ) -> Result<Vec<StoredBackup>, String> {
+        let name = &place.0.secret;
+        let missing = || format!("the secret {name} does not exist: create it with `rswarm secret create`");
+        let secret = &duty.secret.as_ref().ok_or_else(missing)?.spec.data;
+        Ok(ask(place, secret, operation, &|done, total| self.count(done, total))?.backups)
+    }
+
+    fn backup_settings(&self, name: &str) -> StepResult<(&VolumeDuty, &BackupSpec)> {
+        let (duty, _) = self.view.member(name).map_err(lasting)?;
+        let spec = duty.volume.upkeep.protection.backup.as_ref();
+        let spec = spec.ok_or_else(|| lasting("it has no backup settings any more"))?;
+        Ok((duty, spec))
+    }
+
+    /// Backs up the mirror that is lent to the order `number`, and removes old backups.
+    pub(super) fn back_up(&self, name: &str, number: u64, id: &str) -> StepResult {
+        self.begin("backing up");
+        let (duty, spec) = self.backup_settings(name)?;
+        let mut mirror = Replica::open(&self.store().lent_folder(name, number)).map_err(copy_failure)?;
+        let whole = mirror.verify(&self.progress).map_err(proof_failure)?;
+        let totals = mirror.status().totals;
+        let new = RepositoryOperation::BackUp(NewBackup {
+            id: id.into(),
+            volume: name.into(),
+            author: author(duty),
+            folder: mirror.files(),
+            at_ms: whole.label.at_ms,
+            has_repository: duty.volume.upkeep.has_repository(),
+            expected: Some((totals.entries, totals.bytes)),
+        });
+        let made = self.ask(duty, (spec, name), new).map_err(lasting)?;
+        crash::point("volume.after_backup");
+        self.note(name, "backup", "stored a backup", ("id", id.into()));
+        let warning = self.thin_out(duty, spec, id).err();
+        let warning = warning.map(|why| format!("old backups stay until the next backup: {why}"));
+        Ok(StepSuccess {
+            bytes: Bytes(made.iter().map(|backup| backup.added).sum()),
+            warning: warning.inspect(|why| tracing::warn!(volume = name, "{why}")),
+            ..StepSuccess::default()
+        })
+    }
+
+    /// Removes the backups that the rules of the volume do not keep. `newest` was just made.
+    fn thin_out(&self, duty: &VolumeDuty, spec: &BackupSpec, newest: &str) -> Result<(), String> {
+        if spec.keep.counts() == [0; 6] {
+            return Ok(());
+        }
+        self.begin("removing old backups");
+        let rules = Retention {
+            author: author(duty),
+            newest: newest.into(),
+            counts: spec.keep.counts(),
+            timezone: spec.timezone.clone(),
+        };
+        let volume = duty.volume.name.as_str();
+        for old in self.ask(duty, (spec, volume), RepositoryOperation::ThinOut(rules))? {
+            tracing::info!(volume, id = old.id, "removed a backup that the rules do not keep");
+        }
+        Ok(())
+    }
+
+    /// Reads and checks all data of a backup, and stores none.
+    pub(super) fn read_back(&self, name: &str, id: &str) -> StepResult {
+        self.begin("reading the backup");
+        let (duty, spec) = self.backup_settings(name)?;
+        let read = RepositoryOperation::ReadBack {
+            id: (id != LATEST).then(|| id.to_owned()),
+            author: author(duty),
+        };
+        self.ask(duty, (spec, name), read).map_err(lasting)?;
+        Ok(StepSuccess::default())
+    }
+
+    /// Makes the folder `into` from a backup, or from saved contents of any volume on this node. Returns the size of the files.
+    pub(super) fn read_source(
+        &self,
+        name: &str,
+        source: &RestoreSource,
+        into: &Path,
+    ) -> Result<Bytes, String> {
+        let (id, volume) = (source.id.clone(), source.volume.as_str());
+        model::spec::check_name("volume", volume).map_err(causes::chain)?;
+        let Some(spec) = &source.backup else {
+            return self.store().saved(volume).copy_out(&id, into, &self.progress);
+        };
+        let (duty, into) = (self.view.member(name)?.0, into.to_owned());
+        let restored = self.ask(duty, (spec, volume), RepositoryOperation::Restore { id, into })?;
+        Ok(Bytes(restored.iter().map(|backup| backup.bytes).sum()))
+    }
+}
