@@ -21,10 +21,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::volume_duty::VolumeDuty;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
-use self::group::KeptGroup;
+use self::group::{CancelOnDrop, KeptGroup};
 use self::reports::ReportBoard;
+use crate::blocking::blocking;
 use crate::peers::Peers;
 use crate::tasks::TaskContext;
 use crate::volumes::Volumes;
@@ -53,6 +54,8 @@ pub(crate) struct VolumeKeeper {
     backups: Semaphore,
     /// One scheduled check runs at a time, so that its rate is that of the node.
     checks: Semaphore,
+    /// A folder has become a snapshot, and has no checksum yet.
+    snapshot_kept: Notify,
 }
 
 /// Ends all groups when it is dropped.
@@ -79,6 +82,7 @@ impl VolumeKeeper {
             saves: Semaphore::new(SAVES_MAX),
             backups: Semaphore::new(BACKUPS_MAX),
             checks: Semaphore::new(1),
+            snapshot_kept: Notify::new(),
         })
     }
 
@@ -107,7 +111,23 @@ impl VolumeKeeper {
     /// Runs as long as the node is in its cluster. When this future is dropped, the steps are cancelled.
     pub(crate) async fn run(self: &Arc<Self>) {
         let _dismissal = Dismissal(self);
-        tokio::join!(self.follow_duties(), self.watch_folders(), self.measure_folders());
+        tokio::join!(
+            self.follow_duties(),
+            self.watch_folders(),
+            self.measure_folders(),
+            self.add_checksums()
+        );
+    }
+
+    /// Computes the checksums that snapshots lack, also after a restart. This is no step, because tasks wait for those. Never returns.
+    async fn add_checksums(&self) {
+        let reading = CancelOnDrop::default();
+        reading.0.limit_rate(verify::SCHEDULED_RATE);
+        loop {
+            let (store, progress) = (self.store().clone(), reading.0.clone());
+            let _ = blocking(move || store.add_checksums(&progress)).await;
+            self.snapshot_kept.notified().await;
+        }
     }
 
     async fn follow_duties(self: &Arc<Self>) {

@@ -162,6 +162,19 @@ impl Volumes {
         saved::SavedFolders::new(&self.root, name)
     }
 
+    /// Gives the snapshots of all volumes the checksums that they lack, and logs each failure. Blocks.
+    pub(crate) fn add_checksums(&self, progress: &volume_copies::CopyProgress) {
+        let names = self.folder_names().inspect_err(|error| tracing::warn!("{error}"));
+        for volume in names.unwrap_or_default() {
+            if let Err(why) = self.saved(&volume).add_checksums(progress) {
+                tracing::warn!(
+                    volume,
+                    "a snapshot has no checksum until the daemon starts again: {why}"
+                );
+            }
+        }
+    }
+
     /// Changes when a folder gets or loses an epoch or a seal, and when a volume is removed.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()

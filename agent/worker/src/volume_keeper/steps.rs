@@ -10,10 +10,9 @@ use causes::chain;
 use model::object::{Moment, RestoreSource};
 use model::volume_duty::Contents;
 use model::{Bytes, Timestamp};
-use volume_copies::{CopyError, CopyLabel, CopyProgress, Freezer, Replica};
+use volume_copies::{CopyError, CopyLabel, Freezer, Replica};
 
 use super::running::{RunningStep, StepResult, copy_failure, lasting, passing, proof_failure};
-use super::verify::SCHEDULED_RATE;
 use crate::blocking::blocking;
 use crate::images::FetchStatus;
 use crate::tasks::PausedWriters;
@@ -338,15 +337,7 @@ impl RunningStep {
         match (to, seal) {
             (RetiredPlace::Snapshot(id), _) => {
                 let id = keep(Shelf::Snapshots, id, "before a restore")?;
-                let (saved, kept) = (store.saved(name), id.clone());
-                // The tasks wait for this step, so the files are read beside them.
-                std::thread::spawn(move || {
-                    let progress = CopyProgress::default();
-                    progress.limit_rate(SCHEDULED_RATE);
-                    saved
-                        .add_checksum(&kept, &progress)
-                        .inspect_err(|why| tracing::warn!("{why}"))
-                });
+                self.keeper.snapshot_kept.notify_one();
                 self.note(
                     name,
                     "snapshot",

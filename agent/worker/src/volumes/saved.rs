@@ -283,21 +283,23 @@ impl SavedFolders {
         rename(folder, &entry.join(FILES)).map(|()| free)
     }
 
-    /// Gives a snapshot from [`Self::keep`] its checksum. This reads all its bytes.
-    pub(crate) fn add_checksum(&self, id: &str, progress: &CopyProgress) -> Result<(), String> {
-        let entry = self.entry(Shelf::Snapshots, id)?;
-        let scanned = FolderScanner::new(&entry.join(FILES), &entry)
-            .scan_sealed(progress)
-            .map_err(chain)?;
-        let (file, temporary) = (entry.join(LATE_CHECKSUM), entry.join("checksum.new"));
-        files::replace(
-            &file,
-            temporary,
-            files::PRIVATE,
-            scanned.checksum().as_bytes(),
-            files::AfterPowerCut::OldOrNew,
-        )
-        .map_err(failed("write", &file))
+    /// Gives a checksum to each snapshot that lacks one, as after [`Self::keep`]. One that cannot be read holds up no other.
+    pub(crate) fn add_checksums(&self, progress: &CopyProgress) -> Result<(), String> {
+        let add = |entry: PathBuf| -> Result<(), String> {
+            if stored_checksum(&entry)?.is_some() {
+                return Ok(());
+            }
+            let checksum = checksum_of(&entry.join(FILES), progress)?;
+            let (file, temporary) = (entry.join(LATE_CHECKSUM), entry.join("checksum.new"));
+            let kept = files::AfterPowerCut::OldOrNew;
+            files::replace(&file, temporary, files::PRIVATE, checksum.as_bytes(), kept)
+                .map_err(failed("write", &file))
+        };
+        let mut result = Ok(());
+        for id in self.records(Shelf::Snapshots)?.keys() {
+            result = result.and(add(self.entry(Shelf::Snapshots, id)?));
+        }
+        result
     }
 
     /// Deletes a snapshot or a diverged copy. A missing one is no error.

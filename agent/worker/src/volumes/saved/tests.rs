@@ -1,5 +1,6 @@
 //! Makes, restores and removes saved contents on the disk, also after a crash.
 
+use super::super::Volumes;
 use super::*;
 
 /// A volume `shop`, and a folder with one file.
@@ -66,14 +67,19 @@ fn a_snapshot_with_other_bytes_is_not_restored() {
 }
 
 #[test]
-fn the_files_from_before_a_restore_are_compared_too() {
-    let (_dir, saved, files) = shop();
+fn the_files_from_before_a_restore_get_one_checksum_also_after_a_restart() {
+    let (root, saved, files) = shop();
     saved
         .keep(Shelf::Snapshots, "a", &files, Timestamp(6), "")
         .unwrap();
-    saved.add_checksum("a", &CopyProgress::default()).unwrap();
+    let interrupted = CopyProgress::default();
+    interrupted.cancel();
+    saved.add_checksums(&interrupted).unwrap_err();
+    let start = || Volumes::new(root.path().to_owned()).add_checksums(&CopyProgress::default());
+    start();
     restore(&saved, 1, "a").unwrap();
     fs::write(saved.find("a").unwrap().unwrap().join(FILES).join("rows"), "rot").unwrap();
+    start();
     let refusal = restore(&saved, 2, "a").unwrap_err();
     assert!(refusal.contains("have changed"), "{refusal}");
 }
