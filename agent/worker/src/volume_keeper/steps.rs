@@ -121,20 +121,23 @@ impl RunningStep {
             }),
             DiscardStaged(volumes) => each(volumes, |name| self.with_copy(name, Replica::discard_staged)),
             Retire { volumes, to } => {
-                let _gate = self.without_writers(&subject(step).0)?;
-                each(volumes, |(name, epoch)| self.retire(name, *epoch, to))
+                let (names, _) = subject(step);
+                let _gate = self.without_writers(&names)?;
+                let done = each(volumes, |(name, epoch)| self.retire(name, *epoch, to))?;
+                if let RetiredPlace::Diverged(id) = to {
+                    self.settle_divergence(&names, id).map_err(lasting)?;
+                }
+                Ok(done)
             }
-            SetAside { volumes, id } => each(volumes, |name| {
-                let (_, local) = self.view.member(name)?;
-                let at = local
-                    .copy_moment()
-                    .or(local.copy.last_whole)
-                    .unwrap_or_default()
-                    .at;
-                store.set_copy_aside(name, id, at)?;
-                self.note_divergence(name, id);
-                Ok(())
-            }),
+            SetAside { volumes, id } => {
+                let done = each(volumes, |name| {
+                    let (_, local) = self.view.member(name)?;
+                    let moment = local.copy_moment().or(local.copy.last_whole);
+                    store.set_copy_aside(name, id, moment.unwrap_or_default().at)
+                })?;
+                self.settle_divergence(volumes, id).map_err(lasting)?;
+                Ok(done)
+            }
             LendMirrors { volumes, number } => each(volumes, |name| {
                 store.lend_mirror(name, *number)?;
                 crash::point("volume.after_lend");
@@ -235,12 +238,19 @@ impl RunningStep {
         self.keeper.tasks.events.add("volume", action, volume, attributes);
     }
 
-    fn note_divergence(&self, volume: &str, id: &str) {
-        tracing::warn!(
-            volume,
-            "this node may have writes that the home lacks: `rswarm volume history {volume}` lists them as {id}"
-        );
-        self.note(volume, "diverge", "kept a diverged copy", ("id", id.into()));
+    /// Tells about new diverged copies, or deletes them if they are empty.
+    fn settle_divergence(&self, volumes: &[String], id: &str) -> Result<(), String> {
+        if self.store().drop_empty_diverged(volumes, id)? {
+            return Ok(());
+        }
+        for volume in volumes {
+            tracing::warn!(
+                volume,
+                "this node may have writes that the home lacks: `rswarm volume history {volume}` lists them as {id}"
+            );
+            self.note(volume, "diverge", "kept a diverged copy", ("id", id.into()));
+        }
+        Ok(())
     }
 
     fn with_copy<T>(
@@ -323,26 +333,21 @@ impl RunningStep {
         let seal = self.view.member(name)?.1.seal();
         let keep = |shelf, id: &str, note: &str| {
             let at = seal.map_or(now, |seal| seal.contents.moment.at);
-            let mut kept = String::new();
+            let saved = store.saved(name);
             store.retire(name, epoch, |data| {
-                store
-                    .saved(name)
-                    .keep(shelf, id, data, at, note)
-                    .map(|id| kept = id)
-            })?;
-            Ok::<_, String>(kept)
+                saved.keep(shelf, id, data, at, note).map(drop)
+            })
         };
-        let diverge =
-            |id: &str, note| keep(Shelf::Diverged, id, note).map(|id| self.note_divergence(name, &id));
+        let diverge = |id: &str, note: &str| keep(Shelf::Diverged, id, note);
         match (to, seal) {
             (RetiredPlace::Snapshot(id), _) => {
-                let id = keep(Shelf::Snapshots, id, "before a restore")?;
+                keep(Shelf::Snapshots, id, "before a restore")?;
                 self.keeper.snapshot_kept.notify_one();
                 self.note(
                     name,
                     "snapshot",
                     "kept the contents from before a restore",
-                    ("id", id),
+                    ("id", id.clone()),
                 );
             }
             (RetiredPlace::Diverged(id), _) if epoch.is_some() => diverge(id, "the folder of a former home")?,
@@ -358,7 +363,8 @@ impl RunningStep {
                 // A seal keeps containers away, but not the programs of the host.
                 if !contents.checksum.is_empty() && contents.checksum != source.checksum() {
                     let id = self.view.group().new_id("diverged", now);
-                    return diverge(&id, "changed on the host after a move had sealed it");
+                    diverge(&id, "changed on the host after a move had sealed it")?;
+                    return self.settle_divergence(&[name.to_owned()], &id);
                 }
                 let (copy, label) = (store.copy_folder(name), label_of(contents.moment));
                 store.retire(name, epoch, |_| {

@@ -415,6 +415,15 @@ impl Volumes {
         Ok(())
     }
 
+    /// Deletes the diverged copies of a group if none has a file, and returns whether it did. A restore needs all of them or none.
+    pub(crate) fn drop_empty_diverged(&self, names: &[String], id: &str) -> Result<bool, String> {
+        let are_empty = names.iter().all(|name| self.saved(name).is_empty_diverged(id));
+        if are_empty {
+            names.iter().try_for_each(|name| self.saved(name).remove(id))?;
+        }
+        Ok(are_empty)
+    }
+
     /// Makes the copy, whose contents have the time `at`, a diverged copy.
     pub(crate) fn set_copy_aside(&self, name: &str, id: &str, at: Timestamp) -> Result<(), String> {
         let (files, note) = (

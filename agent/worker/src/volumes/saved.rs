@@ -218,6 +218,12 @@ impl SavedFolders {
         !(is_empty(Shelf::Snapshots) && is_empty(Shelf::Diverged))
     }
 
+    /// Whether a diverged copy has this ID, and certainly no files.
+    pub(super) fn is_empty_diverged(&self, id: &str) -> bool {
+        let entry = self.entry(Shelf::Diverged, id);
+        entry.is_ok_and(|entry| super::is_empty(&entry.join(FILES)))
+    }
+
     /// Copies the files of a whole mirror, which nobody changes meanwhile, and returns their size. A snapshot that exists stays as it is.
     pub(crate) fn snapshot(
         &self,

@@ -154,6 +154,24 @@ fn a_kept_folder_replaces_nothing_and_survives_its_record() {
     );
 }
 
+#[test]
+fn diverged_copies_go_only_if_those_of_the_whole_group_are_empty() {
+    let (root, _, files) = shop();
+    let (volumes, empty) = (Volumes::new(root.path().to_owned()), root.path().join("empty"));
+    fs::create_dir(&empty).unwrap();
+    let names = ["wal", "shop"].map(String::from);
+    for (name, folder) in names.iter().zip([empty, files]) {
+        volumes
+            .saved(name)
+            .keep(Shelf::Diverged, "a", &folder, Timestamp(6), "")
+            .unwrap();
+    }
+    for (group, is_dropped) in [(&names[..], false), (&names[..1], true)] {
+        assert_eq!(volumes.drop_empty_diverged(group, "a"), Ok(is_dropped));
+        assert_eq!(volumes.has_copies("wal"), !is_dropped);
+    }
+}
+
 impl SavedFolders {
     fn restores(&self) -> Result<BTreeMap<u64, bool>, String> {
         Ok(restores_among(&names_in(&self.folder())?))
