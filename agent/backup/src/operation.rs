@@ -40,10 +40,11 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
             let _lock = RepositoryLock::take(&repository, false);
             (vec![restore::restore(&repository, id, into)?], 0)
         }
-        RepositoryOperation::ReadBack { id, author } => {
+        RepositoryOperation::ReadBack { id, author, last_ms } => {
             let repository = existing()?;
             let _lock = RepositoryLock::take(&repository, false);
-            (vec![read_back::read_back(&repository, id.as_deref(), author)?], 0)
+            let read = read_back::read_back(&repository, id.as_deref(), author, *last_ms)?;
+            (vec![read], 0)
         }
     };
     backups.drain(..backups.len().saturating_sub(LISTED_MAX));

@@ -13,7 +13,11 @@ use crate::{restore, tags};
 /// Number of blobs that are fetched together. The list takes about 1 MiB.
 const BATCH_BLOBS: usize = 10_000;
 
-fn newest(repository: &OpenRepository, author: &BackupAuthor) -> Result<SnapshotFile, String> {
+fn newest(
+    repository: &OpenRepository,
+    author: &BackupAuthor,
+    last_ms: Option<u64>,
+) -> Result<SnapshotFile, String> {
     let (mut all, damaged_count) = repository.snapshots()?;
     // The damaged one may be the newest.
     if damaged_count > 0 {
@@ -23,17 +27,23 @@ fn newest(repository: &OpenRepository, author: &BackupAuthor) -> Result<Snapshot
     if all.iter().any(is_own) {
         all.retain(is_own);
     }
-    (all.pop()).ok_or_else(|| "the repository has no backup: make one with `rswarm volume backup`".into())
+    // The backup of a removed volume proves nothing about this one, unless it has filled this one.
+    all.retain(|snapshot| {
+        let backup = tags::describe(snapshot);
+        backup.lineage == Some(author.lineage) || Some(backup.at_ms) == last_ms
+    });
+    (all.pop()).ok_or_else(|| "this volume has no backup there: make one with `rswarm volume backup`".into())
 }
 
 pub(crate) fn read_back(
     repository: &OpenRepository,
     id: Option<&str>,
     author: &BackupAuthor,
+    last_ms: Option<u64>,
 ) -> Result<StoredBackup, String> {
     let snapshot = match id {
         Some(id) => restore::find(repository, id)?,
-        None => newest(repository, author)?,
+        None => newest(repository, author, last_ms)?,
     };
     let backup = tags::describe(&snapshot);
     repository.activity.set_length(backup.bytes);

@@ -33,10 +33,12 @@ pub enum RepositoryOperation {
     },
     /// Reads and checks all data of a backup, stores none, and returns the backup.
     ReadBack {
-        /// The ID of the backup, or the start of restic's ID; absent: the newest backup, of `author` if that has made one.
+        /// The ID of the backup, or the start of restic's ID; absent: the newest backup of the volume, in this life if that has made one.
         id: Option<String>,
         /// The volume and the life that ask.
         author: BackupAuthor,
+        /// The time of the last backup that the managers count for the volume. An earlier volume may have made it.
+        last_ms: Option<u64>,
     },
 }
 

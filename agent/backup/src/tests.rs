@@ -345,18 +345,29 @@ fn a_full_disk_fails_with_its_cause() {
 }
 
 #[test]
+fn the_backup_of_a_removed_volume_proves_only_a_volume_that_it_has_filled() {
+    let bench = Bench::new();
+    let repository = bench.open();
+    back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
+    let read = |lineage, last_ms| read_back::read_back(&repository, None, &author(lineage, "later"), last_ms);
+    fails(read(2, None), "this volume has no backup");
+    assert_eq!(read(2, Some(DAY_MS)).unwrap().id, "one");
+    assert_eq!(read(1, None).unwrap().id, "one");
+}
+
+#[test]
 fn each_damaged_pack_fails_a_restore_and_the_next_backup() {
     let bench = Bench::new();
     let mut repository = bench.open();
     back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
     assert_eq!(
-        read_back::read_back(again(&mut repository), None, &author(1, ""))
+        read_back::read_back(again(&mut repository), None, &author(1, ""), None)
             .unwrap()
             .id,
         "one"
     );
     fails(
-        read_back::read_back(again(&mut repository), Some("none"), &author(1, "")),
+        read_back::read_back(again(&mut repository), Some("none"), &author(1, ""), None),
         "no backup none",
     );
     let packs = repository.store.list("data").unwrap();
@@ -368,7 +379,7 @@ fn each_damaged_pack_fails_a_restore_and_the_next_backup() {
         changed[20] ^= 1;
         fs::write(&path, changed).unwrap();
         fails(
-            read_back::read_back(again(&mut repository), Some("one"), &author(1, "")),
+            read_back::read_back(again(&mut repository), Some("one"), &author(1, ""), None),
             "is damaged",
         );
         fails(

@@ -157,6 +157,7 @@ impl RunningStep {
         let read = RepositoryOperation::ReadBack {
             id: (id != LATEST).then(|| id.to_owned()),
             author: author(duty),
+            last_ms: duty.volume.upkeep.last_backup.map(|at| at.0),
         };
         self.ask(duty, (spec, name), read).map_err(lasting)?;
         Ok(StepSuccess::default())
