@@ -266,7 +266,7 @@ classify! {
     }
     control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms, proven_at_ms, damaged_at_ms }
     control::VolumeHistoryReply { saved, repository, problems }
-    types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note, life }
+    types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note, life, lineage }
     types::Handover { number, kind, target, phase, restore, began_at_ms, stopped_at_ms }
     types::RestoreSource { volume, id, backup }
     types::BackupSpec { to, secret, schedule, verify, timezone, keep }

@@ -72,6 +72,7 @@ pub(super) fn list_backups(request: &ListSavedRequest, all: &mut Vec<SavedConten
         bytes: backup.bytes,
         restic_id: backup.restic_id,
         life: backup.life,
+        lineage: Some(backup.lineage.unwrap_or_default()),
         ..SavedContents::default()
     }));
     match damaged {

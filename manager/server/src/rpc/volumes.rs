@@ -325,7 +325,7 @@ impl Volumes for VolumesRpc {
             .map(|all| VolumeHistory {
                 saved: all.values().flat_map(|history| history.saved.clone()).collect(),
                 problems: all.into_values().flat_map(|history| history.problems).collect(),
-                has_unread_backups: false,
+                ..VolumeHistory::default()
             });
         let needs = (Role::Operate, name.clone());
         let decide = move |state: &State, reports: &VolumeReports, now| {

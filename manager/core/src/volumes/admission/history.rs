@@ -47,6 +47,8 @@ pub struct VolumeHistory {
     pub problems: Vec<String>,
     /// Whether the repository may have backups that could not be read.
     pub has_unread_backups: bool,
+    /// The IDs of the backups that the user may not read.
+    pub hidden_ids: Vec<String>,
 }
 
 impl VolumeHistory {
@@ -134,7 +136,7 @@ pub struct HistorySources {
     pub backup_problem: Option<String>,
     /// Whether the managers know of a backup at this place. Then a place without any is a problem.
     pub expects_backups: bool,
-    /// The user may not read backups from before this time.
+    /// The user may read only the backups of the volume that was created at this time.
     pub hidden_before: Option<Timestamp>,
 }
 

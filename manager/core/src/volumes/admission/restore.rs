@@ -211,11 +211,10 @@ impl<'a> ContentsChoice<'a> {
             let Some(own) = self.twin(name, line) else {
                 return Err(self.lacks(name, &format!("contents {} of the same point in time", line.id)));
             };
-            // Two lives with one schedule give their backups the same IDs.
+            // Two lives or clusters with one schedule give their backups the same IDs.
+            let is_rival = |other: &SavedVolume| other.id == own.id && other.life != own.life;
             let is_shared = backup.is_some()
-                && self
-                    .lines(name)
-                    .any(|other| other.id == own.id && other.life != own.life);
+                && (self.lines(name).any(is_rival) || self.histories[name].hidden_ids.contains(&own.id));
             sources.push(RestoreSource {
                 volume: name.clone(),
                 id: if is_shared { &own.restic_id } else { &own.id }.clone(),

@@ -34,14 +34,18 @@ pub(super) struct CollectedHistory {
     pub(super) lines: Vec<(Option<NodeId>, types::SavedContents)>,
     pub(super) problems: Vec<String>,
     has_unread_backups: bool,
+    hidden_ids: Vec<String>,
 }
 
 impl CollectedHistory {
-    fn hide_backups_before(&mut self, start: Timestamp) {
-        let count = self.lines.len();
-        self.lines
-            .retain(|(node, line)| node.is_some() || Timestamp(line.at_ms) >= start);
-        if self.lines.len() < count && self.lines.iter().all(|(node, _)| node.is_some()) {
+    /// Keeps only the backups of the volume that was created at `start`. With an older node, their times must tell.
+    fn hide_other_backups(&mut self, start: Timestamp) {
+        self.lines.retain(|(node, line)| {
+            let is_own = node.is_some() || line.lineage.map_or(line.at_ms >= start.0, |at| at == start.0);
+            self.hidden_ids.extend((!is_own).then(|| line.id.clone()));
+            is_own
+        });
+        if !self.hidden_ids.is_empty() && self.lines.iter().all(|(node, _)| node.is_some()) {
             self.problems.push(HIDDEN.to_owned());
         }
     }
@@ -53,6 +57,7 @@ impl From<CollectedHistory> for VolumeHistory {
             lines,
             problems,
             has_unread_backups,
+            hidden_ids,
         }: CollectedHistory,
     ) -> Self {
         let read = |(node, line): (_, types::SavedContents)| SavedVolume {
@@ -66,6 +71,7 @@ impl From<CollectedHistory> for VolumeHistory {
             saved: lines.into_iter().map(read).collect(),
             problems,
             has_unread_backups,
+            hidden_ids,
         }
     }
 }
@@ -174,7 +180,7 @@ impl HistoryReader {
             }
         }
         if let Some(start) = sources.hidden_before {
-            history.hide_backups_before(start);
+            history.hide_other_backups(start);
         }
         history.problems.extend(sources.node_problems);
         history.lines.sort_by_key(|(_, line)| line.at_ms);
@@ -202,4 +208,33 @@ async fn ask(log: &Log, node: NodeId, request: ListSavedRequest) -> Result<ListS
     reply
         .map(tonic::Response::into_inner)
         .map_err(|status| status.message().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lent_secret_opens_only_the_backups_of_the_present_volume() {
+        let mut history = CollectedHistory::default();
+        for (id, at_ms, lineage) in [
+            ("own", 9, Some(5)),
+            ("removed volume", 4, Some(1)),
+            ("other cluster", 9, Some(7)),
+            ("other program", 9, Some(0)),
+            ("earlier", 4, None),
+            ("later", 9, None),
+        ] {
+            let line = types::SavedContents {
+                id: id.into(),
+                at_ms,
+                lineage,
+                ..Default::default()
+            };
+            history.lines.push((None, line));
+        }
+        history.hide_other_backups(Timestamp(5));
+        let shown = Vec::from_iter(history.lines.iter().map(|(_, line)| line.id.as_str()));
+        assert_eq!((shown, history.hidden_ids.len()), (vec!["own", "later"], 4));
+    }
 }

@@ -27,6 +27,7 @@ fn histories(text: &str) -> VolumeHistories {
             .unwrap_or(0);
         match id {
             "!" => history.has_unread_backups = true,
+            "hidden" => history.hidden_ids.push("b1".into()),
             "?" => history.problems.push("n1 cannot list the backups".into()),
             _ => history.saved.push(SavedVolume {
                 id: id.split('+').next().unwrap().into(),
@@ -461,4 +462,12 @@ fn a_new_place_needs_a_host_before_its_bucket() {
         .command(|group| group.set_protection("data", stored))
         .unwrap();
     carry_out(&mut hosts, "update data backup.keep.last=3");
+}
+
+#[test]
+fn a_restore_cannot_reach_a_hidden_backup_with_the_same_id() {
+    let mut hosts = with_backups();
+    carry_out(&mut hosts, "restore data b1 only= | data:b1 data:hidden");
+    let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
+    assert_eq!(source.id, "abcd0ef");
 }
