@@ -9,7 +9,7 @@ use crate::{dispatch as d, types as w};
 checked_messages! {
     u: m::Upkeep, w::Upkeep {
         protection, is_set_by_services, group, standbys, leftovers, ancestry, origin, handover, orders, outcomes, last_work, is_late,
-        had_backup, former_backup, restored_from, deleting, way_back, read_back_error;
+        had_backup, former_backup, restored_from, deleting, last_home, way_back, read_back_error;
         next_backup: next_backup_ms, last_backup: last_backup_ms, next_read_back: next_read_back_ms, last_read_back: last_read_back_ms
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };

@@ -1,10 +1,9 @@
 //! Deletes the files of the volumes that the managers have removed, and confirms that.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{NodeVolumes, Volume};
+use model::object::NodeVolumes;
 use model::volume_duty::VolumeReport;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -27,14 +26,9 @@ impl VolumeKeeper {
     ) {
         let (mut duties, mut groups) = (self.duties.subscribe(), self.groups.subscribe());
         loop {
-            let all = Vec::from_iter(
-                duties
-                    .borrow_and_update()
-                    .1
-                    .iter()
-                    .map(|duty| duty.volume.clone()),
-            );
-            let removed: Vec<Arc<Volume>> = all.into_iter().filter(|volume| volume.is_removed()).collect();
+            let all = duties.borrow_and_update().1.clone();
+            let volumes = all.into_iter().map(|duty| duty.volume);
+            let removed = Vec::from_iter(volumes.filter(|volume| volume.is_removed()));
             groups.mark_unchanged();
             let mut is_open = false;
             for record in self.unconfirmed(removed) {
@@ -44,10 +38,17 @@ impl VolumeKeeper {
                     continue;
                 }
                 let (delete, name, at) = (delete.clone(), record.name.clone(), record.meta.created_at);
-                let result = match blocking(move || delete(&name, at)).await {
-                    Ok(result) => result,
-                    Err(error) => Err(error.to_string()),
+                let (store, was_home) = (
+                    self.store().clone(),
+                    record.upkeep.last_home == self.tasks.host.keychain.node(),
+                );
+                let work = move || match !was_home && store.has_stray_folder(&name) {
+                    true => store.remove_beside_stray(&name).map(|()| false),
+                    false => delete(&name, at),
                 };
+                let result = blocking(work)
+                    .await
+                    .unwrap_or_else(|error| Err(error.to_string()));
                 if result == Ok(true) {
                     // After the confirmation, the managers would send a new volume to the files in that list.
                     let lacks = |all: &Option<NodeVolumes>| {

@@ -19,7 +19,7 @@ use super::{DATA, RECORD, Volumes};
 use crate::{mount_table, records};
 
 /// The note in the folder of a volume with the boot in which the agent has mounted `_data`. It is empty while the agent has no mount there.
-const MOUNT_NOTE: &str = "mounted";
+pub(super) const MOUNT_NOTE: &str = "mounted";
 
 /// Two threads must not write a [`DiskRecord`] at the same time.
 static WRITING: Mutex<()> = Mutex::new(());

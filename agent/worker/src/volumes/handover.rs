@@ -13,9 +13,10 @@ use model::object::{Moment, Origin};
 use model::volume_duty::Contents;
 use volume_copies::{CopyLabel, CopyProgress, Replica, WholeCopy};
 
+use super::disks::MOUNT_NOTE;
 use super::home_record::{DataPresence, FolderStage, HomeRecord, SealRecord};
 use super::saved::{Shelf, failed, names_in, restores_among};
-use super::{RECORD, VolumeRecord, Volumes};
+use super::{DATA, RECORD, VolumeRecord, Volumes};
 use crate::clock::now;
 use crate::{mount_table, records};
 
@@ -401,6 +402,24 @@ impl Volumes {
         remove()
     }
 
+    /// Whether the node has a volume or files under this name that never had an epoch.
+    pub(crate) fn has_stray_folder(&self, name: &str) -> bool {
+        self.is_stray(name) || self.data_folder(name) == Ok(DataFolder::Stray)
+    }
+
+    /// Deletes the copies, snapshots and records of a removed volume, and spares the stray volume with its name.
+    pub(crate) fn remove_beside_stray(&self, name: &str) -> Result<(), String> {
+        let folder = self.folder_of(name);
+        let mut others = names_in(&folder)?;
+        others.retain(|own| ![DATA, RECORD, MOUNT_NOTE].contains(&own.as_str()));
+        for other in others {
+            self.check_removable(name)?;
+            volume_copies::remove_folder(&folder.join(other)).map_err(chain)?;
+        }
+        self.changes.send_replace(());
+        Ok(())
+    }
+
     /// Deletes the copy or the mirror.
     pub(crate) fn drop_copy(&self, name: &str) -> Result<(), String> {
         self.give_up_source(name, || {
@@ -589,5 +608,20 @@ mod tests {
         volumes
             .claim(&record(), &claim(1, VolumeRole::Home), now())
             .unwrap_err();
+    }
+
+    #[test]
+    fn the_removal_of_the_copies_spares_a_stray_volume_also_when_it_is_repeated() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = former_home(dir.path());
+        assert!(!volumes.has_stray_folder("data"));
+        volumes.ensure(&record()).unwrap();
+        let file = volumes.path("data").join("own");
+        fs::write(&file, "1").unwrap();
+        for _ in 0..2 {
+            assert!(volumes.has_stray_folder("data"));
+            volumes.remove_beside_stray("data").unwrap();
+            assert!(file.exists() && volumes.get("data").is_some() && !volumes.has_copies("data"));
+        }
     }
 }

@@ -50,6 +50,7 @@ pub(crate) fn record_of_removal(state: &State, reports: &VolumeReports, volume: 
     (record.home, record.may_have_data, record.size) = (None, false, Bytes(0));
     record.upkeep = Upkeep {
         deleting: nodes.into_iter().collect(),
+        last_home: volume.home,
         ..Upkeep::default()
     };
     Some(record)

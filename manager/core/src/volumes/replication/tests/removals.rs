@@ -28,7 +28,9 @@ fn a_removed_volume_is_listed_until_its_last_node_has_confirmed() {
     let mut hosts = removed_without_its_standby(Level::REMOVALS);
     let (row, _) = describe(&hosts.state, None, &["data".into()], hosts.now).remove(0);
     assert_eq!((row.state, row.copies), ("removing", vec!["n2".to_owned()]));
-    assert!(assignments(&hosts.state, NodeId(2))[0].volume.is_removed());
+    let record = assignments(&hosts.state, NodeId(2)).remove(0).volume;
+    assert!(record.is_removed());
+    assert_eq!(record.upkeep.last_home, Some(NodeId(1)));
     hosts.revive(2);
     hosts.steps(5);
     assert!(describe(&hosts.state, None, &["data".into()], hosts.now).is_empty());
