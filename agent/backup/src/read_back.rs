@@ -54,8 +54,7 @@ pub(crate) fn read_back(
 
 /// Reads all data of a snapshot, which need not be stored yet.
 pub(crate) fn check_data(repository: &OpenRepository, snapshot: &SnapshotFile) -> Result<(), String> {
-    let activity = &repository.activity;
-    let rustic = activity.judge(repository.rustic(false)?.to_indexed())?;
+    let rustic = repository.indexed()?;
     let mut pieces = Vec::new();
     each_file(repository, &rustic, snapshot, |node| {
         for blob in node.content.iter().flatten() {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rustic_core::repofile::{Chunker, ConfigFile, MasterKey, SnapshotFile};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, KeyOptions, OpenStatus, Repository, RepositoryBackends,
-    RepositoryOptions,
+    ConfigOptions, Credentials, FileType, IndexedFullStatus, KeyOptions, OpenStatus, Repository,
+    RepositoryBackends, RepositoryOptions,
 };
 
 use crate::activity::{Activity, damaged};
@@ -141,6 +141,11 @@ impl OpenRepository {
         );
         self.activity
             .judge(connect(backend)?.open(&Credentials::Masterkey(self.key.clone())))
+    }
+
+    /// The repository with its whole index, for reading trees and files.
+    pub(crate) fn indexed(&self) -> Result<Repository<IndexedFullStatus>, String> {
+        self.activity.judge(self.rustic(false)?.to_indexed())
     }
 
     /// All snapshots that can be read, oldest first, and the number of the damaged ones.

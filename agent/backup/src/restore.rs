@@ -234,9 +234,7 @@ pub(crate) fn restore(repository: &OpenRepository, id: &str, into: &Path) -> Res
     repository.activity.set_length(backup.bytes);
     let mut restoration = Restoration {
         repository,
-        rustic: repository
-            .activity
-            .judge(repository.rustic(false)?.to_indexed())?,
+        rustic: repository.indexed()?,
         top: top.clone(),
         pieces: Vec::new(),
         batch_bytes: 0,

@@ -36,9 +36,7 @@ pub(crate) fn check_complete(repository: &OpenRepository, snapshot: &SnapshotFil
     if snapshot.original.is_none() {
         return Ok(());
     }
-    let rustic = repository
-        .activity
-        .judge(repository.rustic(false)?.to_indexed())?;
+    let rustic = repository.indexed()?;
     let backup = tags::describe(snapshot);
     let mut missing = backup.bytes;
     each_file(repository, &rustic, snapshot, |node| {

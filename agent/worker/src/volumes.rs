@@ -116,6 +116,12 @@ impl VolumeRecord {
         if is_local_driver(name) { "" } else { name }.to_owned()
     }
 
+    /// The name of the driver as users see it.
+    pub(crate) fn driver_name(&self) -> String {
+        let named = Some(self.driver.as_str()).filter(|name| !name.is_empty());
+        named.unwrap_or(model::spec::LOCAL_DRIVER).to_owned()
+    }
+
     /// Whether the files are elsewhere, and are mounted at the folder of the volume.
     fn is_mount(&self) -> bool {
         !self.driver.is_empty() || (self.mounts && !self.options.is_empty())

@@ -6,6 +6,7 @@ use model::volume_duty::WorkResult;
 use super::backup;
 use super::choice::Choice;
 use super::group::{GroupMember, VolumeGroup, common_time, names};
+use super::memory::passed;
 use super::orders::next_order;
 use super::step::VolumeStep;
 
@@ -213,9 +214,6 @@ fn remove(choice: &mut Choice, order: &VolumeOrder, members: &[GroupMember]) {
             ),
         );
     } else {
-        choice.want(VolumeStep::Conclude(WorkResult {
-            number,
-            ..WorkResult::default()
-        }));
+        choice.want(VolumeStep::Conclude(passed(number)));
     }
 }

@@ -284,7 +284,7 @@ impl UpkeepMemory {
     }
 }
 
-fn passed(number: u64) -> WorkResult {
+pub(super) fn passed(number: u64) -> WorkResult {
     WorkResult {
         number,
         ..WorkResult::default()

@@ -25,12 +25,8 @@ fn volume(volumes: &Volumes, servers: &FileServers, record: VolumeRecord, users:
         is_home: is_silent || volumes.is_home(&record.name) || volumes.has_copies(&record.name),
         users,
         mountpoint: volumes.path(&record.name).display().to_string(),
+        driver: record.driver_name(),
         name: record.name,
-        driver: if record.driver.is_empty() {
-            model::spec::LOCAL_DRIVER.into()
-        } else {
-            record.driver
-        },
         options: record.options,
         labels: record.labels,
         created_at_ms: record.created_ms,
@@ -52,8 +48,7 @@ fn unreadable(error: std::io::Error) -> Status {
 
 /// Adds an event about a volume.
 fn report(host: &HostService, action: &str, name: &str) {
-    let driver = host.volumes.get(name).map(|record| record.driver);
-    let driver = driver.filter(|d| !d.is_empty()).unwrap_or_else(|| "local".into());
+    let driver = host.volumes.get(name).unwrap_or_default().driver_name();
     let attributes = std::collections::BTreeMap::from([("driver".to_owned(), driver)]);
     host.containers.events.add("volume", action, name, attributes);
 }

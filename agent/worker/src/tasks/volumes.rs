@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::TaskId;
-use model::spec::LOCAL_DRIVER;
 use runtime::ContainerInfo;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -103,10 +102,9 @@ impl TaskContext {
             return;
         };
         for used in container_config::volumes_of(of, &image, &self.facts()).unwrap_or_default() {
-            let driver = Some(used.record.driver).filter(|driver| !driver.is_empty());
             let mut attributes = BTreeMap::from([
                 ("container".to_owned(), shown_id(container)),
-                ("driver".to_owned(), driver.unwrap_or_else(|| LOCAL_DRIVER.into())),
+                ("driver".to_owned(), used.record.driver_name()),
             ]);
             if action == "mount" {
                 attributes.insert("destination".into(), used.target);

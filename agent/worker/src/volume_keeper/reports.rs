@@ -227,35 +227,27 @@ impl VolumeKeeper {
     /// Sends the reports at the beginning of a session, and after each change. Never returns.
     pub(crate) async fn report(&self, mut manager: ManagerSession) {
         let mut changes = self.board.is_complete.subscribe();
-        let mut sent = Some((NodeVolumeReports::new(), BTreeMap::<String, Moment>::new()));
+        let empty = w::ReportVolumesRequest {
+            session: manager.session.clone(),
+            ..Default::default()
+        };
+        let mut sent = Some(empty.clone());
         loop {
             let is_complete = *changes.borrow_and_update();
-            let reports = self.board.all();
-            let mut starts = self.board.epoch_starts.lock().clone();
-            starts.retain(|name, _| reports.contains_key(name));
-            if is_complete
-                && sent
-                    .as_ref()
-                    .is_none_or(|old| old.0 != reports || old.1 != starts)
-            {
-                let volumes = reports
-                    .iter()
-                    .map(|(name, report)| (name.clone(), report.into()))
-                    .collect();
-                let request = w::ReportVolumesRequest {
-                    session: manager.session.clone(),
-                    volumes,
-                    epoch_starts: starts
-                        .iter()
-                        .map(|(name, start)| (name.clone(), start.into()))
-                        .collect(),
-                };
-                match timeout(RETRY_AFTER, manager.client.report_volumes(request)).await {
+            let mut request = empty.clone();
+            for (name, report) in self.board.all() {
+                if let Some(start) = self.board.epoch_starts.lock().get(&name) {
+                    request.epoch_starts.insert(name.clone(), start.into());
+                }
+                request.volumes.insert(name, (&report).into());
+            }
+            if is_complete && sent.as_ref() != Some(&request) {
+                match timeout(RETRY_AFTER, manager.client.report_volumes(request.clone())).await {
                     // A manager of an earlier release needs no reports.
                     Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
                         return std::future::pending().await;
                     }
-                    Ok(Ok(_)) => sent = Some((reports, starts)),
+                    Ok(Ok(_)) => sent = Some(request),
                     failed => {
                         // If the session is over, its heartbeats end it.
                         tracing::debug!(?failed, "the manager did not accept the report about volumes");

@@ -31,9 +31,13 @@ pub(crate) fn label_of(moment: Moment) -> CopyLabel {
     CopyLabel { epoch, at_ms }
 }
 
-pub(super) fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents {
+pub(super) fn moment_of(label: CopyLabel) -> Moment {
     let (epoch, at) = (label.epoch, Timestamp(label.at_ms));
-    let moment = Moment { epoch, at };
+    Moment { epoch, at }
+}
+
+fn contents_of(WholeCopy { label, checksum }: WholeCopy) -> Contents {
+    let moment = moment_of(label);
     Contents { moment, checksum }
 }
 
@@ -171,14 +175,8 @@ impl Volumes {
             proven_at: status.proven_at_ms.and_then(|at| self.clock.of_wall(at)),
             made_at: Some(born.unwrap_or_default()),
             whole: status.whole.filter(|_| is_there).map(contents_of),
-            last_whole: status.last_whole.filter(|_| is_there).map(|label| Moment {
-                epoch: label.epoch,
-                at: Timestamp(label.at_ms),
-            }),
-            staged: status
-                .staged
-                .filter(|_| is_there)
-                .map(|staged| contents_of(staged).moment),
+            last_whole: status.last_whole.filter(|_| is_there).map(moment_of),
+            staged: status.staged.filter(|_| is_there).map(|to| moment_of(to.label)),
         })
     }
 

@@ -7,7 +7,7 @@ use causes::chain;
 use volume_copies::{Replica, remove_folder};
 
 use super::Volumes;
-use super::handover::contents_of;
+use super::handover::moment_of;
 use super::saved::{names_in, rename};
 
 /// The start of the name of a lent mirror. The number of the backup follows.
@@ -32,7 +32,7 @@ impl Volumes {
             return Ok(None);
         };
         let status = Replica::status_of(&self.lent_folder(name, number)).map_err(chain)?;
-        let moment = status.and_then(|status| Some(contents_of(status.whole?).moment));
+        let moment = status.and_then(|status| Some(moment_of(status.whole?.label)));
         Ok(Some(LentMirror { number, moment }))
     }
 
