@@ -16,6 +16,8 @@ const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/databases");
 /// The scale of pgbench that gives 1 GB.
 const SCALE: u64 = 64;
 const ROUNDS: usize = 3;
+/// A move ends when its service has run for so long.
+const WATCH_S: f64 = 1.0;
 
 fn pgbench(site: &Site, arguments: &str) -> Command {
     let versions = fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
@@ -194,8 +196,9 @@ fn longest_silence(site: &Site, work: impl FnOnce()) -> f64 {
     })
 }
 
-fn restart(site: &Site) -> f64 {
+fn restart(site: &Site, further_load: Duration) -> f64 {
     under_load(site, || {
+        sleep(further_load);
         longest_silence(site, || {
             drop(site.ok(&format!("service update -q --force {SERVICE}")))
         })
@@ -203,8 +206,19 @@ fn restart(site: &Site) -> f64 {
 }
 
 pub(crate) fn downtime(site: &Site) {
-    let moved = || under_load(site, || longest_silence(site, || _ = move_volume(site)));
-    let (moves, restarts) = (0..ROUNDS).map(|_| (moved(), restart(site))).unzip();
+    let (mut moves, mut restarts, mut late_restarts) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let mut whole = 0.0;
+        let silence = under_load(site, || longest_silence(site, || whole = move_volume(site)));
+        moves.push(silence);
+        restarts.push(restart(site, Duration::ZERO));
+        // The load goes on while a move copies, and PostgreSQL writes all those pages when it stops.
+        late_restarts.push(restart(
+            site,
+            Duration::from_secs_f64(f64::max(whole - silence - WATCH_S, 0.0)),
+        ));
+    }
+    site.note("restart_after_equal_load_s", median(late_restarts));
     println!("moves {moves:.2?} s, restarts {restarts:.2?} s");
     site.compare("move_downtime_s", median(moves), "restart", median(restarts));
 }
@@ -339,7 +353,7 @@ pub(crate) fn failover(site: &Site) {
         "service update -q --on-disconnect stop-after={STOP_AFTER_S}s {SERVICE}"
     ));
     wait_for_answer(site);
-    let start = restart(site);
+    let start = restart(site, Duration::ZERO);
     site.add_standby("standby.interval=10s standby.failover=auto");
     let (home, other) = (site.bed.host(site.home()), site.other());
     let time = under_load(site, || {
