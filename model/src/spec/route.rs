@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::ServiceSpec;
+use super::{RouteRules, ServiceSpec, TaskTls};
 
 /// Label of a service with the host names of its routes, separated by commas. It is meant for clients that know no routes.
 pub const ROUTE_HOST_LABEL: &str = "rswarm.http.host";
@@ -19,10 +19,13 @@ pub const ROUTE_PORTS: [u16; 2] = [80, 443];
 /// Leads the HTTP requests for a host name and a path to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Route {
-    /// Host name in lower case, without scheme and port. `*.example.com` stands for exactly one more label.
+    /// Host name in lower case, without scheme and port. `*.example.com` stands for exactly one more label, and `*` for
+    /// every host without a route of its own.
     pub host: String,
     /// The first whole segments of the path, such as `/api`; empty: all paths.
     pub path: String,
+    /// Whether the route has only [`Route::path`] itself, and no path below it.
+    pub exact: bool,
     /// Port of the tasks; 0: the only TCP port that their image exposes.
     pub port: u16,
     /// The protocol that the tasks speak.
@@ -41,6 +44,10 @@ pub struct Route {
     pub auth: Option<RouteAuth>,
     /// The source of the certificate.
     pub tls: RouteTls,
+    /// If present, the proxy speaks TLS with the tasks.
+    pub task_tls: Option<TaskTls>,
+    /// What the route does to requests and answers.
+    pub rules: RouteRules,
 }
 
 impl Route {
@@ -62,7 +69,7 @@ impl Route {
     pub fn tls_secret(&self) -> Option<&str> {
         match &self.tls {
             RouteTls::Secret(name) => Some(name),
-            RouteTls::Auto | RouteTls::Off => None,
+            RouteTls::Auto | RouteTls::Off | RouteTls::Passthrough => None,
         }
     }
 
@@ -163,7 +170,7 @@ impl<'a> LoginAddress<'a> {
     }
 }
 
-/// The protocol between the proxy and a task. Both are used without TLS.
+/// The protocol between the proxy and a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum RouteProtocol {
     /// HTTP/1.1, with WebSocket.
@@ -171,6 +178,8 @@ pub enum RouteProtocol {
     Http1,
     /// HTTP/2, as gRPC needs it.
     Http2,
+    /// Any bytes. The name in the TLS handshake of the client chooses the route.
+    Tcp,
 }
 
 /// The login of a route.
@@ -200,6 +209,8 @@ pub enum RouteTls {
     Off,
     /// The secret with this name has the chain and the key, as PEM.
     Secret(String),
+    /// The tasks end TLS themselves. Only for [`RouteProtocol::Tcp`].
+    Passthrough,
 }
 
 /// The settings of a cluster for its routes.

@@ -14,6 +14,7 @@ mod path;
 #[cfg(test)]
 mod properties;
 mod retry;
+mod rules;
 pub mod sticky;
 mod table;
 mod users;
@@ -28,8 +29,9 @@ pub use decide::{RequestFacts, RouteAction, decide, evades};
 pub use host::{find_by_name, host_name, request_authority};
 pub use path::{longest_match, normalize_path, strip_route_path};
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
+pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};
 pub use table::{
-    PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, TableChange, TableOptions,
-    diff,
+    BackendTls, PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, TableChange,
+    TableOptions, TcpMode, diff,
 };
 pub use users::{PasswordHash, UsersError, check_users, parse_users};

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::find_by_name;
 use crate::path::longest_match;
+use crate::rules::ProxyRules;
 
 /// The value of [`Pool::canary_share`] that means all requests.
 pub const SHARE_SCALE: u32 = 10_000;
@@ -20,7 +21,8 @@ pub const SHARE_SCALE: u32 = 10_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Table {
-    /// The routes of each host name, in any order. Names are in lower case. `*.` stands for exactly one label.
+    /// The routes of each host name, in any order. Names are in lower case. `*.` stands for exactly one label, and `*` for
+    /// all other hosts.
     pub hosts: BTreeMap<String, Vec<ProxyRoute>>,
     /// The pools. A key names the sticky cookie, so it must be the same on all machines.
     pub pools: BTreeMap<String, Pool>,
@@ -59,6 +61,8 @@ pub struct ProxyRoute {
     pub id: String,
     /// The first segments of the path. An empty path matches all requests.
     pub path: String,
+    /// Whether only the path itself matches, with or without a final slash.
+    pub exact: bool,
     /// The key of the pool that answers.
     pub pool: String,
     /// A host name or URL to redirect to. If it has no path, the request keeps its path and query.
@@ -75,6 +79,31 @@ pub struct ProxyRoute {
     pub allow: Vec<IpNet>,
     /// The login that clients need.
     pub login: Option<ProxyLogin>,
+    /// If present, the route takes whole connections by the name in their TLS handshake. It is then the only route of its host.
+    pub tcp: Option<TcpMode>,
+    /// What the route does to requests and answers; absent: nothing.
+    pub rules: Option<Box<ProxyRules>>,
+}
+
+/// Who ends the TLS of a route that takes whole connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TcpMode {
+    /// The proxy.
+    Terminate,
+    /// The backend.
+    Passthrough,
+}
+
+/// How the certificates of backends are checked.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackendTls {
+    /// The name in the handshake, which the certificate must have; empty: none.
+    pub server_name: String,
+    /// The trusted authorities as PEM; absent: the public ones.
+    pub authorities: Option<String>,
+    /// Whether any certificate is accepted.
+    pub skips_check: bool,
 }
 
 /// A login that the proxy checks before it forwards a request.
@@ -120,8 +149,10 @@ impl fmt::Debug for ProxyLogin {
 pub struct Pool {
     /// The backends that get new requests.
     pub backends: Vec<PoolBackend>,
-    /// Whether the backends speak HTTP/2 without TLS, instead of HTTP/1.1.
+    /// Whether the backends speak HTTP/2, instead of HTTP/1.1.
     pub http2: bool,
+    /// If present, the backends speak TLS.
+    pub tls: Option<BackendTls>,
     /// The canaries' share of the requests, out of [`SHARE_SCALE`]. Without it, all backends are equal.
     pub canary_share: Option<u32>,
     /// Whether requests wait for a backend while the pool has none.

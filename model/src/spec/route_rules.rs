@@ -1,0 +1,114 @@
+//! What a route does to requests and answers, beyond passing them on.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use ipnet::IpNet;
+
+/// Headers by their names in lower case. A value replaces the header, and an empty value removes it.
+pub type HeaderRules = BTreeMap<String, String>;
+
+/// What a route does to requests and answers. The default does nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RouteRules {
+    /// Changes of the requests that tasks get, after the login.
+    pub request_headers: HeaderRules,
+    /// Changes of the answers that clients get.
+    pub response_headers: HeaderRules,
+    /// Tells browsers to use only HTTPS.
+    pub hsts: Option<Hsts>,
+    /// Lets the pages of other sites call the route.
+    pub cors: Option<Cors>,
+    /// Whether answers with text are compressed for clients that accept it.
+    pub compress: bool,
+    /// Pages that replace the bodies of errors. The first one with the status counts.
+    pub error_pages: Vec<ErrorPage>,
+    /// If present, clients get 503 and the tasks get no requests.
+    pub maintenance: Option<Maintenance>,
+    /// The limit of requests for each client, on each node.
+    pub rate_limit: Option<RateLimit>,
+    /// The largest body of a request, in bytes; absent: no limit.
+    pub max_body: Option<u64>,
+    /// Whether the tasks get the path as the client sent it.
+    pub raw_path: bool,
+    /// Segments that the tasks get before the path, such as `/admin`; empty: none.
+    pub add_prefix: String,
+}
+
+/// The parts of the header `Strict-Transport-Security`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hsts {
+    /// How long browsers remember it, in whole seconds.
+    pub max_age: Duration,
+    /// Whether it also holds for the names below the host.
+    pub include_subdomains: bool,
+    /// Whether browsers may ship the host in their lists.
+    pub preload: bool,
+}
+
+/// The calls that pages of other sites may make.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Cors {
+    /// Origins such as `https://app.example.com`, or `*` for all.
+    pub origins: Vec<String>,
+    /// Allowed methods; empty: the one that a browser asks for.
+    pub methods: Vec<String>,
+    /// Allowed headers of requests; empty: those that a browser asks for.
+    pub headers: Vec<String>,
+    /// Headers of answers that pages may read.
+    pub expose: Vec<String>,
+    /// Whether calls may carry cookies and logins.
+    pub credentials: bool,
+    /// How long browsers remember the permission; absent: their default.
+    pub max_age: Option<Duration>,
+}
+
+/// A page for some errors, both of the tasks and of the proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ErrorPage {
+    /// The statuses, within 400 to 599.
+    pub statuses: Vec<RangeInclusive<u16>>,
+    /// Where the page comes from.
+    pub source: PageSource,
+}
+
+/// The source of an [`ErrorPage`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PageSource {
+    /// HTML that clients get unchanged.
+    Html(String),
+    /// A service has the page at `http://SERVICE[:PORT]/PATH`. In the path, `{status}` stands for the status.
+    Url(String),
+}
+
+/// A route that is closed for a while.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Maintenance {
+    /// HTML that clients get unchanged; empty: the route's page for 503, or the proxy's.
+    pub page: String,
+    /// Subnets whose clients still reach the tasks.
+    pub except: Vec<IpNet>,
+}
+
+/// A limit of requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RateLimit {
+    /// Requests in each period; at least 1.
+    pub average: u32,
+    /// The period; more than zero.
+    pub period: Duration,
+    /// Requests that may come at once; at least 1.
+    pub burst: u32,
+}
+
+/// How the proxy checks the certificate of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TaskTls {
+    /// The name that the certificate must have; empty: the host of the route.
+    pub server_name: String,
+    /// Name of the secret with the trusted authorities, as PEM; empty: the public authorities.
+    pub ca_secret: String,
+    /// Whether any certificate is accepted.
+    pub insecure_skip_verify: bool,
+}
