@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use crate::path::may_reach;
 use crate::table::{ProxyRoute, TableOptions};
 
 /// The properties of a request that a route looks at.
@@ -14,7 +13,7 @@ pub struct RequestFacts<'a> {
     pub is_https: bool,
     /// The host name, without a port.
     pub host: &'a str,
-    /// The normal form of the path.
+    /// The normal form of the path, or the path as it was sent if the route keeps it.
     pub path: &'a str,
     /// The query, without its `?`.
     pub query: Option<&'a str>,
@@ -37,13 +36,6 @@ pub enum RouteAction {
     Redirect(String),
     /// The request goes to the login, and then to the pool.
     Forward,
-}
-
-/// Whether a path that matches the route `chosen` could get around the login or the subnets of `other`, another route of its host:
-/// both have one pool, and its application may read the path as one of `other`.
-pub fn evades(chosen: &ProxyRoute, other: &ProxyRoute, path: &str) -> bool {
-    let is_guarded = other.login.is_some() || !other.allow.is_empty();
-    is_guarded && other.pool == chosen.pool && may_reach(&chosen.path, &other.path, path)
 }
 
 /// Decides about a request that matches the route. Redirects come before the login, so no password travels in plain text.

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, TE, TRANSFER_ENCODING, UPGRADE, VARY};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::table::TableOptions;
@@ -63,7 +63,7 @@ fn address_value(address: IpAddr) -> HeaderValue {
 }
 
 /// Returns the items of all fields with this name, which are lists with commas.
-fn items<'a>(
+pub(crate) fn items<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
 ) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
@@ -73,7 +73,7 @@ fn items<'a>(
         .map(<[u8]>::trim_ascii)
 }
 
-fn has_item(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
+pub(crate) fn has_item(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
     items(headers, name).any(|item| item.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
@@ -92,7 +92,7 @@ fn is_hop_by_hop(name: &str) -> bool {
 }
 
 /// CGI and its heirs read `_` in a name as `-`, so a client could forge a header with that spelling.
-fn reads_as(name: &str, wanted: &str) -> bool {
+pub(crate) fn reads_as(name: &str, wanted: &str) -> bool {
     let plain = |b: u8| if b == b'_' { b'-' } else { b };
     name.len() == wanted.len() && name.bytes().map(plain).eq(wanted.bytes().map(plain))
 }
@@ -106,7 +106,7 @@ fn describes_client(name: &str) -> bool {
             .is_some_and(|start| reads_as(start, PREFIX))
 }
 
-fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let unwanted = headers.keys().filter(|name| is_unwanted(name.as_str()));
     for name in unwanted.cloned().collect::<Vec<_>>() {
         headers.remove(name);
@@ -244,6 +244,45 @@ pub fn remove_other_targets(headers: &mut HeaderMap) {
     remove_where(headers, |name| others.iter().any(|other| reads_as(name, other)));
 }
 
+/// Returns the length that a message announces for its body.
+pub fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// Whether the media type of a message begins with this text.
+pub(crate) fn has_type(headers: &HeaderMap, start: &str) -> bool {
+    let found = headers
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.as_bytes().get(..start.len()));
+    found.is_some_and(|found| found.eq_ignore_ascii_case(start.as_bytes()))
+}
+
+/// Tells caches that an answer depends on this header of the request.
+pub(crate) fn add_vary(headers: &mut HeaderMap, name: &'static str) {
+    if !has_item(headers, &VARY, name) {
+        headers.append(VARY, HeaderValue::from_static(name));
+    }
+}
+
+pub(crate) fn is_checksum(name: &str) -> bool {
+    matches!(name, "content-digest" | "content-md5" | "digest" | "repr-digest")
+}
+
+/// Replaces the headers that describe the body of an error with the type of a page. The headers that explain the status stay.
+pub fn describe_page(headers: &mut HeaderMap, content_type: HeaderValue) {
+    remove_where(headers, |name| {
+        (name.starts_with("content-") && name != "content-range")
+            || matches!(name, "accept-ranges" | "etag" | "last-modified" | "trailer")
+            || is_checksum(name)
+    });
+    headers.insert(CONTENT_TYPE, content_type);
+}
+
+/// Whether a message belongs to a call of gRPC or gRPC-Web.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    has_type(headers, "application/grpc")
+}
+
 /// Whether headers or trailers have a `grpc-status` that blames the server.
 pub fn has_grpc_error(headers: &HeaderMap) -> bool {
     // Unknown, deadline exceeded, unimplemented, internal, unavailable, data loss.
@@ -253,4 +292,4 @@ pub fn has_grpc_error(headers: &HeaderMap) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

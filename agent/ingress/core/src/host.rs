@@ -56,6 +56,11 @@ pub fn find_by_name<T>(name: &str, lookup: impl Fn(&str) -> Option<T>) -> Option
     })
 }
 
+/// Looks up the routes of a host: its own, or else those of its wildcard, or else those of `*`.
+pub fn find_host<T>(name: &str, lookup: impl Fn(&str) -> Option<T>) -> Option<T> {
+    find_by_name(name, &lookup).or_else(|| lookup("*"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,13 +6,18 @@
 
 mod address;
 mod choose;
+mod compression;
+mod cors;
 mod counters;
 mod decide;
+mod guard;
+mod header_edits;
 pub mod headers;
 mod host;
 mod path;
 #[cfg(test)]
 mod properties;
+mod rate;
 mod retry;
 mod rules;
 pub mod sticky;
@@ -21,13 +26,18 @@ mod users;
 
 pub use address::counted_address;
 pub use choose::{BackendChoice, BackendStanding, ConnectFailures, MachineState, choose};
+pub use compression::{CompressionOffer, ContentCoding};
+pub use cors::CorsGrant;
 pub use counters::{
     AccessLine, AccessPage, BOUNDS_MICROS, Counters, Durations, PoolCounters, RouteCounters, SideCounters,
     micros,
 };
-pub use decide::{RequestFacts, RouteAction, decide, evades};
-pub use host::{find_by_name, host_name, request_authority};
+pub use decide::{RequestFacts, RouteAction, decide};
+pub use guard::{evades, refuse_shared};
+pub use header_edits::{HeaderEdits, HeaderRuleError};
+pub use host::{find_by_name, find_host, host_name, request_authority};
 pub use path::{longest_match, normalize_path, strip_route_path};
+pub use rate::RateLimiter;
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
 pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};
 pub use table::{

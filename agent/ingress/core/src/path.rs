@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 /// Resolves `.` and `..`, joins repeated slashes, and decodes letters, digits and `-._~`. Other escapes stay, also `%2F`.
+/// A `%` that begins no escape becomes `%25`: browsers send it as it was typed.
 ///
 /// `None` means that the path is malformed, or that it hides a `..` which only some backends would resolve.
 pub fn normalize_path(path: &str) -> Option<Cow<'_, str>> {
@@ -34,8 +35,12 @@ fn decode_unreserved(text: &str) -> Option<String> {
     let mut pieces = text.split('%');
     let mut decoded = pieces.next()?.to_owned();
     for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
-        let byte = escaped_byte(digits.as_bytes()).filter(|byte| *byte != 0)?;
+        let Some(byte) = escaped_byte(piece.as_bytes()) else {
+            decoded.push_str("%25");
+            decoded.push_str(piece);
+            continue;
+        };
+        let (digits, rest) = piece.split_at_checked(2).filter(|_| byte != 0)?;
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             decoded.push(char::from(byte));
         } else {
@@ -73,11 +78,11 @@ pub fn strip_route_path<'a>(route_path: &str, path: &'a str) -> Option<&'a str> 
     Some(if rest.is_empty() { "/" } else { rest })
 }
 
-fn segments(route_path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn segments(route_path: &str) -> impl Iterator<Item = &str> {
     route_path.split('/').filter(|segment| !segment.is_empty())
 }
 
-fn decoded(segment: &str) -> impl Iterator<Item = u8> {
+pub(crate) fn decoded(segment: &str) -> impl Iterator<Item = u8> {
     let mut rest = segment.as_bytes();
     std::iter::from_fn(move || {
         let escaped = rest.strip_prefix(b"%").and_then(escaped_byte);
@@ -93,26 +98,27 @@ fn escaped_byte(text: &[u8]) -> Option<u8> {
     u8::try_from(digit(0)? * 16 + digit(1)?).ok()
 }
 
-/// Whether some application reads `path` as one below `deeper`, a route path with more segments than `chosen`. Applications ignore
-/// case and parameters after `;`, or end a segment at a backslash or an escaped slash.
-pub(crate) fn may_reach(chosen: &str, deeper: &str, path: &str) -> bool {
-    let loosely = |path: &str| -> Vec<String> {
-        let plain = String::from_utf8_lossy(&decoded(path).collect::<Vec<u8>>()).to_lowercase();
-        let names = (plain.split(['/', '\\'])).filter_map(|segment| segment.split(';').next());
-        names
-            .filter(|name| !matches!(*name, "" | "."))
-            .map(str::to_owned)
-            .collect()
-    };
-    segments(deeper).count() > segments(chosen).count() && loosely(path).starts_with(&loosely(deeper))
+/// Whether a segment is `..` in any spelling.
+pub(crate) fn has_parent(path: &str) -> bool {
+    segments(path).any(|segment| decoded(segment).eq(*b".."))
 }
 
-/// Finds the route with the longest path among those that `path` begins with.
-pub fn longest_match<'a, R>(routes: &'a [R], path_of: impl Fn(&R) -> &str, path: &str) -> Option<&'a R> {
-    let matching = routes
-        .iter()
-        .filter(|route| strip_route_path(path_of(route), path).is_some());
-    matching.max_by_key(|route| segments(path_of(route)).count())
+pub(crate) fn is_match((route_path, is_exact): (&str, bool), path: &str) -> bool {
+    strip_route_path(route_path, path).is_some_and(|rest| !is_exact || rest == "/")
+}
+
+/// Finds the matching route with the longest path. `pattern` returns the path of a route, and whether the route is exact. An exact
+/// route wins over another one with the same path.
+pub fn longest_match<'a, R>(
+    routes: &'a [R],
+    pattern: impl Fn(&R) -> (&str, bool),
+    path: &str,
+) -> Option<&'a R> {
+    let matching = routes.iter().filter(|route| is_match(pattern(route), path));
+    matching.max_by_key(|route| {
+        let (route_path, is_exact) = pattern(route);
+        (segments(route_path).count(), is_exact)
+    })
 }
 
 #[cfg(test)]
@@ -138,10 +144,11 @@ mod tests {
             ("/a/x%5c%2e.%5Cb", None),
             ("/a/x\\..\\b", None),
             ("/a/..;/b", None),
-            ("/%", None),
-            ("/%+1", None),
-            ("/%%32e", None),
-            ("/%aä", None),
+            ("/50%_off.pdf", Some("/50%25_off.pdf")),
+            ("/%", Some("/%25")),
+            ("/%+1", Some("/%25+1")),
+            ("/%%32e", Some("/%252e")),
+            ("/%aä", Some("/%25aä")),
             ("/%00", None),
             ("*", None),
             ("", None),

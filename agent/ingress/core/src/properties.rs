@@ -44,7 +44,9 @@ fn a_normal_path_stays_as_it_is_and_no_backend_finds_a_parent_in_it() {
         accepted += 1;
         assert_eq!(normalize_path(&normal).as_ref(), Some(&normal), "{path}");
         assert!(
-            normal.starts_with('/') && !normal.contains("//") && normal.len() <= path.len(),
+            normal.starts_with('/')
+                && !normal.contains("//")
+                && normal.len() <= path.len() + 2 * path.matches('%').count(),
             "{path}"
         );
         let decoded = normal

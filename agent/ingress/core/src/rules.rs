@@ -1,9 +1,11 @@
 //! The part of the table that changes requests and answers.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use http::StatusCode;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +35,24 @@ pub struct ProxyRules {
     pub raw_path: bool,
     /// Segments that the backend gets before the path.
     pub add_prefix: String,
+}
+
+impl ProxyRules {
+    /// Whether maintenance keeps this client from the pool.
+    pub fn is_closed_for(&self, client: Option<IpAddr>) -> bool {
+        let has_client = |net: &IpNet| client.is_some_and(|client| net.contains(&client));
+        self.maintenance_except
+            .as_ref()
+            .is_some_and(|except| !except.iter().any(has_client))
+    }
+
+    /// Returns the place in `error_pages` of the page for a status.
+    pub fn page_index(&self, status: StatusCode) -> Option<usize> {
+        let has_status = |range: &RangeInclusive<u16>| range.contains(&status.as_u16());
+        self.error_pages
+            .iter()
+            .position(|(statuses, _)| statuses.iter().any(has_status))
+    }
 }
 
 /// The calls that pages of other sites may make.

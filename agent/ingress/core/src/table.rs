@@ -10,8 +10,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::host::find_by_name;
-use crate::path::longest_match;
+use crate::host::find_host;
+use crate::path::{has_parent, is_match, longest_match, strip_route_path};
 use crate::rules::ProxyRules;
 
 /// The value of [`Pool::canary_share`] that means all requests.
@@ -83,6 +83,30 @@ pub struct ProxyRoute {
     pub tcp: Option<TcpMode>,
     /// What the route does to requests and answers; absent: nothing.
     pub rules: Option<Box<ProxyRules>>,
+}
+
+impl ProxyRoute {
+    /// Returns the route as [`longest_match`] needs it.
+    pub fn pattern(&self) -> (&str, bool) {
+        (&self.path, self.exact)
+    }
+
+    /// Returns the two parts of the path that the backend gets for a matching path: the added prefix and the rest.
+    pub fn backend_path<'a>(&'a self, path: &'a str) -> [&'a str; 2] {
+        let prefix = self
+            .rules
+            .as_ref()
+            .map_or("", |rules| rules.add_prefix.trim_end_matches('/'));
+        let stripped = if self.strip_path { self.path.as_str() } else { "" };
+        [prefix, strip_route_path(stripped, path).unwrap_or(path)]
+    }
+
+    /// Whether a path whose normal form has chosen this route may reach the backend as it was sent.
+    ///
+    /// It must match the route in that form too. It must have no `..`, whose target depends on how a backend reads `//` and `%2F`.
+    pub fn takes_raw(&self, sent: &str) -> bool {
+        is_match(self.pattern(), sent) && !has_parent(sent)
+    }
 }
 
 /// Who ends the TLS of a route that takes whole connections.
@@ -274,8 +298,8 @@ impl Table {
     ///
     /// A host name with routes of its own never uses the routes of a wildcard, which may belong to someone else.
     pub fn find_route(&self, host: &str, path: &str) -> Option<&ProxyRoute> {
-        let routes = find_by_name(host, |name| self.hosts.get(name))?;
-        longest_match(routes, |route| &route.path, path)
+        let routes = find_host(host, |name| self.hosts.get(name))?;
+        longest_match(routes, ProxyRoute::pattern, path)
     }
 }
 
@@ -289,7 +313,8 @@ mod tests {
             let (host, path) = id.split_at(id.find('/').unwrap_or(id.len()));
             let route = ProxyRoute {
                 id: (*id).into(),
-                path: path.into(),
+                path: path.trim_end_matches('$').into(),
+                exact: path.ends_with('$'),
                 ..ProxyRoute::default()
             };
             table.hosts.entry(host.into()).or_default().push(route);
@@ -326,6 +351,24 @@ mod tests {
                 wanted,
                 "{host}{path}"
             );
+        }
+    }
+
+    #[test]
+    fn an_exact_route_takes_only_its_path_and_any_host_comes_last() {
+        let table = table(&["a.test/x$", "a.test/x", "a.test/$", "*.a.test", "*"]);
+        for (host, path, wanted) in [
+            ("a.test", "/x", Some("a.test/x$")),
+            ("a.test", "/x/", Some("a.test/x$")),
+            ("a.test", "/x/y", Some("a.test/x")),
+            ("a.test", "/", Some("a.test/$")),
+            ("a.test", "/y", None),
+            ("b.a.test", "/", Some("*.a.test")),
+            ("c.b.a.test", "/", Some("*")),
+            ("[::1]", "/", Some("*")),
+        ] {
+            let found = table.find_route(host, path).map(|route| route.id.as_str());
+            assert_eq!(found, wanted, "{host}{path}");
         }
     }
 

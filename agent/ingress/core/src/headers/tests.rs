@@ -3,7 +3,7 @@
 use super::*;
 
 /// Reads fields that `|` separates.
-fn map(text: &str) -> HeaderMap {
+pub(crate) fn map(text: &str) -> HeaderMap {
     let fields = text.split('|').filter_map(|field| field.split_once(": "));
     fields
         .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))

@@ -1,0 +1,83 @@
+//! Sets and removes the headers that the rules of a route name.
+
+use std::collections::BTreeMap;
+
+use http::header::{HOST, STRICT_TRANSPORT_SECURITY};
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::headers::{reads_as, remove_where};
+use crate::rules::ProxyRules;
+
+/// Headers that describe a connection or the end of a body. With a wrong value, a peer would read one message as two.
+const FRAMING: [&str; 6] = [
+    "connection",
+    "content-length",
+    "keep-alive",
+    "te",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// A header rule cannot be applied.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the rule for header {0:?} is malformed, or only the proxy may set that header: change or remove the rule"
+)]
+pub struct HeaderRuleError(String);
+
+/// The header rules of a route, in the form that requests need. An empty value removes its header.
+#[derive(Debug)]
+pub struct HeaderEdits {
+    request: HeaderMap,
+    response: HeaderMap,
+    /// The host that backends get in place of the client's.
+    pub host: Option<HeaderValue>,
+}
+
+impl HeaderEdits {
+    /// Parses the names and values.
+    pub fn new(rules: &ProxyRules) -> Result<Self, HeaderRuleError> {
+        let mut request = parse(&rules.request_headers)?;
+        let host = request.remove(HOST).filter(|host| !host.is_empty());
+        Ok(Self {
+            request,
+            response: parse(&rules.response_headers)?,
+            host,
+        })
+    }
+
+    /// Changes the headers for a backend. No spelling of the client's own value remains.
+    pub fn edit_request(&self, headers: &mut HeaderMap) {
+        remove_where(headers, |name| {
+            self.request.keys().any(|own| reads_as(name, own.as_str()))
+        });
+        for (name, value) in self.request.iter().filter(|(_, value)| !value.is_empty()) {
+            headers.insert(name, value.clone());
+        }
+    }
+
+    /// Changes the headers for a client. RFC 6797 forbids `Strict-Transport-Security` over plain HTTP.
+    pub fn edit_response(&self, headers: &mut HeaderMap, is_https: bool) {
+        for (name, value) in &self.response {
+            if value.is_empty() || (*name == STRICT_TRANSPORT_SECURITY && !is_https) {
+                headers.remove(name);
+            } else {
+                headers.insert(name, value.clone());
+            }
+        }
+    }
+}
+
+fn parse(rules: &BTreeMap<String, String>) -> Result<HeaderMap, HeaderRuleError> {
+    let mut parsed = HeaderMap::new();
+    for (text, value) in rules {
+        let error = || HeaderRuleError(text.clone());
+        let name: HeaderName = text.parse().map_err(|_| error())?;
+        let value: HeaderValue = value.trim_ascii().parse().map_err(|_| error())?;
+        if FRAMING.contains(&name.as_str()) {
+            return Err(error());
+        }
+        parsed.try_insert(name, value).map_err(|_| error())?;
+    }
+    Ok(parsed)
+}
