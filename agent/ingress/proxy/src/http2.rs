@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -19,11 +19,14 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
+use crate::clock::TICK;
 use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns, StreamData, UploadTask};
 use crate::settings::{MAX_BUFFER, MAX_CLIENT_STREAMS, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
 
 /// h2's own limit for unread small frames is off. [`Arrivals`] bounds their memory.
 const FRAME_BUDGET: usize = usize::MAX;
+/// The time in which a client can read a refusal and end its upload, before the stream is reset.
+const UPLOAD_GRACE: Duration = Duration::from_secs(1);
 
 /// The connection of a client.
 pub(crate) struct Http2Server<S> {
@@ -65,8 +68,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
         while let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) {
             let wants_body = request.method() != Method::HEAD;
             let request = request.map(|stream| self.arrivals.body(stream, UploadTask::default()));
-            let (held, stall) = (held_body(&request), self.stall.clone());
-            spawn_local(send_answer(answer(request), respond, wants_body, held, stall));
+            let upload = match request.body() {
+                ReceivedBody::Http2(data) => Some(data.clone()),
+                ReceivedBody::Empty | ReceivedBody::Http1(_) => None,
+            };
+            let (is_held, stall) = (
+                upload.is_some() && holds_body(request.headers()),
+                self.stall.clone(),
+            );
+            spawn_local(send_answer(
+                answer(request),
+                respond,
+                wants_body,
+                upload,
+                is_held,
+                stall,
+            ));
         }
         Poll::Ready(())
     }
@@ -82,13 +99,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
     }
 }
 
-/// Returns the body of a request whose client holds it back until it gets the status 100.
-fn held_body(request: &Request<ReceivedBody>) -> Option<Weak<RefCell<StreamData>>> {
-    let ReceivedBody::Http2(data) = request.body() else {
-        return None;
+/// Whether the client holds its body back until it gets the status 100.
+fn holds_body(request: &HeaderMap) -> bool {
+    request
+        .get(EXPECT)
+        .is_some_and(|expected| expected.as_bytes().eq_ignore_ascii_case(b"100-continue"))
+}
+
+/// Discards the rest of a refused upload for a moment. curl 7.88 drops an answer that arrives together with a reset, and may hang
+/// while the window stays closed.
+async fn skip_upload(upload: Rc<RefCell<StreamData>>) {
+    let skip = async {
+        // A backend with HTTP/2 may still read the body.
+        while Rc::strong_count(&upload) > 1 {
+            tokio::time::sleep(TICK).await;
+        }
+        let mut body = ReceivedBody::Http2(upload);
+        while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {}
     };
-    let expected = request.headers().get(EXPECT)?.as_bytes();
-    (expected.eq_ignore_ascii_case(b"100-continue")).then(|| Rc::downgrade(data))
+    let _ = tokio::time::timeout(UPLOAD_GRACE, skip).await;
 }
 
 /// Waits for an answer and sends it. Gives up, with `None`, as soon as the client does.
@@ -97,7 +126,8 @@ async fn send_answer<B>(
     mut response: impl Future<Output = Response<B>> + Unpin,
     mut respond: SendResponse<Bytes>,
     wants_body: bool,
-    mut held: Option<Weak<RefCell<StreamData>>>,
+    mut upload: Option<Rc<RefCell<StreamData>>>,
+    mut is_held: bool,
     stall: Rc<Notify>,
 ) -> Option<()>
 where
@@ -107,8 +137,8 @@ where
         Poll::Ready(response) => Poll::Ready(Some(response.into_parts())),
         Poll::Pending => {
             // Only an admitted request reads its body, and it begins to do so in this task.
-            let wanted = held.take_if(|data| data.upgrade().is_some_and(|data| data.borrow().is_wanted));
-            if wanted.is_some() {
+            if is_held && upload.as_ref().is_some_and(|data| data.borrow().is_wanted) {
+                is_held = false;
                 let mut go_on = Response::new(());
                 *go_on.status_mut() = StatusCode::CONTINUE;
                 // The next line notices a stream that has ended.
@@ -123,19 +153,27 @@ where
         respond.send_reset(*reason);
         return None;
     }
+    if head.status.is_success() {
+        // Such an answer may stream for hours, in which unread data would fill the window of the connection.
+        upload = None;
+    }
     head.headers.entry(DATE).or_insert_with(date);
     if !body.is_end_stream() {
         add_length(&mut head.headers, &body);
     }
     let is_whole = body.is_end_stream() || !wants_body;
     match respond.send_response(Response::from_parts(head, ()), is_whole) {
-        Ok(_) if is_whole => Some(()),
-        Ok(stream) => send_body(body, stream, Some(stall)).await,
+        Ok(_) if is_whole => drop(body),
+        Ok(stream) => send_body(body, stream, Some(stall)).await?,
         Err(_) => {
             respond.send_reset(Reason::INTERNAL_ERROR);
-            None
+            return None;
         }
     }
+    if let Some(upload) = upload {
+        Box::pin(skip_upload(upload)).await;
+    }
+    Some(())
 }
 
 /// Returns the present value of the header `Date`. Each thread formats it once a second.
