@@ -27,6 +27,9 @@ pub(crate) struct UploadProgress {
     pub(crate) waits_for_client: Cell<bool>,
     pub(crate) is_broken: Cell<bool>,
     pub(crate) is_complete: Cell<bool>,
+    /// The bytes that may still come, if the route has a limit.
+    pub(crate) room: Cell<Option<u64>>,
+    pub(crate) is_too_large: Cell<bool>,
 }
 
 /// The body of a request on its way to a backend.
@@ -55,7 +58,15 @@ impl Body for RequestBody {
         let Some((body, progress)) = &mut self.0 else {
             return Poll::Ready(None);
         };
-        let polled = Pin::new(&mut *body).poll_frame(cx);
+        let mut polled = Pin::new(&mut *body).poll_frame(cx);
+        if let (Some(room), Poll::Ready(Some(Ok(frame)))) = (progress.room.get(), &polled) {
+            let length = frame.data_ref().map_or(0, Bytes::len) as u64;
+            progress.room.set(Some(room.saturating_sub(length)));
+            if length > room {
+                progress.is_too_large.set(true);
+                polled = Poll::Ready(Some(Err(io::Error::from(io::ErrorKind::FileTooLarge).into())));
+            }
+        }
         progress.waits_for_client.set(polled.is_pending());
         match &polled {
             Poll::Ready(Some(Err(_))) => progress.is_broken.set(true),

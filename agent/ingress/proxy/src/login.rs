@@ -17,7 +17,7 @@ use crate::link::RequestBody;
 use crate::reply::{ReplyContent, status_page};
 use crate::worker::{LoginServer, PreparedLogin, ProxyWorker};
 
-/// The most pieces of a login server's body that are read, only to keep its connection.
+/// The most pieces of an unwanted body that are read, only to keep its connection.
 const MAX_SKIPPED_FRAMES: usize = 4;
 
 /// The result of a login.
@@ -112,7 +112,7 @@ async fn ask_server(
 }
 
 /// Reads the part of a body that has already arrived.
-async fn skip_arrived(body: &mut AnswerBody) {
+pub(crate) async fn skip_arrived(body: &mut AnswerBody) {
     poll_fn(|cx| {
         let mut has_frame = || matches!(Pin::new(&mut *body).poll_frame(cx), Poll::Ready(Some(Ok(_))));
         (0..MAX_SKIPPED_FRAMES).all(|_| has_frame());

@@ -17,6 +17,7 @@ use crate::access_log::set_text;
 use crate::attempt::AnswerBody;
 use crate::client::ClientState;
 use crate::clock;
+use crate::compressed::CompressedBody;
 use crate::forward::Delivery;
 use crate::received::BodyError;
 use crate::worker::LiveRoute;
@@ -111,6 +112,7 @@ impl Drop for RequestRecord {
 pub(crate) enum ReplyContent {
     Own(Bytes),
     Backend(AnswerBody),
+    Compressed(Box<CompressedBody>),
 }
 
 /// Returns an answer of the proxy itself.
@@ -130,6 +132,7 @@ pub(crate) fn status_page(status: StatusCode) -> Response<ReplyContent> {
         StatusCode::BAD_REQUEST => ": the host, path or body of the request is malformed",
         StatusCode::FORBIDDEN => ": this route does not allow your address",
         StatusCode::NOT_FOUND => ": no route has this host name and path",
+        StatusCode::PAYLOAD_TOO_LARGE => ": the body of the request exceeds the limit of this route",
         StatusCode::TOO_MANY_REQUESTS => ": your address has too many requests at a time",
         StatusCode::INTERNAL_SERVER_ERROR => ": the settings of this route cannot be used",
         StatusCode::BAD_GATEWAY => ": the service did not answer",
@@ -181,6 +184,7 @@ impl Body for ReplyBody {
         let item = match &mut self.content {
             ReplyContent::Own(text) => (!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))),
             ReplyContent::Backend(body) => ready!(Pin::new(body).poll_frame(cx)),
+            ReplyContent::Compressed(body) => ready!(body.poll_next(cx)),
         };
         self.set_untaken(true);
         if let (Some(record), Some(Ok(frame))) = (&mut self.record, &item) {
@@ -193,6 +197,7 @@ impl Body for ReplyBody {
         match &self.content {
             ReplyContent::Own(text) => text.is_empty(),
             ReplyContent::Backend(body) => body.is_end_stream(),
+            ReplyContent::Compressed(_) => false,
         }
     }
 
@@ -200,6 +205,7 @@ impl Body for ReplyBody {
         match &self.content {
             ReplyContent::Own(text) => SizeHint::with_exact(text.len() as u64),
             ReplyContent::Backend(body) => body.size_hint(),
+            ReplyContent::Compressed(_) => SizeHint::default(),
         }
     }
 }
@@ -207,7 +213,12 @@ impl Body for ReplyBody {
 impl Drop for ReplyBody {
     fn drop(&mut self) {
         self.set_untaken(false);
-        if let (Some(record), ReplyContent::Backend(body)) = (&mut self.record, &self.content) {
+        let body = match &self.content {
+            ReplyContent::Own(_) => return,
+            ReplyContent::Backend(body) => body,
+            ReplyContent::Compressed(body) => &body.source,
+        };
+        if let Some(record) = &mut self.record {
             record.has_failed = body.attempt.has_failed || body.is_broken;
         }
     }

@@ -1,4 +1,4 @@
-//! The way of one request: host and path, challenge, route, login, backend.
+//! The way of one request: host and path, challenge, route, rules, login, backend.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,17 +15,28 @@ use ingress_core::{
 
 use crate::attempt::AnswerBody;
 use crate::clock;
-use crate::forward::{Delivery, Destination};
+use crate::forward::Destination;
 use crate::link::RequestBody;
 use crate::login::{self, LoginResult};
+use crate::prepared_rules::PreparedRules;
 use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, ReplyContent, RequestRecord, plain_text, status_page};
-use crate::worker::ProxyWorker;
+use crate::rules::RuledRequest;
+use crate::worker::{PreparedRoute, ProxyWorker};
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// A request that has switched to another protocol. Its connection continues it after HTTP has ended.
 pub(crate) type SwitchedRequest = Rc<Cell<Option<Box<(AnswerBody, Box<RequestRecord>)>>>>;
+
+/// A request that has found its route.
+struct RoutedRequest<'a> {
+    route: &'a PreparedRoute,
+    facts: RequestFacts<'a>,
+    /// The host and port that the client asked for.
+    authority: &'a HeaderValue,
+    upgrade: Option<&'a HeaderValue>,
+}
 
 /// Answers one request.
 pub(crate) async fn answer(
@@ -100,53 +111,106 @@ async fn route(
     record.origin = origin.client;
     let live = worker.find_route(&host, &path)?;
     record.route = Some(live.clone());
-    if !record.is_within_limit {
-        return Err(StatusCode::TOO_MANY_REQUESTS);
-    }
-    let facts = RequestFacts {
-        client: origin.client,
-        is_https: origin.is_https,
-        host: &host,
-        path: &path,
-        query: target.query(),
+    let routed = RoutedRequest {
+        route: &live.prepared,
+        facts: RequestFacts {
+            client: origin.client,
+            is_https: origin.is_https,
+            host: &host,
+            path: &path,
+            query: target.query(),
+        },
+        authority: &authority,
+        upgrade: upgrade.as_ref(),
     };
-    let action = decide(&live.prepared.spec, &facts, &worker.options.borrow());
-    match action {
-        RouteAction::Forbid => return Err(StatusCode::FORBIDDEN),
-        RouteAction::Redirect(url) => return redirect(url),
-        RouteAction::Forward => {}
+    *request.uri_mut() = normal_target(&target, &routed.facts)?;
+    if let Some(rules) = &routed.route.rules {
+        let rules = rules.as_deref().map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+        // The box keeps the state of the rules out of the requests of other routes.
+        return Ok(Box::pin(follow_rules(request, record, &routed, rules, target.path())).await);
     }
-    *request.uri_mut() = normal_target(&target, &facts)?;
-    let cookies = match &live.prepared.login {
+    if let Some(answer) = turn_away(record, &routed.route.spec, &routed.facts) {
+        return Ok(answer);
+    }
+    pass_on(request, record, &routed, |_| Ok(None)).await
+}
+
+/// Answers a request whose route has rules. A login server is asked about the normal path, also if the backend gets `sent_path`.
+async fn follow_rules(
+    mut request: Request<RequestBody>,
+    record: &mut RequestRecord,
+    routed: &RoutedRequest<'_>,
+    rules: &PreparedRules,
+    sent_path: &str,
+) -> Response<ReplyContent> {
+    let (route, is_raw) = (&routed.route.spec, rules.spec.raw_path);
+    let path = if is_raw { sent_path } else { routed.facts.path };
+    let facts = RequestFacts { path, ..routed.facts };
+    let mut ruled = RuledRequest::begin(rules, &mut request, record);
+    let own_answer = if is_raw && !route.takes_raw(path) {
+        Some(status_page(StatusCode::BAD_REQUEST))
+    } else {
+        turn_away(record, route, &facts).or_else(|| ruled.early_answer(request.headers(), facts.client))
+    };
+    let edit = |request: &mut Request<RequestBody>| -> Result<_, StatusCode> {
+        if is_raw || !rules.spec.add_prefix.is_empty() {
+            *request.uri_mut() = parse_target(&facts, &route.backend_path(path).concat())?;
+        }
+        rules.headers.edit_request(request.headers_mut());
+        Ok(rules.headers.host.clone())
+    };
+    let answer = match own_answer {
+        Some(answer) => answer,
+        None => pass_on(request, record, routed, edit)
+            .await
+            .unwrap_or_else(status_page),
+    };
+    ruled.finish(answer, record, facts.is_https).await
+}
+
+/// Returns the refusal or the redirect, if the route has one for this request.
+fn turn_away(
+    record: &RequestRecord,
+    route: &ProxyRoute,
+    facts: &RequestFacts<'_>,
+) -> Option<Response<ReplyContent>> {
+    if !record.is_within_limit {
+        return Some(status_page(StatusCode::TOO_MANY_REQUESTS));
+    }
+    match decide(route, facts, &record.client.worker.options.borrow()) {
+        RouteAction::Forbid => Some(status_page(StatusCode::FORBIDDEN)),
+        RouteAction::Redirect(url) => Some(redirect(url).unwrap_or_else(status_page)),
+        RouteAction::Forward => None,
+    }
+}
+
+/// Checks the login, and sends an admitted request to the pool of its route. `edit` makes the last changes, and may name another host.
+async fn pass_on(
+    mut request: Request<RequestBody>,
+    record: &mut RequestRecord,
+    routed: &RoutedRequest<'_>,
+    edit: impl FnOnce(&mut Request<RequestBody>) -> Result<Option<HeaderValue>, StatusCode>,
+) -> Result<Response<ReplyContent>, StatusCode> {
+    let cookies = match &routed.route.login {
         None => Vec::new(),
-        Some(login) => match Box::pin(login::check(login, &client, &mut request, &authority)).await? {
+        Some(login) => match Box::pin(login::check(
+            login,
+            &record.client,
+            &mut request,
+            routed.authority,
+        ))
+        .await?
+        {
             LoginResult::Admitted(cookies) => cookies,
             LoginResult::Refused(answer) => return Ok(*answer),
         },
     };
-    if let Some(protocol) = upgrade {
-        headers::set_upgrade(request.headers_mut(), protocol);
+    if let Some(protocol) = routed.upgrade {
+        headers::set_upgrade(request.headers_mut(), protocol.clone());
     }
-    let (delivery, spec) = (&mut record.delivery, &live.prepared.spec);
-    let answer = pass_on(request, delivery, worker, spec, &facts, &authority).await;
-    let mut answer = answer.unwrap_or_else(status_page);
-    for cookie in cookies {
-        answer.headers_mut().append(SET_COOKIE, cookie);
-    }
-    Ok(answer)
-}
-
-/// Sends an admitted request to the pool of its route.
-async fn pass_on(
-    mut request: Request<RequestBody>,
-    delivery: &mut Delivery,
-    worker: &Rc<ProxyWorker>,
-    route: &ProxyRoute,
-    facts: &RequestFacts<'_>,
-    authority: &HeaderValue,
-) -> Result<Response<ReplyContent>, StatusCode> {
+    let (worker, route) = (&record.client.worker, &routed.route.spec);
     if route.strip_path {
-        strip_path(&mut request, route, facts)?;
+        strip_path(&mut request, route, &routed.facts)?;
     }
     let is_upgrade = request.headers().contains_key(UPGRADE);
     let sticky = route
@@ -156,13 +220,20 @@ async fn pass_on(
     let cookie = sticky.as_ref().map(|(_, cookie)| *cookie);
     let to = Destination {
         pool: &route.pool,
-        authority: authority.clone(),
+        authority: edit(&mut request)?.unwrap_or_else(|| routed.authority.clone()),
         timeout: route.timeout,
         sticky: cookie,
     };
-    let mut response = delivery.send(worker, request, to).await?;
-    prepare_answer(&mut response, is_upgrade, sticky, facts.is_https)?;
-    Ok(response.map(ReplyContent::Backend))
+    let sent = record.delivery.send(worker, request, to).await;
+    let answer = sent.and_then(|mut response| {
+        prepare_answer(&mut response, is_upgrade, sticky, routed.facts.is_https)?;
+        Ok(response.map(ReplyContent::Backend))
+    });
+    let mut answer = answer.unwrap_or_else(status_page);
+    for cookie in cookies {
+        answer.headers_mut().append(SET_COOKIE, cookie);
+    }
+    Ok(answer)
 }
 
 /// Returns the normal path with the query. Most targets already have that form, and are not parsed again.

@@ -65,6 +65,8 @@ pub struct ProxyLimits {
     pub stream: Duration,
     /// The time for a connection to a backend. It allows for two lost packets.
     pub connect: Duration,
+    /// The time for fetching an error page. After it, the client gets the error without the page.
+    pub error_page: Duration,
     /// The time after which a backend is warm, so that its latency counts.
     pub warm_up: Duration,
     /// The longest life of a retired process.
@@ -86,6 +88,7 @@ impl Default for ProxyLimits {
             answer: seconds(60),
             stream: seconds(3600),
             connect: seconds(5),
+            error_page: seconds(5),
             warm_up: seconds(10),
             retirement: seconds(3600),
         }

@@ -1,9 +1,10 @@
 //! The state of one worker thread, and the little that all workers share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -11,8 +12,8 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, StatusCode, Uri};
 use ingress_core::{
-    Counters, MachineState, Pool, ProxyLogin, ProxyRoute, RouteCounters, TableOptions, evades, find_by_name,
-    longest_match, parse_users,
+    Counters, HeaderRuleError, MachineState, Pool, ProxyLogin, ProxyRoute, RouteCounters, TableOptions,
+    evades, find_host, longest_match, parse_users, refuse_shared,
 };
 use parking_lot::RwLock;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -24,6 +25,7 @@ use crate::backend::UsedBackends;
 use crate::clock;
 use crate::passwords::Passwords;
 use crate::pool::{LivePool, StickyErrors};
+use crate::prepared_rules::PreparedRules;
 use crate::settings::ProxyLimits;
 
 /// The time between two searches for unused connections to backends.
@@ -49,6 +51,8 @@ pub(crate) struct ProcessState {
 pub(crate) struct PreparedRoute {
     pub(crate) spec: ProxyRoute,
     pub(crate) login: Option<PreparedLogin>,
+    /// A route with unusable rules admits nobody, because a rule may protect something.
+    pub(crate) rules: Option<Result<Box<PreparedRules>, HeaderRuleError>>,
 }
 
 pub(crate) enum PreparedLogin {
@@ -66,12 +70,27 @@ pub(crate) struct LoginServer {
 }
 
 impl PreparedRoute {
-    pub(crate) fn new(spec: ProxyRoute) -> Self {
+    /// Prepares a route. `old` is the same route in the previous table.
+    pub(crate) fn new(spec: ProxyRoute, old: Option<&Self>) -> Self {
         let login = spec
             .login
             .as_ref()
             .map(|login| prepare_login(login).unwrap_or_else(PreparedLogin::Unusable));
-        Self { spec, login }
+        let old = old.and_then(|old| old.rules.as_ref()?.as_deref().ok());
+        let rules = spec
+            .rules
+            .as_deref()
+            .map(|rules| PreparedRules::new(rules, old).map(Box::new));
+        Self { spec, login, rules }
+    }
+
+    /// Returns the reason why the route admits nobody.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match (&self.login, &self.rules) {
+            (Some(PreparedLogin::Unusable(cause)), _) => Some(cause.clone()),
+            (_, Some(Err(error))) => Some(error.to_string()),
+            _ => None,
+        }
     }
 }
 
@@ -179,13 +198,35 @@ impl ProxyWorker {
 
     pub(crate) fn find_route(&self, host: &str, path: &str) -> Result<Rc<LiveRoute>, StatusCode> {
         let hosts = self.hosts.borrow();
-        let routes = find_by_name(host, |name| hosts.get(name)).ok_or(StatusCode::NOT_FOUND)?;
-        let chosen =
-            longest_match(routes, |route| &route.prepared.spec.path, path).ok_or(StatusCode::NOT_FOUND)?;
-        if (routes.iter()).any(|other| evades(&chosen.prepared.spec, &other.prepared.spec, path)) {
-            return Err(StatusCode::BAD_REQUEST);
+        let routes = find_host(host, |name| hosts.get(name)).ok_or(StatusCode::NOT_FOUND)?;
+        let chosen = longest_match(routes, |route| route.prepared.spec.pattern(), path)
+            .ok_or(StatusCode::NOT_FOUND)?;
+        let spec = &chosen.prepared.spec;
+        if spec.tcp.is_some() {
+            return Err(StatusCode::MISDIRECTED_REQUEST);
+        }
+        for other in routes.iter().map(|other| &other.prepared.spec) {
+            if evades(spec, other, path) {
+                self.check_separate(&spec.pool, &other.pool)?;
+            }
         }
         Ok(chosen.clone())
+    }
+
+    /// Refuses a request unless the two pools lead to different applications.
+    fn check_separate(&self, chosen: &str, other: &str) -> Result<(), StatusCode> {
+        let addresses = |pool: &LivePool| -> BTreeSet<SocketAddr> {
+            pool.backends
+                .borrow()
+                .iter()
+                .map(|backend| backend.address)
+                .collect()
+        };
+        match (self.pool(chosen), self.pool(other)) {
+            (Some(_), Some(_)) if chosen == other => Err(StatusCode::BAD_REQUEST),
+            (Some(chosen), Some(other)) => refuse_shared(&addresses(&chosen), &addresses(&other)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn pool(&self, key: &str) -> Option<Rc<LivePool>> {

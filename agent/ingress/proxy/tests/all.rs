@@ -2,12 +2,17 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 mod bad_input;
+mod compression;
 mod control;
 mod counters;
+mod error_pages;
 mod logins;
+mod paths;
 mod protocols;
 mod retries;
 mod routes;
+mod rules;
 mod setup;
 mod streams;
 mod tls;
+mod uploads;

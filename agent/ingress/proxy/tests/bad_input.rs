@@ -115,8 +115,8 @@ async fn idle_clients_and_clients_that_take_no_answer_are_closed() {
         ..Default::default()
     };
     let proxy = TestProxy::with(1, limits, std::slice::from_ref(&backend.1)).await;
-    let (mut idle, mut idle_http2) = (proxy.begin("GET /%", "").await, proxy.http2().await);
-    idle_http2.send_request(request("/%")).await.unwrap();
+    let (mut idle, mut idle_http2) = (proxy.begin("GET /%00", "").await, proxy.http2().await);
+    idle_http2.send_request(request("/%00")).await.unwrap();
     let (_http1, mut http2) = (proxy.begin("GET /", "").await, proxy.http2().await);
     let _unread = http2.send_request(request("/"));
     let endless = async || {

@@ -60,7 +60,7 @@ async fn requests_are_counted_and_logged_without_queries_and_a_client_that_hangs
         (size as u64, "a.test")
     );
 
-    proxy.get("/%", "").await;
+    proxy.get("/%00", "").await;
     let next = proxy.control.access_log(page.next).await.unwrap();
     assert_eq!(
         (

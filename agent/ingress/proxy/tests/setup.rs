@@ -15,7 +15,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use ingress_core::{Pool, PoolBackend, PoolCounters, ProxyRoute, Table, diff};
+use ingress_core::{Pool, PoolBackend, PoolCounters, ProxyRoute, ProxyRules, Table, diff};
 use ingress_proxy::{Control, Listeners, ProxyLimits, ProxySettings, Unusable};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -128,6 +128,11 @@ impl TestProxy {
 
     pub(crate) async fn edit_route(&mut self, edit: impl FnOnce(&mut ProxyRoute)) -> Vec<Unusable> {
         self.edit(|table| edit(&mut table.hosts.get_mut("a.test").unwrap()[0]))
+            .await
+    }
+
+    pub(crate) async fn edit_rules(&mut self, edit: impl FnOnce(&mut ProxyRules)) -> Vec<Unusable> {
+        self.edit_route(|route| edit(route.rules.get_or_insert_default().as_mut()))
             .await
     }
 

@@ -7,7 +7,7 @@ use ingress_core::{ProxyRoute, Table, TableChange, diff};
 
 use crate::calls::Unusable;
 use crate::tls::CertificateStore;
-use crate::worker::{PreparedChange, PreparedLogin, PreparedRoute, ProcessState};
+use crate::worker::{PreparedChange, PreparedRoute, ProcessState};
 
 /// The map of the table that an entry belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +22,8 @@ pub(super) struct TableKeeper {
     certificates: Arc<CertificateStore>,
     process: Arc<ProcessState>,
     unusable: BTreeMap<(TablePart, String), Vec<Unusable>>,
+    /// The routes with rules of each host. Their successors take over the counts of rate limits.
+    ruled: BTreeMap<String, Vec<Arc<PreparedRoute>>>,
 }
 
 impl TableKeeper {
@@ -31,6 +33,7 @@ impl TableKeeper {
             certificates,
             process,
             unusable: BTreeMap::new(),
+            ruled: BTreeMap::new(),
         }
     }
 
@@ -81,18 +84,20 @@ impl TableKeeper {
     }
 
     fn prepare(&mut self, host: &str, routes: &[ProxyRoute]) -> Vec<Arc<PreparedRoute>> {
-        let routes: Vec<_> = routes
-            .iter()
-            .cloned()
-            .map(PreparedRoute::new)
-            .map(Arc::new)
-            .collect();
-        let unusable = routes.iter().filter_map(|route| match &route.login {
-            Some(PreparedLogin::Unusable(cause)) => Some(Unusable {
+        let old = self.ruled.remove(host).unwrap_or_default();
+        let prepare = |route: &ProxyRoute| {
+            let old = old.iter().find(|old| old.spec.id == route.id);
+            Arc::new(PreparedRoute::new(route.clone(), old.map(Arc::as_ref)))
+        };
+        let routes: Vec<_> = routes.iter().map(prepare).collect();
+        for route in routes.iter().filter(|route| route.rules.is_some()) {
+            self.ruled.entry(host.to_owned()).or_default().push(route.clone());
+        }
+        let unusable = routes.iter().filter_map(|route| {
+            route.problem().map(|cause| Unusable {
                 name: route.spec.id.clone(),
-                cause: cause.clone(),
-            }),
-            _ => None,
+                cause,
+            })
         });
         self.note(TablePart::Hosts, host, unusable);
         routes

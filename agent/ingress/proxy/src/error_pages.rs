@@ -1,0 +1,101 @@
+//! Replaces the body of an error with a page of its route.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE};
+use http::{HeaderValue, Request, Response, StatusCode};
+use http_body::Body;
+use ingress_core::{ProxyPage, headers};
+
+use crate::forward::{Delivery, Destination};
+use crate::link::RequestBody;
+use crate::login::skip_arrived;
+use crate::prepared_rules::PreparedRules;
+use crate::reply::{ReplyContent, RequestRecord};
+use crate::settings::STREAM_WINDOW;
+use crate::worker::ProxyWorker;
+
+/// The most bytes of a fetched page. A request may hold as much of any answer.
+const MAX_PAGE: usize = STREAM_WINDOW as usize;
+const HTML: &str = "text/html; charset=utf-8";
+
+/// Gives an answer another body. Its type is HTML unless `content_type` names one.
+pub(crate) fn set_page(answer: &mut Response<ReplyContent>, page: Bytes, content_type: Option<HeaderValue>) {
+    headers::describe_page(
+        answer.headers_mut(),
+        content_type.unwrap_or(HeaderValue::from_static(HTML)),
+    );
+    *answer.body_mut() = ReplyContent::Own(page);
+}
+
+/// Gives an answer the page for its status. The answer stays as it is if the page cannot be fetched.
+pub(crate) async fn replace_body(
+    answer: &mut Response<ReplyContent>,
+    rules: &PreparedRules,
+    record: &RequestRecord,
+) {
+    let (status, worker) = (answer.status(), &record.client.worker);
+    let Some(index) = rules.spec.page_index(status) else {
+        return;
+    };
+    let (page, content_type) = match &rules.spec.error_pages[index].1 {
+        ProxyPage::Html(_) => (rules.pages[index].clone(), None),
+        // The bound on the requests of one address also protects the server of the pages.
+        ProxyPage::Fetched { .. } if !record.is_within_limit => return,
+        ProxyPage::Fetched {
+            pool,
+            authority,
+            path,
+        } => {
+            let page = Box::pin(fetch(worker, pool, authority, path, status));
+            match tokio::time::timeout(worker.process.limits.error_page, page).await {
+                Ok(Some(page)) => page,
+                Ok(None) | Err(_) => return,
+            }
+        }
+    };
+    if let ReplyContent::Backend(body) = answer.body_mut() {
+        skip_arrived(body).await;
+    }
+    set_page(answer, page, content_type);
+}
+
+/// Returns a whole page and its type. The server gets nothing from the client's request.
+async fn fetch(
+    worker: &Rc<ProxyWorker>,
+    pool: &str,
+    authority: &str,
+    path: &str,
+    status: StatusCode,
+) -> Option<(Bytes, Option<HeaderValue>)> {
+    let path = path
+        .strip_prefix('/')
+        .unwrap_or(path)
+        .replace("{status}", status.as_str());
+    let question = Request::get(format!("/{path}")).header(ACCEPT, "text/html");
+    let question = question.body(RequestBody::default()).ok()?;
+    let to = Destination {
+        pool,
+        authority: authority.parse().ok()?,
+        timeout: None,
+        sticky: None,
+    };
+    let mut delivery = Delivery::default();
+    let (head, mut body) = delivery.send(worker, question, to).await.ok()?.into_parts();
+    // Some servers send each page with the status that it describes.
+    if ![StatusCode::OK, status].contains(&head.status) || head.headers.contains_key(CONTENT_ENCODING) {
+        return None;
+    }
+    let mut page = Vec::<u8>::new();
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let data = frame.ok()?.into_data().unwrap_or_default();
+        if page.len() + data.len() > MAX_PAGE {
+            return None;
+        }
+        page.extend_from_slice(&data);
+    }
+    Some((page.into(), head.headers.get(CONTENT_TYPE).cloned()))
+}
