@@ -99,14 +99,15 @@ fn parse(text: &str) -> Result<(Url, String, String), Status> {
 
 /// Finds the route that a proxy chooses.
 fn find<'a>(routes: &'a [RouteStatus], host: &str, path: &str) -> Option<&'a RouteStatus> {
-    let of_host = ingress_core::find_by_name(host, |name| {
+    let of_host = ingress_core::find_host(host, |name| {
         let all = routes
             .iter()
             .filter_map(|status| Some((status, status.route.as_ref()?)));
         Some(all.filter(|(_, route)| route.host == name).collect::<Vec<_>>())
             .filter(|found| !found.is_empty())
     })?;
-    ingress_core::longest_match(&of_host, |(_, route)| &route.path, path).map(|(status, _)| *status)
+    ingress_core::longest_match(&of_host, |(_, route)| (route.path.as_str(), route.exact), path)
+        .map(|(status, _)| *status)
 }
 
 /// Asks the proxy of each node about a route.
