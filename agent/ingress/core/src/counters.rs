@@ -100,6 +100,8 @@ pub struct RouteCounters {
     pub errors: u64,
     /// The time until the end of the answer. For a WebSocket, the time until its start.
     pub duration: Durations,
+    /// The requests in which a trusted proxy named no client. A balancer that passes TCP sends only such requests.
+    pub unnamed: u64,
 }
 
 impl RouteCounters {
@@ -111,6 +113,7 @@ impl RouteCounters {
             .for_each(|(sum, count)| *sum += count);
         self.errors += other.errors;
         self.duration.add(&other.duration);
+        self.unnamed += other.unnamed;
     }
 }
 
@@ -130,6 +133,8 @@ pub struct PoolCounters {
     pub waiting: u64,
     /// The integral of `in_flight + waiting` over time. Its growth, divided by the growth of the uptime, is their mean.
     pub busy_micros: u64,
+    /// The ID of a backend with which TLS has failed lately, and the cause.
+    pub tls_failure: Option<(String, String)>,
 }
 
 impl PoolCounters {
@@ -144,6 +149,7 @@ impl PoolCounters {
         self.in_flight += other.in_flight;
         self.waiting += other.waiting;
         self.busy_micros += other.busy_micros;
+        self.tls_failure = self.tls_failure.take().or_else(|| other.tls_failure.clone());
     }
 }
 

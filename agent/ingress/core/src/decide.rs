@@ -40,8 +40,7 @@ pub enum RouteAction {
 
 /// Decides about a request that matches the route. Redirects come before the login, so no password travels in plain text.
 pub fn decide(route: &ProxyRoute, request: &RequestFacts<'_>, options: &TableOptions) -> RouteAction {
-    let is_allowed = |client| route.allow.iter().any(|net| net.contains(&client));
-    if !route.allow.is_empty() && !request.client.is_some_and(|client: IpAddr| is_allowed(client)) {
+    if !route.allows(request.client) {
         return RouteAction::Forbid;
     }
     if let Some(target) = &route.redirect_to {

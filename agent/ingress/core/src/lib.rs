@@ -11,12 +11,14 @@ mod cors;
 mod counters;
 mod decide;
 mod guard;
+mod handshake;
 mod header_edits;
 pub mod headers;
 mod host;
 mod path;
 #[cfg(test)]
 mod properties;
+mod proxy_protocol;
 mod rate;
 mod retry;
 mod rules;
@@ -34,9 +36,11 @@ pub use counters::{
 };
 pub use decide::{RequestFacts, RouteAction, decide};
 pub use guard::{evades, refuse_shared};
+pub use handshake::{address_before_nat, tcp_protocol};
 pub use header_edits::{HeaderEdits, HeaderRuleError};
 pub use host::{find_by_name, find_host, host_name, request_authority};
 pub use path::{longest_match, normalize_path, strip_route_path};
+pub use proxy_protocol::{ProxiedEnds, ProxyHeader};
 pub use rate::RateLimiter;
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
 pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};

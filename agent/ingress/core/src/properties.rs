@@ -90,7 +90,7 @@ fn no_headers_let_a_client_choose_its_address_or_reach_the_backend_connection() 
     let values = ",|, |;|=|close|upgrade|trailers|x-real-ip|x-forwarded-for|https|10.0.0.7|[::1]:1|c=|0123456789abcde|ä";
     let options = TableOptions {
         trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
-        https_port: None,
+        ..TableOptions::default()
     };
     let (mut random, host) = (seeded(3), HeaderValue::from_static("a.test"));
     let sender = |address: &str| RequestSender::new(address.parse().unwrap(), false);

@@ -2,7 +2,7 @@
 //!
 //! Two builds exchange these types as JSON. A reader ignores unknown fields, and gives missing fields their default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct Table {
     pub hosts: BTreeMap<String, Vec<ProxyRoute>>,
     /// The pools. A key names the sticky cookie, so it must be the same on all machines.
     pub pools: BTreeMap<String, Pool>,
-    /// Certificates by host name or wildcard. The empty name serves all other clients.
+    /// Certificates by host name or wildcard. Other names get that of `*`. The empty name has the default certificate.
     pub certificates: BTreeMap<String, PemCertificate>,
     /// The key authorization for each token of an HTTP-01 challenge.
     pub http_challenges: BTreeMap<String, String>,
@@ -44,12 +44,26 @@ pub struct TableOptions {
     pub trusted_proxies: Vec<IpNet>,
     /// The port in redirects to HTTPS. The default is 443.
     pub https_port: Option<u16>,
+    /// Senders that must begin each connection with the PROXY protocol.
+    pub proxy_protocol: Vec<IpNet>,
+    /// Addresses within `proxy_protocol` that are ordinary clients.
+    pub direct_senders: BTreeSet<IpAddr>,
+    /// The path that the proxy answers itself for every host, with 200.
+    pub health_path: Option<String>,
+    /// If present, the health path answers 503 with this reason.
+    pub unfit_because: Option<String>,
 }
 
 impl TableOptions {
-    /// Whether the address belongs to a trusted proxy.
+    /// Whether the address belongs to a trusted proxy. A balancer with the PROXY protocol is none: its clients write the headers.
     pub fn trusts(&self, address: IpAddr) -> bool {
-        self.trusted_proxies.iter().any(|net| net.contains(&address))
+        self.trusted_proxies.iter().any(|net| net.contains(&address)) && !self.sends_proxy_header(address)
+    }
+
+    /// Whether the connections of this address begin with the PROXY protocol.
+    pub fn sends_proxy_header(&self, address: IpAddr) -> bool {
+        self.proxy_protocol.iter().any(|net| net.contains(&address))
+            && !self.direct_senders.contains(&address)
     }
 }
 
@@ -86,6 +100,12 @@ pub struct ProxyRoute {
 }
 
 impl ProxyRoute {
+    /// Whether the subnets of the route admit a client, whose address may be unknown.
+    pub fn allows(&self, client: Option<IpAddr>) -> bool {
+        self.allow.is_empty()
+            || client.is_some_and(|client| self.allow.iter().any(|net| net.contains(&client)))
+    }
+
     /// Returns the route as [`longest_match`] needs it.
     pub fn pattern(&self) -> (&str, bool) {
         (&self.path, self.exact)
@@ -282,6 +302,12 @@ fn apply_map<T>(map: &mut BTreeMap<String, T>, change: BTreeMap<String, Option<T
 }
 
 impl Table {
+    /// Whether a proxy has anything to answer. The host name of the port for users has a challenge, but no route.
+    pub fn needs_proxy(&self) -> bool {
+        !(self.hosts.is_empty() && self.http_challenges.is_empty() && self.alpn_challenges.is_empty())
+            || self.options.health_path.is_some()
+    }
+
     /// Applies a change.
     pub fn apply(&mut self, change: TableChange) {
         apply_map(&mut self.hosts, change.hosts);

@@ -13,7 +13,7 @@ pub(crate) fn map(text: &str) -> HeaderMap {
 fn prepared(sender: &str, fields: &str) -> (HeaderMap, RequestOrigin) {
     let options = TableOptions {
         trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
-        https_port: None,
+        ..TableOptions::default()
     };
     let (mut headers, sender) = (map(fields), RequestSender::new(sender.parse().unwrap(), false));
     let origin = prepare_request(
