@@ -13,7 +13,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::client::ClientState;
 use crate::worker::{ProxyWorker, WorkerJob};
-use crate::{clock, connection};
+use crate::{balancer, clock, connection};
 
 /// The pause while the process has no room for a connection. The kernel keeps new clients waiting.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -62,22 +62,23 @@ fn hand_over(
     worker: &Rc<ProxyWorker>,
     queues: &WorkerQueues,
 ) {
-    let is_trusted = worker.options.borrow().trusts(sender.address());
-    let limit = if is_trusted {
+    let is_balancer = worker.options.borrow().sends_proxy_header(sender.address());
+    let limit = if is_balancer {
         usize::MAX
     } else {
-        worker.process.limits.per_address
+        limit_of(&sender, worker)
     };
     let Some(permit) = worker.process.admissions.admit(sender.address(), limit) else {
         return;
     };
     let chosen = permit.worker;
     let start = move |worker: &Rc<ProxyWorker>, socket| {
-        tokio::task::spawn_local(connection::serve(
-            socket,
-            is_tls,
-            ClientState::new(worker.clone(), sender, permit),
-        ));
+        let client = ClientState::new(worker.clone(), sender, permit);
+        if is_balancer {
+            tokio::task::spawn_local(serve_balanced(socket, is_tls, client));
+        } else {
+            tokio::task::spawn_local(connection::serve(socket, is_tls, None, client));
+        }
     };
     if chosen == 0 {
         start(worker, socket);
@@ -86,6 +87,33 @@ fn hand_over(
             |worker: &Rc<ProxyWorker>| drop(TcpStream::from_std(socket).map(|socket| start(worker, socket)));
         queues[chosen].send(Box::new(job)).ok();
     }
+}
+
+/// Returns the most connections of a sender.
+fn limit_of(sender: &RequestSender, worker: &ProxyWorker) -> usize {
+    if worker.options.borrow().trusts(sender.address()) {
+        usize::MAX
+    } else {
+        worker.process.limits.per_address
+    }
+}
+
+/// Serves the connection of a balancer as if it came from the client that its header names.
+async fn serve_balanced(mut socket: TcpStream, is_tls: bool, mut client: ClientState) {
+    let header = clock::until(balancer::read_header(&mut socket), |cx| client.is_overdue(cx));
+    let header = Box::pin(header).await;
+    let Some(Ok(ends)) = header else { return };
+    if let Some(ends) = ends {
+        client.sender = RequestSender::new(ends.client, is_tls);
+        let Some(permit) = client
+            .permit
+            .for_client(ends.client, limit_of(&client.sender, &client.worker))
+        else {
+            return;
+        };
+        client.permit = permit;
+    }
+    connection::serve(socket, is_tls, ends.map(|ends| ends.server), client).await;
 }
 
 /// Tells all workers to close their idle connections early.

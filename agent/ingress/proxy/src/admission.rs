@@ -50,19 +50,19 @@ impl Admissions {
 
     /// Gives a connection to the worker with the fewest, unless its address already has `limit` connections.
     pub(crate) fn admit(self: &Arc<Self>, address: IpAddr, limit: usize) -> Option<ConnectionPermit> {
+        let worker = (0..self.by_worker.len()).min_by_key(|worker| self.by_worker[*worker].load(Relaxed))?;
+        self.admit_at(worker, address, limit)
+    }
+
+    fn admit_at(self: &Arc<Self>, worker: usize, address: IpAddr, limit: usize) -> Option<ConnectionPermit> {
         let (key, mut by_address) = (counted_address(address), self.by_address.lock());
-        let (worker, count) = self
-            .by_worker
-            .iter()
-            .enumerate()
-            .min_by_key(|(_, count)| count.load(Relaxed))?;
         let (connections, load) = by_address.entry(key).or_default();
         if *connections >= limit {
             self.refused.fetch_add(1, Relaxed);
             return None;
         }
         *connections += 1;
-        count.fetch_add(1, Relaxed);
+        self.by_worker[worker].fetch_add(1, Relaxed);
         Some(ConnectionPermit {
             admissions: self.clone(),
             key,
@@ -70,6 +70,13 @@ impl Admissions {
             load: load.clone(),
             limit,
         })
+    }
+}
+
+impl ConnectionPermit {
+    /// Returns a place at the same worker for the client of a balancer, unless that client already has `limit` connections.
+    pub(crate) fn for_client(&self, address: IpAddr, limit: usize) -> Option<Self> {
+        self.admissions.admit_at(self.worker, address, limit)
     }
 }
 

@@ -12,9 +12,9 @@ use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use ingress_core::headers::has_grpc_error;
 use ingress_core::{AttemptFailure, MachineState};
-use tokio::net::TcpStream;
 
 use crate::backend::{BackendLease, SURELY_OPEN};
+use crate::backend_socket::BackendStream;
 use crate::clock::{self, Alarm};
 use crate::http2::SendFailure;
 use crate::link::{BackendLink, RequestBody, UploadProgress};
@@ -175,6 +175,14 @@ impl BackendAttempt {
         }
     }
 
+    /// Returns the connection of a TCP route.
+    pub(crate) fn take_stream(&mut self) -> Option<Box<BackendStream>> {
+        match self.link.take()? {
+            BackendLink::Tcp(stream) => Some(stream),
+            BackendLink::Http1(_) | BackendLink::Http2(_) => None,
+        }
+    }
+
     fn drive(&mut self, cx: &mut Context<'_>) {
         if let Some(link) = &mut self.link {
             link.drive(cx);
@@ -182,7 +190,7 @@ impl BackendAttempt {
     }
 
     /// Waits for a reason to give up: the machine is down, or nothing has moved since `latest` for the timeout.
-    fn poll_end(
+    pub(crate) fn poll_end(
         &self,
         cx: &Context<'_>,
         terms: &AttemptTerms,
@@ -234,7 +242,7 @@ impl AnswerBody {
     }
 
     /// Returns the socket and its unread bytes after an answer with the status 101.
-    pub(crate) fn take_socket(&mut self) -> Option<(TcpStream, Bytes)> {
+    pub(crate) fn take_socket(&mut self) -> Option<(BackendStream, Bytes)> {
         let BackendLink::Http1(mut link) = self.attempt.link.take()? else {
             return None;
         };

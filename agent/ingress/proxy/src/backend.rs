@@ -2,15 +2,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
 use ingress_core::{ConnectFailures, MachineState, PoolBackend, sticky};
+use tokio::net::TcpStream;
 
+use crate::backend_tls::PoolTls;
 use crate::clock;
-use crate::link::{BackendLink, Http1Link, Http2Link};
+use crate::link::{BackendLink, Http1Link, Http2Link, LinkProtocol};
 
 /// Servers close idle connections after as little as 2 s. A request that cannot be repeated uses none older than this.
 pub(crate) const SURELY_OPEN: Duration = Duration::from_secs(1);
@@ -18,6 +21,10 @@ pub(crate) const SURELY_OPEN: Duration = Duration::from_secs(1);
 const MAX_IDLE: Duration = Duration::from_secs(30);
 /// The most idle connections from one worker to one backend.
 const MAX_IDLE_LINKS: usize = 256;
+/// A failure of TLS is reported for this time, because only the worker that saw it can take it back.
+const TLS_FAILURE_LIFE: Duration = Duration::from_secs(60);
+/// The most characters of its cause, which may list the names in a certificate.
+const MAX_CAUSE: usize = 400;
 
 pub(crate) struct LiveBackend {
     pub(crate) id: String,
@@ -31,6 +38,8 @@ pub(crate) struct LiveBackend {
     pub(crate) machine_state: Cell<Option<MachineState>>,
     is_removed: Cell<bool>,
     is_listed: Cell<bool>,
+    /// The time and the cause, if the latest handshake has failed.
+    tls_failure: RefCell<Option<(Duration, String)>>,
     /// The most recently used connection is the last.
     #[allow(
         clippy::vec_box,
@@ -54,6 +63,7 @@ impl LiveBackend {
             machine_state: Cell::new(machine_state),
             is_removed: Cell::new(false),
             is_listed: Cell::new(false),
+            tls_failure: RefCell::default(),
             idle: RefCell::default(),
             shared: RefCell::default(),
         }
@@ -91,6 +101,35 @@ impl LiveBackend {
             is_repeatable || link.idle_since.is_some_and(|since| now < since + SURELY_OPEN)
         };
         self.idle.borrow_mut().pop_if(is_usable).map(BackendLink::Http1)
+    }
+
+    /// Opens a new connection.
+    pub(crate) async fn connect(
+        self: Rc<Self>,
+        protocol: LinkProtocol,
+        tls: Option<Rc<PoolTls>>,
+    ) -> io::Result<BackendLink> {
+        let socket = TcpStream::connect(self.address).await?;
+        socket.set_nodelay(true)?;
+        let secured = protocol.secure(socket, tls.as_deref()).await;
+        // Without TLS in the pool, any client could cause a report by asking for the wrong protocol.
+        let error = secured.as_ref().err().filter(|_| tls.is_some());
+        self.tls_failure.replace(error.map(|error| {
+            let cause: String = error
+                .to_string()
+                .chars()
+                .filter(|c| !c.is_control())
+                .take(MAX_CAUSE)
+                .collect();
+            (clock::now(), cause)
+        }));
+        BackendLink::over(secured?, &protocol).await
+    }
+
+    /// Returns the ID and the cause, if TLS has failed lately.
+    pub(crate) fn tls_failure(&self, now: Duration) -> Option<(String, String)> {
+        let (time, cause) = self.tls_failure.borrow().clone()?;
+        (now < time + TLS_FAILURE_LIFE).then(|| (self.id.clone(), cause))
     }
 
     /// Notes a new connection. Other requests may share it if it speaks HTTP/2.

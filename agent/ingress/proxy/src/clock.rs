@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -73,6 +74,19 @@ impl Drop for Alarm {
             alarms.free.push(self.0);
         });
     }
+}
+
+/// Runs `work`, unless `is_over` says first that its time is over.
+pub(crate) async fn until<T>(
+    work: impl Future<Output = T>,
+    mut is_over: impl FnMut(&Context<'_>) -> bool,
+) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Pending if is_over(cx) => Poll::Ready(None),
+        polled => polled.map(Some),
+    })
+    .await
 }
 
 fn wake_until(time: Duration) {

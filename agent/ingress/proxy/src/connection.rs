@@ -3,9 +3,10 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
+use std::net::IpAddr;
+use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::Poll;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -17,12 +18,15 @@ use tokio::net::TcpStream;
 
 use crate::attempt::AnswerBody;
 use crate::client::{ClientSocket, ClientState};
+use crate::clock::{self, until};
+use crate::hello::TlsHello;
 use crate::http2::Http2Server;
 use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, RequestRecord};
 use crate::request::{self, SwitchedRequest};
 use crate::settings::{MAX_BUFFER, MAX_HEAD};
-use crate::{clock, tls};
+use crate::worker::LiveRoute;
+use crate::{tcp, tls};
 
 /// The first bytes of HTTP/2. No request of HTTP/1.1 begins with them.
 const HTTP2_START: [u8; 4] = *b"PRI ";
@@ -48,21 +52,27 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
     }
 }
 
-/// Runs `work`, unless `is_over` says first that its time is over.
-async fn until<T>(work: impl Future<Output = T>, mut is_over: impl FnMut(&Context<'_>) -> bool) -> Option<T> {
-    let mut work = pin!(work);
-    poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Pending if is_over(cx) => Poll::Ready(None),
-        polled => polled.map(Some),
-    })
-    .await
+/// A connection whose protocol is known.
+enum OpenedConnection {
+    Http(ClientSocket),
+    Tcp(Box<TlsHello>, Rc<LiveRoute>),
 }
 
 /// Serves a connection to its end. Each phase has its own box, so that a connection holds only the memory of one.
-pub(crate) async fn serve(socket: TcpStream, is_tls: bool, client: ClientState) {
+/// `server` is the address at which the client has reached a balancer.
+pub(crate) async fn serve(socket: TcpStream, is_tls: bool, server: Option<IpAddr>, client: ClientState) {
     let client = Rc::new(client);
-    let opened = Box::pin(until(open(socket, is_tls, &client), |cx| client.is_overdue(cx))).await;
-    let Some(Ok(socket)) = opened else { return };
+    let opened = Box::pin(until(open(socket, is_tls, server, &client), |cx| {
+        client.is_overdue(cx)
+    }))
+    .await;
+    let socket = match opened {
+        Some(Ok(OpenedConnection::Http(socket))) => socket,
+        Some(Ok(OpenedConnection::Tcp(hello, route))) => {
+            return Box::pin(tcp::serve(hello, route, client)).await;
+        }
+        Some(Err(_)) | None => return,
+    };
     let requests = Requests {
         client: client.clone(),
         switched: Rc::default(),
@@ -80,31 +90,54 @@ pub(crate) async fn serve(socket: TcpStream, is_tls: bool, client: ClientState) 
     }
 }
 
-/// Makes the TLS handshake, and finds out which version of HTTP the client speaks.
-async fn open(mut socket: TcpStream, is_tls: bool, client: &Rc<ClientState>) -> io::Result<ClientSocket> {
+/// Finds out which protocol the client speaks.
+async fn open(
+    mut socket: TcpStream,
+    is_tls: bool,
+    server: Option<IpAddr>,
+    client: &Rc<ClientState>,
+) -> io::Result<OpenedConnection> {
     socket.set_nodelay(true)?;
     if !is_tls {
         let mut start = [0; HTTP2_START.len()];
         socket.read_exact(&mut start).await?;
         client.is_http2.set(start == HTTP2_START);
-        return Ok(ClientSocket {
+        return Ok(OpenedConnection::Http(ClientSocket {
             transport: Box::pin(socket),
             unread: Bytes::copy_from_slice(&start),
             client: client.clone(),
-        });
+        }));
     }
-    let mut socket = client.worker.process.tls.accept(socket).await?;
+    // The box keeps the state of the handshake out of plain connections.
+    Box::pin(open_tls(socket, server, client)).await
+}
+
+/// Makes the handshake, unless a TCP route takes the connection.
+async fn open_tls(
+    socket: TcpStream,
+    server: Option<IpAddr>,
+    client: &Rc<ClientState>,
+) -> io::Result<OpenedConnection> {
+    let may_be_tcp = client.worker.has_tcp_routes.get();
+    let hello = TlsHello::read(socket, server, may_be_tcp).await?;
+    if may_be_tcp && let Some(route) = tcp::route_of(&hello, &client.worker) {
+        return Ok(OpenedConnection::Tcp(Box::new(hello), route));
+    } else if hello.is_postgres {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    let config = client.worker.process.tls.config(hello.address);
+    let mut socket = hello.answer(config).await?;
     let protocol = socket.get_ref().1.alpn_protocol();
     client.is_http2.set(protocol == Some(tls::HTTP2_PROTOCOL));
     if protocol == Some(tls::ACME_PROTOCOL) {
         socket.shutdown().await?;
         return Err(io::ErrorKind::ConnectionAborted.into());
     }
-    Ok(ClientSocket {
+    Ok(OpenedConnection::Http(ClientSocket {
         transport: Box::pin(socket),
         unread: Bytes::new(),
         client: client.clone(),
-    })
+    }))
 }
 
 /// Returns the socket after the last answer, unless the client has used up its time.

@@ -12,15 +12,15 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
 use ingress_core::sticky::StickyCookie;
 use ingress_core::{
-    AfterFailure, AttemptFailure, BackendChoice, BackendStanding, MAX_ATTEMPTS, MachineState, after_failure,
-    choose, is_repeatable,
+    AfterFailure, AttemptFailure, BackendChoice, BackendStanding, MAX_ATTEMPTS, MachineState, ProxyRoute,
+    after_failure, choose, is_repeatable,
 };
 use rustix::io::Errno;
 
 use crate::attempt::{AnswerBody, AttemptTerms, BackendAttempt};
 use crate::backend::{BackendLease, LiveBackend};
 use crate::clock;
-use crate::link::{BackendLink, RequestBody};
+use crate::link::{BackendLink, LinkProtocol, RequestBody};
 use crate::pool::PoolRequest;
 use crate::worker::{ProcessState, ProxyWorker};
 
@@ -71,8 +71,14 @@ impl Delivery {
         }
         let is_http2 = pool.is_http2.get() && !request.headers().contains_key(UPGRADE);
         let upload = request.body().progress();
-        address_request(&mut request, to.authority, is_http2, upload.is_some())
-            .ok_or(StatusCode::BAD_REQUEST)?;
+        address_request(
+            &mut request,
+            to.authority,
+            is_http2,
+            pool.tls.borrow().is_some(),
+            upload.is_some(),
+        )
+        .ok_or(StatusCode::BAD_REQUEST)?;
         let terms = AttemptTerms {
             worker: worker.clone(),
             pool,
@@ -91,7 +97,8 @@ impl Delivery {
             let mut attempt = match open_link {
                 Some(link) => BackendAttempt::new(backend, link),
                 None => {
-                    let attempt = Box::pin(self.connect(backend, &terms, is_http2)).await?;
+                    let attempt =
+                        Box::pin(self.connect(backend, &terms, LinkProtocol::Http { is_http2 })).await?;
                     now = clock::now();
                     attempt
                 }
@@ -118,6 +125,34 @@ impl Delivery {
                 AfterFailure::Answer(status) => return Err(status),
             }
         }
+    }
+
+    /// Connects the client of a TCP route to a backend. The attempt has succeeded once the connection exists.
+    pub(crate) async fn open(
+        &mut self,
+        worker: &Rc<ProxyWorker>,
+        route: &ProxyRoute,
+        protocol: LinkProtocol,
+    ) -> Result<(BackendAttempt, AttemptTerms), StatusCode> {
+        let pool = worker.pool(&route.pool).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        let load = self.load.insert(PoolRequest::begin(pool.clone(), clock::now()));
+        if pool.backends.borrow().is_empty() {
+            wait_for_backend(&worker.process, load).await?;
+        }
+        let terms = AttemptTerms {
+            worker: worker.clone(),
+            pool,
+            timeout: route.timeout,
+            is_repeatable: false,
+            upload: None,
+            sticky_client: None,
+        };
+        let first = self
+            .choose(&terms, None, &[], clock::now())
+            .ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        let attempt = self.connect(first, &terms, protocol).await?;
+        terms.pool.count(&attempt.backend, |side| side.attempts += 1);
+        Ok((attempt, terms))
     }
 
     /// Chooses a backend on another machine than those in `connecting`, and counts the attempt.
@@ -175,15 +210,18 @@ impl Delivery {
         &mut self,
         first: BackendLease,
         terms: &AttemptTerms,
-        is_http2: bool,
+        protocol: LinkProtocol,
     ) -> Result<BackendAttempt, StatusCode> {
         let (mut next, mut connecting) = (Some(first), Vec::<Connecting>::new());
         let (backend, link) = loop {
             if let Some(backend) = next {
-                if let Some(link) = backend.take_link(is_http2, terms.is_repeatable, clock::now()) {
+                if let LinkProtocol::Http { is_http2 } = protocol
+                    && let Some(link) = backend.take_link(is_http2, terms.is_repeatable, clock::now())
+                {
                     break (backend, link);
                 }
-                let link = BackendLink::connect(backend.address, is_http2);
+                let link =
+                    LiveBackend::connect(backend.clone(), protocol.clone(), terms.pool.tls.borrow().clone());
                 let link = tokio::time::timeout(terms.worker.process.limits.connect, link);
                 connecting.push((backend, Box::pin(async { link.await? })));
             } else if connecting.is_empty() {
@@ -247,6 +285,7 @@ fn address_request(
     request: &mut Request<RequestBody>,
     authority: HeaderValue,
     is_http2: bool,
+    is_tls: bool,
     has_body: bool,
 ) -> Option<()> {
     *request.version_mut() = if is_http2 {
@@ -257,7 +296,7 @@ fn address_request(
     if is_http2 {
         let mut target = std::mem::take(request.uri_mut()).into_parts();
         (target.scheme, target.authority) = (
-            Some(Scheme::HTTP),
+            Some(if is_tls { Scheme::HTTPS } else { Scheme::HTTP }),
             Some(Authority::try_from(authority.as_bytes()).ok()?),
         );
         *request.uri_mut() = Uri::from_parts(target).ok()?;

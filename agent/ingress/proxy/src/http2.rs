@@ -15,10 +15,10 @@ use http::header::{CONTENT_LENGTH, DATE, EXPECT};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
+use crate::backend_socket::BackendStream;
 use crate::clock::TICK;
 use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns, StreamData, UploadTask};
 use crate::settings::{MAX_BUFFER, MAX_CLIENT_STREAMS, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
@@ -270,7 +270,7 @@ pub(crate) struct Http2Client {
 }
 
 impl Http2Client {
-    pub(crate) async fn handshake(socket: TcpStream) -> io::Result<Self> {
+    pub(crate) async fn handshake(socket: BackendStream) -> io::Result<Self> {
         let arrivals = Rc::new(Arrivals::default());
         let handshake = h2::client::Builder::new()
             .enable_push(false)

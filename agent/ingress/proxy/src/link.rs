@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -14,11 +13,13 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use crate::backend_socket::BackendSocket;
-use crate::clock;
+use crate::backend_socket::{BackendSocket, BackendStream};
+use crate::backend_tls::PoolTls;
 use crate::http2::Http2Client;
 use crate::received::{BodyError, ReceivedBody};
-use crate::settings::MAX_BUFFER;
+use crate::settings::{MAX_ANSWER_FIELDS, MAX_BUFFER};
+use crate::tls::{HTTP1_PROTOCOL, HTTP2_PROTOCOL};
+use crate::{clock, postgres};
 
 /// How far the body of a request has come.
 #[derive(Default)]
@@ -96,7 +97,7 @@ pub(crate) struct Http1Link {
     pub(crate) sender: http1::SendRequest<RequestBody>,
     connection: Option<http1::Connection<TokioIo<BackendSocket>, RequestBody>>,
     /// The socket and its unread bytes after HTTP has ended. A WebSocket continues with them.
-    pub(crate) remains: Option<(TcpStream, Bytes)>,
+    pub(crate) remains: Option<(BackendStream, Bytes)>,
     pub(crate) idle_since: Option<Duration>,
 }
 
@@ -125,18 +126,70 @@ pub(crate) struct Http2Link {
     pub(crate) latest_use: Cell<Duration>,
 }
 
+/// The way in which the client of a TCP route has begun its connection.
+pub(crate) struct TcpOpening {
+    /// Whether the client makes its handshake with the backend.
+    pub(crate) is_passthrough: bool,
+    pub(crate) is_postgres: bool,
+    /// The protocol that the proxy agrees to in the handshake.
+    pub(crate) protocol: Option<Vec<u8>>,
+}
+
+/// The purpose of a new connection.
+#[derive(Clone)]
+pub(crate) enum LinkProtocol {
+    Http { is_http2: bool },
+    Tcp(Rc<TcpOpening>),
+}
+
+impl LinkProtocol {
+    /// Begins TLS on a new connection, if the pool or the client needs it.
+    pub(crate) async fn secure(
+        &self,
+        mut socket: TcpStream,
+        tls: Option<&PoolTls>,
+    ) -> io::Result<BackendStream> {
+        let offered = match self {
+            Self::Http { is_http2: false } => Some(HTTP1_PROTOCOL),
+            Self::Http { is_http2: true } => Some(HTTP2_PROTOCOL),
+            Self::Tcp(opening) => {
+                if opening.is_postgres && (opening.is_passthrough || tls.is_some()) {
+                    postgres::ask_server(&mut socket).await?;
+                }
+                opening.protocol.as_deref()
+            }
+        };
+        let Some(tls) = tls else {
+            return Ok(BackendStream::Plain(socket));
+        };
+        // The box keeps the state of the handshake out of plain connections.
+        let stream = Box::pin(tls.connect(socket, offered)).await?;
+        if matches!(self, Self::Http { is_http2: true }) && stream.get_ref().1.alpn_protocol() != offered {
+            return Err(io::Error::other("it does not offer HTTP/2"));
+        }
+        Ok(BackendStream::Tls(Box::new(stream)))
+    }
+}
+
 pub(crate) enum BackendLink {
     Http1(Box<Http1Link>),
     Http2(Rc<Http2Link>),
+    Tcp(Box<BackendStream>),
 }
 
 impl BackendLink {
-    pub(crate) async fn connect(address: SocketAddr, is_http2: bool) -> io::Result<Self> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
+    pub(crate) async fn over(socket: BackendStream, protocol: &LinkProtocol) -> io::Result<Self> {
+        let LinkProtocol::Http { is_http2 } = *protocol else {
+            return Ok(Self::Tcp(Box::new(socket)));
+        };
         if !is_http2 {
-            let socket = TokioIo::new(BackendSocket(socket));
-            let handshake = http1::Builder::new().max_buf_size(MAX_BUFFER).handshake(socket);
+            // The client gets the fields in their strict form, as RFC 9112 asks of a proxy.
+            let handshake = http1::Builder::new()
+                .max_buf_size(MAX_BUFFER)
+                .max_headers(MAX_ANSWER_FIELDS)
+                .allow_spaces_after_header_name_in_responses(true)
+                .allow_obsolete_multiline_headers_in_responses(true)
+                .handshake(TokioIo::new(BackendSocket(socket)));
             let (sender, connection) = handshake.await.map_err(io::Error::other)?;
             let link = Http1Link {
                 sender,

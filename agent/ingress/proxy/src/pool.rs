@@ -3,13 +3,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ingress_core::{MachineState, Pool, PoolCounters, RetryBudget, SideCounters, micros, sticky};
+use ingress_core::{BackendTls, MachineState, Pool, PoolCounters, RetryBudget, SideCounters, micros, sticky};
 use parking_lot::Mutex;
+use rustls::RootCertStore;
 use tokio::sync::Notify;
 
 use crate::backend::LiveBackend;
+use crate::backend_tls::PoolTls;
 use crate::clock;
 
 /// The errors of one sticky client count once in this time, because they are not independent of each other.
@@ -23,6 +26,7 @@ pub(crate) struct LivePool {
     pub(crate) cookie_name: String,
     pub(crate) backends: RefCell<Vec<Rc<LiveBackend>>>,
     pub(crate) is_http2: Cell<bool>,
+    pub(crate) tls: RefCell<Option<Rc<PoolTls>>>,
     pub(crate) canary_share: Cell<Option<u32>>,
     pub(crate) budget: RefCell<RetryBudget>,
     /// Tells waiting requests that the pool has changed.
@@ -41,6 +45,15 @@ impl LivePool {
             key: key.to_owned(),
             cookie_name: sticky::cookie_name(key),
             ..Self::default()
+        }
+    }
+
+    /// Takes over the settings for TLS, before [`Self::update`]. After a change, no connection and no session of the old ones is used again.
+    pub(crate) fn set_tls(&self, spec: Option<&BackendTls>, public: &Arc<RootCertStore>) {
+        let mut tls = self.tls.borrow_mut();
+        if tls.as_ref().map(|tls| &tls.spec) != spec {
+            *tls = spec.map(|spec| Rc::new(PoolTls::new(spec.clone(), public.clone())));
+            self.backends.take().iter().for_each(|backend| backend.remove());
         }
     }
 
@@ -100,7 +113,14 @@ impl LivePool {
     pub(crate) fn counters(&self, now: Duration) -> Option<PoolCounters> {
         self.change_load(now, |_| {});
         let counters = self.counters.borrow();
-        (counters.requests > 0).then(|| counters.clone())
+        (counters.requests > 0).then(|| PoolCounters {
+            tls_failure: self
+                .backends
+                .borrow()
+                .iter()
+                .find_map(|backend| backend.tls_failure(now)),
+            ..counters.clone()
+        })
     }
 }
 

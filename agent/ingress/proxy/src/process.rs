@@ -26,7 +26,7 @@ use crate::calls::{ListenerCounts, Listeners, ProxyCall, ProxyHello, Unusable};
 use crate::frames::{self, FrameReader};
 use crate::settings::ProxySettings;
 use crate::worker::{ProcessState, ProxyWorker};
-use crate::{clock, tls};
+use crate::{backend_tls, clock, tls};
 
 /// The most control connections at a time. Further ones wait.
 const MAX_CONTROL_CONNECTIONS: usize = 64;
@@ -46,12 +46,14 @@ pub fn serve(
         build,
         workers,
         mut limits,
+        public_authorities,
     } = settings;
     let (workers, certificates) = (workers.max(1), Arc::new(tls::CertificateStore::default()));
     limits.fit_to_descriptors(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
     let state = Arc::new(ProcessState {
         limits,
-        tls: tls::acceptor(certificates.clone()).map_err(io::Error::other)?,
+        tls: tls::ProxyTls::new(certificates.clone()).map_err(io::Error::other)?,
+        public_authorities: backend_tls::root_store(public_authorities),
         admissions: Arc::new(Admissions::new(workers)),
         http_challenges: Default::default(),
         waiting: watch::Sender::default(),

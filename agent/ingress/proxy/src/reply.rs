@@ -35,11 +35,13 @@ pub(crate) struct RequestRecord {
     pub(crate) status: Option<StatusCode>,
     /// The start of a WebSocket, whose life says nothing about the speed of the route.
     pub(crate) switched_at: Option<Duration>,
+    /// A health check is neither counted nor logged.
+    pub(crate) is_health_check: bool,
     started: Duration,
     method: Method,
     target: Uri,
     host: Option<HeaderValue>,
-    bytes: u64,
+    pub(crate) bytes: u64,
     has_failed: bool,
 }
 
@@ -53,6 +55,7 @@ impl RequestRecord {
             delivery: Delivery::default(),
             status: None,
             switched_at: None,
+            is_health_check: false,
             started: clock::now(),
             method: request.method().clone(),
             target: request.uri().clone(),
@@ -94,8 +97,13 @@ impl Drop for RequestRecord {
     fn drop(&mut self) {
         let (now, status) = (clock::now(), self.status.map_or(HUNG_UP, u16::from));
         self.client.end_request(self.status.is_none(), now);
+        if self.is_health_check {
+            return;
+        }
         if let Some(route) = &self.route {
-            let mut counters = route.counters.borrow_mut();
+            let (mut counters, sender) = (route.counters.borrow_mut(), self.client.sender.address());
+            let is_trusted = self.client.worker.options.borrow().trusts(sender);
+            counters.unnamed += u64::from(is_trusted && self.origin == Some(sender));
             counters.by_class[usize::from(status / 100).clamp(1, 5) - 1] += 1;
             counters.errors += u64::from(self.has_failed || status >= 500);
             counters

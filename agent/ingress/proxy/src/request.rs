@@ -85,6 +85,17 @@ async fn route(
     } else if !headers::has_known_coding(request.headers()) {
         return Err(StatusCode::BAD_REQUEST);
     }
+    // Some balancers send no host.
+    if worker
+        .options
+        .borrow()
+        .health_path
+        .as_deref()
+        .is_some_and(|path| path == target.path())
+    {
+        record.is_health_check = true;
+        return Ok(health(worker));
+    }
     let authority = request_authority(&target, request.headers()).ok_or(StatusCode::BAD_REQUEST)?;
     let host = authority
         .to_str()
@@ -241,6 +252,13 @@ fn normal_target(sent: &Uri, facts: &RequestFacts<'_>) -> Result<Uri, StatusCode
     match sent.path_and_query() {
         Some(sent) if sent.path() == facts.path && sent.as_str().starts_with('/') => Ok(sent.clone().into()),
         _ => parse_target(facts, facts.path),
+    }
+}
+
+fn health(worker: &ProxyWorker) -> Response<ReplyContent> {
+    match &worker.options.borrow().unfit_because {
+        Some(reason) => plain_text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        None => plain_text(StatusCode::OK, "OK\n".into()),
     }
 }
 

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use rustls::pki_types::CertificateDer;
+
 /// More workers would mainly add idle connections to backends, because each worker has its own.
 const MAX_WORKERS: usize = 8;
 /// The most bytes in the head of a message. Login cookies often exceed 16 KiB.
 pub(crate) const MAX_HEAD: u32 = 64 * 1024;
+/// The most fields in an answer of HTTP/1.1. Browsers keep 180 cookies of a site. hyper reserves 64 bytes for each possible field.
+pub(crate) const MAX_ANSWER_FIELDS: usize = 400;
 /// The most bytes of a body that wait in one buffer. The proxy never holds a whole body.
 pub(crate) const MAX_BUFFER: usize = 128 * 1024;
 /// The most requests at a time on the HTTP/2 connection of a client. A gRPC client opens no second one, so its further calls wait.
@@ -24,6 +28,8 @@ pub struct ProxySettings {
     pub workers: usize,
     /// The bounds.
     pub limits: ProxyLimits,
+    /// The authorities for the backends of pools that name none.
+    pub public_authorities: Vec<CertificateDer<'static>>,
 }
 
 impl ProxySettings {
@@ -36,6 +42,7 @@ impl ProxySettings {
             build: build.into(),
             workers,
             limits: ProxyLimits::default(),
+            public_authorities: Vec::new(),
         }
     }
 }

@@ -16,8 +16,8 @@ use ingress_core::{
     evades, find_host, longest_match, parse_users, refuse_shared,
 };
 use parking_lot::RwLock;
+use rustls::RootCertStore;
 use tokio::sync::{Semaphore, mpsc, watch};
-use tokio_rustls::TlsAcceptor;
 
 use crate::access_log::AccessRing;
 use crate::admission::Admissions;
@@ -27,6 +27,7 @@ use crate::passwords::Passwords;
 use crate::pool::{LivePool, StickyErrors};
 use crate::prepared_rules::PreparedRules;
 use crate::settings::ProxyLimits;
+use crate::tls::ProxyTls;
 
 /// The time between two searches for unused connections to backends.
 const CLEANING_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,7 +38,8 @@ pub(crate) type WorkerJob = Box<dyn FnOnce(&Rc<ProxyWorker>) + Send>;
 /// The state that all workers share. An ordinary request takes none of its locks.
 pub(crate) struct ProcessState {
     pub(crate) limits: ProxyLimits,
-    pub(crate) tls: TlsAcceptor,
+    pub(crate) tls: ProxyTls,
+    pub(crate) public_authorities: Arc<RootCertStore>,
     pub(crate) admissions: Arc<Admissions>,
     pub(crate) http_challenges: RwLock<HashMap<String, String>>,
     /// The number of requests that wait for each sleeping pool. Readers are told when a pool gets its first one.
@@ -144,6 +146,7 @@ pub(crate) struct ProxyWorker {
     machines: RefCell<BTreeMap<String, MachineState>>,
     random: Cell<u64>,
     pub(crate) options: RefCell<TableOptions>,
+    pub(crate) has_tcp_routes: Cell<bool>,
     pub(crate) used_backends: UsedBackends,
     pub(crate) access_log: RefCell<AccessRing>,
     pub(crate) unrouted: Cell<u64>,
@@ -168,6 +171,7 @@ impl ProxyWorker {
             machines: RefCell::default(),
             random: Cell::new(RandomState::new().hash_one(0)),
             options: RefCell::default(),
+            has_tcp_routes: Cell::new(false),
             used_backends: UsedBackends::default(),
             access_log: RefCell::default(),
             unrouted: Cell::new(0),
@@ -213,6 +217,12 @@ impl ProxyWorker {
         Ok(chosen.clone())
     }
 
+    pub(crate) fn find_tcp_route(&self, host: &str) -> Option<Rc<LiveRoute>> {
+        let hosts = self.hosts.borrow();
+        let first = find_host(host, |name| hosts.get(name))?.first();
+        first.filter(|route| route.prepared.spec.tcp.is_some()).cloned()
+    }
+
     /// Refuses a request unless the two pools lead to different applications.
     fn check_separate(&self, chosen: &str, other: &str) -> Result<(), StatusCode> {
         let addresses = |pool: &LivePool| -> BTreeSet<SocketAddr> {
@@ -252,11 +262,20 @@ impl ProxyWorker {
                 hosts.insert(host.clone(), routes.collect());
             }
         }
+        if !change.hosts.is_empty() {
+            self.has_tcp_routes.set(
+                hosts
+                    .values()
+                    .flatten()
+                    .any(|route| route.prepared.spec.tcp.is_some()),
+            );
+        }
         for (key, spec) in &change.pools {
             if let Some(spec) = spec {
                 let pool = pools
                     .entry(key.clone())
                     .or_insert_with(|| Rc::new(LivePool::new(key)));
+                pool.set_tls(spec.tls.as_ref(), &self.process.public_authorities);
                 pool.update(spec, &self.machines.borrow(), self.process.limits.waiting);
             } else if let Some(pool) = pools.remove(key) {
                 pool.remove();

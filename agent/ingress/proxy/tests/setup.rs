@@ -92,9 +92,9 @@ impl TestProxy {
             listeners.https[0].local_addr().unwrap(),
         );
         let settings = ProxySettings {
-            build: "test".into(),
             workers,
             limits,
+            ..ProxySettings::new("test")
         };
         let thread = std::thread::spawn(|| ingress_proxy::serve(listeners, socket, settings));
         let control = Control::connect(&path).await.unwrap();
@@ -403,9 +403,13 @@ impl RawBackend {
         Self(listener, spec)
     }
 
+    pub(crate) async fn accept(&self) -> RawClient {
+        RawClient(soon(self.0.accept()).await.unwrap().0)
+    }
+
     /// Accepts a connection, and reads the head of its first request.
     pub(crate) async fn next(&self) -> (RawClient, String) {
-        let mut connection = RawClient(soon(self.0.accept()).await.unwrap().0);
+        let mut connection = self.accept().await;
         let head = connection.read_until("\r\n\r\n").await;
         (connection, head)
     }

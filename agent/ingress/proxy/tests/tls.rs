@@ -51,7 +51,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
-fn connector(protocol: &str) -> TlsConnector {
+pub(crate) fn connector(protocol: &str) -> TlsConnector {
     let builder =
         rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().dangerous();
@@ -62,7 +62,7 @@ fn connector(protocol: &str) -> TlsConnector {
     Arc::new(config).into()
 }
 
-async fn connect(
+pub(crate) async fn connect(
     proxy: &TestProxy,
     connector: &TlsConnector,
     name: &'static str,
@@ -75,7 +75,7 @@ async fn connect(
     .ok()
 }
 
-async fn presented(proxy: &TestProxy, protocol: &str, name: &'static str) -> Option<Vec<u8>> {
+pub(crate) async fn presented(proxy: &TestProxy, protocol: &str, name: &'static str) -> Option<Vec<u8>> {
     Some(
         connect(proxy, &connector(protocol), name)
             .await?
@@ -86,7 +86,7 @@ async fn presented(proxy: &TestProxy, protocol: &str, name: &'static str) -> Opt
     )
 }
 
-fn certificate() -> (PemCertificate, Option<Vec<u8>>) {
+pub(crate) fn certificate() -> (PemCertificate, Option<Vec<u8>>) {
     let made = rcgen::generate_simple_self_signed(["any.test".to_owned()]).unwrap();
     (
         PemCertificate {

@@ -68,6 +68,9 @@ impl TableKeeper {
                 None => challenges.remove(token),
             };
         }
+        if let Some(options) = &change.options {
+            self.certificates.set_last_resort(options.health_path.is_some());
+        }
         let hosts = change.hosts.iter().map(|(host, routes)| {
             (
                 host.clone(),

@@ -1,0 +1,128 @@
+//! TLS between the proxy and its backends.
+
+use std::sync::Arc;
+
+use ingress_core::{BackendTls, PoolBackend};
+use rustls::pki_types::PrivateKeyDer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+
+use crate::setup::*;
+
+/// Returns a server for `task.test`, and settings that accept it. Its certificate is its own authority, or has one.
+pub(crate) fn tls_server(protocol: &str, is_self_signed: bool) -> (TlsAcceptor, BackendTls) {
+    let parameters = || rcgen::CertificateParams::new(["task.test".to_owned()]).unwrap();
+    let [root_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+    let mut root = parameters();
+    root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    root.distinguished_name.push(rcgen::DnType::CommonName, "root");
+    let authority = root.self_signed(&root_key).unwrap();
+    let settings = BackendTls {
+        server_name: "task.test".into(),
+        authorities: Some(authority.pem()),
+        skips_check: false,
+    };
+    let (certificate, key) = if is_self_signed {
+        (authority, root_key)
+    } else {
+        (
+            parameters()
+                .signed_by(&key, &rcgen::Issuer::new(root, root_key))
+                .unwrap(),
+            key,
+        )
+    };
+    let mut config =
+        rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(
+                vec![certificate.der().clone()],
+                PrivateKeyDer::Pkcs8(key.serialize_der().into()),
+            )
+            .unwrap();
+    config.alpn_protocols = vec![protocol.into()];
+    (Arc::new(config).into(), settings)
+}
+
+/// Starts a [`TestBackend`] behind TLS.
+async fn tls_backend(protocol: &str, is_self_signed: bool) -> (PoolBackend, BackendTls) {
+    let (acceptor, settings) = tls_server(protocol, is_self_signed);
+    let inner = TestBackend::on("127.0.0.1:0", "a", protocol == "h2")
+        .await
+        .spec
+        .address;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let spec = backend_at("a", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            let handshake = acceptor.accept(socket);
+            tokio::spawn(async move {
+                let (mut outer, mut inner) = (handshake.await?, TcpStream::connect(inner).await?);
+                tokio::io::copy_bidirectional(&mut outer, &mut inner).await
+            });
+        }
+    });
+    (spec, settings)
+}
+
+#[tokio::test]
+async fn each_change_of_the_settings_checks_the_certificate_again_and_a_failure_is_reported() {
+    for is_self_signed in [false, true] {
+        let (backend, good) = tls_backend("http/1.1", is_self_signed).await;
+        let mut proxy = TestProxy::with(1, Default::default(), &[backend]).await;
+        let (own, foreign) = (good.authorities, tls_server("h2", true).1.authorities);
+        for (name, authorities, skips_check, status) in [
+            ("task.test", own.clone(), false, 200),
+            ("other.test", own.clone(), false, 502),
+            ("", own, false, 200),
+            ("task.test", foreign, false, 502),
+            ("task.test", Some(String::new()), false, 502),
+            ("task.test", None, false, 502),
+            ("", None, true, 200),
+            ("", None, false, 502),
+        ] {
+            let tls = BackendTls {
+                server_name: name.into(),
+                authorities,
+                skips_check,
+            };
+            proxy.edit_pool(|pool| pool.tls = Some(tls.clone())).await;
+            assert_eq!(proxy.get("/", "").await.status, status, "{tls:?}");
+            let failure = proxy.pool().await.tls_failure;
+            assert_eq!(
+                failure.is_some_and(|(_, cause)| cause.contains("certificate")),
+                status == 502
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn uploads_websockets_and_http2_pass_through_tls() {
+    let (backend, tls) = tls_backend("http/1.1", false).await;
+    let mut proxy = TestProxy::start(&[backend]).await;
+    proxy.edit_pool(|pool| pool.tls = Some(tls)).await;
+    let mut client = proxy.begin("POST /", "content-length: 1000000\r\n").await;
+    client.send(&"x".repeat(1_000_000)).await;
+    assert_eq!(
+        field(&client.answer().await.body, "body").map(str::len),
+        Some(1_000_000)
+    );
+    assert_eq!(client.ask("GET /", UPGRADE).await.status, 101);
+    client.send("ping\n").await;
+    assert_eq!(client.read_until("ping\n").await, "hello\nping\n");
+
+    let (backend, tls) = tls_backend("h2", false).await;
+    proxy
+        .edit_pool(|pool| (pool.backends, pool.tls, pool.http2) = (vec![backend], Some(tls), true))
+        .await;
+    assert!(
+        proxy
+            .get("/", "")
+            .await
+            .body
+            .starts_with("GET https://a.test/ HTTP/2.0")
+    );
+}
