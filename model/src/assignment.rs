@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use crate::object::{Config, Network, Secret, Task, TunnelKey};
-use crate::spec::{EndpointMode, PortSpec, Protocol, Route};
+use crate::spec::{BalancerSettings, EndpointMode, PortSpec, Protocol, Route};
 use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 
 /// All assignments of one node: its tasks, and the objects that these tasks need.
@@ -39,10 +39,23 @@ pub struct AssignmentSet {
 pub struct IngressAssignment {
     /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// What else a load balancer needs.
+    pub balancer: BalancerAssignment,
     /// The secrets that routes name for their certificates and their users, by these names.
     pub secrets: BTreeMap<String, Arc<Secret>>,
     /// The certificates of the routes with `tls: auto`, by the host of the route.
     pub certificates: BTreeMap<String, Arc<ServedCertificate>>,
+}
+
+/// The settings for a load balancer, and the facts that its health checks learn.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct BalancerAssignment {
+    /// The settings of the cluster.
+    pub settings: BalancerSettings,
+    /// The drained nodes; empty without a health path.
+    pub drained: BTreeSet<NodeId>,
+    /// Whether secrets or certificates were left out, as in the file of an agent; false without a health path.
+    pub lacks_keys: bool,
 }
 
 /// A certificate that the cluster has got for a host. The `Debug` output does not contain the key.

@@ -98,6 +98,8 @@ impl Level {
     /// Lowest level at which a node with a silent daemon keeps its tasks. An older manager could not read the state of such a
     /// node.
     pub const SILENT_DAEMONS: Self = Self(6);
+    /// Lowest level with the PROXY protocol for routes, a default certificate and a health path. An older agent would ignore them.
+    pub const BALANCERS: Self = Self(6);
     /// Lowest level at which a stored task names its spec instead of containing it. An older manager would find no spec.
     pub const SHARED_SPECS: Self = Self(6);
     /// Lowest level at which a job records the times of its schedule that have fired. An older manager would lose the record.

@@ -1,6 +1,7 @@
 //! Specs: services, networks, secrets and configs as users want them.
 
 mod autoscale;
+mod balancer;
 mod cdi;
 mod container;
 mod dependencies;
@@ -26,6 +27,7 @@ mod update;
 mod volume;
 
 pub use autoscale::*;
+pub use balancer::*;
 pub use cdi::*;
 pub use container::*;
 pub use dependencies::*;

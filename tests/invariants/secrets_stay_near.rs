@@ -11,7 +11,8 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             let routes = seen.after.services().flat_map(|s| &s.spec.routes);
             let is_named = routes.flat_map(Route::secrets).any(|named| named == name);
             let serves = (seen.after.node(*node)).is_some_and(|node| serves_routes(seen.after, node));
-            if !(is_named && serves) {
+            let is_default = seen.after.default_certificate() == Some(name.as_str());
+            if !((is_named || is_default) && serves) {
                 return Err(format!(
                     "node {} has the secret {name}, but serves no route that needs it",
                     node.0

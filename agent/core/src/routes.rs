@@ -1,5 +1,7 @@
 //! Computes the table of this node's ingress proxy from the assignments.
 
+mod balancer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -26,7 +28,7 @@ pub struct RoutingNode {
 /// The table of the proxy, and the reasons why routes in it cannot work.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WantedRoutes {
-    /// The table. It has no hosts if this node needs no proxy.
+    /// The table.
     pub table: Table,
     /// A sentence for each route with a problem, by the name of the route.
     pub problems: BTreeMap<String, String>,
@@ -67,6 +69,7 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
         wanted: WantedRoutes::default(),
     };
     builder.add_issued_certificates();
+    builder.add_balancer();
     for service in services() {
         for route in &service.access.routes {
             builder.add_route(service, route);

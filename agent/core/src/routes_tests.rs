@@ -176,6 +176,50 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
 }
 
 #[test]
+fn the_default_certificate_replaces_the_signed_one_and_a_subnet_of_balancers_spares_nodes() {
+    let mut ingress = with_secret("pem", "key");
+    let signed = ServedCertificate {
+        chain: "signed".into(),
+        ..ServedCertificate::default()
+    };
+    ingress.certificates.insert("*".into(), Arc::new(signed));
+    let settings = &mut ingress.balancer.settings;
+    settings.default_certificate = Some("pem".into());
+    settings.proxy_protocol = vec!["192.0.2.0/24".parse().unwrap(), "192.0.2.2/32".parse().unwrap()];
+    let mut set = set_of(web(), ingress);
+    for number in [1, 2] {
+        let peer = model::assignment::Peer {
+            address: format!("192.0.2.{number}:2377"),
+            key: None,
+            answers: true,
+            data_path_port: None,
+        };
+        Arc::make_mut(&mut set.peers).insert(NodeId(number), peer);
+    }
+    let table = wanted(&set).table;
+    assert_eq!(Vec::from_iter(table.certificates.keys()), [""]);
+    let sends = |last: u8| table.options.sends_proxy_header([192, 0, 2, last].into());
+    assert_eq!([1, 2, 3].map(sends), [false, true, true]);
+}
+
+#[test]
+fn a_node_that_is_drained_or_lacks_keys_is_unfit() {
+    for (drained, lacks_keys, is_unfit) in [(2, false, false), (1, false, true), (2, true, true)] {
+        let mut ingress = IngressAssignment::default();
+        ingress.balancer.drained.insert(NodeId(drained));
+        ingress.balancer.lacks_keys = lacks_keys;
+        assert_eq!(
+            wanted(&set_of(web(), ingress))
+                .table
+                .options
+                .unfit_because
+                .is_some(),
+            is_unfit
+        );
+    }
+}
+
+#[test]
 fn only_a_node_that_serves_routes_has_those_of_existing_services() {
     let set = set_of(web(), IngressAssignment::default());
     let excluded = AssignmentSet {

@@ -6,6 +6,7 @@ mod launch;
 mod process;
 mod sockets;
 mod supervisor;
+mod tls_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,9 +26,11 @@ use crate::blocking::in_place;
 use crate::network::HostNetwork;
 use launch::ProxyLauncher;
 use supervisor::ProxySupervisor;
+use tls_failures::LoggedTlsFailures;
 
 pub use launch::run_ingress_proxy;
 pub use sockets::IngressAddresses;
+pub(crate) use tls_failures::tls_problem;
 
 /// Longest time that new assignments wait for the proxy. The start of a process takes a small part of it.
 const TABLE_LIMIT: Duration = Duration::from_secs(3);
@@ -79,6 +82,7 @@ struct IngressParts {
     report: watch::Sender<IngressReport>,
     has_routes: watch::Sender<bool>,
     supervisor: Mutex<ProxySupervisor>,
+    tls_failures: LoggedTlsFailures,
 }
 
 impl Ingress {
@@ -101,6 +105,7 @@ impl Ingress {
             report: watch::Sender::default(),
             has_routes: watch::Sender::default(),
             supervisor: Mutex::new(supervisor),
+            tls_failures: LoggedTlsFailures::default(),
         });
         parts.publish(&*parts.supervisor.lock().await, 0, &BTreeMap::new());
         Ok(Self { parts })
@@ -218,6 +223,7 @@ impl Ingress {
     pub(crate) async fn counters_with_process(&self) -> Option<(u32, Counters)> {
         let (pid, control) = self.process()?;
         let mut counters = control.counters().await.ok()?;
+        self.parts.tls_failures.log_new(&counters);
         let retired = self.parts.report.borrow().retired.clone();
         // A service with a WebSocket in a retired process is not idle.
         for control in retired {
@@ -282,7 +288,7 @@ impl IngressParts {
             }
         }
         let state = IngressState {
-            is_wanted: !table.hosts.is_empty() || serving.is_some(),
+            is_wanted: table.needs_proxy() || serving.is_some(),
             pid: serving.map(|process| process.pid),
             problems: supervisor.problems(),
         };

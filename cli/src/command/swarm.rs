@@ -2,6 +2,7 @@
 
 mod acme_flags;
 mod add;
+mod balancer_flags;
 mod install;
 mod node_options;
 mod update;
@@ -594,6 +595,7 @@ fn pending_rotation(missing: &[Arc<Node>]) -> String {
 pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     let i = client.control().get_info(GetInfoRequest {}).await?.into_inner();
     let ingress = i.ingress.unwrap_or_default();
+    let balancer = ingress.balancer.unwrap_or_default();
     let state = match (i.active, i.error.is_empty()) {
         (false, _) => "inactive",
         (true, true) => "active",
@@ -604,6 +606,7 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
         "Swarm": {
             "LocalNodeState": state, "Error": i.error, "NodeID": i.node_id, "NodeAddr": i.node_address,
             "ControlAvailable": i.manager, "RemoteManagers": i.known_managers.iter().map(|p| json!({"NodeID": p.node_id, "Addr": p.address})).collect::<Vec<_>>(), "Nodes": i.nodes, "Managers": i.managers, "Cluster": {"ID": i.cluster_id},
+            "ProxyProtocol": balancer.proxy_protocol, "DefaultCertificate": balancer.default_certificate, "HealthPath": balancer.health_path,
             "TrustedProxies": ingress.trusted_proxies, "IngressConstraints": ingress.constraints,
         },
         "Level": i.level, "LevelKnown": i.level_known,
@@ -632,10 +635,13 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
                 render::line(format!("{name}: {text}"));
             }
             for (name, list) in [
+                (" PROXY Protocol", balancer.proxy_protocol),
+                (" Default Certificate", vec![balancer.default_certificate]),
+                (" Health Path", vec![balancer.health_path]),
                 (" Trusted Proxies", ingress.trusted_proxies),
                 (" Ingress Constraints", ingress.constraints),
             ] {
-                if !list.is_empty() {
+                if list.iter().any(|item| !item.is_empty()) {
                     render::line(format!("{name}: {}", list.join(", ")));
                 }
             }

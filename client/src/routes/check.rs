@@ -53,18 +53,21 @@ pub async fn check<E: CallError>(
         let outcome = request::send(&url, &targets, &listed.authority).await;
         tokio::time::sleep(COUNTING_TIME).await;
         let after = inspect(client, &facts.nodes, &name).await;
-        let has_counted = |pair| matches!(pair, (Ok::<&ProxyStatus, _>(old), Ok::<&ProxyStatus, _>(new)) if new.requests > old.requests);
-        let was_counted = (facts
-            .proxies
-            .iter()
-            .map(Result::as_ref)
-            .zip(after.iter().map(Result::as_ref)))
-        .any(has_counted);
+        let growth = |count: fn(&ProxyStatus) -> u64| -> u64 {
+            let pairs = facts.proxies.iter().zip(&after);
+            pairs
+                .filter_map(|(old, new)| count(new.as_ref().ok()?).checked_sub(count(old.as_ref().ok()?)))
+                .sum()
+        };
+        let (requests, unnamed) = (growth(|proxy| proxy.requests), growth(|proxy| proxy.unnamed));
         facts.request = Some(RequestFacts {
             url: url.into(),
             outcome,
-            was_counted,
+            was_counted: requests > 0,
+            was_unnamed: requests > 0 && unnamed == requests,
         });
+        // The request may have shown a problem to a proxy.
+        facts.proxies = after;
     }
     Ok(steps::judge(&facts))
 }

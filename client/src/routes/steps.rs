@@ -46,6 +46,8 @@ pub(super) struct RequestFacts {
     pub outcome: RequestOutcome,
     /// Whether a proxy of the cluster counted a request of the route meanwhile.
     pub was_counted: bool,
+    /// Whether all those requests came from a trusted proxy that named no client.
+    pub was_unnamed: bool,
 }
 
 impl CheckFacts {
@@ -92,6 +94,7 @@ fn some_of(names: impl Iterator<Item = String>) -> String {
 pub(super) fn judge(facts: &CheckFacts) -> Vec<CheckStep> {
     let mut verdicts = vec![("DNS", dns(facts)), ("route", route(facts))];
     if let Some(route) = &facts.route {
+        verdicts.extend(balancer(facts, route).map(|verdict| ("balancer", verdict)));
         verdicts.extend(proxies(facts).into_iter().map(|verdict| ("proxy", verdict)));
         verdicts.push(("certificate", certificate(facts, route)));
         verdicts.push(("tasks", tasks(route)));
@@ -168,6 +171,21 @@ fn route(facts: &CheckFacts) -> Verdict {
             format!("see rswarm route ls, or add one: rswarm service update --route-add {host} SERVICE"),
         ),
     }
+}
+
+/// Finds a balancer that passes TCP, and is taken for a proxy that writes headers.
+fn balancer(facts: &CheckFacts, status: &RouteStatus) -> Option<Verdict> {
+    let is_direct = facts
+        .request_targets()
+        .iter()
+        .any(|address| facts.node_at(*address).is_some());
+    let is_guarded = !status.route.as_ref()?.allow.is_empty();
+    (facts.request.as_ref()?.was_unnamed && is_guarded && !is_direct).then(|| {
+        problem(
+            "a trusted proxy added no X-Forwarded-For, so its clients can name any address and get past allow",
+            "remove a balancer that passes TCP from --trusted-proxies, and name it with rswarm swarm update --proxy-protocol",
+        )
+    })
 }
 
 fn proxy_problem(node: &ServingNode, proxy: &Result<ProxyStatus, String>) -> Option<Verdict> {
@@ -307,7 +325,7 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
         RequestOutcome::Failed(cause) => {
             return problem(
                 format!("GET {url} got no answer: {cause}"),
-                "open the port in the firewalls of the nodes and in front of them; if the daemons have --ingress-https-port or --ingress-http-port, add that port to the URL",
+                "open the port in the firewalls of the nodes and in front of them; if the daemons have --ingress-https-port or --ingress-http-port, add that port to the URL; if --proxy-protocol names this machine, check through the balancer",
             );
         }
     };

@@ -2,6 +2,7 @@
 //! user what to do.
 
 mod attachment;
+mod balancer;
 mod cluster;
 mod dependencies;
 pub mod duplicate;
@@ -32,6 +33,7 @@ use crate::state::{Kind, Scratch, State, user_of_object};
 use crate::volumes::admission::protection;
 
 pub use attachment::{AttachRequest, attach_container, detach_container};
+pub use balancer::{BalancerChanges, new_default_certificate};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
 pub use job::run_job;
 pub use join::{
@@ -89,6 +91,9 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
                 "{kind} {reference} is an earlier version of {name}, which a service or a rollback needs: it goes by itself when none does"
             );
             return Err(Refusal::new(RefusalKind::InUse, message));
+        }
+        if let Some(object) = scratch.object(key) {
+            balancer::check_removal(&scratch, &object)?;
         }
         if let Some(user) = user_of_object(&scratch, key) {
             return Err(Refusal::in_use(kind, reference, &user));

@@ -546,6 +546,7 @@ pub fn affected(changes: &Changes) -> Affected {
                     affected.nodes.insert(after.id);
                 }
                 (peer(before, None), silence(before)) != (peer(after, None), silence(after))
+                    || ingress::is_drained(before) != ingress::is_drained(after)
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
             (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => before.ingress != after.ingress,

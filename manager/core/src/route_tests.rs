@@ -301,6 +301,76 @@ fn a_rollout_sends_each_task_to_its_own_port_and_an_abort_takes_no_foreign_route
     );
 }
 
+fn balance(sim: &Sim, senders: usize, secret: &str, path: &str) -> Result<Admitted, Refusal> {
+    let subnets = |count: usize| Some(vec!["192.0.2.0/24".parse::<ipnet::IpNet>().unwrap(); count]);
+    let changes = ClusterChanges {
+        trusted_proxies: subnets(1),
+        balancer: Some(admit::BalancerChanges {
+            proxy_protocol: subnets(senders),
+            default_certificate: Some(secret.into()),
+            health_path: Some(path.into()),
+        }),
+        ..ClusterChanges::default()
+    };
+    admit::update_cluster(&sim.state, None, &changes)
+}
+
+#[test]
+fn the_settings_for_a_balancer_are_checked() {
+    let (mut sim, long) = (Sim::new(1), "/a".repeat(129));
+    for (senders, secret, path, wanted) in [
+        (256, "", &long[2..], ""),
+        (257, "", "", "too many"),
+        (0, "pem", "", "secret pem not found"),
+        (0, "", "/", "cannot be the health path"),
+        (0, "", "/up?x", "cannot be the health path"),
+        (0, "", &long[..], "cannot be the health path"),
+    ] {
+        assert_answer(balance(&sim, senders, secret, path), wanted);
+    }
+    let warnings = |senders| balance(&sim, senders, "", "").unwrap().warnings.concat();
+    assert!(warnings(0).contains("passes TCP") && warnings(1).is_empty());
+    sim.create(publishing("web", 80, PublishMode::Ingress));
+    assert_answer(balance(&sim, 0, "", "/up"), "E_PORT_IN_USE");
+    let mut cluster = (**sim.state.cluster().unwrap()).clone();
+    cluster.level = Level::ROUTES;
+    sim.commit(Txn {
+        actions: vec![Action::Put(Object::Cluster(Arc::new(cluster)))],
+        ..Txn::default()
+    });
+    assert_answer(balance(&sim, 1, "", ""), "E_LEVEL");
+}
+
+#[test]
+fn a_health_path_needs_no_route_and_the_default_certificate_stays() {
+    let mut sim = Sim::new(2);
+    let stack = |key| shop(vec![routed("shop_web", &[])], key);
+    deploy(&mut sim, stack("one"));
+    let chosen = balance(&sim, 0, "shop_tls", "/up").unwrap();
+    assert!(
+        admit::new_default_certificate(&sim.state, &chosen.txn)
+            .unwrap()
+            .is_some()
+    );
+    sim.admit(Ok(chosen));
+    let renewed = admit::deploy_stack(&sim.state, stack("two"), true, sim.now, &mut sim.ids).unwrap();
+    let secret = admit::new_default_certificate(&sim.state, &renewed.txn).unwrap();
+    assert_eq!(secret.unwrap().spec.data, b"two");
+    assert_answer(
+        admit::remove_stacks(&sim.state, &["shop".into()]),
+        "--default-certificate",
+    );
+    // A prune spares the secret too.
+    deploy(&mut sim, stack(""));
+    let before = told(&sim, 2);
+    assert!(before.ingress.as_ref().unwrap().secrets.contains_key("shop_tls"));
+    edit_node(&mut sim, 2, |node| {
+        node.spec.availability = model::object::Availability::Drain
+    });
+    let sent = assignments::diff(&before, &told(&sim, 2)).update.ingress.unwrap();
+    assert!(sent.balancer.drained.iter().eq(&[NodeId(2), NodeId(99)]));
+}
+
 #[test]
 fn the_secret_of_a_route_stays_and_its_content_follows_the_stack() {
     let mut sim = Sim::new(1);

@@ -163,7 +163,7 @@ pub(crate) fn check_ports(before: &State, after: &State) -> Result<(), RouteErro
 /// The services and nodes that take a port from a proxy, each with that port.
 fn port_conflicts(state: &State) -> BTreeMap<(Key, u16), RouteError> {
     let mut conflicts = BTreeMap::new();
-    if !state.services().any(|s| s.spec.has_routes()) {
+    if !state.has_health_path() && !state.services().any(|s| s.spec.has_routes()) {
         return conflicts;
     }
     let mut listeners: BTreeMap<SocketAddr, Vec<&Node>> = BTreeMap::new();

@@ -321,6 +321,23 @@ impl State {
     pub fn ingress(&self) -> Option<&Arc<Network>> {
         self.networks.values().find(|n| n.spec.ingress)
     }
+    /// The settings for a load balancer; `None` without a cluster.
+    fn balancer(&self) -> Option<&model::spec::BalancerSettings> {
+        Some(&self.cluster()?.ingress.balancer)
+    }
+    /// Whether the nodes must answer health checks, also if no service has a route.
+    pub(crate) fn has_health_path(&self) -> bool {
+        self.balancer()
+            .is_some_and(|settings| settings.health_path.is_some())
+    }
+    /// Whether an object is the present version of the secret with the default certificate.
+    pub(crate) fn is_default_certificate(&self, object: &Object) -> bool {
+        matches!(object, Object::Secret(secret) if !secret.is_earlier && self.default_certificate() == Some(&*secret.spec.name))
+    }
+    /// The name of the secret with the default certificate.
+    pub fn default_certificate(&self) -> Option<&str> {
+        self.balancer()?.default_certificate.as_deref()
+    }
     /// The secret with this id.
     pub fn secret(&self, id: SecretId) -> Option<&Arc<Secret>> {
         self.secrets.get(&id)

@@ -218,6 +218,8 @@ pub enum RouteTls {
 pub struct IngressSettings {
     /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// The other settings for load balancers.
+    pub balancer: super::BalancerSettings,
     /// Constraints that choose the nodes which serve routes and get their keys; empty: all nodes.
     pub constraints: Vec<String>,
 }

@@ -20,6 +20,10 @@ checked_messages! {
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
         exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
     };
+
+    b: m::BalancerAssignment, w::BalancerAssignment, in "ingress.balancer" { settings, lacks_keys }
+    write { drained: b.drained.iter().map(ToString::to_string).collect() }
+    read { drained: b.drained.iter().map(|node| parse(node, "ingress.balancer.drained")).collect::<Result<_, _>>()? };
 }
 
 messages! {
@@ -45,7 +49,12 @@ pub(super) fn write(diff: &m::AssignmentDiff) -> Option<w::IngressChange> {
     };
     if let Some(ingress) = &diff.update.ingress {
         let trusted_proxies = ingress.trusted_proxies.to_wire();
-        change.serves = Some(w::IngressSubnets { trusted_proxies });
+        let balancer =
+            (ingress.balancer != m::BalancerAssignment::default()).then(|| (&ingress.balancer).into());
+        change.serves = Some(w::IngressSubnets {
+            trusted_proxies,
+            balancer,
+        });
         let secrets = ingress.secrets.iter().map(|(name, secret)| w::NamedSecret {
             name: name.clone(),
             secret: Some((&**secret).into()),
@@ -74,6 +83,11 @@ pub(super) fn read(change: w::IngressChange, diff: &mut m::AssignmentDiff) -> Re
     };
     let mut ingress = m::IngressAssignment {
         trusted_proxies: Field::from_wire(serves.trusted_proxies, "ingress.trusted_proxies")?,
+        balancer: serves
+            .balancer
+            .map(m::BalancerAssignment::try_from)
+            .transpose()?
+            .unwrap_or_default(),
         ..m::IngressAssignment::default()
     };
     for named in change.secrets {

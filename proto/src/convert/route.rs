@@ -12,7 +12,8 @@ classify! {
         forward_auth_headers, tls_off, tls_secret
     }
     w::AllowFrom { services }
-    w::IngressSettings { trusted_proxies, constraints }
+    w::IngressSettings { trusted_proxies, constraints, balancer }
+    w::BalancerSettings { proxy_protocol, default_certificate, health_path }
 }
 
 checked_messages! {
@@ -29,7 +30,11 @@ checked_messages! {
     }
     read { auth: auth(&r), tls: tls(&r) };
 
-    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints };
+    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints }
+    write { balancer: (s.balancer != m::BalancerSettings::default()).then(|| (&s.balancer).into()) }
+    read { balancer: s.balancer.unwrap_or_default().try_into()? };
+
+    b: m::BalancerSettings, w::BalancerSettings, in "balancer" { proxy_protocol, default_certificate, health_path };
 }
 
 flags! {

@@ -207,6 +207,56 @@ fn the_proxy_is_confined_and_restarted(bed: &Bed, host: u8) -> Outcome {
     send(bed, host, "api.test", "POST /").and_then(answer).map(drop)
 }
 
+/// The settings for a load balancer reach the proxy of h1, which has no route.
+fn a_balancer_is_served_without_routes(bed: &Bed) -> Outcome {
+    let chain = bed.hosts.dir().join("chain.pem");
+    bed.ok(1, &format!("secret create keyless {}", chain.display()))?;
+    bed.refused(
+        1,
+        "swarm update --default-certificate keyless",
+        "no readable private key",
+    )?;
+    bed.ok(
+        1,
+        "swarm update --default-certificate pem --health-path /up --proxy-protocol 0.0.0.0/0",
+    )?;
+    bed.refused(1, "secret rm pem", "--default-certificate")?;
+    contains(&bed.ok(1, "info")?, "Health Path: /up")?;
+    let answers = |wanted: &str| {
+        until("the health path answers", PATIENCE, || {
+            let mut command = Command::new("curl");
+            command.args([
+                "-s",
+                "-m",
+                "60",
+                "--noproxy",
+                "*",
+                "--haproxy-protocol",
+                "https://shop.test/up",
+            ]);
+            command
+                .arg("--connect-to")
+                .arg(format!("::{}:", bed.host(1).address()));
+            command.arg("--cacert").arg(&chain);
+            let said = hosts::inside(&bed.hosts.outside(), || command.output())??;
+            let text = String::from_utf8(said.stdout)?;
+            Ok(is(text.trim(), wanted))
+        })
+    };
+    answers("OK")?;
+    bed.ok(1, "node update --availability drain h1")?;
+    answers("this node is drained")?;
+    bed.ok(
+        1,
+        "swarm update --default-certificate= --health-path= --proxy-protocol=",
+    )?;
+    bed.ok(1, "secret rm pem")?;
+    until("the port closes", PATIENCE, || {
+        Ok(is(connect(bed, 1).is_ok(), false))
+    })
+    .map(drop)
+}
+
 /// Three services answer under their names at all hosts. A host that lacks port 80 says so, and takes it when it is free.
 pub(crate) fn every_host_serves_every_route(bed: &Bed) -> Outcome {
     testapp::load_image(bed, "v1")?;
@@ -287,7 +337,8 @@ pub(crate) fn every_host_serves_every_route(bed: &Bed) -> Outcome {
     bed.ok(2, "swarm leave")?;
     ends(2, second)?;
     bed.ok(1, "service rm shop api own")?;
-    ends(1, first).map(drop)
+    ends(1, first)?;
+    a_balancer_is_served_without_routes(bed)
 }
 
 /// All daemons are killed. A worker comes back without a manager and leaves its proxy alone. Then the manager comes back as another build.

@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{Events, HostService, admit};
-use crate::ingress::Ingress;
+use crate::ingress::{Ingress, tls_problem};
 
 /// Time between two looks at the access log of the proxy.
 const POLL: Duration = Duration::from_millis(200);
@@ -22,15 +22,19 @@ pub(super) async fn inspect(ingress: &Ingress, route: &str) -> ProxyStatus {
     let (state, counters) = (ingress.state(), ingress.counters().await);
     let counted = counters.as_ref().and_then(|counters| counters.routes.get(route));
     let of_route = ingress.route_problems().remove(route);
+    let table = ingress.table();
+    let known = table.hosts.values().flatten().find(|known| known.id == route);
+    let of_pool = known.and_then(|known| tls_problem(counters.as_ref()?.pools.get(&known.pool)?));
     ProxyStatus {
         is_serving: counters.is_some(),
-        problems: state.problems.into_iter().chain(of_route).collect(),
-        has_route: ingress
-            .table()
-            .hosts
-            .values()
-            .flatten()
-            .any(|known| known.id == route),
+        problems: state
+            .problems
+            .into_iter()
+            .chain(of_route)
+            .chain(of_pool)
+            .collect(),
+        has_route: known.is_some(),
+        unnamed: counted.map_or(0, |counted| counted.unnamed),
         requests: counted.map_or(0, |counted| counted.by_class.iter().sum()),
     }
 }

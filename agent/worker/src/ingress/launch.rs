@@ -209,8 +209,11 @@ fn serve() -> io::Result<()> {
     }
     // Otherwise `ps` and `ss` would show the number of a descriptor as the name.
     let _ = rustix::thread::set_name(c"rswarm-ingress");
-    // Counting the CPUs needs files of the host.
-    let settings = ProxySettings::new(order.build);
+    // The number of CPUs and the authorities are in files of the host.
+    let settings = ProxySettings {
+        public_authorities: rustls_native_certs::load_native_certs().certs,
+        ..ProxySettings::new(order.build)
+    };
     order.confinement.enter(FILES_MAX).map_err(io::Error::other)?;
     ingress_proxy::serve(listeners, control.into(), settings)
 }

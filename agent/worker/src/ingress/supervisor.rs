@@ -128,9 +128,7 @@ impl ProxySupervisor {
                     Err(error) => self.remove(at, &error).await,
                 }
             }
-            // The host name of the port for users has a challenge, but no route.
-            if table.hosts.is_empty() && table.http_challenges.is_empty() && table.alpn_challenges.is_empty()
-            {
+            if !table.needs_proxy() {
                 (self.socket_problems, self.start_problem) = (Vec::new(), None);
                 self.retire_all_but(None).await;
             } else {

@@ -121,7 +121,11 @@ fn write(path: &Path, set: &AssignmentSet) -> io::Result<()> {
     let update = AssignmentSet {
         secrets: Default::default(),
         ingress: set.ingress.as_ref().map(|ingress| {
+            let mut balancer = ingress.balancer.clone();
+            let has_keys = !(ingress.secrets.is_empty() && ingress.certificates.is_empty());
+            balancer.lacks_keys |= has_keys && balancer.settings.health_path.is_some();
             Arc::new(IngressAssignment {
+                balancer,
                 trusted_proxies: ingress.trusted_proxies.clone(),
                 ..IngressAssignment::default()
             })
@@ -182,6 +186,30 @@ mod tests {
             ..Default::default()
         }));
         set
+    }
+
+    #[test]
+    fn the_file_keeps_the_settings_for_a_balancer_and_says_that_keys_are_missing() {
+        let (dir, mut set) = (tempfile::tempdir().unwrap(), set());
+        let path = dir.path().join("assigned");
+        let balancer = &mut Arc::make_mut(set.ingress.as_mut().unwrap()).balancer;
+        balancer.settings.health_path = Some("/up".into());
+        balancer.settings.proxy_protocol = vec!["192.0.2.0/24".parse().unwrap()];
+        balancer.drained.insert(model::NodeId(1));
+        let mut wanted = balancer.clone();
+        wanted.lacks_keys = true;
+        write(&path, &set).unwrap();
+        assert_eq!(
+            read(&path)
+                .unwrap()
+                .unwrap()
+                .set
+                .ingress
+                .as_ref()
+                .unwrap()
+                .balancer,
+            wanted
+        );
     }
 
     #[test]

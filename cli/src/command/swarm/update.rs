@@ -7,6 +7,7 @@ use model::units::parse_duration;
 use proto::control::{TextList, UpdateApiRequest, UpdateClusterRequest};
 
 use super::acme_flags::{self, AcmeFlags};
+use super::balancer_flags::BalancerFlags;
 use crate::client::{Client, Fail};
 use crate::command::volume;
 use crate::render;
@@ -31,9 +32,11 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     level: Option<u32>,
     /// Believe the X-Forwarded headers of load balancers at these addresses or subnets, separated by commas (repeatable). The list replaces the
-    /// earlier one; none clears it
+    /// earlier one; none clears it. Never name a balancer that passes TCP: its clients write these headers
     #[arg(long, value_name = "SUBNETS", value_delimiter = ',')]
     trusted_proxies: Option<Vec<String>>,
+    #[command(flatten)]
+    balancer: BalancerFlags,
     /// Serve routes and keep their keys only on nodes that satisfy this constraint, such as node.labels.edge==true (repeatable). The
     /// list replaces the earlier one; none clears it, so that all nodes serve
     #[arg(long, value_name = "CONSTRAINT")]
@@ -102,6 +105,8 @@ async fn update_api(client: &Client, host: Option<String>, port: Option<u16>) ->
 }
 
 pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
+    let balancer = args.balancer.request();
+    let sets_balancer = balancer.is_some();
     let acme = args.acme.request()?;
     let sets_ingress = args.trusted_proxies.is_some() || args.ingress_constraint.is_some();
     let level = match args.level {
@@ -116,13 +121,16 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         autolock: args.autolock,
         rotate_unlock_key: false,
         level,
+        balancer,
         trusted_proxies: args.trusted_proxies.map(list),
         ingress_constraints: args.ingress_constraint.map(list),
         successor: args.successor,
     };
     let reply = client.control().update_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));
-    let applied = if sets_ingress && reply.level < Level::ROUTES.number() {
+    let applied = if (sets_ingress && reply.level < Level::ROUTES.number())
+        || (sets_balancer && reply.level < Level::BALANCERS.number())
+    {
         Err(Fail::new(
             "the settings for routes were not stored: the manager that leads does not know them; install a newer rswarm there",
         ))

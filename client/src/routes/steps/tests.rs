@@ -49,6 +49,7 @@ fn working() -> CheckFacts {
             url: "https://a.test/".into(),
             outcome: answer(200),
             was_counted: true,
+            was_unnamed: false,
         }),
     }
 }
@@ -94,6 +95,8 @@ const ROWS: &[Row] = &[
     (|f| f.addresses = Err("not found".into()), Some("DNS"), "point a.test to a node (192.0.2.1, 192.0.2.2)"),
     (elsewhere, None, "requests from there reach the cluster"),
     (|f| { elsewhere(f); sent(f).was_counted = false; }, Some("DNS"), "did not reach the route"),
+    (|f| { elsewhere(f); sent(f).was_unnamed = true; spec(f).allow = vec!["10.0.0.0/8".into()]; }, Some("balancer"), "--proxy-protocol"),
+    (|f| { sent(f).was_unnamed = true; spec(f).allow = vec!["10.0.0.0/8".into()]; }, None, "answered 200"),
     (|f| f.nodes[0].is_down = true, Some("DNS"), "start h1"),
     (|f| f.route = None, Some("route"), "--route-add a.test"),
     (|f| { f.nodes.clear(); f.proxies.clear(); }, Some("proxy"), "--ingress-constraint"),

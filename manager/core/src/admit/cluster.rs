@@ -13,6 +13,7 @@ use model::object::{
 use model::spec::{Family, Labels, NetworkSpec};
 use model::{ClusterId, Level, NetworkId, NodeId, Timestamp};
 
+use super::balancer::{self, BalancerChanges};
 use super::{Admitted, Refusal, RefusalKind, level, route};
 use crate::allocate;
 use crate::state::{Scratch, State};
@@ -92,6 +93,8 @@ pub struct ClusterChanges {
     pub level: Option<Level>,
     /// New subnets of the load balancers in front of the nodes.
     pub trusted_proxies: Option<Vec<IpNet>>,
+    /// Changes of the other settings for load balancers.
+    pub balancer: Option<BalancerChanges>,
     /// New constraints for the nodes that serve routes.
     pub ingress_constraints: Option<Vec<String>>,
     /// Whether a restored cluster becomes the successor of the original.
@@ -161,13 +164,30 @@ pub fn update_cluster(
         if let Some(subnets) = &changes.trusted_proxies {
             cluster.ingress.trusted_proxies = subnets.iter().map(IpNet::trunc).collect();
         }
+        if let Some(changes) = &changes.balancer {
+            changes.apply(&mut cluster.ingress.balancer);
+        }
         if let Some(constraints) = &changes.ingress_constraints {
             cluster.ingress.constraints.clone_from(constraints);
         }
-        if changes.trusted_proxies.is_some() || changes.ingress_constraints.is_some() {
+        if changes.trusted_proxies.is_some()
+            || changes.ingress_constraints.is_some()
+            || changes.balancer.is_some()
+        {
             let mut after = Scratch::new(state);
             after.put(Object::Cluster(Arc::new(cluster.clone())));
+            if changes.balancer.is_some() {
+                balancer::check(&after, &cluster.ingress.balancer)?;
+            }
             warnings = route::check_settings(state, &after, &cluster.ingress)?;
+            if changes.trusted_proxies.is_some()
+                || changes
+                    .balancer
+                    .as_ref()
+                    .is_some_and(|new| new.proxy_protocol.is_some())
+            {
+                warnings.extend(balancer::trust_warning(&cluster.ingress));
+            }
         }
         Ok(())
     })?;

@@ -418,11 +418,15 @@ impl<'a> StackUpdate<'a> {
                 continue;
             }
             let user = (self.scratch.services()).find(|s| refers_to(&s.spec, &object));
-            if let Some(user) = user {
+            let of_cluster = self
+                .scratch
+                .is_default_certificate(&object)
+                .then(|| "the cluster".to_owned());
+            if let Some(user) = user.map(|s| format!("service {}", s.spec.name)).or(of_cluster) {
                 record.pruned.push(key);
                 self.warnings.extend(prune.then(|| {
-                    let (what, user) = (described(key, object.name()), &user.spec.name);
-                    format!("{what} is no longer part of stack {namespace}, but stays while service {user} uses it")
+                    let what = described(key, object.name());
+                    format!("{what} is no longer part of stack {namespace}, but stays while {user} uses it")
                 }));
                 continue;
             }

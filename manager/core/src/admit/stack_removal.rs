@@ -56,6 +56,7 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
         }
     }
     for object in removed {
+        super::balancer::check_removal(state, &object)?;
         if let Some((kind, _)) = object.key().parts()
             && kind != Kind::Service
             && let Some(user) = user_of(&change.scratch, &object)

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::assignment::{IngressAssignment, IngressRemoval, ServiceAccess};
-use model::object::{Service, Task};
+use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
+use model::object::{Availability, Node, Service, Task};
 use model::spec::Route;
 use model::{ServiceId, TaskId};
 
@@ -30,7 +30,7 @@ impl Routing {
     /// Computes it from a newer state. Unchanged parts stay the same objects in memory.
     pub(super) fn renewed(&self, state: &State) -> Self {
         let routed = || state.services().filter(|s| s.spec.has_routes());
-        let is_needed = routed().next().is_some() || state.has_api_challenge();
+        let is_needed = routed().next().is_some() || state.has_api_challenge() || state.has_health_path();
         let Some(cluster) = state.cluster().filter(|_| is_needed) else {
             return Self::default();
         };
@@ -39,13 +39,25 @@ impl Routing {
         let logins =
             (routes().filter_map(Route::login)).filter_map(|login| service_named(state, login.service));
         let names: BTreeSet<&str> = routes().flat_map(Route::secrets).collect();
-        let secrets = (names.into_iter())
+        let secrets = (names.into_iter().chain(state.default_certificate()))
             .filter_map(|name| Some((name.to_owned(), secret_named(state, name)?.clone())))
             .collect();
         let (trusted, certificates_of) = (&cluster.ingress.trusted_proxies, state.certificates_changed());
+        let mut balancer = BalancerAssignment {
+            settings: cluster.ingress.balancer.clone(),
+            ..BalancerAssignment::default()
+        };
+        if state.has_health_path() {
+            balancer.drained = state
+                .nodes()
+                .filter(|node| is_drained(node))
+                .map(|node| node.id)
+                .collect();
+        }
         let is_same = |known: &&Arc<IngressAssignment>| {
             (&known.secrets, &known.trusted_proxies, self.certificates_of)
                 == (&secrets, trusted, certificates_of)
+                && known.balancer == balancer
         };
         let ingress = self.ingress.as_ref().filter(is_same).cloned();
         let ingress = ingress.unwrap_or_else(|| {
@@ -61,6 +73,7 @@ impl Routing {
             }
             Arc::new(IngressAssignment {
                 trusted_proxies: trusted.clone(),
+                balancer,
                 secrets,
                 certificates,
             })
@@ -151,6 +164,10 @@ pub(super) fn exposed_port(task: &Task) -> Option<u16> {
     task.status.container.as_ref()?.exposed_port
 }
 
+pub(super) fn is_drained(node: &Node) -> bool {
+    node.spec.availability == Availability::Drain
+}
+
 /// The settings and keys of one node; absent: it serves no routes.
 type Served = Option<Arc<IngressAssignment>>;
 
@@ -168,6 +185,7 @@ pub(super) fn diff(old: &Served, new: &Served) -> Difference {
     }
     let mut update = IngressAssignment {
         trusted_proxies: new.trusted_proxies.clone(),
+        balancer: new.balancer.clone(),
         ..IngressAssignment::default()
     };
     (update.secrets, removal.secrets) = changed(&old.secrets, &new.secrets);

@@ -256,7 +256,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
 
 fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
     let public = |cluster: &Cluster| {
-        let duration = model::units::format_duration;
+        let (duration, balancer) = (model::units::format_duration, cluster.ingress.balancer.clone());
         named([
             ("task_history_limit", cluster.task_history_limit.to_string()),
             ("heartbeat", duration(cluster.heartbeat)),
@@ -267,6 +267,12 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
                 duration(cluster.security.certificate_expiry),
             ),
             ("autolock", (!cluster.security.unlock_key.is_empty()).to_string()),
+            ("ingress.proxy_protocol", joined(&balancer.proxy_protocol)),
+            (
+                "ingress.default_certificate",
+                balancer.default_certificate.unwrap_or_default(),
+            ),
+            ("ingress.health_path", balancer.health_path.unwrap_or_default()),
             (
                 "ingress.trusted_proxies",
                 joined(&cluster.ingress.trusted_proxies),

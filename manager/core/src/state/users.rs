@@ -28,9 +28,12 @@ pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
         || (matches!(object, Object::Secret(secret) if !secret.is_earlier) && is_named())
 }
 
-/// The name of a user of an object: a service whose spec or possible rollback spec uses the object, or a task that uses
+/// The name of a user of an object: the cluster, a service whose spec or possible rollback spec uses the object, or a task that uses
 /// the object and has not ended.
 pub(crate) fn user_of(state: &State, object: &Object) -> Option<String> {
+    if state.is_default_certificate(object) {
+        return Some("the cluster".into());
+    }
     let uses = |task: &TaskSpec| references(task).any(|used| used == object.key());
     let by_service = state.services().find(|s| {
         let may_go_back = s.update.as_ref().is_some_and(|u| u.completed_at.is_none());

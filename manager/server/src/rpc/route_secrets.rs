@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use manager_core::State;
-use manager_core::admit::{Admitted, Refusal, SecretOfRoute, new_secrets_of_routes};
+use manager_core::admit::{Admitted, Refusal, SecretOfRoute, new_default_certificate, new_secrets_of_routes};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
@@ -13,6 +13,11 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 /// Checks the content of the secrets that routes get by a request. A certificate for another host gives a warning, because a
 /// load balancer in front of the nodes may accept it.
 pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
+    if let Some(secret) = new_default_certificate(state, &admitted.txn)? {
+        let name = &secret.spec.name;
+        first_certificate(&secret.spec.data)
+            .map_err(|why| Refusal::invalid(format!("default certificate: secret {name}: {why}")))?;
+    }
     let mut certificates = BTreeMap::new();
     for SecretOfRoute {
         service,

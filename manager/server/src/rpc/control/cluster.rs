@@ -83,11 +83,22 @@ fn subnets(texts: &[String]) -> Result<Vec<ipnet::IpNet>, Status> {
         let single = text.parse::<std::net::IpAddr>().map(Into::into);
         single.or_else(|_| text.parse()).map_err(|_| {
             Status::invalid_argument(format!(
-                "the trusted proxy \"{text:.80}\" is not an address or a subnet: write it like 192.0.2.7 or 192.0.2.0/24"
+                "the load balancer \"{text:.80}\" is not an address or a subnet: write it like 192.0.2.7 or 192.0.2.0/24"
             ))
         })
     };
     texts.iter().map(subnet).collect()
+}
+
+fn balancer_changes(update: wire::BalancerUpdate) -> Result<admit::BalancerChanges, Status> {
+    Ok(admit::BalancerChanges {
+        proxy_protocol: update
+            .proxy_protocol
+            .map(|list| subnets(&list.items))
+            .transpose()?,
+        default_certificate: update.default_certificate,
+        health_path: update.health_path,
+    })
 }
 
 impl ControlRpc {
@@ -295,6 +306,7 @@ impl ControlRpc {
             certificate_expiry: request.certificate_expiry_ns.map(Duration::from_nanos),
             unlock_key,
             level: None,
+            balancer: request.balancer.map(balancer_changes).transpose()?,
             trusted_proxies: (request.trusted_proxies.map(|list| subnets(&list.items))).transpose()?,
             ingress_constraints: request.ingress_constraints.map(|list| list.items),
             successor: request.successor,
