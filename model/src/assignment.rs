@@ -126,7 +126,7 @@ pub struct ServiceAccess {
     /// For each task, its port for the routes that have none: the only TCP port that its image exposes, or the one from its own
     /// revision while a rollout changes the port of a route.
     pub exposed_ports: BTreeMap<TaskId, u16>,
-    /// Whether the forward login of a route names this service.
+    /// Whether the forward login or an error page of a route names this service.
     pub is_login_service: bool,
 }
 

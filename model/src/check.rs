@@ -10,6 +10,7 @@ mod network;
 mod placement;
 mod route;
 mod route_claims;
+mod route_map;
 #[cfg(test)]
 mod route_tests;
 mod service;
@@ -27,6 +28,7 @@ pub use network::{added_subnets, network, overlap, predefined_network};
 pub use placement::is_label;
 pub use route::{cannot_answer, host as route_host, routes};
 pub use route_claims::RouteClaims;
+pub use route_map::RouteMap;
 pub use service::{GROWTH_BYTES_MAX, changed_service, reserved_label, service};
 pub use stack::{StackObject, stack};
 

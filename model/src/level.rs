@@ -85,6 +85,9 @@ impl Level {
     /// Lowest level with routes, certificates, weights and judges of canaries, scaling by requests, and `allow_from`. An
     /// older agent would serve no route, and would let every service in.
     pub const ROUTES: Self = Self(5);
+    /// Lowest level with rules, exact paths, TCP and TLS to tasks in routes, and with a route for any host. An older agent would
+    /// ignore them.
+    pub const ROUTE_KEYS: Self = Self(6);
     /// Lowest level with tokens, policies and the audit log. An older manager could not read them, and an older agent would
     /// let every user into every task.
     pub const ACCESS: Self = Self(5);

@@ -18,6 +18,7 @@ mod options;
 mod placement;
 mod protection;
 mod route;
+mod route_levels;
 mod route_rules;
 mod secret;
 mod service;

@@ -18,6 +18,7 @@ mod object;
 mod options;
 mod plain;
 mod route;
+mod route_rules;
 mod spec;
 mod stack;
 mod upkeep;

@@ -40,6 +40,14 @@ fn variables(entries: Vec<String>) -> Vec<String> {
     entries.into_iter().map(|entry| variable(&entry)).collect()
 }
 
+/// Keeps only the names of headers. An empty value stays, because it removes its header.
+pub(crate) fn header_values(mut headers: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    for value in headers.values_mut().filter(|value| !value.is_empty()) {
+        *value = HIDDEN.into();
+    }
+    headers
+}
+
 /// Hides the options of a volume or log driver. Passwords and tokens can be in any of them, also inside an address, so only the
 /// type of the file system stays.
 fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use model::assignment::{AssignmentSet, ServiceAccess};
 use model::object::{Kind, Node, Object, PortInUse, UpdateState};
 use model::spec::{
-    Dependency, DependencyCondition, PortSpec, Protocol, PublishMode, ROUTE_HOST_LABEL, Route, RouteAuth,
-    RouteTls, SecretSpec, ServiceSpec, StackSpec,
+    Dependency, DependencyCondition, ErrorPage, PageSource, PortSpec, Protocol, PublishMode,
+    ROUTE_HOST_LABEL, Route, RouteAuth, RouteProtocol, RouteTls, SecretSpec, ServiceSpec, StackSpec, TaskTls,
 };
 use model::{Level, NodeId};
 
@@ -176,6 +176,51 @@ fn a_service_is_refused_if_the_cluster_cannot_serve_it() {
     };
     assert_answer(create(&mut old, closed), "E_LEVEL");
     assert_answer(constrain(&old, "node.hostname==n1"), "E_LEVEL");
+}
+
+#[test]
+fn the_keys_of_a_route_need_their_level_and_what_they_name() {
+    fn page(route: &mut Route, url: &str) {
+        let (statuses, source) = (vec![404..=404, 500..=599], PageSource::Url(url.into()));
+        route.rules.error_pages.push(ErrorPage { statuses, source });
+    }
+    type Row = (u32, fn(&mut Route), &'static str);
+    let rows: [Row; 8] = [
+        (5, |r| r.rules.compress = true, "E_LEVEL"),
+        (5, |r| r.host = "*".into(), "E_LEVEL"),
+        (5, |r| r.protocol = RouteProtocol::Tcp, "E_LEVEL"),
+        (6, |r| (r.host, r.exact) = ("web.test".into(), true), ""),
+        (6, |r| r.redirect_to = "new.test/x".into(), "in a circle"),
+        (6, |r| page(r, "http://web/{status}"), ""),
+        (
+            6,
+            |r| page(r, "http://pages"),
+            "an error page names service pages",
+        ),
+        (
+            6,
+            |r| {
+                r.task_tls = Some(TaskTls {
+                    ca_secret: "ca".into(),
+                    ..TaskTls::default()
+                })
+            },
+            "secret ca not found",
+        ),
+    ];
+    for (level, edit, wanted) in rows {
+        let mut sim = Sim::new(1);
+        sim.write_at(Level::new(level));
+        sim.create(routed("web", &["web.test"]));
+        let mut spec = routed("new", &["new.test"]);
+        edit(&mut spec.routes[0]);
+        assert_answer(create(&mut sim, spec), wanted);
+    }
+}
+
+#[test]
+fn a_route_for_any_host_would_get_the_name_of_the_port_for_users() {
+    assert!(crate::routes::covers("*", "cluster.example.com"));
 }
 
 #[test]

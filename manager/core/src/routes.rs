@@ -24,7 +24,7 @@ pub fn serves_routes(state: &State, node: &Node) -> bool {
 /// Whether a route with the host `pattern` gets the requests for the name `host`.
 pub(crate) fn covers(pattern: &str, host: &str) -> bool {
     let domain = host.split_once('.').map(|(_, domain)| domain);
-    pattern == host || (domain.is_some() && pattern.strip_prefix("*.") == domain)
+    pattern == "*" || pattern == host || (domain.is_some() && pattern.strip_prefix("*.") == domain)
 }
 
 /// The present version of the secret that a route names.
@@ -108,6 +108,7 @@ pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
     }
     if services().any(|s| s.spec.has_routes()) {
         check_claims(after, changed)?;
+        check_together(before, after, changed)?;
     }
     if services().any(|s| s.spec.has_routes() || !s.spec.endpoint.ports.is_empty()) {
         check_ports(before, after)?;
@@ -145,6 +146,19 @@ fn check_claims(state: &State, changed: &[ServiceId]) -> Result<(), RouteError> 
         let first = claims.claim(object.stack(), &service.spec).into_iter().next();
         if let Some(problem) = first.filter(|_| *is_changed) {
             return Err(RouteError::Claimed(problem));
+        }
+    }
+    Ok(())
+}
+
+fn check_together(before: &State, after: &State, changed: &[ServiceId]) -> Result<(), RouteError> {
+    let all = Vec::from_iter(after.services().map(|service| service.spec.effective_routes()));
+    let map = check::RouteMap::new(all.iter().flat_map(|routes| routes.iter()));
+    for service in changed.iter().filter_map(|id| after.service(*id)) {
+        let earlier = before.service(service.id).map(|old| old.spec.effective_routes());
+        let problems = map.problems(&service.spec, &earlier.unwrap_or_default());
+        if let Some(problem) = problems.into_iter().next() {
+            return Err(RouteError::Invalid(problem));
         }
     }
     Ok(())

@@ -22,11 +22,12 @@ impl<'a> RouteCertificates<'a> {
         }
     }
 
-    /// Returns the state of the certificate of a route; `None` if the route has no TLS.
+    /// Returns the state of the certificate of a route; `None` if the route has none of its own.
     pub(crate) fn of(&mut self, route: &Route) -> Option<RouteCertificate> {
         let state = self.state;
         match &route.tls {
-            RouteTls::Off => None,
+            RouteTls::Off | RouteTls::Passthrough => None,
+            RouteTls::Auto if route.is_for_any_host() => None,
             RouteTls::Auto => Some(issued(state, &route.host).unwrap_or_default()),
             RouteTls::Secret(name) => Some(
                 self.of_secrets

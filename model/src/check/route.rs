@@ -1,10 +1,13 @@
 //! Checks the routes and the network policy of one service.
 
+mod rules;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{Problems, SpecPart, SpecProblem, duration, is_on_host};
+use crate::fields::EncodedSize;
 use crate::spec::{
     LoginAddress, ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, ROUTE_PORTS, Route, RouteAuth,
     ServiceSpec, check_name,
@@ -18,7 +21,7 @@ const HOST_MAX: (usize, usize) = (253, 63);
 const URL_MAX: usize = 1_024;
 /// Maximum number of subnets in `allow`. The proxy compares each request with all of them.
 const SUBNETS_MAX: usize = 256;
-/// Maximum number of headers that a forward login passes on, and the maximum length of their names.
+/// Maximum number of headers that a forward login passes on or that a rule sets, and the maximum length of their names.
 const HEADERS_MAX: (usize, usize) = (32, 128);
 /// Maximum number of names in `allow_from`: as many as a stack has services.
 const ALLOWED_MAX: usize = 500;
@@ -68,6 +71,7 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     if let Some(why) = cannot_answer(spec) {
         return out.add(part, format!("the service cannot have routes, because it {why}"));
     }
+    out.note(part, rules::total_size(&routes));
     let mut names = BTreeSet::new();
     for (index, route) in routes.iter().enumerate() {
         let name = route.name();
@@ -81,6 +85,15 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
             let name = name.escape_debug().to_string();
             out.add_entry(part, entry, format!("route \"{name:.300}\": {why}"));
         }
+    }
+}
+
+/// The size of the rules of a route, in bytes.
+pub(super) fn rules_size(route: &Route) -> usize {
+    if route.rules.is_empty() {
+        0
+    } else {
+        route.rules.encoded_size()
     }
 }
 
@@ -134,8 +147,11 @@ fn judge(spec: &ServiceSpec) -> Result<(), String> {
 }
 
 fn one(spec: &ServiceSpec, route: &Route) -> Result<(), String> {
-    host(&route.host)?;
+    if !route.is_for_any_host() {
+        host(&route.host)?;
+    }
     path(&route.path)?;
+    rules::check(route)?;
     if is_on_host(spec) && ROUTE_PORTS.contains(&route.port) {
         return Err(format!(
             "in the network host, port {} is that of the proxy itself: let the service listen on another port",
@@ -235,6 +251,12 @@ fn path(path: &str) -> Result<(), String> {
     Err(why)
 }
 
+/// Whether a text can be the name of a header or a method.
+fn is_token(text: &str) -> bool {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+    (1..=HEADERS_MAX.1).contains(&text.len()) && text.bytes().all(is_plain)
+}
+
 fn redirect(route: &Route) -> Result<(), String> {
     let target = route.redirect_to.as_str();
     let plain = ["https://", "http://"]
@@ -262,15 +284,14 @@ fn login(url: &str, headers: &[String]) -> Result<(), String> {
             "the forward login must be http://SERVICE[:PORT]/PATH with a service of the cluster, without TLS and with at most {URL_MAX} characters"
         ));
     }
-    let (count, length) = HEADERS_MAX;
+    let (count, _) = HEADERS_MAX;
     if headers.len() > count {
         return Err(format!(
             "the forward login passes on more than {count} headers, which is the maximum"
         ));
     }
     for name in headers {
-        let is_token = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-        if !(1..=length).contains(&name.len()) || !name.bytes().all(is_token) {
+        if !is_token(name) {
             return Err(format!(
                 "\"{name:.80}\" is not the name of a header, such as X-User"
             ));

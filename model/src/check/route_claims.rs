@@ -17,7 +17,7 @@ struct Claimant<'a> {
 struct ClaimedHost<'a> {
     first: Claimant<'a>,
     tls: RouteTls,
-    /// The service of each path.
+    /// The service of each route, by its name.
     paths: BTreeMap<String, &'a str>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> RouteClaims<'a> {
                 tls: route.tls.clone(),
                 paths: BTreeMap::new(),
             });
-            host.paths.entry(route.path.clone()).or_insert(service);
+            host.paths.entry(route.name()).or_insert(service);
             if let Some((_, domain)) = route.host.split_once('.') {
                 let stacks = self.below.entry(domain.to_owned()).or_default();
                 stacks
@@ -65,7 +65,7 @@ impl<'a> RouteClaims<'a> {
             ));
         }
         let host = self.hosts.get(&route.host)?;
-        if let Some(other) = (host.paths.get(&route.path)).filter(|other| **other != by.service) {
+        if let Some(other) = (host.paths.get(&route.name())).filter(|other| **other != by.service) {
             return Some(format!(
                 "service {other} has the same route: choose another host or path"
             ));
@@ -74,6 +74,7 @@ impl<'a> RouteClaims<'a> {
             let tls = match &host.tls {
                 RouteTls::Auto => "auto".into(),
                 RouteTls::Off => "off".into(),
+RouteTls::Passthrough => "passthrough".into(),
                 RouteTls::Secret(name) => format!("from secret {name}"),
             };
             format!(

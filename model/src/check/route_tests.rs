@@ -50,7 +50,7 @@ fn hosts_and_paths_have_one_form() {
         ("a.test,b.test", "comma"),
         ("a.test/api", "has a path"),
         ("bücher.test", "Punycode"),
-        ("*", "whole first label"),
+        ("*", ""),
         ("a.*.test", "whole first label"),
         ("a..test", "not a DNS name"),
         ("a test", "not a DNS name"),

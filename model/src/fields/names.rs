@@ -1,14 +1,17 @@
 //! The name of every field of the specs. The tables take each struct and enum apart without `..`, so a new field does
 //! not compile until it is listed here.
 
+use std::ops::RangeInclusive;
+
 use crate::spec::{
-    Autoscale, Concurrency, ConfigRef, ContainerOptions, ContainerSpec, Dependency, DependencyCondition,
-    Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, FailureAction, FileSpec, FileTarget,
-    Healthcheck, Hook, ImageMount, Limits, LogDriver, Mount, MountKind, NetProbe, NetworkAttachment,
-    NetworkSpec, OnDisconnect, Placement, PlacementStrategy, Platform, PortSpec, Protocol, PublishMode,
-    Rebalance, Reservations, Resources, RestartCondition, RestartPolicy, Route, RouteAuth, RouteProtocol,
-    RouteTls, Schedule, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace,
-    TaskSpec, TmpfsMount, Ulimit, UpdateConfig, UpdateOrder,
+    Autoscale, Concurrency, ConfigRef, ContainerOptions, ContainerSpec, Cors, Dependency,
+    DependencyCondition, Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, ErrorPage, FailureAction,
+    FileSpec, FileTarget, Healthcheck, Hook, Hsts, ImageMount, Limits, LogDriver, Maintenance, Mount,
+    MountKind, NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, PageSource, Placement,
+    PlacementStrategy, Platform, PortSpec, Protocol, PublishMode, RateLimit, Rebalance, Reservations,
+    Resources, RestartCondition, RestartPolicy, Route, RouteAuth, RouteProtocol, RouteRules, RouteTls,
+    Schedule, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace, TaskSpec, TaskTls,
+    TmpfsMount, Ulimit, UpdateConfig, UpdateOrder, format_statuses,
 };
 use crate::{ConfigId, NetworkId, SecretId};
 
@@ -137,7 +140,20 @@ structs! {
     Reservations { cpu: "cpus", memory, generic, named }
     Resources { limits, reservations }
     RestartPolicy { condition, delay, max_attempts, window, max_delay, reset_after }
-    Route { host with in_path, path with in_path, port, protocol, strip_path, sticky, redirect_to, timeout, allow, auth, tls }
+    Route {
+        host with in_path, path with in_path, exact, port, protocol, strip_path, sticky, redirect_to, timeout, allow, auth, tls, task_tls,
+        rules: ""
+    }
+    RouteRules {
+        request_headers: "headers.request", response_headers: "headers.response", hsts, cors, compress, error_pages, maintenance,
+        rate_limit, max_body, raw_path, add_prefix
+    }
+    Cors { origins, methods, headers, expose, credentials, max_age }
+    ErrorPage { statuses: "status" with status_list, source: "" }
+    Hsts { max_age, include_subdomains, preload }
+    Maintenance { page: "" with page_summary, except }
+    RateLimit { average, period, burst }
+    TaskTls { server_name, ca_secret: "ca", insecure_skip_verify }
     Schedule { cron, timezone, concurrency, history, starting_deadline }
     SecretDriver { name: "", options }
     SecretRef { id: "version", name with in_path, target: "" }
@@ -166,8 +182,8 @@ enums! {
     Rebalance { "never" = Never, "on-join" = OnJoin }
     RestartCondition { "none" = None, "on-failure" = OnFailure, "any" = Any }
     RouteAuth { "basic" = Basic { secret }, "forward" = Forward { url, headers } }
-    RouteProtocol { "http1" = Http1, "http2" = Http2 }
-    RouteTls { "auto" = Auto, "off" = Off, "secret" = Secret(name) }
+    RouteProtocol { "http1" = Http1, "http2" = Http2, "tcp" = Tcp }
+    RouteTls { "auto" = Auto, "off" = Off, "secret" = Secret(name), "passthrough" = Passthrough }
     Seccomp { "default" = Default, "unconfined" = Unconfined, "profile" = Profile(profile) }
     SharedNamespace { "private" = Own, "host" = Host, "container" = Container(container) }
     UpdateOrder { "stop-first" = StopFirst, "start-first" = StartFirst }
@@ -178,13 +194,14 @@ lists! {
     Dependency: |_, dependency| dependency.service.clone();
     Device: |_, device| device.container.clone();
     DiskLimits: |_, disk| disk.path.clone();
+    ErrorPage: |number, _| number.to_string();
     Hook: |number, _| number.to_string();
     ImageMount: |_, mount| mount.target.clone();
     Mount: |_, mount| mount.target.clone();
     NetworkAttachment: |_, attachment| attachment.name.clone();
     Platform: |number, _| number.to_string();
     PortSpec: |_, port| format!("{}/{}", port.target, Protocol::as_str(port.protocol));
-    Route: |_, route| format!("{}{}", route.host, route.path);
+    Route: |_, route| route.name();
     SecretRef: |_, secret| secret.name.clone();
     Ulimit: |_, limit| limit.name.clone();
 }
@@ -203,6 +220,22 @@ impl<const IS_SECRET: bool> Flatten for FileSpec<IS_SECRET> {
         field!(labels, path, into;;);
         field!(is_template, path, into; "template";);
         field!(driver, path, into;;);
+    }
+}
+
+impl Flatten for PageSource {
+    fn flatten(&self, path: &str, into: &mut Fields) {
+        match self {
+            Self::Html(html) => page_summary(html, &below(path, "html"), into),
+            Self::Url(url) => into.set(&below(path, "url"), url),
+        }
+    }
+}
+
+impl EncodedSize for PageSource {
+    fn encoded_size(&self) -> usize {
+        let (Self::Html(text) | Self::Url(text)) = self;
+        text.encoded_size()
     }
 }
 
@@ -252,6 +285,22 @@ fn allowed(services: &Option<Vec<String>>, path: &str, into: &mut Fields) {
     if let Some(services) = services {
         into.set(path, format!("[{}]", services.join(", ")));
     }
+}
+
+fn status_list(statuses: &[RangeInclusive<u16>], path: &str, into: &mut Fields) {
+    into.set(path, format_statuses(statuses));
+}
+
+/// A page is too long for a line, so its size and its hash (FNV-1a) stand for it.
+fn page_summary(html: &str, path: &str, into: &mut Fields) {
+    let hash = (html.bytes()).fold(0x811c_9dc5_u32, |hash, byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    });
+    let text = match html.len() {
+        0 => "true".to_owned(),
+        size => format!("{size}B#{hash:08x}"),
+    };
+    into.set(path, text);
 }
 
 fn octal(mode: &u32, path: &str, into: &mut Fields) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{RouteRules, ServiceSpec, TaskTls};
+use super::{PageSource, RouteRules, ServiceSpec, TaskTls};
 
 /// Label of a service with the host names of its routes, separated by commas. It is meant for clients that know no routes.
 pub const ROUTE_HOST_LABEL: &str = "rswarm.http.host";
@@ -51,18 +51,48 @@ pub struct Route {
 }
 
 impl Route {
-    /// Host and path, such as `shop.example.com/api`. No two routes of a cluster have the same name.
+    /// Host and path, such as `shop.example.com/api`, and `$` after an exact path. No two routes of a cluster have the same name.
     pub fn name(&self) -> String {
-        format!("{}{}", self.host, self.path)
+        Self::name_of(&self.host, &self.path, self.exact)
+    }
+
+    /// The [`Route::name`] of a route with these fields.
+    pub fn name_of(host: &str, path: &str, exact: bool) -> String {
+        [host, path, if exact { "$" } else { "" }].concat()
+    }
+
+    /// Whether the route is for every host without a route of its own.
+    pub fn is_for_any_host(&self) -> bool {
+        self.host == "*"
+    }
+
+    /// Whether the cluster gets and renews a certificate for the host.
+    pub fn wants_issued_certificate(&self) -> bool {
+        self.tls == RouteTls::Auto && !self.is_for_any_host()
+    }
+
+    /// Name of the secret with the authorities that sign the certificates of the tasks.
+    pub fn ca_secret(&self) -> Option<&str> {
+        Some(self.task_tls.as_ref()?.ca_secret.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// The addresses of the error pages that services have. Invalid URLs are left out.
+    pub fn page_addresses(&self) -> impl Iterator<Item = LoginAddress<'_>> {
+        (self.rules.error_pages.iter()).filter_map(|page| match &page.source {
+            PageSource::Url(url) => LoginAddress::parse(url),
+            PageSource::Html(_) => None,
+        })
     }
 
     /// Writes host and path in their one form: the host in lower case and without a final dot, the path without a final slash.
+    /// Names of headers get lower case too.
     pub fn normalize(&mut self) {
         self.host.make_ascii_lowercase();
         if self.host.len() > 1 && self.host.ends_with('.') && !self.host.ends_with("..") {
             self.host.pop();
         }
         self.path.truncate(self.path.trim_end_matches('/').len());
+        self.rules.normalize();
     }
 
     /// Name of the secret with the certificate and its key.
@@ -83,7 +113,10 @@ impl Route {
 
     /// Names of all secrets that the route needs.
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
-        self.tls_secret().into_iter().chain(self.users_secret())
+        self.tls_secret()
+            .into_iter()
+            .chain(self.users_secret())
+            .chain(self.ca_secret())
     }
 
     /// The address of the forward login. `None` if the route has none, or if its URL is invalid.
@@ -144,7 +177,7 @@ impl ServiceSpec {
     }
 }
 
-/// The parts of the URL of a forward login, `http://SERVICE[:PORT][/PATH]`.
+/// The parts of the URL of a forward login or of an error page, `http://SERVICE[:PORT][/PATH]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoginAddress<'a> {
     /// Full name of the service that decides about requests.

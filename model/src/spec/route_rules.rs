@@ -6,6 +6,11 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+/// Maximum size of one page for errors or maintenance, in bytes.
+pub const ROUTE_PAGE_MAX: usize = 64 << 10;
+/// Maximum size of the rules of all routes of a service, in bytes. Its two specs must leave room for tasks in an entry of the log.
+pub const ROUTE_RULES_MAX: usize = 1 << 20;
+
 /// Headers by their names in lower case. A value replaces the header, and an empty value removes it.
 pub type HeaderRules = BTreeMap<String, String>;
 
@@ -36,6 +41,22 @@ pub struct RouteRules {
     pub add_prefix: String,
 }
 
+impl RouteRules {
+    /// Whether the rules do nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn normalize(&mut self) {
+        for headers in [&mut self.request_headers, &mut self.response_headers] {
+            let all = std::mem::take(headers).into_iter();
+            headers.extend(all.map(|(name, value)| (name.to_ascii_lowercase(), value)));
+        }
+        self.add_prefix
+            .truncate(self.add_prefix.trim_end_matches('/').len());
+    }
+}
+
 /// The parts of the header `Strict-Transport-Security`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hsts {
@@ -45,6 +66,32 @@ pub struct Hsts {
     pub include_subdomains: bool,
     /// Whether browsers may ship the host in their lists.
     pub preload: bool,
+}
+
+impl Hsts {
+    /// The name of the header.
+    pub const HEADER: &str = "strict-transport-security";
+
+    /// The value of the header.
+    pub fn header_value(&self) -> String {
+        let below = if self.include_subdomains {
+            "; includeSubDomains"
+        } else {
+            ""
+        };
+        let preload = if self.preload { "; preload" } else { "" };
+        format!("max-age={}{below}{preload}", self.max_age.as_secs())
+    }
+}
+
+impl Default for Hsts {
+    fn default() -> Self {
+        Self {
+            max_age: Duration::from_secs(365 * 86_400),
+            include_subdomains: false,
+            preload: false,
+        }
+    }
 }
 
 /// The calls that pages of other sites may make.
@@ -71,6 +118,15 @@ pub struct ErrorPage {
     pub statuses: Vec<RangeInclusive<u16>>,
     /// Where the page comes from.
     pub source: PageSource,
+}
+
+/// Writes the statuses of an [`ErrorPage`], such as `404,500-599`.
+pub fn format_statuses(statuses: &[RangeInclusive<u16>]) -> String {
+    let one = |range: &RangeInclusive<u16>| match (range.start(), range.end()) {
+        (first, last) if first == last => first.to_string(),
+        (first, last) => format!("{first}-{last}"),
+    };
+    Vec::from_iter(statuses.iter().map(one)).join(",")
 }
 
 /// The source of an [`ErrorPage`].

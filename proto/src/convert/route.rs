@@ -5,11 +5,10 @@ use model::spec as m;
 use crate::secrets::{Classified, classify, field};
 use crate::types as w;
 
-// A viewer sees all of these.
 classify! {
     w::Route {
         host, path, port, http2, strip_path, sticky, redirect_to, timeout_ns, allow, basic_auth_secret, forward_auth_url,
-        forward_auth_headers, tls_off, tls_secret
+        forward_auth_headers, tls_off, tls_secret, exact, tcp, tls_passthrough, task_tls, rules
     }
     w::AllowFrom { services }
     w::IngressSettings { trusted_proxies, constraints, balancer }
@@ -18,27 +17,27 @@ classify! {
 
 checked_messages! {
     r: m::Route, w::Route, in "routes" {
-        host, path, port, strip_path, sticky, redirect_to, allow;
-        protocol: http2, timeout: timeout_ns
+        host, path, port, strip_path, sticky, redirect_to, allow, exact, task_tls;
+        timeout: timeout_ns
     }
     write {
         basic_auth_secret: if let Some(m::RouteAuth::Basic { secret }) = &r.auth { secret.clone() } else { String::new() },
         forward_auth_url: if let Some(m::RouteAuth::Forward { url, .. }) = &r.auth { url.clone() } else { String::new() },
         forward_auth_headers: if let Some(m::RouteAuth::Forward { headers, .. }) = &r.auth { headers.clone() } else { Vec::new() },
         tls_off: r.tls == m::RouteTls::Off,
+        tls_passthrough: r.tls == m::RouteTls::Passthrough,
+        http2: r.protocol == m::RouteProtocol::Http2,
+        tcp: r.protocol == m::RouteProtocol::Tcp,
+        rules: (!r.rules.is_empty()).then(|| w::RouteRules::from(&r.rules)),
         tls_secret: if let m::RouteTls::Secret(name) = &r.tls { name.clone() } else { String::new() }
     }
-    read { auth: auth(&r), tls: tls(&r) };
+    read { auth: auth(&r), tls: tls(&r), protocol: protocol(&r), rules: r.rules.unwrap_or_default().try_into()? };
 
     s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints }
     write { balancer: (s.balancer != m::BalancerSettings::default()).then(|| (&s.balancer).into()) }
     read { balancer: s.balancer.unwrap_or_default().try_into()? };
 
     b: m::BalancerSettings, w::BalancerSettings, in "balancer" { proxy_protocol, default_certificate, health_path };
-}
-
-flags! {
-    m::RouteProtocol { false: Http1, true: Http2 }
 }
 
 values! {
@@ -58,8 +57,17 @@ fn auth(route: &w::Route) -> Option<m::RouteAuth> {
 
 fn tls(route: &w::Route) -> m::RouteTls {
     match (route.tls_off, route.tls_secret.as_str()) {
+        _ if route.tls_passthrough => m::RouteTls::Passthrough,
         (false, "") => m::RouteTls::Auto,
         (true, "") => m::RouteTls::Off,
         (_, name) => m::RouteTls::Secret(name.to_owned()),
+    }
+}
+
+fn protocol(route: &w::Route) -> m::RouteProtocol {
+    match (route.tcp, route.http2) {
+        (true, _) => m::RouteProtocol::Tcp,
+        (false, true) => m::RouteProtocol::Http2,
+        (false, false) => m::RouteProtocol::Http1,
     }
 }

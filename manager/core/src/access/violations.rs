@@ -10,8 +10,9 @@ use model::policy::{PolicySetting as S, VOLUME_OWNER_LABEL};
 use model::spec::{
     BackupSpec, ContainerOptions, ContainerSpec, EndpointSpec, FileSpec, Hook, ImageRef, LOGIN_PREFIX,
     Labels, Limits, LogAddress, LogDriver, LogReceiver, LogTls, Mount, MountKind, NetworkAttachment,
-    NetworkSpec, Placement, PortSpec, Reservations, Resources, Route, RouteAuth, RouteTls, STACK_LABEL,
-    Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec, Ulimit, is_local_driver, volume_mount,
+    NetworkSpec, Placement, PortSpec, Reservations, Resources, Route, RouteAuth, RouteRules, RouteTls,
+    STACK_LABEL, Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec, TaskTls, Ulimit,
+    is_local_driver, volume_mount,
 };
 
 use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
@@ -281,7 +282,35 @@ impl<'a> Inspection<'a> {
             allow: _,
             auth,
             tls,
+            exact: _,
+            task_tls,
+            rules:
+                RouteRules {
+                    request_headers: _,
+                    response_headers: _,
+                    hsts: _,
+                    cors: _,
+                    compress: _,
+                    error_pages: _,
+                    maintenance: _,
+                    rate_limit: _,
+                    max_body: _,
+                    raw_path: _,
+                    add_prefix: _,
+                },
         } = route;
+        for page in route.page_addresses() {
+            self.refer_to_service(page.service);
+        }
+        if let Some(TaskTls {
+            server_name: _,
+            ca_secret,
+            insecure_skip_verify: _,
+        }) = task_tls
+        {
+            let is_foreign = !ca_secret.is_empty() && !self.around.has_named(Kind::Secret, ca_secret);
+            self.need_if(is_foreign, S::Secret, ca_secret);
+        }
         self.need(S::Route, host);
         let users = match auth {
             Some(RouteAuth::Basic { secret }) => Some(secret),
@@ -289,7 +318,7 @@ impl<'a> Inspection<'a> {
         };
         let certificate = match tls {
             RouteTls::Secret(name) => Some(name),
-            RouteTls::Auto | RouteTls::Off => None,
+            RouteTls::Auto | RouteTls::Off | RouteTls::Passthrough => None,
         };
         for name in users.into_iter().chain(certificate) {
             self.need_if(!self.around.has_named(Kind::Secret, name), S::Secret, name);

@@ -3,9 +3,9 @@
 use model::Bytes;
 use model::policy::PolicySetting as S;
 use model::spec::{
-    ConfigRef, Dependency, LogDriver, Mount, MountKind, NetworkSpec, PortSpec, Protocol, PublishMode, Route,
-    RouteAuth, RouteTls, STACK_LABEL, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec,
-    SharedNamespace, StackSpec, Ulimit,
+    ConfigRef, Dependency, ErrorPage, LogDriver, Mount, MountKind, NetworkSpec, PageSource, PortSpec,
+    Protocol, PublishMode, Route, RouteAuth, RouteTls, STACK_LABEL, Seccomp, SecretDriver, SecretRef,
+    ServiceMode, ServiceSpec, SharedNamespace, StackSpec, TaskTls, Ulimit,
 };
 use model::{ConfigId, SecretId};
 
@@ -138,6 +138,8 @@ const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|s| s.endpoint.ports = ports(Protocol::Tcp, [0, 8080, 8081, 8082, 9000]), "--port 8080-8082 --port 9000 --port auto"),
     (|s| s.endpoint.ports = ports(Protocol::Udp, [53]), "--port 53/udp"),
     (|s| route(s, None, RouteTls::Off), "--route shop.test"),
+    (|s| { route(s, None, RouteTls::Off); s.routes[0].task_tls = Some(TaskTls { ca_secret: "blog_key".into(), ..TaskTls::default() }); }, "--secret blog_key --route shop.test"),
+    (|s| { route(s, None, RouteTls::Off); s.routes[0].rules.error_pages.push(ErrorPage { statuses: vec![404..=404, 500..=599], source: PageSource::Url("http://blog_web".into()) }); }, "--service blog_web --route shop.test"),
     (|s| s.labels = pairs(&[("rswarm.http.host", "a.test")]), "--route a.test"),
     (|s| route(s, None, RouteTls::Secret("blog_key".into())), "--secret blog_key --route shop.test"),
     (|s| route(s, Some(RouteAuth::Basic { secret: "blog_key".into() }), RouteTls::Auto), "--secret blog_key --route shop.test"),

@@ -4,6 +4,8 @@
 //! levels 4 and 5 do not, and a missing route may mean either "unknown" or "removed". So the spec that such a client reads gets a **mark**
 //! in a field of level 5 that has no effect. A client of level 5 sends the mark back, and a client of level 4 drops it.
 
+mod route_keys;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use model::spec::{Reading, ServiceSpec, StackSpec, UpdateOrder};
 use super::{Refusal, owner};
 use crate::state::{Kind, State};
 
-/// The highest level that has added fields to the spec of a service.
+/// The highest level that has added fields to the spec of a service, apart from those inside its routes.
 const LAST_FIELDS: Level = Level::ROUTES;
 /// Maximum number of fields that one message names.
 const NAMED_MAX: usize = 5;
@@ -98,6 +100,17 @@ pub fn complete_update(
     reference: &str,
     spec: &mut ServiceSpec,
 ) -> Result<Option<String>, Refusal> {
+    let of_service = keep_newer_fields(state, client, reference, spec)?;
+    let of_routes = route_keys::keep(state, client, reference, spec)?;
+    Ok(of_service.or(of_routes))
+}
+
+fn keep_newer_fields(
+    state: &State,
+    client: Option<Level>,
+    reference: &str,
+    spec: &mut ServiceSpec,
+) -> Result<Option<String>, Refusal> {
     let has_mark = std::mem::take(&mut spec.rollback.is_stop_first_explicit);
     if client.map_or_else(
         || has_mark || has_newer_fields(spec),
@@ -115,13 +128,18 @@ pub fn complete_update(
     if client.is_none() && !all_managers_mark(state) {
         return Err(refusal(spec, &whole));
     }
+    Ok(Some(replace(spec, whole)))
+}
+
+/// Replaces the spec of a client by the `whole` one. Returns the warning.
+fn replace(spec: &mut ServiceSpec, whole: ServiceSpec) -> String {
     let warning = format!(
         "service {} keeps the settings that this command does not know ({}): a newer rswarm can change them",
         spec.name,
         names(spec, &whole)
     );
     *spec = whole;
-    Ok(Some(warning))
+    warning
 }
 
 /// Checks that the deploy of a client loses no field that the client does not know. Its specs come from files, so they have no mark; but
@@ -130,6 +148,7 @@ pub fn complete_update(
 /// # Errors
 /// [`Refusal`] with the fields. They are not kept, because the files may have changed or removed them.
 pub fn complete_deploy(state: &State, client: Option<Level>, stack: &mut StackSpec) -> Result<(), Refusal> {
+    route_keys::check_deploy(state, client, stack)?;
     let is_newer = |spec: &ServiceSpec| {
         spec.update.monitor.is_none() || spec.rollback.monitor.is_none() || has_newer_fields(spec)
     };

@@ -32,11 +32,11 @@ impl From<RouteError> for Refusal {
     }
 }
 
-/// Refuses the settings of a service that hosts below [`Level::ROUTES`] would ignore.
+/// Refuses the settings of a service that hosts of an earlier level would ignore.
 pub(super) fn check_level(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
-    spec.setting_of_routes().map_or(Ok(()), |setting| {
+    spec.level_of_routes().map_or(Ok(()), |(setting, needed)| {
         let what = format!("service {}: {setting}", spec.name);
-        level::require(state, Level::ROUTES, &what, "ignore it")
+        level::require(state, needed, &what, "ignore it")
     })
 }
 
@@ -62,10 +62,15 @@ pub(super) fn check(
 /// The services that a spec names, each with the name of its setting.
 fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
     let allowed = (spec.allow_from.iter().flatten()).map(|name| ("allow_from", name.as_str()));
+    allowed.chain(asked_services(spec)).collect()
+}
+
+/// Those of them to which the proxies send requests.
+fn asked_services(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &str)> {
     let logins = spec.routes.iter().filter_map(Route::login);
-    allowed
-        .chain(logins.map(|login| ("a forward login", login.service)))
-        .collect()
+    let pages = spec.routes.iter().flat_map(Route::page_addresses);
+    (logins.map(|login| ("a forward login", login.service)))
+        .chain(pages.map(|page| ("an error page", page.service)))
 }
 
 /// Refuses new names of services that do not exist. A name whose service was removed later lets nobody in, and may stay.
@@ -91,14 +96,14 @@ fn check_names(
         }
         warnings.push(format!("{missing} any more"));
     }
-    for login in spec.routes.iter().filter_map(Route::login) {
-        let Some(other) = service_named(state, login.service) else {
+    for (setting, name) in asked_services(spec) {
+        let Some(other) = service_named(state, name) else {
             continue;
         };
         if let Some(why) = check::cannot_answer(&other.spec) {
             return Err(Refusal::invalid(format!(
-                "service {}: service {} cannot answer a forward login, because it {why}",
-                spec.name, login.service
+                "service {}: service {name} cannot answer {setting}, because it {why}",
+                spec.name
             )));
         }
     }

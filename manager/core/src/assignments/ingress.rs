@@ -20,7 +20,7 @@ const DIFFS_MAX: usize = 8;
 pub struct Routing {
     /// The settings and keys; absent: no service has a route.
     pub(super) ingress: Option<Arc<IngressAssignment>>,
-    /// The services that forward logins name.
+    /// The services that forward logins and error pages name.
     pub(super) logins: Arc<BTreeSet<ServiceId>>,
     /// The value of [`State::certificates_changed`] for the certificates in `ingress`.
     certificates_of: u64,
@@ -38,6 +38,8 @@ impl Routing {
         let routes = || routed().flat_map(|s| &s.spec.routes);
         let logins =
             (routes().filter_map(Route::login)).filter_map(|login| service_named(state, login.service));
+        let pages = routes().flat_map(Route::page_addresses);
+        let logins = logins.chain(pages.filter_map(|page| service_named(state, page.service)));
         let names: BTreeSet<&str> = routes().flat_map(Route::secrets).collect();
         let secrets = (names.into_iter().chain(state.default_certificate()))
             .filter_map(|name| Some((name.to_owned(), secret_named(state, name)?.clone())))

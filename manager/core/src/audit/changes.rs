@@ -17,7 +17,7 @@ const PUBLIC: &str = "image replicas mode max_concurrent user group_add working_
 /// Further paths whose values a record shows.
 const PUBLIC_PATHS: [&str; 2] = ["driver", "logging.driver"];
 /// A mount or a route is one value. It is hidden if it has one of these parts.
-const SECRET_PARTS: [&str; 3] = ["options.", "labels.", "url="];
+const SECRET_PARTS: [&str; 4] = ["options.", "labels.", "url=", "headers.request."];
 
 /// The changes from `old` to `new`. A new object lists the fields that differ from the defaults.
 pub(super) fn between(old: Option<&Object>, new: Option<&Object>) -> Vec<String> {
@@ -293,4 +293,22 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
     let changed = secret.into_iter().filter(|(_, differs)| *differs);
     lines.extend(changed.map(|(name, _)| format!("{name}: changed")));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::{Route, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn a_record_shows_no_value_of_a_header_of_requests() {
+        let mut spec = ServiceSpec::default();
+        spec.routes.push(Route {
+            host: "a.test".into(),
+            ..Route::default()
+        });
+        (spec.routes[0].rules.request_headers).insert("authorization".into(), "s3cret".into());
+        assert_eq!(of_new(&spec), ["Routes.a.test: added"]);
+    }
 }

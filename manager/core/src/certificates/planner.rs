@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::{AcmeAccount, Certificate, Issuers};
-use model::spec::RouteTls;
 use model::{Level, Timestamp};
 
 use super::outcome::{CertificateOutcome, current};
@@ -86,7 +85,7 @@ impl CertificatePlanner {
         self.wanted.extend(state.api().map(|api| api.host.clone()));
         for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
             let routes = service.spec.effective_routes();
-            let automatic = routes.iter().filter(|route| route.tls == RouteTls::Auto);
+            let automatic = routes.iter().filter(|route| route.wants_issued_certificate());
             self.wanted.extend(automatic.map(|route| route.host.clone()));
         }
     }

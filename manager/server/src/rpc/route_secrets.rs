@@ -28,6 +28,9 @@ pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted,
         let name = secret.spec.name.as_str();
         let what = format!("service {service}: route \"{}\": secret {name}", route.name());
         let refused = |why: String| Refusal::invalid(format!("{what}: {why}"));
+        if route.ca_secret() == Some(name) {
+            check_authorities(&secret.spec.data).map_err(refused)?;
+        }
         if route.users_secret() == Some(name) {
             let text = str::from_utf8(&secret.spec.data);
             let text =
@@ -49,6 +52,17 @@ pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted,
         }
     }
     Ok(admitted)
+}
+
+fn check_authorities(pem: &[u8]) -> Result<(), String> {
+    let all = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+    let (usable, _) = rustls::RootCertStore::empty().add_parsable_certificates(all.unwrap_or_default());
+    if usable == 0 {
+        return Err(
+            "it has no readable certificate: put the authorities of the tasks into one PEM file".into(),
+        );
+    }
+    Ok(())
 }
 
 /// The first certificate of a text with a chain and the key for it.
@@ -117,6 +131,13 @@ mod tests {
             tls: RouteTls::Secret("s".into()),
             ..Route::default()
         };
+        let trusting = || Route {
+            task_tls: Some(model::spec::TaskTls {
+                ca_secret: "s".into(),
+                ..Default::default()
+            }),
+            ..Route::default()
+        };
         let basic = || Route {
             auth: Some(RouteAuth::Basic { secret: "s".into() }),
             ..Route::default()
@@ -135,6 +156,8 @@ mod tests {
             (tls("a.test"), key.clone(), "no readable certificate"),
             (basic(), "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=".into(), ""),
             (basic(), "ann:plain".into(), "line 1"),
+            (trusting(), certificate.clone(), ""),
+            (trusting(), key.clone(), "authorities of the tasks"),
         ] {
             let spec = ServiceSpec {
                 name: "web".into(),

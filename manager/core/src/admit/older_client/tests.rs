@@ -2,7 +2,7 @@
 
 use model::NodeId;
 use model::object::{NodeDescription, NodeRole, Object, VolumeContent};
-use model::spec::{MONITOR, RestartCondition, STACK_LABEL, ServiceMode};
+use model::spec::{MONITOR, RestartCondition, Route, STACK_LABEL, ServiceMode};
 
 use super::*;
 use crate::admit::{self, Admitted, Revival};
@@ -67,6 +67,47 @@ fn an_update_loses_only_the_fields_that_its_client_knows() {
             Ok(None) => assert!(!has_newer_fields(&sent) && !sent.rollback.is_stop_first_explicit),
             Err(refusal) => assert!(refusal.to_string().contains("allow_from"), "{refusal}"),
         }
+    }
+}
+
+#[test]
+fn a_client_of_level_5_drops_no_key_of_a_route() {
+    let mut sim = cluster(6, 6);
+    let mut stored = spec("a", 1);
+    stored.task.host_network = true;
+    stored.labels.insert(STACK_LABEL.into(), "shop".into());
+    stored.routes.push(Route {
+        host: "a.test".into(),
+        exact: true,
+        ..Route::default()
+    });
+    stored.routes[0].rules.max_body = Some(9);
+    sim.create(stored.clone());
+    // The level that the client says, whether it changes the route, and whether the keys stay; `None`: the update is refused.
+    for (client, sticky, are_kept) in [
+        (None, false, Some(true)),
+        (Some(Level::ROUTES), false, Some(true)),
+        (None, true, None),
+        (Some(Level::OURS), false, Some(false)),
+    ] {
+        let mut sent = stored.clone();
+        sent.routes[0] = Route {
+            sticky,
+            ..stored.routes[0].without_newer_keys()
+        };
+        let mut stack = StackSpec {
+            namespace: "shop".into(),
+            services: vec![sent.clone()],
+            ..StackSpec::default()
+        };
+        let deployed = complete_deploy(&sim.state, client, &mut stack);
+        assert_eq!(deployed.is_ok(), client == Some(Level::OURS), "{client:?}");
+        let done = complete_update(&sim.state, client, "web", &mut sent);
+        assert_eq!(
+            done.ok().map(|_| sent.routes == stored.routes),
+            are_kept,
+            "{client:?}"
+        );
     }
 }
 

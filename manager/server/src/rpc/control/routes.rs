@@ -8,7 +8,7 @@ use manager_core::access::Sight;
 use manager_core::routes::serves_routes;
 use manager_core::traffic::RouteFigures;
 use model::object::{Node, Service};
-use model::spec::{Route, STACK_LABEL};
+use model::spec::{Maintenance, Route, RouteRules, STACK_LABEL};
 use model::task_state::DesiredState;
 use proto::control::{Filter, ListRoutesReply, RouteLoad, RouteStatus, ServingNode};
 
@@ -86,7 +86,7 @@ fn with_tasks(state: &State, service: &Service, route: &Route) -> RouteStatus {
         })
         .collect();
     RouteStatus {
-        route: Some(route.into()),
+        route: Some((&summary(route)).into()),
         service: service.spec.name.clone(),
         stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
         ready_tasks: u32::try_from(ready).unwrap_or(u32::MAX),
@@ -94,6 +94,22 @@ fn with_tasks(state: &State, service: &Service, route: &Route) -> RouteStatus {
         is_asleep: service.is_asleep,
         ports: ports.into_iter().map(u32::from).collect(),
         ..RouteStatus::default()
+    }
+}
+
+/// A route with only the rules that explain an answer. With all pages and headers, the list could outgrow a message.
+fn summary(route: &Route) -> Route {
+    let rules = RouteRules {
+        maintenance: route.rules.maintenance.as_ref().map(|closed| Maintenance {
+            page: String::new(),
+            except: closed.except.clone(),
+        }),
+        rate_limit: route.rules.rate_limit,
+        ..RouteRules::default()
+    };
+    Route {
+        rules,
+        ..route.clone()
     }
 }
 

@@ -1,0 +1,59 @@
+//! Keeps the keys of routes that a client below [`Level::ROUTE_KEYS`] does not know.
+
+use model::Level;
+use model::object::Key;
+use model::spec::{Route, ServiceSpec, StackSpec};
+
+use super::{refusal, replace};
+use crate::admit::{Refusal, owner};
+use crate::state::{Kind, State};
+
+fn has_newer_keys(spec: &ServiceSpec) -> bool {
+    spec.routes.iter().any(|route| route.newer_key().is_some())
+}
+
+/// The spec of a client with the routes of the `stored` service, if these have keys that the client does not know.
+fn with_stored_routes(
+    state: &State,
+    client: Option<Level>,
+    stored: Option<Key>,
+    sent: &ServiceSpec,
+) -> Option<ServiceSpec> {
+    let Key::Service(id) = stored? else { return None };
+    let old = &state.service(id)?.spec;
+    let knows_keys = client.map_or_else(|| has_newer_keys(sent), |level| level >= Level::ROUTE_KEYS);
+    (!knows_keys && has_newer_keys(old)).then(|| ServiceSpec {
+        routes: old.routes.clone(),
+        ..sent.clone()
+    })
+}
+
+/// Gives an update the stored keys, and returns a warning. A change of the routes is refused: the client cannot even tell an exact
+/// route from its neighbour.
+pub(super) fn keep(
+    state: &State,
+    client: Option<Level>,
+    reference: &str,
+    spec: &mut ServiceSpec,
+) -> Result<Option<String>, Refusal> {
+    let whole = with_stored_routes(state, client, state.find(Kind::Service, reference).ok(), spec);
+    let Some(whole) = whole.filter(|whole| whole.routes != spec.routes) else {
+        return Ok(None);
+    };
+    if Vec::from_iter(whole.routes.iter().map(Route::without_newer_keys)) != spec.routes {
+        return Err(refusal(spec, &whole));
+    }
+    Ok(Some(replace(spec, whole)))
+}
+
+/// Refuses a deploy that would lose such keys.
+pub(super) fn check_deploy(state: &State, client: Option<Level>, stack: &StackSpec) -> Result<(), Refusal> {
+    for spec in &stack.services {
+        let stored = state.named(Kind::Service, &spec.name);
+        let stored = stored.filter(|key| owner::belongs(state, *key, &stack.namespace));
+        if let Some(whole) = with_stored_routes(state, client, stored, spec) {
+            return Err(refusal(spec, &whole));
+        }
+    }
+    Ok(())
+}
