@@ -30,6 +30,7 @@ pub mod fetch;
 // All tasks of the host: their network, their statuses and their use of the host.
 pub mod network;
 pub mod network_access;
+pub mod older_proxy;
 pub mod outbox;
 pub mod peer_probes;
 pub mod routes;

@@ -1,6 +1,7 @@
 //! Computes the table of this node's ingress proxy from the assignments.
 
 mod balancer;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -39,6 +40,7 @@ pub fn pool_key(service: ServiceId, port: u16, protocol: RouteProtocol) -> Strin
     match protocol {
         RouteProtocol::Http1 => format!("{service}:{port}"),
         RouteProtocol::Http2 => format!("{service}:{port}:http2"),
+        RouteProtocol::Tcp => format!("{service}:{port}:tcp"),
     }
 }
 
@@ -85,7 +87,7 @@ struct TableBuilder<'a> {
     set: &'a AssignmentSet,
     node: &'a RoutingNode,
     ingress: &'a IngressAssignment,
-    /// The services of forward logins, by name.
+    /// The services of forward logins and of error pages, by name.
     logins: BTreeMap<&'a str, &'a ServiceEndpoints>,
     wanted: WantedRoutes,
 }
@@ -114,7 +116,7 @@ impl TableBuilder<'_> {
         let redirect_to = Some(route.redirect_to.clone()).filter(|target| !target.is_empty());
         let pool = match redirect_to {
             Some(_) => String::new(),
-            None => self.add_pool(service, route.port, route.protocol),
+            None => self.add_pool_of_route(service, route),
         };
         let lacks_port = |task| default_port(service, task).is_none();
         if !pool.is_empty() && route.port == 0 && service.backends.iter().any(lacks_port) {
@@ -131,6 +133,9 @@ impl TableBuilder<'_> {
         let entry = ProxyRoute {
             id: route.name(),
             path: route.path.clone(),
+            exact: route.exact,
+            tcp: rules::tcp_mode(route),
+            rules: self.rules(route),
             pool,
             redirect_to,
             https_only: route.tls != RouteTls::Off,
@@ -183,7 +188,16 @@ impl TableBuilder<'_> {
 
     /// Adds the pool for a port of a service, unless another route has done so. Returns its key.
     fn add_pool(&mut self, service: &ServiceEndpoints, port: u16, protocol: RouteProtocol) -> String {
-        let key = pool_key(service.id, port, protocol);
+        self.add_pool_as(pool_key(service.id, port, protocol), service, port, protocol)
+    }
+
+    fn add_pool_as(
+        &mut self,
+        key: String,
+        service: &ServiceEndpoints,
+        port: u16,
+        protocol: RouteProtocol,
+    ) -> String {
         if self.wanted.table.pools.contains_key(&key) {
             return key;
         }
@@ -210,6 +224,7 @@ impl TableBuilder<'_> {
         let pool = Pool {
             backends: ready().filter_map(backend).collect(),
             http2: protocol == RouteProtocol::Http2,
+            tls: None,
             canary_share: (access.canary_weight).map(|percent| percent.min(100) * (SHARE_SCALE / 100)),
             asleep: access.is_asleep || is_between_tasks,
         };

@@ -1,11 +1,13 @@
 //! Tests of the table that follows from assignments.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use ingress_core::{ProxyPage, TcpMode};
 use model::NetworkId;
 use model::assignment::{Challenge, ServedCertificate, ServiceAccess};
 use model::object::{Meta, Secret};
-use model::spec::{PortSpec, PublishMode, SecretSpec};
+use model::spec::{ErrorPage, Hsts, PageSource, PortSpec, PublishMode, RateLimit, SecretSpec, TaskTls};
 
 use super::*;
 
@@ -233,6 +235,70 @@ fn only_a_node_that_serves_routes_has_those_of_existing_services() {
     let mut busy = set.clone();
     busy.held.insert(TaskId(5));
     assert!(has_same_routes(&set, &busy));
+}
+
+#[test]
+fn each_way_to_check_the_tasks_has_its_pool_and_a_missing_authority_trusts_nobody() {
+    let pem = "-----BEGIN CERTIFICATE-----\nc\n-----END CERTIFICATE-----\n";
+    let mut service = web();
+    service
+        .access
+        .routes
+        .extend(["", "ca", "missing"].map(|secret| Route {
+            host: "a.test".into(),
+            path: format!("/x{secret}"),
+            task_tls: Some(TaskTls {
+                ca_secret: secret.into(),
+                ..TaskTls::default()
+            }),
+            ..Route::default()
+        }));
+    let WantedRoutes { table, problems } = wanted(&set_of(service, with_secret("ca", pem)));
+    let checks = table.hosts["a.test"].iter().map(|route| {
+        assert_eq!(service_of_pool(&route.pool), Some(WEB));
+        let tls = table.pools[&route.pool].tls.as_ref()?;
+        assert_eq!(tls.server_name, "a.test");
+        Some(tls.authorities.as_deref())
+    });
+    assert_eq!(
+        Vec::from_iter(checks),
+        [None, Some(None), Some(Some(pem)), Some(Some(""))]
+    );
+    assert!(problems.keys().eq(["a.test/xmissing"]));
+}
+
+#[test]
+fn only_a_route_with_rules_has_them_in_the_table() {
+    let mut service = web();
+    service.access.is_login_service = true;
+    let rules = &mut service.access.routes[0].rules;
+    rules.hsts = Some(Hsts::default());
+    rules.rate_limit = Some(RateLimit {
+        average: 30,
+        period: Duration::from_secs(60),
+        burst: 5,
+    });
+    rules.error_pages.extend(["missing", "web"].map(|name| ErrorPage {
+        statuses: vec![404..=404, 500..=599],
+        source: PageSource::Url(format!("http://{name}:90/page")),
+    }));
+    service.access.routes.push(Route {
+        host: "b.test".into(),
+        protocol: RouteProtocol::Tcp,
+        tls: RouteTls::Passthrough,
+        ..Route::default()
+    });
+    let WantedRoutes { table, problems } = wanted(&set_of(service, IngressAssignment::default()));
+    let rules = table.hosts["a.test"][0].rules.as_ref().unwrap();
+    assert_eq!(rules.response_headers[Hsts::HEADER], "max-age=31536000");
+    assert_eq!(rules.rate_limit.unwrap().interval, Duration::from_secs(2));
+    let [(_, ProxyPage::Fetched { pool, .. })] = &rules.error_pages[..] else {
+        panic!("{rules:?}");
+    };
+    assert_eq!(table.pools[pool].backends[0].address.port(), 90);
+    assert!(problems["a.test"].contains("http://missing"));
+    let tcp = &table.hosts["b.test"][0];
+    assert_eq!((tcp.tcp, &tcp.rules), (Some(TcpMode::Passthrough), &None));
 }
 
 #[test]

@@ -51,6 +51,8 @@ pub struct ProxyHello {
     pub has_table: bool,
     /// Whether it only finishes its open connections.
     pub is_retired: bool,
+    /// Whether it knows the rules of routes, exact paths, TCP and TLS to backends. An older build does not send this field.
+    pub knows_rules: bool,
 }
 
 /// A certificate or login of the table that the proxy cannot use.

@@ -211,6 +211,7 @@ impl ProxyProcess {
                 pid: std::process::id(),
                 has_table: self.has_table.get(),
                 is_retired: self.is_retired.get(),
+                knows_rules: true,
             })),
             Ok(ProxyCall::Replace(table)) => {
                 let change = self.tables.borrow().change_to(&table);

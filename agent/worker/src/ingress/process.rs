@@ -26,6 +26,8 @@ pub(super) struct ProxyProcess {
     pub(super) pid: u32,
     pub(super) control: Control,
     pub(super) build: String,
+    /// Whether its build knows the rules of routes.
+    knows_rules: bool,
     /// Whether it only finishes its open connections.
     pub(super) is_retired: bool,
     /// Its listening sockets.
@@ -74,6 +76,7 @@ impl ProxyProcess {
                 pid,
                 control,
                 build: hello.build,
+                knows_rules: hello.knows_rules,
                 is_retired: hello.is_retired,
                 sockets: sockets.keys(),
                 unusable: Vec::new(),
@@ -100,6 +103,10 @@ impl ProxyProcess {
         // If this call is cancelled, the next one sends the whole table.
         match self.table.take() {
             Some(known) if Arc::ptr_eq(&known, table) => {}
+            Some(_) | None if !self.knows_rules => {
+                let older = agent_core::older_proxy::without_rules(table);
+                self.unusable = self.control.replace(&older).await?;
+            }
             Some(known) => {
                 let change = ingress_core::diff(&known, table);
                 if !change.is_empty() {
