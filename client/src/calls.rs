@@ -520,8 +520,8 @@ impl<E: CallError> Client<E> {
     /// Refuses settings of a service while a manager runs a release that would drop them without a word.
     pub async fn check_managers_know(&self, spec: &ServiceSpec) -> Result<(), E> {
         let options = spec.task.container.options.given();
-        let (flag, level) = match (spec.setting_of_routes(), options.first()) {
-            (Some(setting), _) => (setting, Level::ROUTES),
+        let (flag, level) = match (spec.level_of_routes(), options.first()) {
+            (Some(needed), _) => needed,
             (None, Some(&(flag, _))) => (flag, Level::CONTAINER_OPTIONS),
             (None, None) => return Ok(()),
         };

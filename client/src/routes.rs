@@ -8,6 +8,7 @@ pub mod steps;
 use std::time::Duration;
 
 use model::Timestamp;
+use model::spec::Route;
 use proto::control::{ListRoutesReply, ListRoutesRequest, RouteCertificate, RouteStatus, ServingNode};
 use tonic::Status;
 
@@ -25,7 +26,49 @@ pub async fn list<E: CallError>(client: &Client<E>, filters: &[String]) -> Resul
 
 /// Returns the name of a route, such as `shop.example.com/api`.
 pub fn name(status: &RouteStatus) -> String {
-    (status.route.as_ref()).map_or_else(String::new, |route| format!("{}{}", route.host, route.path))
+    (status.route.as_ref()).map_or_else(String::new, |route| {
+        Route::name_of(&route.host, &route.path, route.exact)
+    })
+}
+
+fn is_in_maintenance(status: &RouteStatus) -> bool {
+    let rules = status.route.as_ref().and_then(|route| route.rules.as_ref());
+    rules.is_some_and(|rules| rules.maintenance.is_some())
+}
+
+fn is_tcp(status: &RouteStatus) -> bool {
+    status.route.as_ref().is_some_and(|route| route.tcp)
+}
+
+/// The reason why a route has no certificate of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NoCertificate {
+    /// The route has no TLS.
+    Off,
+    /// The tasks have the certificate.
+    Passthrough,
+    /// The route is for any host, and has the default certificate of the cluster.
+    AnyHost,
+}
+
+impl NoCertificate {
+    /// The reason for a route whose status has no certificate.
+    pub fn of(status: &RouteStatus) -> Self {
+        match &status.route {
+            Some(route) if route.tls_passthrough => Self::Passthrough,
+            Some(route) if route.host == "*" && !route.tls_off => Self::AnyHost,
+            Some(_) | None => Self::Off,
+        }
+    }
+
+    /// The word in lists.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Passthrough => "passthrough",
+            Self::AnyHost => "default",
+        }
+    }
 }
 
 /// Says how long a certificate is valid, such as `61 days left`.
@@ -50,6 +93,7 @@ pub fn rate(rate: f64) -> String {
 /// Says how many tasks of a route are ready.
 pub fn tasks(status: &RouteStatus) -> String {
     match (status.ready_tasks, status.wanted_tasks) {
+        _ if is_in_maintenance(status) => "maintenance".into(),
         (0, _) if status.is_asleep => "asleep".into(),
         (ready, wanted) if ready == wanted => ready.to_string(),
         (ready, wanted) => format!("{ready}/{wanted}"),

@@ -19,6 +19,7 @@ pub(crate) mod node;
 pub(crate) mod resources;
 pub(crate) mod rollout;
 mod route;
+mod route_rules;
 pub(crate) mod service;
 pub mod swarm;
 pub(crate) mod task;

@@ -4,7 +4,7 @@
 mod frontend;
 mod machine;
 pub use frontend::{Frontend, Messages, StackError};
-pub use machine::Machine;
+pub use machine::{Disk, Machine};
 
 // From files to a request.
 mod builds;

@@ -13,6 +13,7 @@ mod objects;
 mod options;
 mod resources;
 mod route;
+mod route_rules;
 mod service;
 
 pub(crate) use build::ComposeBuild;
@@ -23,6 +24,7 @@ pub(crate) use mount::{ComposeMount, ComposeMountKind, ComposeVolumeOptions};
 pub(crate) use objects::{ComposeData, ComposeNetwork, ComposeObject, ComposeVolume, DataSource};
 pub(crate) use resources::{ComposeDeviceRequest, DeviceCount};
 pub(crate) use route::read_route;
+pub(crate) use route_rules::PageFiles;
 pub(crate) use service::{
     ComposeDependency, ComposeFileRef, ComposeHook, ComposeService, ComposeVariable, NetworkMode,
 };

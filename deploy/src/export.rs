@@ -1,6 +1,6 @@
 //! Turns the specs of a Swarm into stack files: the way back of the conversion.
 //!
-//! The files have only the keys that can express a setting of Docker. A caller finds all other settings when it loads a
+//! The files have routes, and the keys that can express a setting of Docker. A caller finds all other settings when it loads a
 //! file and compares the result with [`comparable`].
 
 mod declarations;
@@ -9,6 +9,7 @@ mod equivalence;
 mod mapping;
 mod mounts;
 mod rollout;
+mod routes;
 mod service;
 
 pub use declarations::{SECRETS_FOLDER, config_path, secret_path};

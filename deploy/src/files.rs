@@ -12,7 +12,7 @@ pub struct Source {
     pub text: String,
 }
 
-/// The files on the user's machine. All paths are absolute.
+/// The files on the user's machine. All paths from a stack file are absolute.
 pub trait Files {
     /// Reads a file of at most `max` bytes.
     ///

@@ -4,6 +4,7 @@ mod collections;
 mod commands;
 mod mounts;
 mod ports;
+mod route_rules;
 mod routes;
 mod scalars;
 mod trail;
@@ -89,7 +90,12 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         Shape::OnDisconnect => checked(scalars::word(node, &["keep"])),
         Shape::Routes => list(node, path, report, routes::route),
         Shape::RouteTls if is_map => long_form(node, &ROUTE_TLS, path, report),
-        Shape::RouteTls => checked(scalars::word(node, &["auto", "off"])),
+        Shape::RouteTls => checked(scalars::word(node, &["auto", "off", "passthrough"])),
+        Shape::Switch(inner) if is_map => long_form(node, inner, path, report),
+        Shape::Switch(_) => checked(scalars::boolean(node)),
+        Shape::Cors => route_rules::cors(node, path, report),
+        Shape::RateLimit => route_rules::rate_limit(node, path, report),
+        Shape::StatusList => checked(scalars::status_list(node)),
         Shape::Subnet => checked(scalars::subnet(node)),
         Shape::Http => http(node, path, report),
         Shape::Schedule => schedule(node, path, report),

@@ -74,6 +74,8 @@ pub(crate) fn change_in_service(service: &mut YamlNode, change: &dyn Fn(&str) ->
     service.edit(&["env_file", "*", "path"], &mut path);
     service.edit(&["build", "ssh", "*"], &mut path);
     service.edit(&["label_file", "*"], &mut path);
+    service.edit(&["routes", "*", "error_pages", "*", "file"], &mut path);
+    service.edit(&["routes", "*", "maintenance", "file"], &mut path);
     service.edit(&["volumes", "*"], &mut |mount| {
         if mount.text_of("type") == Some("bind") {
             mount.edit(&["source"], &mut path);

@@ -89,7 +89,20 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
         Shape::OnDisconnect => ("`keep`, or a mapping".into(), keys(&schema::ON_DISCONNECT)),
         Shape::Http => ("`PORT[/PATH]`, or a mapping".into(), keys(&schema::HTTP)),
         Shape::Routes => ("list of `HOST[/PATH]` or mappings".into(), keys(&schema::ROUTE)),
-        Shape::RouteTls => ("`auto`, `off`, or a mapping".into(), keys(&schema::ROUTE_TLS)),
+        Shape::RouteTls => (
+            "`auto`, `off`, `passthrough`, or a mapping".into(),
+            keys(&schema::ROUTE_TLS),
+        ),
+        Shape::Switch(shape) => ("`true`, `false`, or a mapping".into(), keys(shape)),
+        Shape::Cors => (
+            "one origin, a list of them, or a mapping".into(),
+            keys(&schema::CORS),
+        ),
+        Shape::RateLimit => (
+            "a rate such as `100/s`, or a mapping".into(),
+            keys(&schema::RATE_LIMIT),
+        ),
+        Shape::StatusList => text("HTTP statuses and ranges, such as `404,500-599`"),
         Shape::Subnet => text("IP address, or subnet such as `10.0.0.0/8`"),
         Shape::Statuses => text("HTTP status, or a range such as `200-299`"),
         Shape::Schedule => ("text as in cron(8), or a mapping".into(), keys(&schema::SCHEDULE)),

@@ -8,6 +8,7 @@ mod build;
 mod deploy;
 mod entries;
 mod objects;
+mod route_rules;
 mod service;
 
 pub(crate) use deploy::{ON_DISCONNECT, SCHEDULE};
@@ -15,6 +16,7 @@ pub(crate) use entries::{
     ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,
 };
 pub(crate) use objects::{EXTERNAL, FILE};
+pub(crate) use route_rules::{CORS, RATE_LIMIT};
 pub(crate) use service::HTTP;
 
 /// The type of a value.
@@ -96,8 +98,16 @@ pub(crate) enum Shape {
     DependsOn,
     /// Routes as `HOST[/PATH]` or in long form.
     Routes,
-    /// `auto`, `off`, or a mapping with a secret.
+    /// `auto`, `off`, `passthrough`, or a mapping with a secret.
     RouteTls,
+    /// `true`, `false`, or a mapping of this shape, which also means `true`.
+    Switch(&'static Shape),
+    /// One origin, a list of them, or a mapping.
+    Cors,
+    /// A rate such as `100/s`, or a mapping.
+    RateLimit,
+    /// HTTP statuses and ranges, separated by commas.
+    StatusList,
     /// An IP address or a subnet.
     Subnet,
 }

@@ -1,5 +1,6 @@
 //! The options of `service create` and `service update` that say who reaches a service: its routes, and `allow_from`.
 
+use client::stack::Disk;
 use deploy::grammar;
 use model::spec::{Route, ServiceSpec};
 
@@ -8,14 +9,21 @@ use crate::client::Fail;
 /// The value of `--allow-from` that stands for no service.
 const NOBODY: &str = "none";
 
+fn parse_route(text: &str) -> Result<Route, String> {
+    grammar::parse_route_with_files(text, Some(&Disk))
+}
+
 /// Options of `service create`.
 #[derive(clap::Args)]
 #[command(next_display_order = None)]
 pub(super) struct AccessArgs {
     /// Serve the service over HTTPS under a host name, on every node (repeatable). Optional fields follow after commas: port=PORT
-    /// [default: the only port that the image exposes], protocol=http1|http2, strip_path, sticky, redirect_to=HOST|URL,
-    /// timeout=DURATION, allow=SUBNET, basic_auth=SECRET, forward_auth=URL, forward_header=NAME, tls=auto|off and tls_secret=SECRET
-    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = grammar::parse_route)]
+    /// [default: the only port that the image exposes], protocol=http1|http2|https|tcp, strip_path, sticky, redirect_to=HOST|URL,
+    /// timeout=DURATION, allow=SUBNET, basic_auth=SECRET, forward_auth=URL, forward_header=NAME, tls=auto|off and tls_secret=SECRET.
+    /// More fields: exact, tls=passthrough, request_header=NAME:VALUE, response_header=NAME:VALUE, hsts, cors=ORIGIN, compress,
+    /// error_file=STATUS:PATH, error_url=STATUS:URL, maintenance, rate_limit=100/s, max_body=SIZE, raw_path and add_prefix=PATH. Put a
+    /// value with a comma in double quotes. docs/networking/route-rules.md has all fields
+    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = parse_route)]
     route: Vec<Route>,
     /// Let only the tasks of this service connect over the networks (repeatable); none: no service. Routes and published ports stay
     /// open [default: all members of the networks]
@@ -35,7 +43,7 @@ impl AccessArgs {
 #[command(next_display_order = None)]
 pub(super) struct AccessChanges {
     /// Add a route, as --route of `rswarm service create`; it replaces a route with the same host and path (repeatable)
-    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = grammar::parse_route)]
+    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = parse_route)]
     route_add: Vec<Route>,
     /// Remove a route (repeatable)
     #[arg(long, value_name = "HOST[/PATH]", value_parser = grammar::parse_route)]

@@ -347,7 +347,12 @@ fn additional_fields(sheet: &mut Sheet, s: &Service) {
     }
     for route in s.spec.effective_routes().iter() {
         sheet.line(" Route", route.name());
-        sheet.line_if_set("  Settings", deploy::grammar::route_fields(route).join(","));
+        let fields = deploy::grammar::route_fields(route).into_iter().map(|field| {
+            // A page would fill the screen.
+            let line = format!("{:.200}", field.lines().next().unwrap_or_default());
+            if line == field { line } else { line + "…" }
+        });
+        sheet.line_if_set("  Settings", fields.collect::<Vec<_>>().join(","));
     }
     if let Some(allowed) = &s.spec.allow_from {
         sheet.line("Allow From", format!("[{}]", allowed.join(" ")));

@@ -24,7 +24,8 @@ pub async fn check<E: CallError>(
     let (mut url, host, path) = parse(text)?;
     let listed = super::list(client, &[]).await?;
     let route = find(&listed.routes, &host, &path).cloned();
-    let is_plain = route.as_ref().is_some_and(|route| route.certificate.is_none());
+    let is_plain =
+        (route.as_ref().and_then(|status| status.route.as_ref())).is_some_and(|route| route.tls_off);
     if is_plain && !text.contains("://") {
         url = parse(&format!("http://{text}"))?.0;
     }
@@ -49,7 +50,7 @@ pub async fn check<E: CallError>(
         request: None,
     };
     let targets = facts.request_targets();
-    if facts.route.is_some() && !targets.is_empty() {
+    if facts.route.as_ref().is_some_and(|route| !super::is_tcp(route)) && !targets.is_empty() {
         let outcome = request::send(&url, &targets, &listed.authority).await;
         tokio::time::sleep(COUNTING_TIME).await;
         let after = inspect(client, &facts.nodes, &name).await;
@@ -143,11 +144,14 @@ mod tests {
             ("a.test", "/api"),
             ("*.a.test", ""),
             ("x.a.test", "/only"),
+            ("a.test", "/one"),
+            ("*", "/any"),
         ];
         let routes = routes.map(|(host, path)| RouteStatus {
             route: Some(proto::types::Route {
                 host: host.into(),
                 path: path.into(),
+                exact: path == "/one",
                 ..Default::default()
             }),
             ..RouteStatus::default()
@@ -159,6 +163,9 @@ mod tests {
             ("y.a.test/only", Some("*.a.test")),
             ("x.a.test/other", None),
             ("b.test", None),
+            ("b.test/any", Some("*/any")),
+            ("a.test/one", Some("a.test/one$")),
+            ("a.test/one/more", Some("a.test")),
         ] {
             let (_, host, path) = parse(text).unwrap();
             assert_eq!(

@@ -9,7 +9,7 @@ use model::Timestamp;
 use proto::control::{ProxyStatus, RouteStatus, ServingNode};
 
 use super::request::RequestOutcome;
-use super::{rough, validity};
+use super::{NoCertificate, is_in_maintenance, is_tcp, rough, validity};
 
 /// The most nodes that a sentence names.
 const NAMES_MAX: usize = 5;
@@ -98,6 +98,11 @@ pub(super) fn judge(facts: &CheckFacts) -> Vec<CheckStep> {
         verdicts.extend(proxies(facts).into_iter().map(|verdict| ("proxy", verdict)));
         verdicts.push(("certificate", certificate(facts, route)));
         verdicts.push(("tasks", tasks(route)));
+        if is_tcp(route) {
+            let host = &facts.host;
+            let finding = format!("a TCP route gets no request: try openssl s_client -connect {host}:443");
+            verdicts.push(("request", (finding, None)));
+        }
         verdicts.extend(facts.request.iter().map(|sent| ("request", request(sent, route))));
     }
     let step = |(part, (finding, way_out))| CheckStep {
@@ -153,7 +158,7 @@ fn dns(facts: &CheckFacts) -> Verdict {
             way_out,
         ),
         None => (
-            format!("{leads}, which no node advertises; without a route, no request can test this way"),
+            format!("{leads}, which no node advertises; without an HTTP route, no request can test this way"),
             None,
         ),
     }
@@ -162,6 +167,10 @@ fn dns(facts: &CheckFacts) -> Verdict {
 fn route(facts: &CheckFacts) -> Verdict {
     let (host, path) = (&facts.host, &facts.path);
     match &facts.route {
+        Some(route) if is_in_maintenance(route) => problem(
+            format!("{} is closed for maintenance", super::name(route)),
+            format!("remove maintenance from the route of service {}", route.service),
+        ),
         Some(route) => (
             format!("{} leads to service {}", super::name(route), route.service),
             None,
@@ -224,12 +233,14 @@ fn proxies(facts: &CheckFacts) -> Vec<Verdict> {
 
 fn certificate(facts: &CheckFacts, status: &RouteStatus) -> Verdict {
     let (Some(route), Some(certificate)) = (&status.route, &status.certificate) else {
-        return match facts.is_https {
-            true => problem(
+        return match NoCertificate::of(status) {
+            NoCertificate::Passthrough => ("the tasks have the certificate".into(), None),
+            NoCertificate::AnyHost => ("the route is for any host, so HTTPS uses the certificate of rswarm swarm update --default-certificate".into(), None),
+            NoCertificate::Off if facts.is_https => problem(
                 "the route has tls: off",
                 "use http://, or remove tls: off from the route",
             ),
-            false => ("the route has tls: off, and needs none".into(), None),
+            NoCertificate::Off => ("the route has tls: off, and needs none".into(), None),
         };
     };
     let state = match certificate.expires_at_ms {
@@ -333,6 +344,18 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
     let route = status.route.clone().unwrap_or_default();
     let has_login = !route.basic_auth_secret.is_empty() || !route.forward_auth_url.is_empty();
     match code {
+        503 if is_in_maintenance(status) => (format!("{answered}: the route is closed"), None),
+        429 if route
+            .rules
+            .as_ref()
+            .is_some_and(|rules| rules.rate_limit.is_some()) =>
+        {
+            (format!("{answered}: the route has a rate limit"), None)
+        }
+        502 if route.task_tls.is_some() => problem(
+            answered,
+            "the tasks must speak TLS at the port of the route, with a certificate that fits server_name and ca of task_tls",
+        ),
         502 | 504 => problem(
             answered,
             format!(

@@ -5,7 +5,8 @@ use model::spec::{Route, RouteAuth, RouteTls};
 
 use super::SpecError;
 use super::choice::{choice, word};
-use super::form::{Form, forms};
+use super::form::{Form, forms, is_default};
+use super::route_rules::{self, RouteRulesJson, TaskTlsJson};
 
 forms! {
     struct RouteJson for Route {
@@ -21,6 +22,12 @@ forms! {
         auth: Option<RouteAuthJson>,
         tls as "TLS": String,
         tls_secret as "TLSSecret": Option<String>,
+        #[serde(skip_serializing_if = "is_default")]
+        exact: bool => exact,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        task_tls as "TaskTLS": Option<TaskTlsJson> => task_tls,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        rules: Option<RouteRulesJson>,
     }
 
     struct RouteAuthJson {
@@ -34,6 +41,7 @@ pub(super) fn shown(route: &Route) -> RouteJson {
     let (tls, tls_secret) = match &route.tls {
         RouteTls::Auto => ("auto", None),
         RouteTls::Off => ("off", None),
+        RouteTls::Passthrough => ("passthrough", None),
         RouteTls::Secret(name) => ("secret", Some(name.clone())),
     };
     let auth = route.auth.clone().map(|auth| match auth {
@@ -53,6 +61,7 @@ pub(super) fn shown(route: &Route) -> RouteJson {
         auth,
         tls: tls.into(),
         tls_secret,
+        rules: (!route.rules.is_empty()).then(|| route_rules::shown(&route.rules)),
         ..Form::of(route)
     }
 }
@@ -71,19 +80,24 @@ pub(super) fn route(json: &RouteJson) -> Result<Route, SpecError> {
     let tls = match (json.tls.as_str(), filled(&json.tls_secret)) {
         ("" | "auto", None) => RouteTls::Auto,
         ("off", None) => RouteTls::Off,
+        ("passthrough", None) => RouteTls::Passthrough,
         ("" | "secret", Some(name)) => RouteTls::Secret(name),
         _ => {
             return Err(invalid(
-                "TLS is not valid: use auto, off, or secret with TLSSecret",
+                "TLS is not valid: use auto, off, passthrough, or secret with TLSSecret",
             ));
         }
     };
     let allow = json.allow.iter().map(|text| parse_subnet(text));
+    let rules = json.rules.as_ref().map(route_rules::rules).transpose();
     Ok(json.onto(Route {
         protocol: choice("Routes.Protocol", &json.protocol, &ROUTE_PROTOCOLS)?,
         allow: (allow.collect::<Result<_, _>>()).map_err(|why| invalid(&format!("Allow: {why}")))?,
         auth: auth.transpose()?,
         tls,
+        rules: rules
+            .map_err(|why| invalid(&format!("Rules: {why}")))?
+            .unwrap_or_default(),
         ..Route::default()
     }))
 }

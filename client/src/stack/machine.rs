@@ -63,7 +63,7 @@ impl Machine {
 }
 
 /// The files of this machine.
-struct Disk;
+pub struct Disk;
 
 fn read_error(error: io::Error) -> ReadError {
     match error.kind() {

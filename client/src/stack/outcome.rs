@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use model::object::Task;
-use model::spec::{PortSpec, Protocol, PublishMode, Route, RouteTls};
+use model::spec::{PortSpec, Protocol, PublishMode, Route, RouteProtocol, RouteTls};
 use proto::host::LogsRequest;
 
 use crate::calls::{CallError, Client};
@@ -45,12 +45,14 @@ fn address(host: IpAddr, port: &PortSpec) -> String {
 }
 
 fn route_address(route: &Route) -> String {
-    let scheme = if route.tls == RouteTls::Off {
+    let scheme = if route.protocol == RouteProtocol::Tcp {
+        "tls"
+    } else if route.tls == RouteTls::Off {
         "http"
     } else {
         "https"
     };
-    format!("{scheme}://{}", route.name())
+    format!("{scheme}://{}{}", route.host, route.path)
 }
 
 /// Returns the routes of a stack, and its published ports: at the node of `client`, or at the node of a task if only that one has the port.

@@ -150,9 +150,9 @@ async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result
 
 /// Refuses what a leader of an older release would drop without a word.
 fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
-    let (what, needed) = if let Some(setting) = stack.services.iter().find_map(ServiceSpec::setting_of_routes)
-    {
-        (setting, Level::ROUTES)
+    let of_routes = stack.services.iter().filter_map(ServiceSpec::level_of_routes);
+    let (what, needed) = if let Some(highest) = of_routes.rev().max_by_key(|(_, level)| *level) {
+        highest
     } else if stack.reading == Reading::Compose {
         ("a Compose project", Level::PROJECTS)
     } else if stack.secrets.iter().any(|secret| secret.driver.is_some()) {

@@ -200,7 +200,7 @@ pub(crate) fn routes(list: &[RouteStatus], now: Timestamp) -> Markup {
                     @if let Some(certificate) = &route.certificate {
                         (badge(certificate_tone(certificate, now), &routes::certificate(certificate, now)))
                         " " span.muted { (cut(&certificate.error)) }
-                    } @else { span.muted { "off" } }
+                    } @else { span.muted { (routes::NoCertificate::of(route).as_str()) } }
                 }
             }
         }

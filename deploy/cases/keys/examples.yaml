@@ -665,3 +665,41 @@ volumes: {data: }
 services:
   snuba-subscription-consumer-generic-metrics-counters-and-gauges: {image: x}
   a: {image: x, depends_on: [snuba-subscription-consumer-generic-metrics-counters-and-gauges]}
+--- # right: rswarm's own keys for the rules of a route
+services:
+  a:
+    image: x
+    routes:
+      - host: "*"
+        exact: true
+        task_tls: {server_name: a.internal, ca: s, insecure_skip_verify: false}
+        headers: {request: {X-A: b}, response: {Server: null}}
+        hsts: {max_age: 17520h, include_subdomains: true, preload: true}
+        cors: {origins: "https://b.test", methods: PUT, headers: X-A, expose: X-B, credentials: true, max_age: 10m}
+        compress: true
+        error_pages: [{status: 404, html: gone}, {status: 403, file: key.txt}, {status: 500-599, url: "http://a/{status}"}]
+        maintenance: {html: closed, except: 10.0.0.0/8}
+        rate_limit: {average: 100, period: 1m, burst: 50}
+        max_body: 10m
+        raw_path: true
+        add_prefix: /admin
+      - {host: a.test, maintenance: {file: key.txt}}
+secrets: {s: {external: true}}
+--- # wrong: rules of routes
+services:
+  a:
+    routes:
+      - {exact: 2, task_tls: 2, headers: a, hsts: 2, cors: [[a]], compress: 2, error_pages: a, maintenance: 2, rate_limit: 5}
+      - {max_body: a, raw_path: 2, add_prefix: [a], headers: {request: a, response: a}}
+      - task_tls: {server_name: [a], ca: [a], insecure_skip_verify: 2}
+        hsts: {max_age: a, include_subdomains: 2, preload: 2}
+        cors: {origins: {}, methods: {}, headers: {}, expose: {}, credentials: 2, max_age: a}
+        error_pages: [{status: a, html: [a], file: [a], url: [a]}]
+        maintenance: {html: [a], file: [a], except: a}
+        rate_limit: {average: 0, period: a, burst: 0}
+--- # wrong: rules of routes that are empty or ambiguous
+services:
+  a:
+    routes:
+      - {host: a.test, task_tls: {ca: ""}, rate_limit: null, headers: {request: {X-A: a, x-a: b}}}
+      - {host: b.test, error_pages: [{status: 404}], maintenance: {html: a, file: b}}

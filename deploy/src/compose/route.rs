@@ -2,8 +2,9 @@
 
 use model::spec::{Route, RouteAuth, RouteTls};
 
-use super::lookup::{duration, flag, parsed, text, texts, word};
-use crate::grammar::{ROUTE_PROTOCOLS, parse_subnet, route_at};
+use super::lookup::{duration, flag, parsed, text, texts};
+use super::route_rules::{read_rules, read_task_tls};
+use crate::grammar::{parse_subnet, route_at, set_protocol};
 use crate::node::{Positioned, YamlNode};
 
 /// Reads a route. It names secrets and services by their keys in the file.
@@ -17,13 +18,14 @@ pub(crate) fn read_route(node: &YamlNode) -> Positioned<Route> {
     });
     let tls = match node.get("tls") {
         Some(tls) if tls.scalar() == Some("off") => RouteTls::Off,
+        Some(tls) if tls.scalar() == Some("passthrough") => RouteTls::Passthrough,
         Some(tls) if tls.scalar().is_none() => RouteTls::Secret(text(tls, "secret")),
         Some(_) | None => RouteTls::Auto,
     };
     let allow = texts(node, "allow");
-    let value = Route {
+    let mut value = Route {
         port: parsed(node, "port").unwrap_or(0),
-        protocol: word(node, "protocol", &ROUTE_PROTOCOLS).unwrap_or_default(),
+        exact: flag(node, "exact"),
         strip_path: flag(node, "strip_path"),
         sticky: flag(node, "sticky"),
         redirect_to: text(node, "redirect_to"),
@@ -31,7 +33,11 @@ pub(crate) fn read_route(node: &YamlNode) -> Positioned<Route> {
         allow: allow.iter().filter_map(|text| parse_subnet(text).ok()).collect(),
         auth,
         tls,
+        task_tls: read_task_tls(node),
+        rules: read_rules(node),
         ..route_at(&text(node, "host"), &text(node, "path"))
     };
+    set_protocol(&mut value, &text(node, "protocol"));
+    value.normalize();
     Positioned { at: node.at, value }
 }

@@ -19,6 +19,7 @@ use super::mount::ComposeMount;
 use super::options;
 use super::resources::ComposeOwnResources;
 use super::route::read_route;
+use super::route_rules::{PageFiles, read_page_files};
 use crate::grammar::parse_restart;
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
 
@@ -55,6 +56,8 @@ pub(crate) struct ComposeService {
     pub links: Vec<Positioned<String>>,
     pub ports: Vec<Positioned<PortSpec>>,
     /// They name secrets and services by their keys.
+    /// For each of `routes`, the files with its pages.
+    pub page_files: Vec<PageFiles>,
     pub routes: Vec<Positioned<Route>>,
     pub allow_from: Option<Vec<Positioned<String>>>,
     pub volumes: Vec<ComposeMount>,
@@ -141,6 +144,7 @@ impl ComposeService {
             container_name: filled("container_name"),
             links: positioned_texts(node, "links"),
             ports: items(node, "ports", port),
+            page_files: items(node, "routes", read_page_files),
             routes: items(node, "routes", read_route),
             allow_from: (node.get("allow_from")).map(|_| positioned_texts(node, "allow_from")),
             volumes: items(node, "volumes", ComposeMount::read),

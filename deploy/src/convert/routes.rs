@@ -1,12 +1,14 @@
 //! Converts `routes` and `allow_from`: the keys of secrets and services become their names in the cluster.
 
-use model::spec::{LoginAddress, Route, RouteAuth, RouteTls};
+use model::spec::{LoginAddress, PageSource, ROUTE_RULES_MAX, Route, RouteAuth, RouteTls};
 
 use super::context::StackContext;
-use crate::compose::ComposeService;
+use crate::compose::{ComposeService, PageFiles};
+use crate::grammar::read_page;
 
 pub(super) fn routes(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<Route> {
     let mut all = Vec::new();
+    let mut page_bytes = 0;
     for (i, written) in service.routes.iter().enumerate() {
         let mut route = written.value.clone();
         let login = match &mut route.auth {
@@ -15,10 +17,15 @@ pub(super) fn routes(service: &ComposeService, stack: &mut StackContext<'_>) -> 
             Some(RouteAuth::Forward { url, .. }) => name_login_service(url, stack),
         };
         let tls = match &mut route.tls {
-            RouteTls::Auto | RouteTls::Off => Ok(()),
+            RouteTls::Auto | RouteTls::Off | RouteTls::Passthrough => Ok(()),
             RouteTls::Secret(secret) => name_secret(secret, stack),
         };
-        for why in [login, tls].into_iter().filter_map(Result::err) {
+        let authority = match &mut route.task_tls {
+            Some(checks) if !checks.ca_secret.is_empty() => name_secret(&mut checks.ca_secret, stack),
+            Some(_) | None => Ok(()),
+        };
+        let pages = complete_pages(&mut route, &service.page_files[i], &mut page_bytes, stack);
+        for why in [login, tls, authority, pages].into_iter().filter_map(Result::err) {
             let path = format!("services.{}.routes[{i}]", service.key);
             stack.report.problem(written.at, &path, why);
         }
@@ -40,6 +47,30 @@ pub(super) fn allow_from(service: &ComposeService, stack: &mut StackContext<'_>)
         }
     }
     Some(all)
+}
+
+/// Reads the files of pages, and names their services. `bytes` counts the files of one service.
+fn complete_pages(
+    route: &mut Route,
+    files: &PageFiles,
+    bytes: &mut usize,
+    stack: &StackContext<'_>,
+) -> Result<(), String> {
+    let mut read = |path: &str, html: &mut String| -> Result<(), String> {
+        // Beyond this size, the rules of the manager refuse the service.
+        if !path.is_empty() && *bytes <= ROUTE_RULES_MAX {
+            *html = read_page(stack.environment.files, &stack.path(path))?;
+            *bytes += html.len();
+        }
+        Ok(())
+    };
+    for (page, path) in route.rules.error_pages.iter_mut().zip(&files.errors) {
+        match &mut page.source {
+            PageSource::Html(html) => read(path, html)?,
+            PageSource::Url(url) => name_login_service(url, stack)?,
+        }
+    }
+    (route.rules.maintenance.as_mut()).map_or(Ok(()), |closed| read(&files.maintenance, &mut closed.page))
 }
 
 fn name_secret(key: &mut String, stack: &StackContext<'_>) -> Result<(), String> {

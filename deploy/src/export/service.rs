@@ -7,7 +7,7 @@ use serde_yaml::Value;
 
 use super::declarations::{DEFAULT_NETWORK, Declarations};
 use super::mapping::{YamlMapping, duration, labels, pairs};
-use super::{mounts, rollout};
+use super::{mounts, rollout, routes};
 
 pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarations<'_>) -> YamlMapping {
     let container = &spec.task.container;
@@ -27,6 +27,7 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
         .with("options", pairs(&spec.task.log.options));
     process(container)
         .with("ports", spec.endpoint.ports.iter().map(port).collect::<Vec<_>>())
+        .with("routes", routes::routes(&spec.routes, declarations))
         .maybe("networks", networks(&spec.task, key, declarations))
         .with("hostname", container.hostname.as_str())
         .with("extra_hosts", hosts.collect::<Vec<_>>())

@@ -1,5 +1,10 @@
 //! The short forms of routes, and of the settings for canaries.
 
+mod rules;
+
+pub use rules::parse_statuses;
+pub(crate) use rules::{parse_rate, read_page};
+
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -7,10 +12,31 @@ use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
 use model::units::parse_duration;
 
 use super::{fields, yes};
+use crate::files::Files;
 
 /// The words for the protocols of tasks.
-pub const ROUTE_PROTOCOLS: [(&str, RouteProtocol); 2] =
-    [("http1", RouteProtocol::Http1), ("http2", RouteProtocol::Http2)];
+pub const ROUTE_PROTOCOLS: [(&str, RouteProtocol); 3] = [
+    ("http1", RouteProtocol::Http1),
+    ("http2", RouteProtocol::Http2),
+    ("tcp", RouteProtocol::Tcp),
+];
+
+/// Gives a route whose TLS is known the protocol for a word. An empty word means the default, and `https` HTTP/1.1 with TLS.
+pub(crate) fn set_protocol(route: &mut Route, word: &str) {
+    if let Some((_, protocol)) = ROUTE_PROTOCOLS.iter().find(|(known, _)| *known == word) {
+        route.protocol = *protocol;
+    } else if word == "https" {
+        route.task_tls.get_or_insert_default();
+    } else if route.tls == RouteTls::Passthrough {
+        route.protocol = RouteProtocol::Tcp;
+    }
+}
+
+/// The word for the protocol of a route; `None` for the default.
+pub(crate) fn protocol_word(route: &Route) -> Option<&'static str> {
+    let mut others = ROUTE_PROTOCOLS.into_iter().skip(1);
+    others.find_map(|(word, protocol)| (protocol == route.protocol).then_some(word))
+}
 
 /// Splits `HOST[/PATH]`. A URL stays whole, so that the check of the host can name its scheme.
 pub(crate) fn split_route(text: &str) -> (&str, &str) {
@@ -46,6 +72,14 @@ pub fn parse_subnet(text: &str) -> Result<IpNet, String> {
 /// # Errors
 /// One sentence about the part that is wrong.
 pub fn parse_route(text: &str) -> Result<Route, String> {
+    parse_route_with_files(text, None)
+}
+
+/// As [`parse_route`]. With `files`, fields may name files with pages. Their paths reach `files` as they are written.
+///
+/// # Errors
+/// One sentence about the part that is wrong.
+pub fn parse_route_with_files(text: &str, files: Option<&dyn Files>) -> Result<Route, String> {
     let mut all = fields(text);
     let has_short_form = !text.split(',').next().unwrap_or_default().contains('=');
     let first = if has_short_form {
@@ -55,6 +89,9 @@ pub fn parse_route(text: &str) -> Result<Route, String> {
     };
     let (mut host, mut path) = split_route(&first);
     let (mut route, mut headers) = (Route::default(), Vec::new());
+    let mut protocol = "";
+    // A burst changes a limit that may be written after it.
+    all.sort_by_key(|(key, _)| key == "rate_burst");
     for (key, value) in &all {
         let filled = || match value.as_str() {
             "" => Err(format!("{key} has no value")),
@@ -68,11 +105,9 @@ pub fn parse_route(text: &str) -> Result<Route, String> {
                 let port = value.parse().ok().filter(|port| *port != 0);
                 route.port = port.ok_or_else(|| format!("port={value} is not a port"))?;
             }
-            ("protocol", _) => {
-                let found = ROUTE_PROTOCOLS.iter().find(|(word, _)| word == value);
-                route.protocol = (found.map(|(_, protocol)| *protocol))
-                    .ok_or_else(|| format!("protocol={value}: write http1 or http2"))?;
-            }
+            ("protocol", "http1" | "http2" | "https" | "tcp") => protocol = value,
+            ("protocol", _) => return Err(format!("protocol={value}: write http1, http2, https or tcp")),
+            ("exact", _) => route.exact = yes(key, value)?,
             ("strip_path", _) => route.strip_path = yes(key, value)?,
             ("sticky", _) => route.sticky = yes(key, value)?,
             ("redirect_to", _) => route.redirect_to = filled()?,
@@ -92,17 +127,14 @@ pub fn parse_route(text: &str) -> Result<Route, String> {
             }
             ("tls", "auto") => {}
             ("tls", "off") => route.tls = RouteTls::Off,
+            ("tls", "passthrough") => route.tls = RouteTls::Passthrough,
             ("tls", _) => {
                 return Err(format!(
-                    "tls={value}: write tls=auto, tls=off or tls_secret=SECRET"
+                    "tls={value}: write tls=auto, tls=off, tls=passthrough or tls_secret=SECRET"
                 ));
             }
             ("tls_secret", _) => route.tls = RouteTls::Secret(filled()?),
-            _ => {
-                return Err(format!(
-                    "there is no field {key}; each host needs a route of its own"
-                ));
-            }
+            _ => rules::set_field(&mut route, key, value, files)?,
         }
     }
     match &mut route.auth {
@@ -113,15 +145,18 @@ pub fn parse_route(text: &str) -> Result<Route, String> {
     if host.is_empty() {
         return Err("the host is missing: write HOST[/PATH], such as shop.example.com".into());
     }
-    let Route { host, path, .. } = route_at(host, path);
-    Ok(Route { host, path, ..route })
+    (route.host, route.path) = (host.to_owned(), path.to_owned());
+    set_protocol(&mut route, protocol);
+    route.normalize();
+    Ok(route)
 }
 
 /// The fields of a route that do not have their default, as [`parse_route`] reads them.
 pub fn route_fields(route: &Route) -> Vec<String> {
     let mut all = Vec::new();
+    all.extend(route.exact.then(|| "exact".to_owned()));
     all.extend((route.port != 0).then(|| format!("port={}", route.port)));
-    all.extend((route.protocol == RouteProtocol::Http2).then(|| "protocol=http2".to_owned()));
+    all.extend(protocol_word(route).map(|word| format!("protocol={word}")));
     all.extend(route.strip_path.then(|| "strip_path".to_owned()));
     all.extend(route.sticky.then(|| "sticky".to_owned()));
     all.extend((!route.redirect_to.is_empty()).then(|| format!("redirect_to={}", route.redirect_to)));
@@ -138,7 +173,12 @@ pub fn route_fields(route: &Route) -> Vec<String> {
     match &route.tls {
         RouteTls::Auto => {}
         RouteTls::Off => all.push("tls=off".to_owned()),
+        RouteTls::Passthrough => all.push("tls=passthrough".to_owned()),
         RouteTls::Secret(name) => all.push(format!("tls_secret={name}")),
+    }
+    all.extend(rules::fields(route));
+    for field in all.iter_mut().filter(|field| field.contains([',', '"'])) {
+        *field = format!("\"{}\"", field.replace('"', "\"\""));
     }
     all
 }
@@ -173,6 +213,8 @@ mod tests {
                 "a.test,redirect_to=https://b.test/x",
             ),
             (login, login),
+            ("a.test,tls=passthrough", "a.test,protocol=tcp,tls=passthrough"),
+            ("a.test,protocol=https", "a.test,task_tls"),
             (all, all),
         ] {
             let route = parse_route(text).unwrap();
@@ -190,6 +232,12 @@ mod tests {
             ("a.test,b.test", "there is no field b.test"),
             ("a.test,host=b.test", "twice"),
             ("a.test,port=0", "not a port"),
+            ("a.test,request_header=X", "NAME:VALUE"),
+            ("a.test,request_header=X:a,request_header=x:b", "twice"),
+            ("a.test,rate_burst=5", "needs rate_limit"),
+            ("a.test,rate_limit=5", "100/s"),
+            ("a.test,task_tls_ca=", "has no value"),
+            ("a.test,error_file=404:page.html", "cannot read files"),
             ("a.test,allow=", "neither an IP address"),
             ("a.test,basic_auth=", "has no value"),
             ("a.test,forward_auth=", "has no value"),

@@ -126,7 +126,7 @@ fn used<'a>(tree: &'a YamlNode, services: &'a [YamlEntry], kind: &str) -> BTreeS
             all.insert("default");
         }
         for route in service.items_of("routes").iter().filter(|_| kind == "secrets") {
-            let secrets = [("auth", "basic"), ("tls", "secret")].into_iter();
+            let secrets = [("auth", "basic"), ("tls", "secret"), ("task_tls", "ca")].into_iter();
             all.extend(secrets.filter_map(|(outer, key)| route.get(outer)?.text_of(key)));
         }
         for mount in service.items_of("volumes").iter().filter(|_| kind == "secrets") {

@@ -1,7 +1,7 @@
 //! Brings a route into its long form.
 
 use super::trail::KeyTrail;
-use super::{long_form, short};
+use super::{long_form, route_rules, short};
 use crate::grammar::split_route;
 use crate::node::YamlNode;
 use crate::problem::Report;
@@ -43,13 +43,14 @@ pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
         (
             "tls",
             long.text_of("tls").is_none() && !has("tls", "secret"),
-            "needs auto, off or secret: NAME",
+            "needs auto, off, passthrough or secret: NAME",
         ),
     ] {
         if let Some(value) = written.get(key).filter(|_| is_wrong) {
             report.problem(value.at, &format!("{path}.{key}"), why);
         }
     }
+    route_rules::check(&written, &long, path, report);
     if long.text_of("host").is_none_or(str::is_empty) {
         report.problem(
             node.at,

@@ -107,6 +107,12 @@ pub(super) fn statuses(node: &YamlNode) -> Checked {
     Ok(YamlValue::Text(t.to_owned()))
 }
 
+pub(super) fn status_list(node: &YamlNode) -> Checked {
+    let t = written(node, "a text such as \"404,500-599\"")?;
+    grammar::parse_statuses(t)?;
+    Ok(YamlValue::Text(t.to_owned()))
+}
+
 pub(super) fn subnet(node: &YamlNode) -> Checked {
     let t = written(node, "a subnet such as 10.0.0.0/8")?;
     Ok(YamlValue::Text(grammar::parse_subnet(t)?.to_string()))

@@ -1,5 +1,6 @@
 //! The long forms of the entries in the lists of a service: ports, mounts, networks, dependencies and others.
 
+use super::route_rules::{ERROR_PAGE, HEADERS, HSTS, MAINTENANCE, TASK_TLS};
 use super::{NO_MAC, OTHER_SYSTEMS, Shape, U32, ignored, of_compose, refused, used};
 
 pub(crate) const DEPENDENCY: Shape = Shape::Object(&[
@@ -127,7 +128,7 @@ pub(crate) const ROUTE: Shape = Shape::Object(&[
     used("host", Shape::Text),
     used("path", Shape::Text),
     used("port", Shape::Int(1, 65_535)),
-    used("protocol", Shape::Word(&["http1", "http2"])),
+    used("protocol", Shape::Word(&["http1", "http2", "https", "tcp"])),
     used("strip_path", Shape::Bool),
     used("sticky", Shape::Bool),
     used("redirect_to", Shape::Text),
@@ -142,6 +143,18 @@ pub(crate) const ROUTE: Shape = Shape::Object(&[
         ]),
     ),
     used("tls", Shape::RouteTls),
+    used("exact", Shape::Bool),
+    used("task_tls", Shape::Switch(&TASK_TLS)),
+    used("headers", HEADERS),
+    used("hsts", Shape::Switch(&HSTS)),
+    used("cors", Shape::Cors),
+    used("compress", Shape::Bool),
+    used("error_pages", Shape::List(&ERROR_PAGE)),
+    used("maintenance", Shape::Switch(&MAINTENANCE)),
+    used("rate_limit", Shape::RateLimit),
+    used("max_body", Shape::Size),
+    used("raw_path", Shape::Bool),
+    used("add_prefix", Shape::Text),
 ]);
 
 pub(crate) const ROUTE_TLS: Shape = Shape::Object(&[used("secret", Shape::Text)]);

@@ -16,6 +16,7 @@
 mod case;
 mod limits;
 mod real_compose;
+mod route_keys;
 mod specs;
 
 use std::fmt::Write;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use model::spec::{NetworkSpec, ServiceSpec, StackSpec};
+use model::spec::{NetworkSpec, RouteRules, ServiceSpec, StackSpec};
 
 /// A value in the output of `{:#?}`.
 struct Printed<'a> {
@@ -42,6 +42,8 @@ pub(crate) fn without_defaults(stack: &StackSpec) -> String {
         .iter()
         .filter_map(|v| Some((v.field?, &v.text)))
         .collect();
+    let no_rules = format!("rules: {:#?},", RouteRules::default());
+    let no_rules: String = no_rules.lines().map(str::trim).collect();
     let text = format!("{stack:#?}");
     let lines: Vec<&str> = text.lines().collect();
     let (mut out, mut next) = (String::new(), 0);
@@ -51,7 +53,7 @@ pub(crate) fn without_defaults(stack: &StackSpec) -> String {
             None => EMPTY.contains(&&value.text[field.1.len() + 2..]),
         });
         // The golden file has a part for each reading.
-        if is_default || value.field == Some(("StackSpec", "reading")) {
+        if is_default || value.text == no_rules || value.field == Some(("StackSpec", "reading")) {
             next = next.max(value.lines.end);
         } else if value.lines.start >= next {
             writeln!(out, "{}", lines[value.lines.start]).unwrap();

@@ -34,7 +34,7 @@ fn row(status: &RouteStatus, now: Timestamp) -> Value {
         "Rate": routes::rate(rate),
         "Errors": load.map_or("-".into(), |load| format!("{:.1} %", 100.0 * load.error_share)),
         "P95": load.map_or("-".into(), |load| routes::milliseconds(load.p95_micros)),
-        "Certificate": signed.map_or("off".into(), |signed| routes::certificate(signed, now)),
+        "Certificate": signed.map_or(routes::NoCertificate::of(status).as_str().into(), |signed| routes::certificate(signed, now)),
         "RequestsPerSecond": rate, "ErrorShare": load.map(|load| load.error_share),
         "P95Seconds": load.map(|load| load.p95_micros as f64 / 1e6),
         "CertificateIssuer": signed.map(|signed| &signed.issuer), "CertificateError": signed.map(|signed| &signed.error),

@@ -260,6 +260,10 @@ pub(crate) const OURS: &[(&str, Change)] = &[
             "a.test",
             "a.test/api,port=9000,protocol=http2,strip_path,sticky,timeout=9s,allow=10.0.0.0/8,basic_auth=users,tls=off",
             "b.test,redirect_to=a.test,forward_auth=http://sso:80/check,forward_header=X-User,tls_secret=pem",
+            "c.test,tls=passthrough",
+            "*/x,exact,task_tls_server_name=a,task_tls_ca=ca,request_header=X-A:b,response_header=Server:,hsts_preload,compress",
+            "d.test,cors=*,cors_method=PUT,cors_max_age=1m,error_html=404:gone,error_url=500-599:http://pages,raw_path",
+            "e.test,maintenance_html=closed,maintenance_except=::1,rate_limit=5/m,rate_burst=2,max_body=1m,add_prefix=/a",
         ];
         s.routes = routes
             .map(|text| deploy::grammar::parse_route(text).unwrap())
