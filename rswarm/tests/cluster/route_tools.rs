@@ -46,6 +46,22 @@ services:
       - {host: shop.test, path: /known, allow: [SUBNET]}
       - {host: shop.test, path: /wrong, port: 81}
       - {host: www.shop.test, redirect_to: shop.test}
+      - {host: shop.test, path: /rules, exact: true, maintenance: {file: page.html}}
+      - host: shop.test
+        path: /rules
+        add_prefix: /v2
+        headers: {request: {X-Price: "$$5, net", X-Mine: null}, response: {X-Shop: open}}
+        hsts: true
+        cors: https://app.test
+        compress: true
+        max_body: 4
+        error_pages:
+          - {status: 404, html: sold out}
+          - {status: 500-599, url: "http://login:8080/{status}.html"}
+      - {host: shop.test, path: /raw, raw_path: true}
+      - {host: shop.test, path: /rare, rate_limit: 1/h}
+      - {host: tcp.shop.test, protocol: tcp}
+      - {host: "*", path: /any, tls: off}
   login:
     image: app:v1
     volumes: ["VOLUME"]
@@ -152,6 +168,7 @@ pub(crate) fn clients_use_routes_and_the_commands_show_them(bed: &Bed) -> Outcom
         bed.host(2).address()
     ))?);
     keys_have_their_effect(&clients)?;
+    rules_have_their_effect(&clients)?;
     until("the browser reports", PATIENCE, || {
         let log = bed.ok(1, "route logs shop.test")?;
         Ok(if log.contains("/seen/h2/60/hello 200") {
@@ -207,6 +224,38 @@ fn keys_have_their_effect(clients: &Clients<'_>) -> Outcome {
     equal("sticky answers", tasks.len(), 20)?;
     tasks.dedup();
     equal("tasks of a sticky client", tasks.len(), 1)
+}
+
+fn rules_have_their_effect(clients: &Clients<'_>) -> Outcome {
+    let long = format!("-i --compressed https://shop.test/rules/{}", "a".repeat(2_000));
+    for (words, part) in [
+        ("https://shop.test/rules", "</script> => 503"),
+        ("https://shop.test/rules/a?status=404", "sold out => 404"),
+        ("https://shop.test/rules/a?status=500", r#""path":"/500.html""#),
+        ("-d 12345 https://shop.test/rules/a", "=> 413"),
+        (long.as_str(), "content-encoding: "),
+        ("--path-as-is https://shop.test/raw//a", r#""path":"/raw//a""#),
+        ("https://shop.test/rare", "=> 200"),
+        ("https://shop.test/rare", "=> 429"),
+        ("--http1.1 https://tcp.shop.test//a", r#""path":"//a""#),
+        ("http://other.test/any", "=> 200"),
+    ] {
+        contains(&clients.curl(2, words)?, part)?;
+    }
+    let answer = clients.curl(
+        2,
+        "-i -H 'X-Mine: a' -H 'Origin: https://app.test' https://shop.test/rules/a",
+    )?;
+    for part in [
+        r#""path":"/v2/rules/a""#,
+        r#""x-price":"$5, net""#,
+        "x-shop: open",
+        "strict-transport-security: max-age=31536000",
+        "access-control-allow-origin: https://app.test",
+    ] {
+        contains(&answer, part)?;
+    }
+    equal("a removed header", answer.contains("x-mine"), false)
 }
 
 fn the_list_and_the_log_show_traffic(clients: &Clients<'_>) -> Outcome {
@@ -277,6 +326,7 @@ fn checks_find_problems(clients: &Clients<'_>) -> Outcome {
     };
     finds("other.test/x", "no route matches other.test/x")?;
     finds("shop.test/wrong", "the tasks must listen at the port")?;
+    finds("shop.test/rules", "shop.test/rules$ is closed for maintenance")?;
     finds("shop.test:444", "open the port in the firewalls")?;
     bed.refused(1, "route renew other.test", "other.test")?;
     let end = || bed.ok(1, "route ls -f host=www.shop.test --format {{.CertificateEnd}}");
