@@ -10,6 +10,7 @@ mod network;
 mod placement;
 mod route;
 mod route_claims;
+mod route_logins;
 mod route_map;
 #[cfg(test)]
 mod route_tests;
@@ -64,6 +65,7 @@ pub enum SpecPart {
     Dependencies,
     Ports,
     Routes,
+    Logins,
     AllowFrom,
     Networks,
     Log,

@@ -94,6 +94,8 @@ settings! {
     RestartDependents "restart-dependents" "" "restart its dependents outside the stack" "Restart outside services that ask for it in depends_on",
     Port "port" "PORT[-PORT][/udp]|auto" "publish the port" "Publish these ports",
     Route "route" "HOST" "serve the host name" "Serve routes for this host name, or for *.DOMAIN",
+    SharedRoute "shared-route" "HOST[/PATH]" "share with other stacks the route" "Serve routes at and below this path, also if they take requests from other stacks",
+    Login "login" "NAME" "use the login" "Use this login from outside the stack in routes, and so see the passwords and cookies of its users",
     Priority "priority" "NUMBER" "have the priority" "Have a priority up to this one, and so stop other tasks",
     Precedence "precedence" "OPTION" "take precedence on its node by" "Take precedence on a node by this option, such as cpu-shares",
     Ulimit "ulimit" "NAME" "raise the ulimit" "Raise this ulimit",

@@ -19,6 +19,7 @@ mod placement;
 mod protection;
 mod route;
 mod route_levels;
+mod route_login;
 mod route_rules;
 mod secret;
 mod service;

@@ -142,7 +142,7 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, allow_from }
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from }
     types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns, requests, idle_after_ns }
     types::ServiceMode { mode }
     types::ReplicatedJob { completions, max_concurrent }

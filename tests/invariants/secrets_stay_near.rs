@@ -9,7 +9,11 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     for (node, (_, view)) in &seen.cluster.views {
         for name in view.ingress.iter().flat_map(|ingress| ingress.secrets.keys()) {
             let routes = seen.after.services().flat_map(|s| &s.spec.routes);
-            let is_named = routes.flat_map(Route::secrets).any(|named| named == name);
+            let of_logins = seen.after.services().flat_map(|s| s.spec.secrets_of_logins());
+            let is_named = routes
+                .flat_map(Route::secrets)
+                .chain(of_logins)
+                .any(|named| named == name);
             let serves = (seen.after.node(*node)).is_some_and(|node| serves_routes(seen.after, node));
             let is_default = seen.after.default_certificate() == Some(name.as_str());
             if !((is_named || is_default) && serves) {

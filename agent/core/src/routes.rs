@@ -165,6 +165,11 @@ impl TableBuilder<'_> {
             RouteAuth::Basic { secret } => ProxyLogin::Basic {
                 users: self.secret(route, secret).unwrap_or_default(),
             },
+            RouteAuth::Named { name } => {
+                let problem = format!("no service defines the login {name}, so nobody can log in: define it");
+                self.wanted.problems.insert(route.name(), problem);
+                ProxyLogin::Basic { users: String::new() }
+            }
             RouteAuth::Forward { url, headers } => {
                 let found = (route.login()).and_then(|at| Some((*self.logins.get(at.service)?, at)));
                 let (pool, authority, path) = if let Some((service, at)) = found {

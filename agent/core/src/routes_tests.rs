@@ -313,6 +313,7 @@ fn a_login_without_its_secret_or_service_admits_nobody() {
         (basic("missing"), ""),
         (forward("web"), "10.0.0.1:90/check"),
         (forward("missing"), ""),
+        (RouteAuth::Named { name: "users".into() }, ""),
     ] {
         let mut service = web();
         (service.access.routes[0].auth, service.access.is_login_service) = (Some(auth), true);

@@ -25,6 +25,9 @@ mod check_write;
 
 mod backups;
 mod registries;
+mod sharing;
+#[cfg(test)]
+mod sharing_tests;
 
 mod verdict;
 

@@ -189,7 +189,12 @@ impl Views {
             }
         }
         if self.routing_of < state.index() {
+            let logins = known.routing.named_logins.clone();
             known.routing = known.routing.renewed(state);
+            // A definition is part of the routes of other services, and must arrive together with its secret.
+            if logins != known.routing.named_logins {
+                self.known.clear();
+            }
             if self.routing_of < state.services_changed() {
                 known.audiences = Audiences::of(state, &known.routing);
             }

@@ -272,7 +272,7 @@ fn one_deploy_moves_a_route_or_replaces_a_published_port_in_any_order() {
     );
     sim.create(routed("web", &["x.test"]));
     let back = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
-    assert_answer(back, "belongs to service web");
+    assert_answer(back, "service web outside of stacks has the same route");
 }
 
 #[test]

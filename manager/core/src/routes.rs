@@ -1,6 +1,9 @@
 //! The rules for routes that need the state: which nodes serve them, and when they conflict with other services or with the
 //! programs of a host.
 
+pub(crate) mod logins;
+pub(crate) mod sharing;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,13 +11,13 @@ use std::sync::Arc;
 use model::check::{self, RouteClaims, SpecProblem};
 use model::object::{Key, Node, NodeState, Object, Secret, Service};
 use model::spec::{
-    PortSpec, Protocol, PublishMode, ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteTls,
-    ServiceSpec,
+    PortSpec, Protocol, PublishMode, ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteAuth,
+    RouteTls, ServiceSpec,
 };
 use model::{ServiceId, constraint};
 
 use crate::host_ports;
-use crate::state::{Kind, State};
+use crate::state::{Kind, State, stack_of_service};
 
 /// Whether a node serves the routes of the cluster and gets their keys.
 pub fn serves_routes(state: &State, node: &Node) -> bool {
@@ -56,6 +59,12 @@ pub(crate) enum RouteError {
         route: String,
         lack: Lack,
     },
+    #[error("service {service}: login {login}: {lack}")]
+    LoginLacks {
+        service: String,
+        login: String,
+        lack: Lack,
+    },
     #[error(
         "E_PORT_IN_USE: routes need port {port}/tcp, and service {service} publishes it: give that service a route instead of the port, or publish another port"
     )]
@@ -78,6 +87,10 @@ pub(crate) enum Lack {
     #[error("secret {0} has a driver or is a template, so only a task can read it: use a plain secret")]
     PlainSecret(String),
     #[error(
+        "login {0} not found: define it in `logins` of a service, or deploy the stack that defines it first"
+    )]
+    Login(String),
+    #[error(
         "the certificate of a wildcard needs DNS-01: name a job with `rswarm swarm update --acme-dns-job SERVICE`, or give the route a secret with a certificate"
     )]
     DnsJob,
@@ -92,6 +105,11 @@ pub(crate) enum Lack {
 pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Result<(), RouteError> {
     let services = || changed.iter().filter_map(|id| after.service(*id));
     for service in services() {
+        check_logins(
+            after,
+            &service.spec,
+            before.service(service.id).map(|old| &*old.spec),
+        )?;
         let old = before.service(service.id).map(|old| old.spec.effective_routes());
         let old = old.unwrap_or_default();
         let known: BTreeMap<String, &Route> = old.iter().map(|route| (route.name(), route)).collect();
@@ -106,7 +124,7 @@ pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
             }
         }
     }
-    if services().any(|s| s.spec.has_routes()) {
+    if services().any(|s| has_claims(&s.spec)) {
         check_claims(after, changed)?;
         check_together(before, after, changed)?;
     }
@@ -120,13 +138,12 @@ fn lack(state: &State, spec: &ServiceSpec, route: &Route) -> Option<Lack> {
     if let Some(api) = state.api().filter(|api| covers(&route.host, &api.host)) {
         return Some(Lack::OwnName(api.host.clone()));
     }
-    for name in route.secrets() {
-        let Some(secret) = secret_named(state, name) else {
-            return Some(Lack::Secret(name.to_owned()));
-        };
-        if secret.spec.driver.is_some() || secret.spec.is_template {
-            return Some(Lack::PlainSecret(name.to_owned()));
-        }
+    if let Some(lack) = route.secrets().find_map(|name| lack_of_secret(state, name)) {
+        return Some(lack);
+    }
+    let login = route.auth.as_ref().and_then(RouteAuth::name);
+    if let Some(name) = login.filter(|name| logins::definer(state, name).is_none()) {
+        return Some(Lack::Login(name.to_owned()));
     }
     if route.tls == RouteTls::Auto && !state.can_issue(&route.host) {
         return Some(Lack::DnsJob);
@@ -135,8 +152,31 @@ fn lack(state: &State, spec: &ServiceSpec, route: &Route) -> Option<Lack> {
     (!has_address).then_some(Lack::Network)
 }
 
+fn lack_of_secret(state: &State, name: &str) -> Option<Lack> {
+    let Some(secret) = secret_named(state, name) else {
+        return Some(Lack::Secret(name.to_owned()));
+    };
+    (secret.spec.driver.is_some() || secret.spec.is_template).then(|| Lack::PlainSecret(name.to_owned()))
+}
+
+fn check_logins(state: &State, spec: &ServiceSpec, old: Option<&ServiceSpec>) -> Result<(), RouteError> {
+    for (name, login) in &spec.logins {
+        if old.and_then(|old| old.logins.get(name)) != Some(login)
+            && let Some(lack) = login.secret().and_then(|secret| lack_of_secret(state, secret))
+        {
+            let (service, login) = (spec.name.clone(), name.clone());
+            return Err(RouteError::LoginLacks { service, login, lack });
+        }
+    }
+    Ok(())
+}
+
+fn has_claims(spec: &ServiceSpec) -> bool {
+    spec.has_routes() || !spec.logins.is_empty()
+}
+
 fn check_claims(state: &State, changed: &[ServiceId]) -> Result<(), RouteError> {
-    let routed = state.services().filter(|s| s.spec.has_routes());
+    let routed = state.services().filter(|s| has_claims(&s.spec));
     let mut all: Vec<_> = routed
         .map(|s| (changed.contains(&s.id), s, Object::Service(s.clone())))
         .collect();
@@ -237,7 +277,10 @@ pub(crate) fn check_restored(
 ) -> Result<(), RouteError> {
     let mut spec = earlier.clone();
     spec.autoscale.clone_from(&service.spec.autoscale);
-    if spec.effective_routes() == service.spec.effective_routes() && spec.endpoint == service.spec.endpoint {
+    if spec.effective_routes() == service.spec.effective_routes()
+        && spec.endpoint == service.spec.endpoint
+        && spec.logins == service.spec.logins
+    {
         return Ok(());
     }
     if let Some(problem) = check::routes(&spec).into_iter().next() {
@@ -248,9 +291,39 @@ pub(crate) fn check_restored(
     check(state, &after, &[service.id])
 }
 
-/// Gives `spec` the routes and published ports of `present`, for a rollback that cannot restore its own.
+/// Why a rollback must leave the routes of a service as they are. All users of its stack read this, so it names no rival.
+pub(crate) fn why_kept(
+    state: &State,
+    service: &Service,
+    earlier: &ServiceSpec,
+    to: Option<u64>,
+) -> Option<String> {
+    match check_restored(state, service, earlier) {
+        Err(RouteError::Claimed(_)) => {
+            return Some("an earlier route or login conflicts with another service".into());
+        }
+        Err(why) => return Some(why.to_string()),
+        Ok(()) => {}
+    }
+    // The leader may end such a rollout by itself, and no policy judges its writes.
+    if to.is_some() || !service.is_between_specs() {
+        return None;
+    }
+    let stack = stack_of_service(service);
+    let enters_host = || {
+        let shares = sharing::HostShares::new(state, state, stack);
+        (earlier.effective_routes().iter()).any(|route| shares.entered(route).is_some())
+    };
+    // Without a policy, only administrators write routes.
+    let has_policy = state.policy(stack.unwrap_or(model::policy::NO_STACK)).is_some();
+    (has_policy && enters_host() || !logins::adopted(state, stack, earlier).is_empty())
+        .then(|| "an earlier route or login affects other stacks, so only a deploy brings it back".into())
+}
+
+/// Gives `spec` the routes, logins and published ports of `present`, for a rollback that cannot restore its own.
 pub(crate) fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
     spec.routes.clone_from(&present.routes);
+    spec.logins.clone_from(&present.logins);
     spec.endpoint.clone_from(&present.endpoint);
     spec.update.judges_canaries &= present.has_routes();
     for key in [ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL] {

@@ -177,6 +177,7 @@ fn one(spec: &ServiceSpec, route: &Route) -> Result<(), String> {
     }
     match &route.auth {
         Some(RouteAuth::Forward { url, headers }) => login(url, headers),
+        Some(RouteAuth::Named { name }) => check_name("login", name).map_err(|error| error.to_string()),
         Some(RouteAuth::Basic { .. }) | None => Ok(()),
     }
 }
@@ -278,7 +279,7 @@ fn redirect(route: &Route) -> Result<(), String> {
     Ok(())
 }
 
-fn login(url: &str, headers: &[String]) -> Result<(), String> {
+pub(super) fn login(url: &str, headers: &[String]) -> Result<(), String> {
     if url.len() > URL_MAX || LoginAddress::parse(url).is_none() {
         return Err(format!(
             "the forward login must be http://SERVICE[:PORT]/PATH with a service of the cluster, without TLS and with at most {URL_MAX} characters"

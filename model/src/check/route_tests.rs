@@ -231,31 +231,16 @@ fn sleep_and_the_judge_need_routes() {
 }
 
 #[test]
-fn a_host_belongs_to_one_stack_and_has_one_certificate() {
+fn a_route_belongs_to_one_service_and_its_host_has_one_certificate() {
     let (shop, blog) = (Some("shop"), Some("blog"));
     for (first, second, wanted) in [
         ((shop, "a.test", ""), (shop, "a.test", "/api"), ""),
         ((None, "a.test", ""), (None, "a.test", "/api"), ""),
         ((shop, "a.test", ""), (shop, "a.test", "/"), "has the same route"),
-        ((shop, "a.test", ""), (blog, "a.test", "/api"), "of stack shop"),
-        (
-            (None, "a.test", ""),
-            (blog, "a.test", "/api"),
-            "outside of stacks",
-        ),
-        ((shop, "*.a.test", ""), (shop, "x.a.test", ""), ""),
-        (
-            (shop, "*.a.test", ""),
-            (blog, "x.a.test", ""),
-            "host *.a.test belongs",
-        ),
-        (
-            (shop, "x.a.test", ""),
-            (blog, "*.a.test", ""),
-            "host x.a.test belongs",
-        ),
-        ((shop, "*.a.test", ""), (blog, "a.test", ""), ""),
-        ((shop, "*.a.test", ""), (blog, "y.x.a.test", ""), ""),
+        ((shop, "a.test", ""), (blog, "a.test", "/api"), ""),
+        ((shop, "a.test", ""), (blog, "a.test", ""), "of stack shop"),
+        ((None, "a.test", ""), (blog, "a.test", ""), "outside of stacks"),
+        ((shop, "*.a.test", ""), (blog, "x.a.test", ""), ""),
     ] {
         let (one, other) = (
             routed("one", first.1, first.2),

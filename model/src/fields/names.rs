@@ -101,7 +101,7 @@ macro_rules! lists {
 structs! {
     ServiceSpec {
         name, labels: "deploy.labels", task: "", mode with replicas, update: "update_config", rollback: "rollback_config", endpoint: "",
-        schedule, autoscale, rebalance, routes, allow_from with allowed
+        schedule, autoscale, rebalance, routes, logins, allow_from with allowed
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
@@ -181,7 +181,7 @@ enums! {
     PublishMode { "ingress" = Ingress, "host" = Host }
     Rebalance { "never" = Never, "on-join" = OnJoin }
     RestartCondition { "none" = None, "on-failure" = OnFailure, "any" = Any }
-    RouteAuth { "basic" = Basic { secret }, "forward" = Forward { url, headers } }
+    RouteAuth { "basic" = Basic { secret }, "forward" = Forward { url, headers }, "use" = Named { name } }
     RouteProtocol { "http1" = Http1, "http2" = Http2, "tcp" = Tcp }
     RouteTls { "auto" = Auto, "off" = Off, "secret" = Secret(name), "passthrough" = Passthrough }
     Seccomp { "default" = Default, "unconfined" = Unconfined, "profile" = Profile(profile) }

@@ -105,10 +105,7 @@ impl Route {
 
     /// Name of the secret with the users of a basic login.
     pub fn users_secret(&self) -> Option<&str> {
-        match self.auth.as_ref()? {
-            RouteAuth::Basic { secret } => Some(secret),
-            RouteAuth::Forward { .. } => None,
-        }
+        self.auth.as_ref()?.secret()
     }
 
     /// Names of all secrets that the route needs.
@@ -121,10 +118,7 @@ impl Route {
 
     /// The address of the forward login. `None` if the route has none, or if its URL is invalid.
     pub fn login(&self) -> Option<LoginAddress<'_>> {
-        match self.auth.as_ref()? {
-            RouteAuth::Forward { url, .. } => LoginAddress::parse(url),
-            RouteAuth::Basic { .. } => None,
-        }
+        self.auth.as_ref()?.address()
     }
 }
 
@@ -229,6 +223,11 @@ pub enum RouteAuth {
         url: String,
         /// Headers of its answer that the tasks get with the request.
         headers: Vec<String>,
+    },
+    /// One of the [`ServiceSpec::logins`] of any service. Nodes get the definition in its place. Without one, it admits nobody.
+    Named {
+        /// Name of the login.
+        name: String,
     },
 }
 

@@ -1,6 +1,6 @@
 //! The settings of routes that builds below [`Level::ROUTE_KEYS`] do not know.
 
-use super::{Route, RouteProtocol, RouteRules, RouteTls, ServiceSpec};
+use super::{Route, RouteAuth, RouteProtocol, RouteRules, RouteTls, ServiceSpec};
 use crate::Level;
 
 impl RouteRules {
@@ -44,6 +44,7 @@ impl Route {
             (self.tls == RouteTls::Passthrough, "tls passthrough"),
             (self.protocol == RouteProtocol::Tcp, "protocol tcp"),
             (self.task_tls.is_some(), "task_tls"),
+            (matches!(self.auth, Some(RouteAuth::Named { .. })), "auth.use"),
         ];
         let own = keys.into_iter().find_map(|(is_set, key)| is_set.then_some(key));
         own.or_else(|| self.rules.keys().next())
@@ -54,6 +55,7 @@ impl Route {
     pub fn without_newer_keys(&self) -> Self {
         let mut route = self.clone();
         (route.exact, route.task_tls, route.rules) = (false, None, RouteRules::default());
+        route.auth = route.auth.filter(|auth| auth.name().is_none());
         if route.protocol == RouteProtocol::Tcp {
             route.protocol = RouteProtocol::Http1;
         }
@@ -72,6 +74,7 @@ impl ServiceSpec {
         let newer = self.effective_routes().iter().find_map(of_route);
         match newer {
             Some(setting) => Some((setting, Level::ROUTE_KEYS)),
+            None if !self.logins.is_empty() => Some(("logins", Level::SHARED_ROUTES)),
             None => self.setting_of_routes().map(|setting| (setting, Level::ROUTES)),
         }
     }

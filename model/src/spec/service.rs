@@ -1,5 +1,7 @@
 //! The specs of services and of their tasks.
 
+use std::collections::BTreeMap;
+
 use super::{
     Autoscale, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, Mount, NetworkAttachment,
     OnDisconnect, Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
@@ -31,6 +33,8 @@ pub struct ServiceSpec {
     pub rebalance: Rebalance,
     /// The host names and paths under which every node serves the service. A change restarts no task.
     pub routes: Vec<super::Route>,
+    /// Logins that the routes of all services can use, by names that are unique in the cluster. A change restarts no task.
+    pub logins: BTreeMap<String, super::RouteAuth>,
     /// Names of the services whose tasks may connect to this one; absent: all members of its networks. Routes and
     /// published ports stay open. A change restarts no task.
     pub allow_from: Option<Vec<String>>,

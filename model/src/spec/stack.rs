@@ -51,4 +51,6 @@ pub struct StackSpec {
     pub external_secrets: Vec<String>,
     /// Names of configs outside the stack that must exist already.
     pub external_configs: Vec<String>,
+    /// Whether this deploy takes its routes and logins from other services that have them. It is not stored, so no rollback does so.
+    pub takes_routes: bool,
 }

@@ -1,5 +1,7 @@
 //! Converts routes and the settings for them.
 
+use std::collections::BTreeMap;
+
 use model::spec as m;
 
 use crate::secrets::{Classified, classify, field};
@@ -8,8 +10,9 @@ use crate::types as w;
 classify! {
     w::Route {
         host, path, port, http2, strip_path, sticky, redirect_to, timeout_ns, allow, basic_auth_secret, forward_auth_url,
-        forward_auth_headers, tls_off, tls_secret, exact, tcp, tls_passthrough, task_tls, rules
+        forward_auth_headers, login, tls_off, tls_secret, exact, tcp, tls_passthrough, task_tls, rules
     }
+    w::RouteLogin { basic_secret, forward_url, forward_headers }
     w::AllowFrom { services }
     w::IngressSettings { trusted_proxies, constraints, balancer }
     w::BalancerSettings { proxy_protocol, default_certificate, health_path }
@@ -24,6 +27,7 @@ checked_messages! {
         basic_auth_secret: if let Some(m::RouteAuth::Basic { secret }) = &r.auth { secret.clone() } else { String::new() },
         forward_auth_url: if let Some(m::RouteAuth::Forward { url, .. }) = &r.auth { url.clone() } else { String::new() },
         forward_auth_headers: if let Some(m::RouteAuth::Forward { headers, .. }) = &r.auth { headers.clone() } else { Vec::new() },
+        login: r.auth.as_ref().and_then(m::RouteAuth::name).map(str::to_owned),
         tls_off: r.tls == m::RouteTls::Off,
         tls_passthrough: r.tls == m::RouteTls::Passthrough,
         http2: r.protocol == m::RouteProtocol::Http2,
@@ -42,9 +46,36 @@ checked_messages! {
 
 values! {
     Vec<String>, w::AllowFrom: |services| w::AllowFrom { services: services.clone() }, |allowed| allowed.services;
+    BTreeMap<String, m::RouteAuth>, BTreeMap<String, w::RouteLogin>:
+        |all| all.iter().map(|(name, login)| (name.clone(), write_login(login))).collect(),
+        |all| all.into_iter().map(|(name, login)| (name, read_login(login))).collect();
+}
+
+/// A definition that names another login becomes an empty one. The checks of a spec refuse both.
+fn write_login(login: &m::RouteAuth) -> w::RouteLogin {
+    let mut wire = w::RouteLogin::default();
+    match login.clone() {
+        m::RouteAuth::Basic { secret } => wire.basic_secret = secret,
+        m::RouteAuth::Forward { url, headers } => (wire.forward_url, wire.forward_headers) = (url, headers),
+        m::RouteAuth::Named { .. } => {}
+    }
+    wire
+}
+
+fn read_login(login: w::RouteLogin) -> m::RouteAuth {
+    match login.basic_secret {
+        secret if secret.is_empty() => m::RouteAuth::Forward {
+            url: login.forward_url,
+            headers: login.forward_headers,
+        },
+        secret => m::RouteAuth::Basic { secret },
+    }
 }
 
 fn auth(route: &w::Route) -> Option<m::RouteAuth> {
+    if let Some(name) = route.login.clone() {
+        return Some(m::RouteAuth::Named { name });
+    }
     if !route.basic_auth_secret.is_empty() {
         let secret = route.basic_auth_secret.clone();
         return Some(m::RouteAuth::Basic { secret });

@@ -17,7 +17,7 @@ const MONITOR_NOT_SET: u64 = 5_000_000_001;
 
 checked_messages! {
     s: m::ServiceSpec, w::ServiceSpec {
-        name, labels, task, mode, update, rollback, endpoint, autoscale, schedule, routes, allow_from;
+        name, labels, task, mode, update, rollback, endpoint, autoscale, schedule, routes, logins, allow_from;
         rebalance: rebalance_on_join
     };
 
@@ -70,7 +70,7 @@ checked_messages! {
     };
 
     s: m::StackSpec, w::StackSpec {
-        namespace, reading, services, networks, secrets, configs, external_networks, external_secrets, external_configs
+        namespace, reading, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes
     };
 }
 

@@ -11,7 +11,7 @@ use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, is_confined};
 use super::verdict::PolicyVerdict;
 use super::visible::{lacks_role, stack_of};
-use super::{backups, violations};
+use super::{backups, sharing, violations};
 use crate::admit::Refusal;
 use crate::routes;
 use crate::state::volumes::owner;
@@ -71,6 +71,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         changes
             .iter()
             .for_each(|change| judge(change, (&was, &is), &mut verdict));
+        sharing::judge(before, &is, rights, changes, &mut verdict)?;
         verdict.add_totals(Some(&was), &is);
         if restarting && !allows(before, *stack, S::RestartDependents, "") {
             verdict.add("", [(S::RestartDependents, String::new())]);
@@ -115,7 +116,7 @@ pub(super) fn require_for(
         Object::Task(_) | Object::Volume(_) | Object::Stack(_) => {
             require(rights, role, stack_of(state, object))
         }
-        // Two stacks cannot share a host.
+        // Each stack of a shared host sees its certificate. A change needs the role in all of them.
         Object::Certificate(certificate) => {
             let serves = |s: &Service| {
                 s.spec
@@ -123,13 +124,20 @@ pub(super) fn require_for(
                     .iter()
                     .any(|route| route.host == certificate.name)
             };
+            let stacks = Vec::from_iter(
+                state
+                    .services()
+                    .filter(|s| serves(s))
+                    .map(|s| stack_of_service(s)),
+            );
+            let has_role = |stack: &Option<&str>| rights.has(role, *stack);
+            if stacks.iter().any(has_role) && (role == Role::Read || stacks.iter().all(has_role)) {
+                return Ok(());
+            }
             require(
                 rights,
                 role,
-                state
-                    .services()
-                    .find(|s| serves(s))
-                    .and_then(|s| stack_of_service(s)),
+                stacks.into_iter().find(|stack| !has_role(stack)).flatten(),
             )
         }
         Object::Cluster(_) | Object::Node(_) | Object::Issuers(_) | Object::Access(_) => {

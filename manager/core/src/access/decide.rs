@@ -1,9 +1,10 @@
 //! Makes a decision for a user, such that its refusal tells nothing about foreign objects.
 
+use model::ServiceId;
 use model::access::{Rights, Role};
-use model::object::{Object, Service};
+use model::object::{Meta, Object, Service};
 use model::policy::PolicySetting;
-use model::spec::PortSpec;
+use model::spec::{PortSpec, Route, RouteAuth, ServiceSpec};
 
 use super::check_write::{check_write, require_for};
 use super::neighbours::owner_of;
@@ -52,10 +53,36 @@ pub fn decide_as(
         Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Network(_) => sight.sees(object),
         Object::Config(_) | Object::Volume(_) | Object::Stack(_) => sight.sees(object),
     };
-    let seen = State::from_snapshot(state.index(), state.time(), state.objects().filter(is_known));
+    let lent = lent_logins(state, rights, is_known);
+    let seen = State::from_snapshot(
+        state.index(),
+        state.time(),
+        state.objects().filter(is_known).chain(lent),
+    );
     let admitted = decide(&seen)?;
     check(&seen, &admitted, rights, needs)?;
     outcome.map_err(|cause| hindrance(state, &admitted, cause.kind()))
+}
+
+/// A service that stands for the unknown ones whose logins the user's stacks may use. It has only the names of these logins.
+fn lent_logins(state: &State, rights: &Rights, is_known: impl Fn(&Object) -> bool) -> Option<Object> {
+    let mut spec = ServiceSpec {
+        name: "(hidden)".into(),
+        ..ServiceSpec::default()
+    };
+    for service in state.services() {
+        for name in service.spec.logins.keys() {
+            let mut stacks = rights.0.iter().map(|grant| grant.stack.as_deref());
+            if stacks.any(|stack| allows(state, stack, PolicySetting::Login, name))
+                && !is_known(&Object::Service(service.clone()))
+            {
+                spec.logins
+                    .insert(name.clone(), RouteAuth::Named { name: name.clone() });
+            }
+        }
+    }
+    (!spec.logins.is_empty())
+        .then(|| Object::Service(Service::new(ServiceId::NIL, Meta::default(), spec).into()))
 }
 
 fn check(state: &State, admitted: &Admitted, rights: &Rights, needs: Role) -> Result<(), Refusal> {
@@ -65,7 +92,22 @@ fn check(state: &State, admitted: &Admitted, rights: &Rights, needs: Role) -> Re
     check_write(state, &admitted.txn, rights, needs)
 }
 
-/// A port, host name or volume of a service that a service outside its stack has.
+/// The part of a route that `others` keep from it.
+fn held_by(others: &[Route], route: &Route) -> Option<String> {
+    let of_host = || others.iter().filter(|other| other.host == route.host);
+    if of_host().any(|other| other.name() == route.name()) {
+        let kind = if route.path.is_empty() {
+            "host name"
+        } else {
+            "route"
+        };
+        return Some(format!("the {kind} {}", route.name()));
+    }
+    (of_host().any(|other| other.tls != route.tls))
+        .then(|| format!("this tls for the host name {}", route.host))
+}
+
+/// A port, route, login or volume of a service that a service outside its stack has.
 fn held_outside(state: &State, service: &Service) -> Option<String> {
     let spec = &service.spec;
     let routes = spec.effective_routes();
@@ -79,12 +121,16 @@ fn held_outside(state: &State, service: &Service) -> Option<String> {
                 .any(|p| p.collides(port, state.level()))
         };
         let port = spec.endpoint.ports.iter().find(is_published);
-        let route =
-            (routes.iter()).find(|route| other.spec.effective_routes().iter().any(|r| r.host == route.host));
+        let held = other.spec.effective_routes();
+        let login = spec
+            .logins
+            .keys()
+            .find(|name| other.spec.logins.contains_key(*name));
         let volume =
             on_disk(&spec.task).find(|volume| on_disk(&other.spec.task).any(|v| v.name == volume.name));
         (port.map(|port| format!("port {}/{}", port.published, port.protocol.as_str())))
-            .or_else(|| route.map(|route| format!("the host name {}", route.host)))
+            .or_else(|| routes.iter().find_map(|route| held_by(&held, route)))
+            .or_else(|| login.map(|name| format!("login {name}")))
             .or_else(|| volume.map(|volume| format!("volume {}", volume.name)))
     })
 }

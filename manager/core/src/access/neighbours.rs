@@ -6,8 +6,9 @@ use std::net::IpAddr;
 
 use model::NetworkId;
 use model::object::{Key, NodeRole, Object, Service};
-use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX};
+use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX, Route};
 
+use crate::routes::logins;
 use crate::state::volumes::{owner, with_service_name};
 use crate::state::{Kind, State, stack_by_name, stack_of_service};
 
@@ -149,6 +150,18 @@ impl<'a> Neighbourhood<'a> {
     /// Whether a name means an object of the stack: now, or else when somebody creates it.
     pub(super) fn has_named(&self, kind: Kind, name: &str) -> bool {
         (self.state.named(kind, name)).map_or_else(|| self.has_name(name), |key| self.has(key))
+    }
+
+    /// As [`Self::has_named`], for a login of routes.
+    pub(super) fn has_login(&self, name: &str) -> bool {
+        logins::definer(self.state, name)
+            .map_or_else(|| self.has_name(name), |service| self.has_service(service))
+    }
+
+    /// Whether another stack served the host of a route with the same certificate before the request. The route gains nothing by naming it.
+    pub(super) fn shares_tls(&self, route: &Route) -> bool {
+        let others = self.before.services().filter(|s| !self.has_service(s));
+        (others.flat_map(|s| &s.spec.routes)).any(|other| other.host == route.host && other.tls == route.tls)
     }
 
     /// Whether services outside the stack resolve names in a network.

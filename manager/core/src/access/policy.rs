@@ -8,6 +8,7 @@ use model::object::{Object, Volume};
 use model::policy::{Allowance, NO_STACK, PolicySetting as S};
 use model::spec::BackupSpec;
 
+use crate::routes::sharing::is_within;
 use crate::state::State;
 
 /// Maximum length of the value of an exception, in bytes. The name of a volume and every usual path fit.
@@ -35,12 +36,22 @@ fn covers(setting: S, given: &str, wanted: &str) -> bool {
         S::Bind => bind(given)
             .zip(bind(wanted))
             .is_some_and(|((path, most), (own, mode))| path == own && mode <= most),
-        S::Network | S::Secret | S::Config | S::Volume | S::Service | S::Image | S::Name | S::Alias => {
-            (given.strip_suffix('*')).map_or(given == wanted, |prefix| wanted.starts_with(prefix))
-        }
+        S::Network
+        | S::Secret
+        | S::Config
+        | S::Volume
+        | S::Service
+        | S::Image
+        | S::Name
+        | S::Alias
+        | S::Login => (given.strip_suffix('*')).map_or(given == wanted, |prefix| wanted.starts_with(prefix)),
         S::Route => {
             let domain = wanted.split_once('.').map(|(_, domain)| domain);
             given == wanted || domain.is_some() && given.strip_prefix("*.") == domain
+        }
+        S::SharedRoute => {
+            let ((hosts, outer), (host, path)) = (host_and_path(given), host_and_path(wanted));
+            covers(S::Route, hosts, host) && is_within(path, outer)
         }
         S::Port => {
             let within =
@@ -65,6 +76,10 @@ fn covers(setting: S, given: &str, wanted: &str) -> bool {
         S::BackupTarget | S::Ulimit | S::Managers | S::Everything => given == wanted,
         S::BackupSecret | S::LowerKeep => given == wanted,
     }
+}
+
+fn host_and_path(text: &str) -> (&str, &str) {
+    text.split_at(text.find('/').unwrap_or(text.len()))
 }
 
 /// The modes of a bind. Each one includes the earlier ones.
@@ -149,6 +164,13 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
         }
         S::BackupTarget if value.len() > 1 => Ok(value.trim_end_matches('/').into()),
         S::Route | S::Alias => Ok(value.to_ascii_lowercase()),
+        S::SharedRoute => {
+            let (host, path) = host_and_path(value);
+            if host != "*" {
+                model::check::route_host(host)?;
+            }
+            Ok(host.to_ascii_lowercase() + path.trim_end_matches('/'))
+        }
         S::HostNamespace => among(&["pid", "ipc", "uts", "cgroup"]),
         S::Precedence => among(&PRECEDENCES),
         S::VolumeDriver | S::VolumeDevice | S::SecretDriver | S::HostNetwork | S::Privileged => {
@@ -159,6 +181,7 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
             Ok(value.into())
         }
         S::Name
+        | S::Login
         | S::Label
         | S::RestartDependents
         | S::Ulimit
@@ -183,7 +206,7 @@ pub(super) const fn opens_a_way_out(setting: S) -> bool {
             false
         }
         S::BackupTarget | S::Ulimit | S::Managers | S::Tasks | S::Objects => false,
-        S::BackupSecret | S::LowerKeep => false,
+        S::BackupSecret | S::LowerKeep | S::SharedRoute | S::Login => false,
     }
 }
 

@@ -189,12 +189,17 @@ impl<'a> Inspection<'a> {
             rebalance: _,
             // They are among the effective routes.
             routes: _,
+            logins,
             allow_from: _,
         } = spec;
         self.labels(labels, &["rswarm.http."]);
         self.task(task);
         self.ports(ports);
         spec.effective_routes().iter().for_each(|route| self.route(route));
+        for (name, login) in logins {
+            self.need_if(!self.around.has_name(name), S::Name, name);
+            self.login(login);
+        }
         // They are not among the settings of the task, because no container gets the secret.
         for mount in &task.container.mounts {
             if let MountKind::Volume { name, .. } = &mount.kind
@@ -272,7 +277,7 @@ impl<'a> Inspection<'a> {
     fn route(&mut self, route: &Route) {
         let Route {
             host,
-            path: _,
+            path,
             port: _,
             protocol: _,
             strip_path: _,
@@ -311,20 +316,36 @@ impl<'a> Inspection<'a> {
             let is_foreign = !ca_secret.is_empty() && !self.around.has_named(Kind::Secret, ca_secret);
             self.need_if(is_foreign, S::Secret, ca_secret);
         }
-        self.need(S::Route, host);
-        let users = match auth {
-            Some(RouteAuth::Basic { secret }) => Some(secret),
-            Some(RouteAuth::Forward { url: _, headers: _ }) | None => None,
-        };
-        let certificate = match tls {
-            RouteTls::Secret(name) => Some(name),
-            RouteTls::Auto | RouteTls::Off | RouteTls::Passthrough => None,
-        };
-        for name in users.into_iter().chain(certificate) {
-            self.need_if(!self.around.has_named(Kind::Secret, name), S::Secret, name);
+        let place = format!("{host}{path}");
+        if route.is_for_any_host() {
+            self.need(S::SharedRoute, &place);
+        } else if !allows(self.around.state, self.around.stack, S::SharedRoute, &place) {
+            self.need(S::Route, host);
         }
-        if let Some(login) = route.login() {
-            self.refer_to_service(login.service);
+        match tls {
+            RouteTls::Secret(name) => {
+                let is_usable = self.around.has_named(Kind::Secret, name) || self.around.shares_tls(route);
+                self.need_if(!is_usable, S::Secret, name);
+            }
+            RouteTls::Auto | RouteTls::Off | RouteTls::Passthrough => {}
+        }
+        if let Some(login) = auth {
+            self.login(login);
+        }
+    }
+
+    fn login(&mut self, login: &RouteAuth) {
+        match login {
+            RouteAuth::Basic { secret } => {
+                self.need_if(!self.around.has_named(Kind::Secret, secret), S::Secret, secret)
+            }
+            RouteAuth::Forward { url: _, headers: _ } => {
+                if let Some(address) = login.address() {
+                    self.refer_to_service(address.service);
+                }
+            }
+            // The tasks get the passwords and cookies of its users.
+            RouteAuth::Named { name } => self.need_if(!self.around.has_login(name), S::Login, name),
         }
     }
 

@@ -4,6 +4,7 @@
 //! levels 4 and 5 do not, and a missing route may mean either "unknown" or "removed". So the spec that such a client reads gets a **mark**
 //! in a field of level 5 that has no effect. A client of level 5 sends the mark back, and a client of level 4 drops it.
 
+mod logins;
 mod route_keys;
 
 use std::collections::BTreeSet;
@@ -17,7 +18,7 @@ use model::spec::{Reading, ServiceSpec, StackSpec, UpdateOrder};
 use super::{Refusal, owner};
 use crate::state::{Kind, State};
 
-/// The highest level that has added fields to the spec of a service, apart from those inside its routes.
+/// The highest level that has added fields to the spec of a service, apart from its logins and the keys of its routes.
 const LAST_FIELDS: Level = Level::ROUTES;
 /// Maximum number of fields that one message names.
 const NAMED_MAX: usize = 5;
@@ -102,7 +103,9 @@ pub fn complete_update(
 ) -> Result<Option<String>, Refusal> {
     let of_service = keep_newer_fields(state, client, reference, spec)?;
     let of_routes = route_keys::keep(state, client, reference, spec)?;
-    Ok(of_service.or(of_routes))
+    let whole = logins::completed(state, client, state.find(Kind::Service, reference).ok(), spec);
+    let of_logins = whole.map(|whole| replace(spec, whole));
+    Ok(of_service.or(of_routes).or(of_logins))
 }
 
 fn keep_newer_fields(

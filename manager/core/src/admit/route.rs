@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use model::constraint::{self, CONSTRAINTS_MAX};
 use model::object::{Key, Object, Secret, Service};
-use model::spec::{IngressSettings, Route, ServiceSpec};
+use model::spec::{IngressSettings, Route, RouteAuth, ServiceSpec};
 use model::{Level, ServiceId, check};
 
-use super::{Refusal, RefusalKind, level};
+use super::{Refusal, RefusalKind, level, route_sharing};
 use crate::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
 use crate::state::State;
 use crate::txn::{Action, Txn};
@@ -20,10 +20,16 @@ impl From<RouteError> for Refusal {
     fn from(error: RouteError) -> Self {
         let kind = match &error {
             RouteError::Lacks {
+                lack: Lack::Secret(_) | Lack::Login(_),
+                ..
+            }
+            | RouteError::LoginLacks {
                 lack: Lack::Secret(_),
                 ..
             } => RefusalKind::NotFound,
-            RouteError::Invalid(_) | RouteError::Lacks { .. } => RefusalKind::Invalid,
+            RouteError::Invalid(_) | RouteError::Lacks { .. } | RouteError::LoginLacks { .. } => {
+                RefusalKind::Invalid
+            }
             RouteError::Claimed(_) | RouteError::Published { .. } | RouteError::InUse { .. } => {
                 RefusalKind::AlreadyExists
             }
@@ -49,6 +55,7 @@ pub(super) fn check(
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
     routes::check(before, after, changed)?;
+    warnings.extend(route_sharing::check(before, after, changed)?);
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let old = before.service(service.id);
         check_names(after, &service.spec, old.map(|old| &*old.spec), warnings)?;
@@ -68,6 +75,7 @@ fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
 /// Those of them to which the proxies send requests.
 fn asked_services(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &str)> {
     let logins = spec.routes.iter().filter_map(Route::login);
+    let logins = logins.chain(spec.logins.values().filter_map(RouteAuth::address));
     let pages = spec.routes.iter().flat_map(Route::page_addresses);
     (logins.map(|login| ("a forward login", login.service)))
         .chain(pages.map(|page| ("an error page", page.service)))
@@ -127,6 +135,7 @@ pub(super) fn check_rollback(state: &State, service: &Service, to: Option<u64>) 
 pub(super) fn changes_access(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let canaries = |spec: &ServiceSpec| (spec.update.canary_weight, spec.update.judges_canaries);
     old.effective_routes() != new.effective_routes()
+        || old.logins != new.logins
         || old.allow_from != new.allow_from
         || canaries(old) != canaries(new)
 }
@@ -169,26 +178,9 @@ pub struct SecretOfRoute<'a> {
 /// The pairs of a route and its secret that a transaction makes: the route is new, or the content of the secret is. The caller
 /// checks their content, which needs cryptography.
 pub fn new_secrets_of_routes<'a>(state: &'a State, txn: &'a Txn) -> Vec<SecretOfRoute<'a>> {
-    let mut secrets: BTreeMap<&str, &Arc<Secret>> = BTreeMap::new();
-    let mut services: BTreeMap<ServiceId, Option<&Arc<Service>>> = BTreeMap::new();
-    for action in &txn.actions {
-        if let Action::Put(Object::Secret(secret)) = action
-            && !secret.is_earlier
-        {
-            secrets.insert(&secret.spec.name, secret);
-        } else if let Action::Put(Object::Service(service)) = action {
-            services.insert(service.id, Some(service));
-        } else if let Action::Delete(Key::Service(id)) = action {
-            services.insert(*id, None);
-        }
-    }
-    if !secrets.is_empty() {
-        for service in state.services() {
-            services.entry(service.id).or_insert(Some(service));
-        }
-    }
+    let (secrets, services) = written(state, txn);
     let mut pairs = Vec::new();
-    for service in services.into_values().flatten() {
+    for service in services {
         let old = state.service(service.id).map_or(&[][..], |old| &old.spec.routes);
         for route in &service.spec.routes {
             for name in route.secrets() {
@@ -208,4 +200,47 @@ pub fn new_secrets_of_routes<'a>(state: &'a State, txn: &'a Txn) -> Vec<SecretOf
         }
     }
     pairs
+}
+
+/// As [`new_secrets_of_routes`], for the definitions of logins: each name with the secret that has its users.
+pub fn new_secrets_of_logins<'a>(state: &'a State, txn: &'a Txn) -> Vec<(&'a str, &'a Secret)> {
+    let (secrets, services) = written(state, txn);
+    let mut pairs = Vec::new();
+    for service in services {
+        for (name, login) in &service.spec.logins {
+            let Some(users) = login.secret() else { continue };
+            let old = state
+                .service(service.id)
+                .and_then(|old| old.spec.logins.get(name));
+            let stored = secret_named(state, users).filter(|_| old != Some(login));
+            let new = secrets.get(users).copied().or(stored);
+            pairs.extend(new.map(|secret| (name.as_str(), &**secret)));
+        }
+    }
+    pairs
+}
+
+type SecretsByName<'a> = BTreeMap<&'a str, &'a Arc<Secret>>;
+
+/// The secrets that a transaction writes, and the services that it may give another secret.
+fn written<'a>(state: &'a State, txn: &'a Txn) -> (SecretsByName<'a>, Vec<&'a Arc<Service>>) {
+    let mut secrets: BTreeMap<&str, &Arc<Secret>> = BTreeMap::new();
+    let mut services: BTreeMap<ServiceId, Option<&Arc<Service>>> = BTreeMap::new();
+    for action in &txn.actions {
+        if let Action::Put(Object::Secret(secret)) = action
+            && !secret.is_earlier
+        {
+            secrets.insert(&secret.spec.name, secret);
+        } else if let Action::Put(Object::Service(service)) = action {
+            services.insert(service.id, Some(service));
+        } else if let Action::Delete(Key::Service(id)) = action {
+            services.insert(*id, None);
+        }
+    }
+    if !secrets.is_empty() {
+        for service in state.services() {
+            services.entry(service.id).or_insert(Some(service));
+        }
+    }
+    (secrets, services.into_values().flatten().collect())
 }

@@ -474,9 +474,12 @@ pub(super) fn change(
     } else if (route::changes_access(old, &spec) || spec.task != old.task) && !service.is_between_specs() {
         revision::replace(scratch, id, spec, now);
     } else {
-        if spec.effective_routes() != old.effective_routes() || spec.allow_from != old.allow_from {
+        if spec.effective_routes() != old.effective_routes()
+            || spec.allow_from != old.allow_from
+            || spec.logins != old.logins
+        {
             warnings.push(format!(
-                "service {}: its rollout is incomplete, so the new routes and allow_from belong to the present revision: a rollback or an abort takes them back",
+                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort takes them back",
                 spec.name
             ));
         }
@@ -610,8 +613,10 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
         scratch.delete(key);
         keys.push(key);
     }
+    let mut warnings = super::route_sharing::lost_logins(state, &scratch);
+    warnings.extend(keys.iter().filter_map(|key| stranded_task(state, *key)));
     Ok(Admitted {
-        warnings: keys.iter().filter_map(|key| stranded_task(state, *key)).collect(),
+        warnings,
         ..Admitted::new(scratch, keys)
     })
 }

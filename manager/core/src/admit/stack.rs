@@ -250,6 +250,11 @@ impl<'a> StackUpdate<'a> {
             deployed.map_err(|refusal| self.with_orphan(refusal, &namespace, &given, &ports))?;
         }
         let services = self.services();
+        if stack.takes_routes {
+            let taken =
+                super::route_handover::take(self.state, &mut self.scratch, &namespace, &services, now)?;
+            self.warnings.extend(taken);
+        }
         mounts::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
         protection::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;

@@ -65,5 +65,7 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
             return Err(Refusal::in_use(kind, object.name(), &user));
         }
     }
+    let lost = super::route_sharing::lost_logins(state, &change.scratch);
+    change.warnings.extend(lost);
     Ok(change.finish())
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
 use model::object::{Availability, Node, Service, Task};
-use model::spec::Route;
+use model::spec::{Route, RouteAuth};
 use model::{ServiceId, TaskId};
 
 use crate::orchestrate;
@@ -22,6 +22,8 @@ pub struct Routing {
     pub(super) ingress: Option<Arc<IngressAssignment>>,
     /// The services that forward logins and error pages name.
     pub(super) logins: Arc<BTreeSet<ServiceId>>,
+    /// The definitions of the named logins that routes use.
+    pub(super) named_logins: Arc<BTreeMap<String, RouteAuth>>,
     /// The value of [`State::certificates_changed`] for the certificates in `ingress`.
     certificates_of: u64,
 }
@@ -34,13 +36,18 @@ impl Routing {
         let Some(cluster) = state.cluster().filter(|_| is_needed) else {
             return Self::default();
         };
+        let named = Arc::new(crate::routes::logins::needed(state));
         // Routes from labels have no secret and no login.
         let routes = || routed().flat_map(|s| &s.spec.routes);
-        let logins =
-            (routes().filter_map(Route::login)).filter_map(|login| service_named(state, login.service));
+        let addresses = named.values().filter_map(RouteAuth::address);
+        let logins = (routes().filter_map(Route::login).chain(addresses))
+            .filter_map(|login| service_named(state, login.service));
         let pages = routes().flat_map(Route::page_addresses);
         let logins = logins.chain(pages.filter_map(|page| service_named(state, page.service)));
-        let names: BTreeSet<&str> = routes().flat_map(Route::secrets).collect();
+        let names: BTreeSet<&str> = routes()
+            .flat_map(Route::secrets)
+            .chain(named.values().filter_map(RouteAuth::secret))
+            .collect();
         let secrets = (names.into_iter().chain(state.default_certificate()))
             .filter_map(|name| Some((name.to_owned(), secret_named(state, name)?.clone())))
             .collect();
@@ -83,6 +90,7 @@ impl Routing {
         Self {
             ingress: Some(ingress),
             logins: Arc::new(logins.map(|service| service.id).collect()),
+            named_logins: named.clone(),
             certificates_of,
         }
     }
@@ -112,6 +120,11 @@ impl Routing {
             let allowed = names.iter().filter_map(|name| service_named(state, name));
             allowed.map(|service| service.id).collect()
         };
+        for auth in routes.iter_mut().filter_map(|route| route.auth.as_mut()) {
+            if let Some(defined) = auth.name().and_then(|name| self.named_logins.get(name)) {
+                auth.clone_from(defined);
+            }
+        }
         ServiceAccess {
             routes,
             allow_from: service.spec.allow_from.as_ref().map(ids),

@@ -110,7 +110,7 @@ pub(crate) fn roll_back(
     };
     // An abort or an automatic rollback cannot be refused.
     let mut message = message.to_owned();
-    if let Err(why) = routes::check_restored(scratch, &service, &spec) {
+    if let Some(why) = routes::why_kept(scratch, &service, &spec, to) {
         routes::keep(&mut spec, &service.spec);
         message = format!("{message}; the routes and ports stay as they are ({why})");
     }

@@ -22,6 +22,7 @@ pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
             .iter()
             .filter_map(|m| m.protection()?.backup);
         (spec.routes.iter().flat_map(Route::secrets)).any(|name| name == object.name())
+            || spec.secrets_of_logins().any(|name| name == object.name())
             || backups.any(|backup| backup.secret == object.name())
     };
     references(&spec.task).any(|used| used == object.key())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use manager_core::State;
-use manager_core::admit::{Admitted, Refusal, SecretOfRoute, new_default_certificate, new_secrets_of_routes};
+use manager_core::admit::{Admitted, Refusal, SecretOfRoute, new_default_certificate, new_secrets_of_logins, new_secrets_of_routes};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
@@ -32,10 +32,7 @@ pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted,
             check_authorities(&secret.spec.data).map_err(refused)?;
         }
         if route.users_secret() == Some(name) {
-            let text = str::from_utf8(&secret.spec.data);
-            let text =
-                text.map_err(|_| refused("it is not a text: write it with `htpasswd -nB USER`".into()))?;
-            ingress_core::check_users(text).map_err(|error| refused(error.to_string()))?;
+            check_users(&secret.spec.data).map_err(refused)?;
         }
         if route.tls_secret() == Some(name) {
             let certificate = match certificates.entry(secret.id) {
@@ -51,7 +48,17 @@ pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted,
             }
         }
     }
+    for (login, secret) in new_secrets_of_logins(state, &admitted.txn) {
+        let refused =
+            |why: String| Refusal::invalid(format!("login {login}: secret {}: {why}", secret.spec.name));
+        check_users(&secret.spec.data).map_err(refused)?;
+    }
     Ok(admitted)
+}
+
+fn check_users(data: &[u8]) -> Result<(), String> {
+    let text = str::from_utf8(data).map_err(|_| "it is not a text: write it with `htpasswd -nB USER`")?;
+    ingress_core::check_users(text).map_err(|error| error.to_string())
 }
 
 fn check_authorities(pem: &[u8]) -> Result<(), String> {

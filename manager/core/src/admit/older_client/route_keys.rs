@@ -4,7 +4,7 @@ use model::Level;
 use model::object::Key;
 use model::spec::{Route, ServiceSpec, StackSpec};
 
-use super::{refusal, replace};
+use super::{logins, refusal, replace};
 use crate::admit::{Refusal, owner};
 use crate::state::{Kind, State};
 
@@ -46,12 +46,13 @@ pub(super) fn keep(
     Ok(Some(replace(spec, whole)))
 }
 
-/// Refuses a deploy that would lose such keys.
+/// Refuses a deploy that would lose such keys, or logins.
 pub(super) fn check_deploy(state: &State, client: Option<Level>, stack: &StackSpec) -> Result<(), Refusal> {
     for spec in &stack.services {
         let stored = state.named(Kind::Service, &spec.name);
         let stored = stored.filter(|key| owner::belongs(state, *key, &stack.namespace));
-        if let Some(whole) = with_stored_routes(state, client, stored, spec) {
+        let whole = with_stored_routes(state, client, stored, spec);
+        if let Some(whole) = whole.or_else(|| logins::completed(state, client, stored, spec)) {
             return Err(refusal(spec, &whole));
         }
     }

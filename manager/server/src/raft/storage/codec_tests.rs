@@ -380,6 +380,13 @@ fn full_objects(t: &mut Texts) -> [Object; 4] {
             port: 80,
             ..Route::default()
         }],
+        logins: [(
+            t.one("staff"),
+            model::spec::RouteAuth::Basic {
+                secret: t.one("users"),
+            },
+        )]
+        .into(),
         allow_from: Some(t.list("other")),
         ..ServiceSpec::default()
     };

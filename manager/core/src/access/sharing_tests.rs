@@ -1,0 +1,320 @@
+//! Hosts that stacks share, the handover of routes, and named logins.
+
+use std::time::Duration;
+
+use model::access::Role;
+use model::policy::PolicySetting as S;
+use model::spec::{Autoscale, ROUTE_HOST_LABEL, Route, RouteAuth, RouteTls, ServiceSpec, StackSpec};
+use model::{Level, NodeId};
+
+use super::check_write_tests::{pairs, stack};
+use crate::admit::{self, Steer, older_client};
+use crate::assignments::{self, Views};
+use crate::orchestrate_tests::Sim;
+use crate::routes::service_named;
+use crate::state::Kind;
+
+/// A stack with routes, which are written as their names.
+fn routed(name: &str, routes: &str) -> StackSpec {
+    let mut all = stack(name);
+    for text in routes.split_whitespace() {
+        let place = text.trim_end_matches('$');
+        let (host, path) = place.split_at(place.find('/').unwrap_or(place.len()));
+        all.services[0].routes.push(Route {
+            host: host.into(),
+            path: path.into(),
+            exact: place != text,
+            port: 80,
+            tls: RouteTls::Off,
+            ..Route::default()
+        });
+    }
+    all
+}
+
+fn with_tls(mut stack: StackSpec, secret: &str) -> StackSpec {
+    stack.services[0].routes[0].tls = RouteTls::Secret(secret.into());
+    stack
+}
+
+fn taking(stack: StackSpec) -> StackSpec {
+    StackSpec {
+        takes_routes: true,
+        ..stack
+    }
+}
+
+fn basic(secret: &str) -> RouteAuth {
+    RouteAuth::Basic {
+        secret: secret.into(),
+    }
+}
+
+fn defining(name: &str, login: RouteAuth) -> StackSpec {
+    let mut all = stack(name);
+    all.services[0].logins.insert("staff".into(), login);
+    all
+}
+
+fn using(name: &str) -> StackSpec {
+    let mut all = routed(name, &format!("{name}.test"));
+    all.services[0].routes[0].auth = Some(RouteAuth::Named { name: "staff".into() });
+    all
+}
+
+/// Deploys as an administrator, and returns the warnings.
+fn deploy(sim: &mut Sim, stack: StackSpec) -> String {
+    let decision = admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+    sim.admit(decision).warnings.join("\n")
+}
+
+fn stored(sim: &Sim, name: &str) -> ServiceSpec {
+    (*service_named(&sim.state, name).unwrap().spec).clone()
+}
+
+/// Deploys with a token for `shop`, which must never read of `blog`. An empty `wanted` stands for success.
+#[track_caller]
+fn shop_gets(sim: &mut Sim, stack: &StackSpec, wanted: &str) {
+    let said = sim.deploy_as("deploy:shop", stack);
+    assert!(
+        said.contains(wanted) && said.is_empty() == wanted.is_empty() && !said.contains("blog"),
+        "wanted \"{wanted}\", got \"{said}\""
+    );
+}
+
+#[test]
+fn a_token_needs_an_exception_for_requests_that_its_stack_did_not_have() {
+    for (foreign, own, new, needed) in [
+        ("a.test", "", "b.test", ""),
+        ("a.test", "", "a.test/api", "a.test/api"),
+        ("a.test/x", "", "a.test", "a.test"),
+        ("a.test/x", "a.test", "a.test/xy", ""),
+        ("a.test/x", "a.test", "a.test/x/y", "a.test/x/y"),
+        ("a.test/x", "a.test", "a.test/x$", "a.test/x"),
+        ("a.test", "a.test/x$", "a.test/x", "a.test/x"),
+        ("a.test", "a.test/x$", "", ""),
+        ("*.test", "", "a.test/api", "a.test"),
+        ("*.test", "a.test/x", "a.test/y", ""),
+        ("a.test", "", "*.test", "*.test"),
+        ("*", "", "a.test", "a.test"),
+        ("*", "*.test", "a.test", ""),
+        ("", "", "*", "*"),
+    ] {
+        let mut sim = Sim::new(1);
+        deploy(&mut sim, routed("blog", foreign));
+        deploy(&mut sim, routed("shop", own));
+        sim.allow("shop", vec![S::Route.with("*.test"), S::Route.with("*")]);
+        let wanted = routed("shop", &format!("{own} {new}"));
+        if !needed.is_empty() {
+            let (said, exception) = (sim.deploy_as("deploy:shop", &wanted), S::SharedRoute.with(needed));
+            assert!(
+                said.ends_with(&format!("allow shop {exception}")) && !said.contains("blog"),
+                "{new}: {said}"
+            );
+            sim.allow("shop", vec![exception]);
+        }
+        shop_gets(&mut sim, &wanted, "");
+    }
+}
+
+#[test]
+fn a_guest_stays_within_its_path_and_uses_the_certificate_of_the_host() {
+    let mut sim = Sim::new(1);
+    deploy(&mut sim, with_tls(routed("blog", "a.test/api/v1"), "blog_key"));
+    sim.allow("shop", vec![S::SharedRoute.with("A.test/api/")]);
+    for (route, secret, wanted) in [
+        ("a.test/apix", "blog_key", "--shared-route a.test/apix"),
+        (
+            "a.test/api",
+            "shop_key",
+            "this tls for the host name a.test is not available",
+        ),
+        (
+            "a.test/api/v1",
+            "shop_key",
+            "the route a.test/api/v1 is not available",
+        ),
+        ("a.test/api/v2", "blog_key", ""),
+    ] {
+        shop_gets(&mut sim, &with_tls(routed("shop", route), secret), wanted);
+    }
+    let renewed = taking(with_tls(routed("shop", "a.test/api/v2"), "shop_key"));
+    shop_gets(&mut sim, &renewed, "outside your stacks");
+    assert!(deploy(&mut sim, renewed).contains("the earlier tls of a.test/api/v1"));
+    assert_eq!(stored(&sim, "blog_web").routes[0].tls_secret(), Some("shop_key"));
+}
+
+#[test]
+fn a_host_that_takes_paths_from_a_wildcard_gets_a_warning() {
+    for (wide, new, warns) in [
+        ("*.test", "a.test", false),
+        ("*.test", "a.test/api", true),
+        ("*.test *.test/api", "a.test", true),
+        ("*", "a.test$", true),
+        ("*.test a.test/x", "a.test/y", false),
+    ] {
+        let mut sim = Sim::new(1);
+        deploy(&mut sim, routed("blog", wide));
+        assert_eq!(
+            deploy(&mut sim, routed("shop", new)).contains("wildcard"),
+            warns,
+            "{wide}, {new}"
+        );
+    }
+}
+
+#[test]
+fn a_route_is_taken_on_request_and_never_goes_back_silently() {
+    let (mut sim, mut old) = (Sim::new(1), routed("blog", "a.test"));
+    old.services[0].labels = pairs(&[(ROUTE_HOST_LABEL, "b.test")]);
+    old.services[0].autoscale = Some(Autoscale {
+        min: 1,
+        max: 2,
+        requests: Some(5),
+        ..Autoscale::default()
+    });
+    deploy(&mut sim, old.clone());
+    sim.allow("shop", vec![S::SharedRoute.with("*.test")]);
+    let new = routed("shop", "a.test b.test");
+    assert!(sim.deploy_as("admin", &new).contains("--take-routes"));
+    shop_gets(&mut sim, &taking(new.clone()), "outside your stacks");
+    let said = deploy(&mut sim, taking(new));
+    assert!(
+        said.contains("blog_web loses the route a.test, the route b.test, autoscale"),
+        "{said}"
+    );
+    assert!(!stored(&sim, "blog_web").has_routes());
+    for said in [
+        sim.deploy_as("admin", &old),
+        sim.ask_as("admin", Role::Deploy, |s, now, ids| {
+            admit::rollback_stack(s, "blog", None, now, ids)
+        }),
+        sim.ask_as("admin", Role::Deploy, |s, now, _| {
+            admit::rollback_service(s, "blog_web", None, None, now)
+        }),
+    ] {
+        assert!(
+            said.contains("shop_web of stack shop has the same route"),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn an_aborted_rollout_does_not_return_to_a_host_that_another_stack_has_now() {
+    for foreign in ["a.test", "a.test/admin"] {
+        let (mut sim, mut next) = (Sim::new(1), stack("shop"));
+        sim.allow("shop", vec![S::Route.with("a.test")]);
+        deploy(&mut sim, routed("shop", "a.test/admin"));
+        next.services[0].task.container.image = "b".into();
+        deploy(&mut sim, next);
+        deploy(&mut sim, routed("blog", foreign));
+        sim.admit(admit::steer_rollout(
+            &sim.state,
+            "shop_web",
+            None,
+            Steer::Abort,
+            sim.now,
+        ));
+        let service = service_named(&sim.state, "shop_web").unwrap();
+        let said = &service.update.as_ref().unwrap().message;
+        assert!(!service.spec.has_routes() && !said.contains("blog"), "{said}");
+    }
+}
+
+#[test]
+fn nodes_get_the_present_definition_of_a_login_at_once() {
+    let (mut sim, mut views) = (Sim::new(1), Views::default());
+    let mut told = |sim: &Sim| {
+        let (state, age) = (&sim.state, Duration::from_secs(3600));
+        let common = views.common(state, sim.now, age);
+        let set = assignments::for_node_by(state, NodeId(1), &common, &mut |s| {
+            views.of(state, s, sim.now, age)
+        });
+        let route = set.services.values().find_map(|s| s.access.routes.first());
+        (
+            route.unwrap().auth.clone().unwrap(),
+            set.ingress.as_ref().unwrap().secrets.contains_key("blog_key"),
+            set.services.values().any(|s| s.access.is_login_service),
+        )
+    };
+    assert!(
+        sim.deploy_as("admin", &using("shop"))
+            .contains("login staff not found")
+    );
+    assert!(
+        sim.deploy_as("admin", &defining("blog", basic("none")))
+            .contains("secret none not found")
+    );
+    let mut first = defining("blog", basic("blog_key"));
+    first.services[0].task.container.secrets.clear();
+    let first = admit::deploy_stack(&sim.state, first, true, sim.now, &mut sim.ids).unwrap();
+    assert_eq!(admit::new_secrets_of_logins(&sim.state, &first.txn).len(), 1);
+    sim.commit(first.txn);
+    assert!(admit::remove_unused(&sim.state, Kind::Secret, &["blog_key".into()]).is_err());
+    deploy(&mut sim, using("shop"));
+    assert_eq!(told(&sim), (basic("blog_key"), true, false));
+    let forward = RouteAuth::Forward {
+        url: "http://sso_web/".into(),
+        headers: Vec::new(),
+    };
+    let second = defining("sso", forward.clone());
+    assert!(sim.deploy_as("admin", &second).contains("defines it too"));
+    deploy(&mut sim, taking(second));
+    assert_eq!(told(&sim), (forward, false, true));
+    let removed = sim.admit(admit::remove_stacks(&sim.state, &["sso".into()]));
+    assert!(removed.warnings.concat().contains("admit nobody"));
+    assert_eq!(told(&sim).0.name(), Some("staff"));
+}
+
+#[test]
+fn a_token_uses_a_foreign_login_by_an_exception_and_never_defines_it_anew() {
+    let (mut sim, own) = (Sim::new(1), defining("shop", basic("shop_key")));
+    shop_gets(&mut sim, &own, "--name staff");
+    sim.allow("shop", vec![S::Name.with("*"), S::Route.with("*.test")]);
+    deploy(&mut sim, stack("blog"));
+    assert!(
+        sim.deploy_as("deploy:shop", &defining("shop", basic("blog_key")))
+            .ends_with("--secret blog_key")
+    );
+    deploy(&mut sim, defining("blog", basic("blog_key")));
+    deploy(&mut sim, using("wiki"));
+    shop_gets(&mut sim, &own, "login staff is not available");
+    shop_gets(&mut sim, &using("shop"), "--login staff");
+    sim.allow("shop", vec![S::Login.with("staff")]);
+    shop_gets(&mut sim, &using("shop"), "");
+    let mut clashing = using("shop");
+    clashing.services[0].routes[0].host = "wiki.test".into();
+    shop_gets(&mut sim, &clashing, "wiki.test is not available");
+    deploy(&mut sim, stack("blog"));
+    shop_gets(&mut sim, &own, "not available for a login");
+    assert!(deploy(&mut sim, own.clone()).contains("use this definition"));
+    shop_gets(&mut sim, &own, "");
+}
+
+#[test]
+fn older_clusters_and_clients_lose_no_login() {
+    let (mut sim, older) = (Sim::new(1), Level::new(5));
+    sim.write_at(older);
+    deploy(&mut sim, routed("blog", "a.test"));
+    for newer in [
+        routed("shop", "a.test/x"),
+        taking(routed("shop", "a.test")),
+        defining("shop", basic("shop_key")),
+        using("shop"),
+    ] {
+        assert!(sim.deploy_as("admin", &newer).contains("E_LEVEL"));
+    }
+    let mut sim = Sim::new(1);
+    deploy(&mut sim, defining("blog", basic("blog_key")));
+    deploy(&mut sim, using("shop"));
+    for name in ["blog", "shop"] {
+        let whole = stored(&sim, &format!("{name}_web"));
+        let mut sent = whole.clone();
+        sent.logins.clear();
+        sent.routes.iter_mut().for_each(|route| route.auth = None);
+        older_client::complete_update(&sim.state, Some(older), &whole.name, &mut sent).unwrap();
+        assert_eq!(sent, whole);
+        assert!(older_client::complete_deploy(&sim.state, Some(older), &mut stack(name)).is_err());
+    }
+}

@@ -1,0 +1,77 @@
+//! Checks what a change does to the routes of other services, through a shared host or a named login.
+//!
+//! Users of any stack read the warnings, so these name no foreign object.
+
+use std::collections::BTreeSet;
+
+use model::spec::Route;
+use model::{Level, ServiceId};
+
+use super::{Refusal, level};
+use crate::routes::logins;
+use crate::routes::sharing::{HostShares, by_host, fallbacks};
+use crate::state::{State, stack_of_service};
+
+/// Maximum number of warnings of one kind.
+const WARNINGS_MAX: usize = 20;
+
+/// Refuses a shared host below its level, and returns the warnings.
+pub(super) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Result<Vec<String>, Refusal> {
+    let services = || changed.iter().filter_map(|id| after.service(*id));
+    let mut warnings = lost_logins(before, after);
+    let adopted = services().flat_map(|s| logins::adopted(before, stack_of_service(s), &s.spec));
+    let adopted = BTreeSet::from_iter(adopted.map(|(name, _)| name));
+    warnings.extend(adopted.into_iter().take(WARNINGS_MAX).map(|name| {
+        format!("routes of other stacks name the login {name}, so they use this definition from now on")
+    }));
+    // One request changes the services of one stack.
+    let Some(routed) = services().find(|s| s.spec.has_routes()) else {
+        return Ok(warnings);
+    };
+    if after.level() < Level::SHARED_ROUTES {
+        let shares = HostShares::new(before, after, stack_of_service(routed));
+        for service in services() {
+            let routes = service.spec.effective_routes();
+            if let Some(place) = routes.iter().find_map(|route| shares.entered(route)) {
+                let what = format!(
+                    "service {}: sharing {place} with another stack",
+                    service.spec.name
+                );
+                level::require(
+                    after,
+                    Level::SHARED_ROUTES,
+                    &what,
+                    "refuse changes of both stacks",
+                )?;
+            }
+        }
+    }
+    warnings.extend(lost_paths(before, after));
+    Ok(warnings)
+}
+
+/// Warns of each new host that lacks a path which a wildcard has served there.
+fn lost_paths(before: &State, after: &State) -> Vec<String> {
+    let [old, new] = [before, after].map(|state| by_host(state, |_| true));
+    let added = new.iter().filter(|(host, _)| !old.contains_key(*host));
+    let warnings = added.filter_map(|(host, own)| {
+        let wider = fallbacks(host).find(|name| old.contains_key(name))?;
+        let is_kept = |route: &Route| (own.iter()).any(|r| r.path == route.path && (route.exact || !r.exact));
+        (!new.get(&wider)?.iter().all(is_kept)).then(|| {
+            format!(
+                "the host {host} gets routes of its own, so the routes of a wildcard serve none of its paths any more: add a route for each path that it still needs"
+            )
+        })
+    });
+    warnings.take(WARNINGS_MAX).collect()
+}
+
+/// Warns of each login that loses its definition while routes use it.
+pub(super) fn lost_logins(before: &State, after: &State) -> Vec<String> {
+    let (old, new) = (logins::needed(before), logins::needed(after));
+    let lost =
+        (logins::used(after).into_iter()).filter(|name| old.contains_key(*name) && !new.contains_key(*name));
+    lost.take(WARNINGS_MAX)
+        .map(|name| format!("no service defines the login {name} any more, so its routes admit nobody: define it again, or change these routes"))
+        .collect()
+}

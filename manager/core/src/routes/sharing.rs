@@ -1,0 +1,81 @@
+//! Finds the places where a new route of one stack meets the routes of other stacks.
+
+use std::collections::BTreeMap;
+
+use model::spec::Route;
+
+use crate::state::{State, stack_of_service};
+
+/// Whether `path` is `outer`, or lies below it.
+pub(crate) fn is_within(path: &str, outer: &str) -> bool {
+    (path.strip_prefix(outer)).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The hosts whose routes serve `host` while it has none, in the order in which the proxy tries them.
+pub(crate) fn fallbacks(host: &str) -> impl Iterator<Item = String> {
+    let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
+    wildcard.into_iter().chain(["*".to_owned()])
+}
+
+/// The routes of the chosen stacks, by their hosts. They have only the fields that choose a route and its certificate.
+pub(crate) fn by_host(
+    state: &State,
+    is_chosen: impl Fn(Option<&str>) -> bool,
+) -> BTreeMap<String, Vec<Route>> {
+    let mut hosts: BTreeMap<String, Vec<Route>> = BTreeMap::new();
+    for service in state.services().filter(|s| is_chosen(stack_of_service(s))) {
+        for route in service.spec.effective_routes().iter() {
+            hosts.entry(route.host.clone()).or_default().push(Route {
+                path: route.path.clone(),
+                exact: route.exact,
+                tls: route.tls.clone(),
+                ..Route::default()
+            });
+        }
+    }
+    hosts
+}
+
+/// The routes that a stack had before a change, and those that all others have after it.
+pub(crate) struct HostShares {
+    own: BTreeMap<String, Vec<Route>>,
+    foreign: BTreeMap<String, Vec<Route>>,
+}
+
+impl HostShares {
+    pub(crate) fn new(before: &State, after: &State, stack: Option<&str>) -> Self {
+        Self {
+            own: by_host(before, |of| of == stack),
+            foreign: by_host(after, |of| of != stack),
+        }
+    }
+
+    /// The `HOST[/PATH]` that a route of the stack begins to share with others. `None` if it meets no other stack, or gets only
+    /// requests that the stack had already.
+    pub(crate) fn entered(&self, route: &Route) -> Option<String> {
+        let host = &route.host;
+        let [own, foreign] =
+            [&self.own, &self.foreign].map(|all| all.get(host).map_or(&[][..], Vec::as_slice));
+        // The first route of a host takes all paths from a wildcard.
+        let hides_wildcard = || {
+            let mut wider = fallbacks(host);
+            let serving = wider.find(|name| self.own.contains_key(name) || self.foreign.contains_key(name));
+            serving.is_some_and(|name| self.foreign.contains_key(&name))
+        };
+        // The certificate of a wildcard is valid for the hosts below it.
+        let certifies_others = host.starts_with("*.")
+            && !own.iter().chain(foreign).any(|known| known.tls == route.tls)
+            && (self.foreign.keys()).any(|other| fallbacks(other).any(|name| name == *host));
+        if certifies_others || (own.is_empty() && foreign.is_empty() && hides_wildcard()) {
+            return Some(host.clone());
+        }
+        let closest = |routes: &[Route]| {
+            let serving = routes.iter().filter(|known| match known.exact {
+                true => route.exact && known.path == route.path,
+                false => is_within(&route.path, &known.path),
+            });
+            serving.map(|known| (known.path.len(), known.exact)).max()
+        };
+        (!foreign.is_empty() && closest(own) <= closest(foreign)).then(|| format!("{host}{}", route.path))
+    }
+}
