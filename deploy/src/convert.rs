@@ -93,6 +93,7 @@ pub(crate) fn convert(
         external_networks,
         external_secrets,
         external_configs,
+        takes_routes: false,
     };
     let mut image_mounts = Vec::new();
     if reading == Reading::Compose {

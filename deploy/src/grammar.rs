@@ -5,8 +5,8 @@ mod route;
 mod security;
 
 pub use route::{
-    ROUTE_PROTOCOLS, parse_canary_weight, parse_route, parse_route_with_files, parse_statuses, parse_subnet,
-    route_fields,
+    ROUTE_PROTOCOLS, login_fields, parse_canary_weight, parse_login, parse_route, parse_route_with_files,
+    parse_statuses, parse_subnet, route_fields,
 };
 pub(crate) use route::{parse_rate, protocol_word, read_page, route_at, set_protocol, split_route};
 pub use security::{parse_seccomp_profile, set_security_opt};

@@ -29,7 +29,7 @@ fn rule(path: &[&str], reading: Reading) -> MergeRule {
             ["services", _, "command" | "entrypoint"]
             | ["services", _, "healthcheck" | "readiness", "test" | "http"]
             | ["services", _, "deploy", "schedule" | "on_disconnect"]
-            | ["services", _, "ulimits", _],
+            | ["services", _, "ulimits" | "logins", _],
             _,
         )
         | (["services", _, "networks" | "depends_on", _], Reading::Swarm) => MergeRule::Replace,

@@ -89,6 +89,7 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         Shape::OnDisconnect if is_map => long_form(node, &ON_DISCONNECT, path, report),
         Shape::OnDisconnect => checked(scalars::word(node, &["keep"])),
         Shape::Routes => list(node, path, report, routes::route),
+        Shape::Login => routes::login(node, path, report),
         Shape::RouteTls if is_map => long_form(node, &ROUTE_TLS, path, report),
         Shape::RouteTls => checked(scalars::word(node, &["auto", "off", "passthrough"])),
         Shape::Switch(inner) if is_map => long_form(node, inner, path, report),

@@ -89,6 +89,7 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
         Shape::OnDisconnect => ("`keep`, or a mapping".into(), keys(&schema::ON_DISCONNECT)),
         Shape::Http => ("`PORT[/PATH]`, or a mapping".into(), keys(&schema::HTTP)),
         Shape::Routes => ("list of `HOST[/PATH]` or mappings".into(), keys(&schema::ROUTE)),
+        Shape::Login => value(&schema::LOGIN),
         Shape::RouteTls => (
             "`auto`, `off`, `passthrough`, or a mapping".into(),
             keys(&schema::ROUTE_TLS),

@@ -13,7 +13,7 @@ mod service;
 
 pub(crate) use deploy::{ON_DISCONNECT, SCHEDULE};
 pub(crate) use entries::{
-    ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,
+    ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, LOGIN, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,
 };
 pub(crate) use objects::{EXTERNAL, FILE};
 pub(crate) use route_rules::{CORS, RATE_LIMIT};
@@ -98,6 +98,8 @@ pub(crate) enum Shape {
     DependsOn,
     /// Routes as `HOST[/PATH]` or in long form.
     Routes,
+    /// The definition of a login: basic or forward.
+    Login,
     /// `auto`, `off`, `passthrough`, or a mapping with a secret.
     RouteTls,
     /// `true`, `false`, or a mapping of this shape, which also means `true`.

@@ -1,8 +1,8 @@
-//! The options of `service create` and `service update` that say who reaches a service: its routes, and `allow_from`.
+//! The options of `service create` and `service update` that say who reaches a service: its routes, its logins, and `allow_from`.
 
 use client::stack::Disk;
 use deploy::grammar;
-use model::spec::{Route, ServiceSpec};
+use model::spec::{Route, RouteAuth, ServiceSpec};
 
 use crate::client::Fail;
 
@@ -25,6 +25,10 @@ pub(super) struct AccessArgs {
     /// value with a comma in double quotes. docs/networking/route-rules.md has all fields
     #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = parse_route)]
     route: Vec<Route>,
+    /// Define a login that routes of all services can use with their field login=NAME (repeatable). Its fields are
+    /// basic_auth=SECRET, or forward_auth=URL and forward_header=NAME
+    #[arg(long, value_name = "NAME,FIELD", value_parser = grammar::parse_login)]
+    login: Vec<(String, RouteAuth)>,
     /// Let only the tasks of this service connect over the networks (repeatable); none: no service. Routes and published ports stay
     /// open [default: all members of the networks]
     #[arg(long, value_name = "SERVICE")]
@@ -34,6 +38,7 @@ pub(super) struct AccessArgs {
 impl AccessArgs {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) {
         spec.routes.clone_from(&self.route);
+        spec.logins.extend(self.login.iter().cloned());
         allow(&self.allow_from, spec);
     }
 }
@@ -48,6 +53,12 @@ pub(super) struct AccessChanges {
     /// Remove a route (repeatable)
     #[arg(long, value_name = "HOST[/PATH]", value_parser = grammar::parse_route)]
     route_rm: Vec<Route>,
+    /// Define a login, as --login of `rswarm service create`; it replaces a login with the same name (repeatable)
+    #[arg(long, value_name = "NAME,FIELD", value_parser = grammar::parse_login)]
+    login_add: Vec<(String, RouteAuth)>,
+    /// Remove a login; routes that still use it admit nobody (repeatable)
+    #[arg(long, value_name = "NAME")]
+    login_rm: Vec<String>,
     /// Let the tasks of this service connect; the first such service shuts out all others; none: start with no service (repeatable)
     #[arg(long, value_name = "SERVICE")]
     allow_from_add: Vec<String>,
@@ -78,6 +89,14 @@ impl AccessChanges {
                 None => spec.routes.push(new.clone()),
             }
         }
+        for gone in &self.login_rm {
+            if spec.logins.remove(gone).is_none() {
+                return Err(Fail::new(format!(
+                    "--login-rm {gone}: the service defines no such login: `rswarm service inspect --pretty` shows its logins"
+                )));
+            }
+        }
+        spec.logins.extend(self.login_add.iter().cloned());
         for gone in &self.allow_from_rm {
             let why = match &mut spec.allow_from {
                 Some(allowed) if allowed.contains(gone) => {
@@ -117,6 +136,9 @@ mod tests {
         let mut spec = ServiceSpec::default();
         for (flags, wanted) in [
             ("--allow-from-rm a", None),
+            ("--login-add a,basic_auth=b", Some(" None")),
+            ("--login-rm a", Some(" None")),
+            ("--login-rm a", None),
             (
                 "--route-add a.test --route-add a.test/x",
                 Some("a.test:0 a.test/x:0 None"),

@@ -354,6 +354,12 @@ fn additional_fields(sheet: &mut Sheet, s: &Service) {
         });
         sheet.line_if_set("  Settings", fields.collect::<Vec<_>>().join(","));
     }
+    for (name, login) in &s.spec.logins {
+        sheet.line(
+            "Login",
+            format!("{name},{}", deploy::grammar::login_fields(login).join(",")),
+        );
+    }
     if let Some(allowed) = &s.spec.allow_from {
         sheet.line("Allow From", format!("[{}]", allowed.join(" ")));
     }

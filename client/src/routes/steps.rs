@@ -342,7 +342,8 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
     };
     let answered = format!("GET {url} answered {code} in {took} ms");
     let route = status.route.clone().unwrap_or_default();
-    let has_login = !route.basic_auth_secret.is_empty() || !route.forward_auth_url.is_empty();
+    let has_login =
+        route.login.is_some() || !route.basic_auth_secret.is_empty() || !route.forward_auth_url.is_empty();
     match code {
         503 if is_in_maintenance(status) => (format!("{answered}: the route is closed"), None),
         429 if route
@@ -361,6 +362,10 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
             format!(
                 "the tasks must listen at the port of the route, on all addresses and with its protocol: see rswarm service logs {service}"
             ),
+        ),
+        503 if route.login.is_some() => problem(
+            answered,
+            "if the login of the route is a forward login, its service needs a ready task: see rswarm service ls",
         ),
         503 if !route.forward_auth_url.is_empty() => problem(
             answered,

@@ -34,6 +34,8 @@ forms! {
         basic: Option<String>,
         forward: Option<String>,
         headers: Option<Vec<String>>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name as "Use": Option<String>,
     }
 }
 
@@ -44,17 +46,7 @@ pub(super) fn shown(route: &Route) -> RouteJson {
         RouteTls::Passthrough => ("passthrough", None),
         RouteTls::Secret(name) => ("secret", Some(name.clone())),
     };
-    let auth = route.auth.clone().map(|auth| match auth {
-        RouteAuth::Basic { secret } => RouteAuthJson {
-            basic: Some(secret),
-            ..RouteAuthJson::default()
-        },
-        RouteAuth::Forward { url, headers } => RouteAuthJson {
-            basic: None,
-            forward: Some(url),
-            headers: Some(headers),
-        },
-    });
+    let auth = route.auth.as_ref().map(shown_login);
     RouteJson {
         protocol: word(route.protocol, &ROUTE_PROTOCOLS).into(),
         allow: route.allow.iter().map(ToString::to_string).collect(),
@@ -68,16 +60,8 @@ pub(super) fn shown(route: &Route) -> RouteJson {
 
 pub(super) fn route(json: &RouteJson) -> Result<Route, SpecError> {
     let invalid = |why: &str| SpecError::Invalid(format!("Routes.{why}"));
-    let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    let auth = json.auth.as_ref().map(|auth| {
-        let headers = auth.headers.clone().unwrap_or_default();
-        match (filled(&auth.basic), filled(&auth.forward)) {
-            (Some(secret), None) if headers.is_empty() => Ok(RouteAuth::Basic { secret }),
-            (None, Some(url)) => Ok(RouteAuth::Forward { url, headers }),
-            _ => Err(invalid("Auth needs either Basic, or Forward with its Headers")),
-        }
-    });
-    let tls = match (json.tls.as_str(), filled(&json.tls_secret)) {
+    let auth = json.auth.as_ref().map(|auth| login("Routes.Auth", auth));
+    let tls = match (json.tls.as_str(), filled(json.tls_secret.as_ref())) {
         ("" | "auto", None) => RouteTls::Auto,
         ("off", None) => RouteTls::Off,
         ("passthrough", None) => RouteTls::Passthrough,
@@ -100,4 +84,30 @@ pub(super) fn route(json: &RouteJson) -> Result<Route, SpecError> {
             .unwrap_or_default(),
         ..Route::default()
     }))
+}
+
+pub(super) fn shown_login(login: &RouteAuth) -> RouteAuthJson {
+    let mut json = RouteAuthJson::default();
+    match login.clone() {
+        RouteAuth::Basic { secret } => json.basic = Some(secret),
+        RouteAuth::Forward { url, headers } => (json.forward, json.headers) = (Some(url), Some(headers)),
+        RouteAuth::Named { name } => json.name = Some(name),
+    }
+    json
+}
+
+pub(super) fn login(field: &str, json: &RouteAuthJson) -> Result<RouteAuth, SpecError> {
+    let headers = json.headers.clone().unwrap_or_default();
+    match [&json.basic, &json.forward, &json.name].map(|text| filled(text.as_ref())) {
+        [Some(secret), None, None] if headers.is_empty() => Ok(RouteAuth::Basic { secret }),
+        [None, Some(url), None] => Ok(RouteAuth::Forward { url, headers }),
+        [None, None, Some(name)] if headers.is_empty() => Ok(RouteAuth::Named { name }),
+        _ => Err(SpecError::Invalid(format!(
+            "{field} needs either Basic, or Forward with its Headers, or Use"
+        ))),
+    }
+}
+
+fn filled(text: Option<&String>) -> Option<String> {
+    text.filter(|text| !text.is_empty()).cloned()
 }

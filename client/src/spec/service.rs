@@ -1,5 +1,7 @@
 //! Services: name, labels, mode, and what is not part of their tasks.
 
+use std::collections::BTreeMap;
+
 use model::spec::{Autoscale, Labels, SCALE_DOWN_AFTER, ServiceMode, ServiceSpec};
 use serde_json::Value;
 
@@ -8,7 +10,7 @@ use super::endpoint::{self, EndpointSpecJson};
 use super::form::{Form, forms, to_json};
 use super::job::{self, ScheduleJson};
 use super::rollout::{self, UpdateConfigJson};
-use super::route::{self, RouteJson};
+use super::route::{self, RouteAuthJson, RouteJson};
 use super::task::{self, NetworkAttachmentConfigJson, TaskSpecJson};
 use super::{Names, SpecError};
 
@@ -27,6 +29,7 @@ forms! {
         rebalance: Option<String>,
         schedule: Extension<ScheduleJson>,
         routes: Option<Vec<RouteJson>>,
+        logins: Option<BTreeMap<String, RouteAuthJson>>,
         allow_from: Extension<Vec<String>>,
     }
 
@@ -73,6 +76,11 @@ pub(crate) fn shown(spec: &ServiceSpec) -> ServiceSpecJson {
         rebalance: Some(spec.rebalance.as_str().into()),
         schedule: spec.schedule.as_ref().map(job::shown).into(),
         routes: Some(spec.routes.iter().map(route::shown).collect()),
+        logins: Some(
+            (spec.logins.iter())
+                .map(|(name, login)| (name.clone(), route::shown_login(login)))
+                .collect(),
+        ),
         allow_from: spec.allow_from.clone().into(),
     }
 }
@@ -125,6 +133,12 @@ pub fn service(
         routes: match body.routes {
             Some(routes) => routes.iter().map(route::route).collect::<Result<_, _>>()?,
             None => old.routes.clone(),
+        },
+        logins: match body.logins {
+            Some(all) => (all.into_iter())
+                .map(|(name, json)| route::login("Logins", &json).map(|login| (name, login)))
+                .collect::<Result<_, _>>()?,
+            None => old.logins.clone(),
         },
         allow_from: body.allow_from.or(old.allow_from.clone(), Ok)?,
     };

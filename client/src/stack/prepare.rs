@@ -30,6 +30,8 @@ pub struct DeployOptions {
     pub force_recreate: bool,
     /// Whether the stack may get another reading than that of its last deploy.
     pub change_reading: bool,
+    /// Whether the stack takes its routes and logins from other services that have them.
+    pub take_routes: bool,
     /// The index of the plan that the user has seen.
     pub check_index: Option<u64>,
     /// Whether the request is only for a plan. Then nothing is built, pulled or stored, and no cluster is made.
@@ -368,7 +370,10 @@ impl<F: Frontend> Deploy<'_, F> {
 
     fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
         DeployStackRequest {
-            stack: Some((&self.stack).into()),
+            stack: Some(proto::types::StackSpec {
+                takes_routes: self.options.take_routes,
+                ..proto::types::StackSpec::from(&self.stack)
+            }),
             prune: self.options.prune,
             resolve_image: self.options.images.resolve.unwrap_or(ResolveImage::Always).into(),
             change_reading: self.options.change_reading,

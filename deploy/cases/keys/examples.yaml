@@ -485,7 +485,8 @@ services:
       - {host: a.test, path: /api, port: 80, protocol: http2, strip_path: true, sticky: true, timeout: 5m, allow: 10.0.0.0/8}
       - {host: b.test, auth: {basic: s}, tls: {secret: s}}
       - {host: c.test, auth: {forward: "http://b/check", headers: [X-User]}, tls: off}
-      - {host: d.test, redirect_to: a.test}
+      - {host: d.test, redirect_to: a.test, auth: {use: staff}}
+    logins: {staff: {basic: s}, sso: {forward: "http://b/check", headers: [X-User]}}
     allow_from: []
     deploy: {autoscale: {min: 0, max: 3, requests: 20, idle_after: 15m}}
   b: {image: x}
@@ -497,6 +498,14 @@ services:
     routes:
       - {host: [a], path: [a], port: 0, protocol: grpc, strip_path: 2, sticky: 2, redirect_to: [a], timeout: 1, allow: [office], auth: a, tls: on}
       - {host: a.test, auth: {basic: [a], forward: [a], headers: a}, tls: {secret: [a]}}
+--- # wrong: logins
+services:
+  a:
+    routes: [{host: a.test, auth: {use: [a]}}]
+    logins:
+      a: {basic: [a], forward: [a], headers: a}
+      b: {basic: s, forward: "http://a"}
+      c: {}
 --- # wrong: a route whose protection is empty
 services:
   a:

@@ -15,7 +15,7 @@ services:
     routes:
       - {host: shop.example.com, path: /api/, port: 9000, auth: {forward: "http://login:4180/check", headers: [X-User]}}
     deploy: {autoscale: {min: 0, max: 10, requests: 20, idle_after: 15m}}
-  login: {image: login, allow_from: []}
+  login: {image: login, allow_from: [], logins: {staff: {forward: "http://login/check"}}}
   db: {image: db, allow_from: [api, base]}
 secrets:
   users: {environment: TOKEN}

@@ -1,21 +1,15 @@
-//! An entry of `routes`.
+//! An entry of `routes` or `logins`.
 
 use model::spec::{Route, RouteAuth, RouteTls};
 
 use super::lookup::{duration, flag, parsed, text, texts};
 use super::route_rules::{read_rules, read_task_tls};
 use crate::grammar::{parse_subnet, route_at, set_protocol};
-use crate::node::{Positioned, YamlNode};
+use crate::node::{Positioned, YamlEntry, YamlNode};
 
 /// Reads a route. It names secrets and services by their keys in the file.
 pub(crate) fn read_route(node: &YamlNode) -> Positioned<Route> {
-    let auth = node.get("auth").map(|auth| match text(auth, "basic") {
-        secret if secret.is_empty() => RouteAuth::Forward {
-            url: text(auth, "forward"),
-            headers: texts(auth, "headers"),
-        },
-        secret => RouteAuth::Basic { secret },
-    });
+    let auth = node.get("auth").map(read_auth);
     let tls = match node.get("tls") {
         Some(tls) if tls.scalar() == Some("off") => RouteTls::Off,
         Some(tls) if tls.scalar() == Some("passthrough") => RouteTls::Passthrough,
@@ -40,4 +34,21 @@ pub(crate) fn read_route(node: &YamlNode) -> Positioned<Route> {
     set_protocol(&mut value, &text(node, "protocol"));
     value.normalize();
     Positioned { at: node.at, value }
+}
+
+/// Reads the name and the definition of a login.
+pub(super) fn read_login(entry: &YamlEntry) -> Positioned<(String, RouteAuth)> {
+    let value = (entry.key.clone(), read_auth(&entry.node));
+    Positioned { at: entry.at, value }
+}
+
+fn read_auth(auth: &YamlNode) -> RouteAuth {
+    match (text(auth, "basic"), text(auth, "use")) {
+        (secret, _) if !secret.is_empty() => RouteAuth::Basic { secret },
+        (_, name) if !name.is_empty() => RouteAuth::Named { name },
+        _ => RouteAuth::Forward {
+            url: text(auth, "forward"),
+            headers: texts(auth, "headers"),
+        },
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::Bytes;
 use model::spec::{
     ContainerOptions, DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode, RestartPolicy,
-    Route, Ulimit,
+    Route, RouteAuth, Ulimit,
 };
 
 use super::build::ComposeImage;
@@ -18,7 +18,7 @@ use super::lookup::{
 use super::mount::ComposeMount;
 use super::options;
 use super::resources::ComposeOwnResources;
-use super::route::read_route;
+use super::route::{read_login, read_route};
 use super::route_rules::{PageFiles, read_page_files};
 use crate::grammar::parse_restart;
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
@@ -59,6 +59,7 @@ pub(crate) struct ComposeService {
     /// For each of `routes`, the files with its pages.
     pub page_files: Vec<PageFiles>,
     pub routes: Vec<Positioned<Route>>,
+    pub logins: Vec<Positioned<(String, RouteAuth)>>,
     pub allow_from: Option<Vec<Positioned<String>>>,
     pub volumes: Vec<ComposeMount>,
     /// Each is `SERVICE[:ro]`.
@@ -146,6 +147,7 @@ impl ComposeService {
             ports: items(node, "ports", port),
             page_files: items(node, "routes", read_page_files),
             routes: items(node, "routes", read_route),
+            logins: entries(node, "logins", read_login),
             allow_from: (node.get("allow_from")).map(|_| positioned_texts(node, "allow_from")),
             volumes: items(node, "volumes", ComposeMount::read),
             volumes_from: positioned_texts(node, "volumes_from"),

@@ -26,6 +26,8 @@ pub(super) fn objects<const IS_SECRET: bool>(
     if IS_SECRET {
         let routes = file.services.iter().flat_map(|service| &service.routes);
         used.extend(routes.flat_map(|route| route.value.secrets()));
+        let logins = file.services.iter().flat_map(|service| &service.logins);
+        used.extend(logins.filter_map(|login| login.value.1.secret()));
         let mounts = file.services.iter().flat_map(|service| &service.volumes);
         used.extend(mounts.filter_map(|mount| file.volumes.by_key(&mount.source)?.backup_secret()));
     }

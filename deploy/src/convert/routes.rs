@@ -1,4 +1,6 @@
-//! Converts `routes` and `allow_from`: the keys of secrets and services become their names in the cluster.
+//! Converts `routes`, `logins` and `allow_from`: the keys of secrets and services become their names in the cluster.
+
+use std::collections::BTreeMap;
 
 use model::spec::{LoginAddress, PageSource, ROUTE_RULES_MAX, Route, RouteAuth, RouteTls};
 
@@ -11,11 +13,10 @@ pub(super) fn routes(service: &ComposeService, stack: &mut StackContext<'_>) -> 
     let mut page_bytes = 0;
     for (i, written) in service.routes.iter().enumerate() {
         let mut route = written.value.clone();
-        let login = match &mut route.auth {
-            None => Ok(()),
-            Some(RouteAuth::Basic { secret }) => name_secret(secret, stack),
-            Some(RouteAuth::Forward { url, .. }) => name_login_service(url, stack),
-        };
+        let login = route
+            .auth
+            .as_mut()
+            .map_or(Ok(()), |auth| complete_login(auth, stack));
         let tls = match &mut route.tls {
             RouteTls::Auto | RouteTls::Off | RouteTls::Passthrough => Ok(()),
             RouteTls::Secret(secret) => name_secret(secret, stack),
@@ -32,6 +33,28 @@ pub(super) fn routes(service: &ComposeService, stack: &mut StackContext<'_>) -> 
         all.push(route);
     }
     all
+}
+
+/// The name of a login gets no prefix, because all stacks use the same one.
+pub(super) fn logins(service: &ComposeService, stack: &mut StackContext<'_>) -> BTreeMap<String, RouteAuth> {
+    let mut all = BTreeMap::new();
+    for written in &service.logins {
+        let (name, mut login) = written.value.clone();
+        if let Err(why) = complete_login(&mut login, stack) {
+            let path = format!("services.{}.logins.{name}", service.key);
+            stack.report.problem(written.at, &path, why);
+        }
+        all.insert(name, login);
+    }
+    all
+}
+
+fn complete_login(login: &mut RouteAuth, stack: &StackContext<'_>) -> Result<(), String> {
+    match login {
+        RouteAuth::Basic { secret } => name_secret(secret, stack),
+        RouteAuth::Forward { url, .. } => name_login_service(url, stack),
+        RouteAuth::Named { .. } => Ok(()),
+    }
 }
 
 pub(super) fn allow_from(service: &ComposeService, stack: &mut StackContext<'_>) -> Option<Vec<String>> {

@@ -53,6 +53,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         autoscale: (deploy.autoscale.as_ref()).and_then(|rule| autoscale(rule, &path, stack)),
         rebalance: deploy.placement.rebalance.unwrap_or_default(),
         routes: routes::routes(service, stack),
+        logins: routes::logins(service, stack),
         allow_from: routes::allow_from(service, stack),
     }
 }

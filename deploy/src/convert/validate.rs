@@ -160,6 +160,7 @@ const fn paths(part: SpecPart) -> &'static [&'static str] {
         SpecPart::Dependencies => &["depends_on", "links", "volumes_from"],
         SpecPart::Ports => &["ports"],
         SpecPart::Routes => &["routes"],
+        SpecPart::Logins => &["logins"],
         SpecPart::AllowFrom => &["allow_from"],
         SpecPart::Networks => &["networks", "network_mode"],
         SpecPart::Log => &["logging"],

@@ -1,8 +1,8 @@
-//! Writes the routes of a service.
+//! Writes the routes and logins of a service.
 
 use ipnet::IpNet;
 use model::Bytes;
-use model::spec::{PageSource, Route, RouteAuth, RouteRules, RouteTls, format_statuses};
+use model::spec::{PageSource, Route, RouteAuth, RouteRules, RouteTls, ServiceSpec, format_statuses};
 use serde_yaml::Value;
 
 use super::declarations::Declarations;
@@ -14,18 +14,30 @@ pub(super) fn routes(all: &[Route], declarations: &mut Declarations<'_>) -> Vec<
     all.iter().map(|one| route(one, declarations)).collect()
 }
 
+pub(super) fn logins(spec: &ServiceSpec, declarations: &mut Declarations<'_>) -> YamlMapping {
+    (spec.logins.iter()).fold(YamlMapping::default(), |all, (name, auth)| {
+        all.with(name, login(auth, declarations))
+    })
+}
+
+fn login(auth: &RouteAuth, declarations: &mut Declarations<'_>) -> YamlMapping {
+    let new = YamlMapping::default();
+    match auth {
+        RouteAuth::Basic { secret } => new.with("basic", declarations.secret(secret)),
+        RouteAuth::Forward { url, headers } => {
+            new.with("forward", url.as_str()).with("headers", headers.clone())
+        }
+        RouteAuth::Named { name } => new.with("use", name.as_str()),
+    }
+}
+
 fn subnets(all: &[IpNet]) -> Vec<String> {
     all.iter().map(ToString::to_string).collect()
 }
 
 fn route(route: &Route, declarations: &mut Declarations<'_>) -> YamlMapping {
     let new = YamlMapping::default;
-    let auth = route.auth.as_ref().map(|auth| match auth {
-        RouteAuth::Basic { secret } => new().with("basic", declarations.secret(secret)),
-        RouteAuth::Forward { url, headers } => new()
-            .with("forward", url.as_str())
-            .with("headers", headers.clone()),
-    });
+    let auth = route.auth.as_ref().map(|auth| login(auth, declarations));
     let tls: Value = match &route.tls {
         RouteTls::Auto => "".into(),
         RouteTls::Off => "off".into(),

@@ -28,6 +28,7 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
     process(container)
         .with("ports", spec.endpoint.ports.iter().map(port).collect::<Vec<_>>())
         .with("routes", routes::routes(&spec.routes, declarations))
+        .with("logins", routes::logins(spec, declarations))
         .maybe("networks", networks(&spec.task, key, declarations))
         .with("hostname", container.hostname.as_str())
         .with("extra_hosts", hosts.collect::<Vec<_>>())

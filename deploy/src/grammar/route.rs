@@ -113,14 +113,15 @@ pub fn parse_route_with_files(text: &str, files: Option<&dyn Files>) -> Result<R
             ("redirect_to", _) => route.redirect_to = filled()?,
             ("timeout", _) => route.timeout = Some(parse_duration(value).map_err(|e| e.to_string())?),
             ("allow", _) => route.allow.push(parse_subnet(value)?),
-            ("basic_auth" | "forward_auth", _) if route.auth.is_some() => {
-                return Err("a route has one login: give either basic_auth or forward_auth, once".into());
+            ("basic_auth" | "forward_auth" | "login", _) if route.auth.is_some() => {
+                return Err("a route has one login: give basic_auth, forward_auth or login, once".into());
             }
             ("basic_auth", _) => route.auth = Some(RouteAuth::Basic { secret: filled()? }),
             ("forward_auth", _) => {
                 let (url, headers) = (filled()?, Vec::new());
                 route.auth = Some(RouteAuth::Forward { url, headers });
             }
+            ("login", _) => route.auth = Some(RouteAuth::Named { name: filled()? }),
             ("forward_header", _) => headers.push(filled()?),
             ("tls" | "tls_secret", _) if route.tls != RouteTls::Auto => {
                 return Err("give either tls or tls_secret, once".into());
@@ -139,8 +140,10 @@ pub fn parse_route_with_files(text: &str, files: Option<&dyn Files>) -> Result<R
     }
     match &mut route.auth {
         Some(RouteAuth::Forward { headers: own, .. }) => *own = headers,
-        Some(RouteAuth::Basic { .. }) | None if headers.is_empty() => {}
-        Some(RouteAuth::Basic { .. }) | None => return Err("forward_header needs forward_auth".into()),
+        Some(RouteAuth::Basic { .. } | RouteAuth::Named { .. }) | None if headers.is_empty() => {}
+        Some(RouteAuth::Basic { .. } | RouteAuth::Named { .. }) | None => {
+            return Err("forward_header needs forward_auth".into());
+        }
     }
     if host.is_empty() {
         return Err("the host is missing: write HOST[/PATH], such as shop.example.com".into());
@@ -162,14 +165,7 @@ pub fn route_fields(route: &Route) -> Vec<String> {
     all.extend((!route.redirect_to.is_empty()).then(|| format!("redirect_to={}", route.redirect_to)));
     all.extend((route.timeout).map(|time| format!("timeout={}", model::units::format_duration(time))));
     all.extend(route.allow.iter().map(|subnet| format!("allow={subnet}")));
-    match &route.auth {
-        None => {}
-        Some(RouteAuth::Basic { secret }) => all.push(format!("basic_auth={secret}")),
-        Some(RouteAuth::Forward { url, headers }) => {
-            all.push(format!("forward_auth={url}"));
-            all.extend(headers.iter().map(|name| format!("forward_header={name}")));
-        }
-    }
+    all.extend(route.auth.iter().flat_map(login_fields));
     match &route.tls {
         RouteTls::Auto => {}
         RouteTls::Off => all.push("tls=off".to_owned()),
@@ -181,6 +177,35 @@ pub fn route_fields(route: &Route) -> Vec<String> {
         *field = format!("\"{}\"", field.replace('"', "\"\""));
     }
     all
+}
+
+/// Parses the definition of a login: its name, and after commas the fields that a route has for its own login.
+///
+/// # Errors
+/// One sentence about the form.
+pub fn parse_login(text: &str) -> Result<(String, RouteAuth), String> {
+    const FORM: &str = "write NAME,basic_auth=SECRET or NAME,forward_auth=URL[,forward_header=NAME]";
+    let (name, rest) = text.split_once(',').ok_or(FORM)?;
+    let is_known = |key: &str| matches!(key, "basic_auth" | "forward_auth" | "forward_header");
+    if name.is_empty() || name.contains('=') || !fields(rest).iter().all(|(key, _)| is_known(key)) {
+        return Err(FORM.into());
+    }
+    Ok((name.to_owned(), parse_route(text)?.auth.ok_or(FORM)?))
+}
+
+/// The fields of a login, as [`parse_route`] reads them.
+pub fn login_fields(login: &RouteAuth) -> Vec<String> {
+    match login {
+        RouteAuth::Basic { secret } => vec![format!("basic_auth={secret}")],
+        RouteAuth::Forward { url, headers } => {
+            let headers = headers.iter().map(|name| format!("forward_header={name}"));
+            [format!("forward_auth={url}")]
+                .into_iter()
+                .chain(headers)
+                .collect()
+        }
+        RouteAuth::Named { name } => vec![format!("login={name}")],
+    }
 }
 
 /// Parses the weight of canaries: per cent such as `10` or `10%`, or `none`.
@@ -213,6 +238,7 @@ mod tests {
                 "a.test,redirect_to=https://b.test/x",
             ),
             (login, login),
+            ("a.test,login=staff", "a.test,login=staff"),
             ("a.test,tls=passthrough", "a.test,protocol=tcp,tls=passthrough"),
             ("a.test,protocol=https", "a.test,task_tls"),
             (all, all),
@@ -222,6 +248,21 @@ mod tests {
             assert_eq!([address, route_fields(&route)].concat().join(","), wanted);
         }
         assert_eq!(parse_route("https://a.test/x").unwrap().host, "https://a.test/x");
+    }
+
+    #[test]
+    fn a_login_has_a_name_and_only_the_fields_of_a_login() {
+        let (name, login) = parse_login("Staff,basic_auth=users").unwrap();
+        assert_eq!((name.as_str(), login.secret()), ("Staff", Some("users")));
+        for wrong in [
+            "a",
+            "basic_auth=b",
+            "a,login=b",
+            "a,basic_auth=b,allow=::1",
+            "a,forward_header=X",
+        ] {
+            assert!(parse_login(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]

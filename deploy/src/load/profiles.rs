@@ -129,6 +129,9 @@ fn used<'a>(tree: &'a YamlNode, services: &'a [YamlEntry], kind: &str) -> BTreeS
             let secrets = [("auth", "basic"), ("tls", "secret"), ("task_tls", "ca")].into_iter();
             all.extend(secrets.filter_map(|(outer, key)| route.get(outer)?.text_of(key)));
         }
+        for login in service.entries_of("logins").iter().filter(|_| kind == "secrets") {
+            all.extend(login.node.text_of("basic"));
+        }
         for mount in service.items_of("volumes").iter().filter(|_| kind == "secrets") {
             let secret = |key| tree.get("volumes")?.get(key)?.get("backup")?.text_of("secret");
             all.extend(mount.text_of("source").and_then(secret));

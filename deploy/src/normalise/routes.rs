@@ -1,11 +1,11 @@
-//! Brings a route into its long form.
+//! Brings a route or a login into its long form.
 
 use super::trail::KeyTrail;
 use super::{long_form, route_rules, short};
 use crate::grammar::split_route;
 use crate::node::YamlNode;
 use crate::problem::Report;
-use crate::schema::ROUTE;
+use crate::schema::{LOGIN, ROUTE};
 
 pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let written = short(node, |text| {
@@ -19,22 +19,16 @@ pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
     if report.problems.len() > known {
         return Some(long);
     }
-    let has = |outer: &str, key: &str| {
-        let value = long.get(outer).and_then(|inner| inner.get(key));
-        value.is_some_and(|value| value.scalar() != Some(""))
-    };
     // An empty `auth` or `allow` must not open the route to everybody.
+    if let Some(value) = written.get("auth")
+        && let Some(why) = login_problem(
+            long.get("auth"),
+            "needs one of basic: SECRET, forward: URL and use: NAME",
+        )
+    {
+        report.problem(value.at, &format!("{path}.auth"), why);
+    }
     for (key, is_wrong, why) in [
-        (
-            "auth",
-            has("auth", "basic") == has("auth", "forward"),
-            "needs either basic: SECRET or forward: URL",
-        ),
-        (
-            "auth",
-            has("auth", "headers") && !has("auth", "forward"),
-            "has headers, which are only for forward",
-        ),
         (
             "allow",
             long.items_of("allow").is_empty(),
@@ -42,7 +36,7 @@ pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
         ),
         (
             "tls",
-            long.text_of("tls").is_none() && !has("tls", "secret"),
+            long.text_of("tls").is_none() && !has(long.get("tls"), "secret"),
             "needs auto, off, passthrough or secret: NAME",
         ),
     ] {
@@ -59,4 +53,27 @@ pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
         );
     }
     Some(long)
+}
+
+pub(super) fn login(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
+    let known = report.problems.len();
+    let long = long_form(node, &LOGIN, path, report)?;
+    if report.problems.len() == known
+        && let Some(why) = login_problem(Some(&long), "needs either basic: SECRET or forward: URL")
+    {
+        report.problem(node.at, &path.to_string(), why);
+    }
+    Some(long)
+}
+
+fn login_problem(login: Option<&YamlNode>, needs_one: &'static str) -> Option<&'static str> {
+    let kinds = ["basic", "forward", "use"].into_iter();
+    if kinds.filter(|kind| has(login, kind)).count() != 1 {
+        return Some(needs_one);
+    }
+    (has(login, "headers") && !has(login, "forward")).then_some("has headers, which are only for forward")
+}
+
+fn has(node: Option<&YamlNode>, key: &str) -> bool {
+    (node.and_then(|node| node.get(key))).is_some_and(|value| value.scalar() != Some(""))
 }

@@ -140,6 +140,7 @@ pub(crate) const ROUTE: Shape = Shape::Object(&[
             used("basic", Shape::Text),
             used("forward", Shape::Text),
             used("headers", Shape::Texts),
+            used("use", Shape::Text),
         ]),
     ),
     used("tls", Shape::RouteTls),
@@ -155,6 +156,12 @@ pub(crate) const ROUTE: Shape = Shape::Object(&[
     used("max_body", Shape::Size),
     used("raw_path", Shape::Bool),
     used("add_prefix", Shape::Text),
+]);
+
+pub(crate) const LOGIN: Shape = Shape::Object(&[
+    used("basic", Shape::Text),
+    used("forward", Shape::Text),
+    used("headers", Shape::Texts),
 ]);
 
 pub(crate) const ROUTE_TLS: Shape = Shape::Object(&[used("secret", Shape::Text)]);

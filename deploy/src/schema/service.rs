@@ -31,6 +31,7 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
     used("networks", Shape::Networks),
     used("ports", Shape::Ports),
     used("routes", Shape::Routes),
+    used("logins", Shape::Named(&Shape::Login)),
     used("allow_from", Shape::Texts),
     used("volumes", Shape::Mounts),
     used("volumes_from", Shape::Texts),

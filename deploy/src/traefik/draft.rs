@@ -46,6 +46,7 @@ impl DraftRoute {
         let auth = match &self.auth {
             None => YamlValue::Null,
             Some(RouteAuth::Basic { secret }) => mapping(at, [("basic", text(secret))]),
+            Some(RouteAuth::Named { name }) => mapping(at, [("use", text(name))]),
             Some(RouteAuth::Forward { url, headers }) => {
                 mapping(at, [("forward", text(url)), ("headers", list(headers))])
             }

@@ -162,6 +162,9 @@ pub(crate) struct ChangeArgs {
     /// Let a stack that `stack deploy` made be read as a Compose project, or the other way round; some values may change
     #[arg(long)]
     change_reading: bool,
+    /// Take the routes and logins of the files from other services that have them, and change the tls of a shared host for all stacks
+    #[arg(long)]
+    take_routes: bool,
 }
 
 /// The options of a deploy that a preview does not share.
@@ -202,6 +205,7 @@ impl ChangeArgs {
             prune: self.prune,
             force_recreate: self.force_recreate,
             change_reading: self.change_reading,
+            take_routes: self.take_routes,
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,
         };

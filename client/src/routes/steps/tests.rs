@@ -128,6 +128,7 @@ const ROWS: &[Row] = &[
     (|f| sent(f).outcome = answer(500), Some("request"), "route logs web"),
     (|f| sent(f).outcome = answer(502), Some("request"), "must listen at the port"),
     (|f| { sent(f).outcome = answer(401); spec(f).basic_auth_secret = "users".into(); }, None, "has a login"),
+    (|f| { sent(f).outcome = answer(401); spec(f).login = Some("staff".into()); }, None, "has a login"),
     (|f| { sent(f).outcome = answer(403); spec(f).allow = vec!["10.0.0.0/8".into()]; }, None, "allows only 10.0.0.0/8"),
     (|f| sent(f).outcome = RequestOutcome::Failed("refused".into()), Some("request"), "firewalls"),
     (|f| sent(f).outcome = RequestOutcome::Untrusted("unknown".into()), Some("request"), "trust its authority"),

@@ -13,7 +13,7 @@ use crate::spec::{network, node, service};
 /// Reads a spec as a client in Go does: without defaults, the fields that only rswarm has, and null.
 fn through_docker(json: &mut Value) {
     docker::leave_out_defaults(json);
-    const OURS: [&str; 29] = [
+    const OURS: [&str; 30] = [
         "Address",
         "Address6",
         "Affinity",
@@ -27,6 +27,7 @@ fn through_docker(json: &mut Value) {
         "HostConfig",
         "HostIP",
         "JudgesCanaries",
+        "Logins",
         "MaxDelay",
         "OnDisconnect",
         "PostStart",

@@ -269,6 +269,11 @@ pub(crate) const OURS: &[(&str, Change)] = &[
             .map(|text| deploy::grammar::parse_route(text).unwrap())
             .into();
     }),
+    ("logins", |s| {
+        s.logins = [deploy::grammar::parse_login("staff,basic_auth=users").unwrap()].into();
+        s.routes
+            .push(deploy::grammar::parse_route("staff.test,login=staff").unwrap());
+    }),
     ("no service is allowed", |s| s.allow_from = Some(Vec::new())),
     ("one service is allowed", |s| s.allow_from = Some(words(&["api"]))),
     ("judged canaries", |s| {
