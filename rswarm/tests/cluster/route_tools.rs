@@ -64,11 +64,21 @@ services:
       - {host: "*", path: /any, tls: off}
   login:
     image: app:v1
+    logins: {staff: {basic: users}}
     volumes: ["VOLUME"]
 configs:
   page: {file: page.html}
 secrets:
   users: {file: users}
+"#;
+
+/// A second stack, which wants a route of the first one and uses its login.
+const NEXT_STACK: &str = r#"
+services:
+  web:
+    image: app:v1
+    volumes: ["VOLUME"]
+    routes: [{host: shop.test, path: /cart, strip_path: true, auth: {use: staff}}]
 "#;
 
 /// A program that runs beside the scenario. It ends with it, and so do its children.
@@ -179,6 +189,7 @@ pub(crate) fn clients_use_routes_and_the_commands_show_them(bed: &Bed) -> Outcom
     })?;
     drop(browser);
     the_list_and_the_log_show_traffic(&clients)?;
+    another_stack_takes_a_route(&clients)?;
     checks_find_problems(&clients)
 }
 
@@ -311,6 +322,35 @@ fn the_list_and_the_log_show_traffic(clients: &Clients<'_>) -> Outcome {
     contains(&lines.recv_timeout(PATIENCE)??, "GET shop.test/api/ 500")?;
     clients.curl(2, "https://shop.test/new")?;
     contains(&lines.recv_timeout(PATIENCE)??, "GET shop.test/new 200")
+}
+
+fn another_stack_takes_a_route(clients: &Clients<'_>) -> Outcome {
+    let (bed, dir) = (clients.bed, clients.dir.display());
+    fs::write(
+        clients.dir.join("next.yml"),
+        NEXT_STACK.replace("VOLUME", testapp::VOLUME),
+    )?;
+    let answers = |words: &str, part: &str| {
+        until(part, PATIENCE, || {
+            let answer = clients.curl(2, &format!("{words} https://shop.test/cart/a"))?;
+            Ok(if answer.contains(part) {
+                Ok(())
+            } else {
+                Err(answer)
+            })
+        })
+    };
+    bed.ok(1, &format!("stack deploy --take-routes -c {dir}/next.yml next"))?;
+    answers("-u ann:secret", r#""path":"/a""#)?;
+    answers("", "=> 401")?;
+    bed.refused(
+        1,
+        &format!("stack deploy -c {dir}/stack.yml shop"),
+        "of stack next",
+    )?;
+    bed.ok(1, "service update -d --login-rm staff shop_login")?;
+    answers("-u ann:secret", "=> 401")?;
+    Ok(())
 }
 
 fn checks_find_problems(clients: &Clients<'_>) -> Outcome {
