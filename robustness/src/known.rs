@@ -19,13 +19,6 @@ struct Known {
 const KNOWN: &[Known] = &[
     // Routes.
     Known {
-        name: "a canary that hangs is promoted",
-        symptoms: &["bad-canary-is-promoted"],
-        subjects: &["site_web"],
-        during: &["web-slow-canary"],
-        after: &[],
-    },
-    Known {
         name: "a second exposed port takes a route down",
         symptoms: &["route-is-dead"],
         subjects: &["site_web"],

@@ -1,4 +1,4 @@
-//! The judge of canaries: compares their errors and their latency with those of the old tasks.
+//! The judge of canaries: compares their errors, their latency and their missing answers with those of the old tasks.
 //!
 //! The test is a mixture of likelihood ratios, which stays valid however often the leader looks at it. The counts are only
 //! in the memory of the leader, so a new leader begins each trial again. Times come from a monotonic clock.
@@ -188,6 +188,8 @@ struct Trial {
     began: Timestamp,
     errors: Comparison,
     slow: Comparison,
+    /// Long polls and impatient clients occur on both sides. Among the errors, they would hide the real ones.
+    unanswered: Comparison,
     /// The requests of the old tasks until `slow_from` is known.
     earlier: RequestCounts,
     /// Later requests that take longer count as slow.
@@ -202,6 +204,7 @@ impl Trial {
             began,
             errors: Comparison::default(),
             slow: Comparison::default(),
+            unanswered: Comparison::default(),
             earlier: RequestCounts::default(),
             slow_from: None,
             told: None,
@@ -211,6 +214,12 @@ impl Trial {
     fn add(&mut self, old: &RequestCounts, canary: &RequestCounts, now: Timestamp) {
         self.errors.old.add(old.errors, old.requests);
         self.errors.canary.add(canary.errors, canary.requests);
+        for (share, side) in [
+            (&mut self.unanswered.old, old),
+            (&mut self.unanswered.canary, canary),
+        ] {
+            share.add(side.unanswered, side.requests.saturating_add(side.unanswered));
+        }
         if let Some(bound) = self.slow_from {
             self.slow.old.add(old.slower_than(bound), old.timed());
             self.slow.canary.add(canary.slower_than(bound), canary.timed());
@@ -225,11 +234,13 @@ impl Trial {
     fn verdict(&self, now: Timestamp) -> (Verdict, String) {
         let time = now.since(self.began);
         let (for_errors, for_slow) = (self.errors.evidence(), self.slow.evidence());
-        let evidence = for_errors.max(for_slow);
-        let counts = match self.slow_from.filter(|_| for_slow >= DOUBT_AT.max(for_errors)) {
+        let for_unanswered = self.unanswered.evidence();
+        let evidence = for_errors.max(for_slow).max(for_unanswered);
+        let counts = match self.slow_from.filter(|_| for_slow >= DOUBT_AT.max(evidence)) {
             Some(bound) => self
                 .slow
                 .text(&format!("took longer than {}", format_duration(bound))),
+            None if for_unanswered >= DOUBT_AT.max(evidence) => self.unanswered.text("got no answer"),
             None => self.errors.text("failed"),
         };
         let has_enough =

@@ -160,6 +160,7 @@ fn counts(requests: u64, errors: u64, ms: u64) -> RequestCounts {
     RequestCounts {
         requests,
         errors,
+        unanswered: 0,
         durations: [(Duration::from_millis(ms), requests)].into(),
     }
 }
@@ -177,6 +178,31 @@ fn latency_counts_after_the_warm_up_and_only_above_the_floor() {
             trial.add(&counts(90, 0, 1), &counts(10, 0, ms), now);
         }
         assert_eq!(trial.verdict(now).1, want);
+    }
+}
+
+#[test]
+fn missing_answers_abort_a_canary_unless_the_old_tasks_have_them_too() {
+    // The requests without an answer in each second, at the old tasks and at the canary, and the last such second.
+    for (name, old, canary, last, want) in [
+        ("a page hangs", 0, 1, 60, "got no answer"),
+        ("long polls", 18, 2, 60, "promoted"),
+        ("one impatient client", 0, 1, 1, "promoted"),
+    ] {
+        let (mut trial, mut now) = (Trial::new(Timestamp(0)), Timestamp(0));
+        while trial.verdict(now).0 == Verdict::Open {
+            now = now + Duration::from_secs(1);
+            let side = |requests, unanswered| RequestCounts {
+                unanswered: if now.0 <= last * 1_000 { unanswered } else { 0 },
+                ..counts(requests, 0, 1)
+            };
+            trial.add(&side(90, old), &side(10, canary), now);
+        }
+        let (verdict, sentence) = trial.verdict(now);
+        assert!(
+            verdict != Verdict::Undecided && sentence.contains(want),
+            "{name}: {sentence}"
+        );
     }
 }
 

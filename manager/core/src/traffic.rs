@@ -31,6 +31,8 @@ pub struct RequestCounts {
     pub requests: u64,
     /// Number of those that failed.
     pub errors: u64,
+    /// Number of requests that hang, or whose client gave up.
+    pub unanswered: u64,
     /// Number of requests by the upper bound of their duration.
     pub durations: BTreeMap<Duration, u64>,
 }
@@ -40,6 +42,7 @@ impl RequestCounts {
     pub fn add(&mut self, more: &Self) {
         self.requests = self.requests.saturating_add(more.requests);
         self.errors = self.errors.saturating_add(more.errors.min(more.requests));
+        self.unanswered = self.unanswered.saturating_add(more.unanswered);
         for (bound, count) in &more.durations {
             if self.durations.len() < BUCKETS_MAX || self.durations.contains_key(bound) {
                 let known = self.durations.entry(*bound).or_default();
@@ -208,6 +211,7 @@ mod tests {
         RequestCounts {
             requests: durations.iter().map(|(_, n)| n).sum(),
             errors,
+            unanswered: 0,
             durations: (durations.iter().map(|(ms, n)| (Duration::from_millis(*ms), *n))).collect(),
         }
     }

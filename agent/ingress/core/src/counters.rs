@@ -143,6 +143,7 @@ impl PoolCounters {
         for (side, other) in [(&mut self.old, &other.old), (&mut self.canary, &other.canary)] {
             side.attempts += other.attempts;
             side.errors += other.errors;
+            side.unanswered += other.unanswered;
             side.latency.add(&other.latency);
         }
         self.requests += other.requests;
@@ -161,6 +162,8 @@ pub struct SideCounters {
     pub attempts: u64,
     /// The attempts that failed. A sticky client adds at most one error in 10 s.
     pub errors: u64,
+    /// The attempts that hang, or whose client gave up. They count only while the pool has a canary, and once for a sticky client.
+    pub unanswered: u64,
     /// The time until the head of the answer, without the first 10 s of each backend.
     pub latency: Durations,
 }

@@ -1,5 +1,6 @@
 //! One request at one backend: waits for its answer, passes on the body, and counts the result.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -13,7 +14,7 @@ use http_body::{Body, Frame, SizeHint};
 use ingress_core::headers::has_grpc_error;
 use ingress_core::{AttemptFailure, MachineState};
 
-use crate::backend::{BackendLease, SURELY_OPEN};
+use crate::backend::{BackendLease, LiveBackend, SURELY_OPEN};
 use crate::backend_socket::BackendStream;
 use crate::clock::{self, Alarm};
 use crate::http2::SendFailure;
@@ -51,6 +52,61 @@ impl AttemptTerms {
     }
 }
 
+/// The wait for the head of an answer. If it is dropped while it is open, the client has given up.
+struct AnswerWait<'a> {
+    terms: &'a AttemptTerms,
+    backend: Rc<LiveBackend>,
+    started: Duration,
+    is_open: Cell<bool>,
+}
+
+impl AnswerWait<'_> {
+    fn silent_since(&self) -> Duration {
+        let upload = self.terms.upload.as_ref();
+        upload.map_or(self.started, |upload| self.started.max(upload.latest.get()))
+    }
+
+    /// Counts a request that hangs. The alarm has one deadline, so this replaces only a later timeout.
+    fn watch(&self, alarm: &Alarm, cx: &Context<'_>) {
+        let limits = &self.terms.worker.process.limits;
+        if self.is_open.get()
+            && limits.hanging < self.terms.timeout.unwrap_or(limits.answer)
+            && alarm.is_due(cx, self.silent_since() + limits.hanging)
+        {
+            self.count_unanswered();
+        }
+    }
+
+    fn count_unanswered(&self) {
+        self.is_open.set(false);
+        let (terms, process) = (self.terms, &self.terms.worker.process);
+        let is_excused = self.started < self.backend.added + process.limits.warm_up
+            || self.backend.machine_state.get().is_some()
+            || (terms.upload.as_ref()).is_some_and(|upload| upload.waits_for_client.get());
+        let backends = terms.pool.backends.borrow();
+        if !is_excused
+            && let Some(canary) = backends.iter().find(|backend| backend.is_canary.get())
+            && terms.sticky_client.is_none_or(|client| {
+                process
+                    .sticky_errors
+                    .counts_unanswered(client, canary, clock::now())
+            })
+        {
+            terms.pool.count(&self.backend, |side| side.unanswered += 1);
+        }
+    }
+}
+
+impl Drop for AnswerWait<'_> {
+    fn drop(&mut self) {
+        if self.is_open.get()
+            && self.silent_since() + self.terms.worker.process.limits.given_up <= clock::now()
+        {
+            self.count_unanswered();
+        }
+    }
+}
+
 pub(crate) struct BackendAttempt {
     pub(crate) backend: BackendLease,
     link: Option<BackendLink>,
@@ -76,6 +132,12 @@ impl BackendAttempt {
         terms: &AttemptTerms,
         started: Duration,
     ) -> Result<Response<ReceivedBody>, AttemptFailure> {
+        let wait = AnswerWait {
+            terms,
+            backend: self.backend.clone(),
+            started,
+            is_open: Cell::new(true),
+        };
         let (was_idle, sent) = match (&mut self.link, request.take()) {
             (Some(BackendLink::Http1(link)), Some(request)) => {
                 let was_idle = link
@@ -91,7 +153,7 @@ impl BackendAttempt {
                         }),
                     }
                 });
-                (was_idle, poll_fn(self.head_poller(answer, terms, started)).await)
+                (was_idle, poll_fn(self.head_poller(answer, &wait)).await)
             }
             (Some(BackendLink::Http2(link)), Some(request)) => {
                 // A second reference to the link would count as a second request.
@@ -99,7 +161,7 @@ impl BackendAttempt {
                 // The box keeps this large state out of the requests to other backends.
                 let mut answer = Box::pin(client.send(request));
                 let answer = answer.as_mut();
-                (false, poll_fn(self.head_poller(answer, terms, started)).await)
+                (false, poll_fn(self.head_poller(answer, &wait)).await)
             }
             _ => return Err(AttemptFailure::NoAnswer),
         };
@@ -115,16 +177,16 @@ impl BackendAttempt {
                 SendFailure::Lost => AttemptFailure::NoAnswer,
             })
         });
-        self.count_head(&result, terms, started);
+        self.count_head(&result, &wait);
         result
     }
 
     fn head_poller<'a>(
         &'a mut self,
         mut answer: Pin<&'a mut impl Future<Output = Sent>>,
-        terms: &'a AttemptTerms,
-        started: Duration,
+        wait: &'a AnswerWait<'a>,
     ) -> impl FnMut(&mut Context<'_>) -> Poll<Result<Sent, AttemptFailure>> {
+        let (terms, started) = (wait.terms, wait.started);
         move |cx| {
             self.drive(cx);
             if let Poll::Ready(sent) = answer.as_mut().poll(cx) {
@@ -141,17 +203,16 @@ impl BackendAttempt {
             if self.backend.machine_state.get().is_some() && terms.is_repeatable && can_move() {
                 return Poll::Ready(Err(AttemptFailure::MachineLost));
             }
-            self.poll_end(cx, terms, started, terms.worker.process.limits.answer)
-                .map(Err)
+            let end = self.poll_end(cx, terms, started, terms.worker.process.limits.answer);
+            wait.watch(&self.alarm, cx);
+            end.map(Err)
         }
     }
 
-    fn count_head(
-        &mut self,
-        result: &Result<Response<ReceivedBody>, AttemptFailure>,
-        terms: &AttemptTerms,
-        started: Duration,
-    ) {
+    fn count_head(&mut self, result: &Result<Response<ReceivedBody>, AttemptFailure>, wait: &AnswerWait<'_>) {
+        let (terms, started) = (wait.terms, wait.started);
+        // A request that has hung is counted already, and long polls would hide all other latency.
+        let is_timed = wait.is_open.replace(false);
         let is_error = match result {
             Ok(answer) => answer.status().is_server_error() || has_grpc_error(answer.headers()),
             Err(failure) if failure.blames_backend() => true,
@@ -160,7 +221,7 @@ impl BackendAttempt {
         let is_warm = self.backend.added + terms.worker.process.limits.warm_up <= started;
         terms.pool.count(&self.backend, |side| {
             side.attempts += 1;
-            if is_warm && matches!(result, Ok(_) | Err(AttemptFailure::BackendTimeout)) {
+            if is_warm && is_timed && matches!(result, Ok(_) | Err(AttemptFailure::BackendTimeout)) {
                 side.latency.record(clock::now().saturating_sub(started));
             }
         });

@@ -17,6 +17,8 @@ use crate::clock;
 
 /// The errors of one sticky client count once in this time, because they are not independent of each other.
 const STICKY_ERROR_PAUSE: Duration = Duration::from_secs(10);
+/// The same for requests without an answer: the longest trial of a canary. One client may send long polls all the time.
+const STICKY_UNANSWERED_PAUSE: Duration = Duration::from_secs(600);
 /// The most sticky clients whose errors are remembered. With more, no single client matters.
 const MAX_STICKY_CLIENTS: usize = 10_000;
 
@@ -172,11 +174,17 @@ pub(crate) struct StickyErrors(Mutex<HashMap<u64, Duration>>);
 impl StickyErrors {
     /// Whether an error of this client counts at this time.
     pub(crate) fn counts(&self, client: u64, now: Duration) -> bool {
+        self.counts_after(STICKY_ERROR_PAUSE, client, now)
+    }
+
+    /// Whether a request without an answer counts. Each trial begins anew, because its canary has another fingerprint.
+    pub(crate) fn counts_unanswered(&self, client: u64, canary: &LiveBackend, now: Duration) -> bool {
+        self.counts_after(STICKY_UNANSWERED_PAUSE, client ^ canary.fingerprint, now)
+    }
+
+    fn counts_after(&self, pause: Duration, client: u64, now: Duration) -> bool {
         let mut latest = self.0.lock();
-        if latest
-            .get(&client)
-            .is_some_and(|time| now < *time + STICKY_ERROR_PAUSE)
-        {
+        if latest.get(&client).is_some_and(|time| now < *time + pause) {
             return false;
         }
         if latest.len() >= MAX_STICKY_CLIENTS {

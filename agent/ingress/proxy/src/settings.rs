@@ -76,6 +76,10 @@ pub struct ProxyLimits {
     pub error_page: Duration,
     /// The time after which a backend is warm, so that its latency counts.
     pub warm_up: Duration,
+    /// The silence before an answer after which a request counts as unanswered, although its client still waits.
+    pub hanging: Duration,
+    /// The silence from which on a client that gives up leaves an unanswered request. Browsers cancel many requests earlier.
+    pub given_up: Duration,
     /// The longest life of a retired process.
     pub retirement: Duration,
 }
@@ -97,6 +101,8 @@ impl Default for ProxyLimits {
             connect: seconds(5),
             error_page: seconds(5),
             warm_up: seconds(10),
+            hanging: seconds(10),
+            given_up: Duration::from_millis(500),
             retirement: seconds(3600),
         }
     }

@@ -99,3 +99,45 @@ async fn a_sticky_client_counts_one_error_and_a_warm_backend_its_latency() {
     let old = proxy.pool().await.old;
     assert_eq!((old.attempts, old.errors, old.latency.count()), (8, 2, 8));
 }
+
+#[tokio::test]
+async fn a_request_that_hangs_or_is_given_up_counts_once_against_its_side() {
+    let (never, at_once) = (Duration::from_secs(50), Duration::ZERO);
+    // The two limits, whether the client is sticky, and the count while two requests wait and after their end.
+    for (hanging, given_up, is_sticky, wanted) in [
+        (Duration::from_millis(200), at_once, false, [2, 2]),
+        (never, at_once, false, [0, 2]),
+        (never, at_once, true, [0, 1]),
+        (never, never, false, [0, 0]),
+    ] {
+        let backend = TestBackend::start("a").await;
+        let limits = ProxyLimits {
+            warm_up: at_once,
+            hanging,
+            given_up,
+            ..Default::default()
+        };
+        let mut proxy = TestProxy::with(1, limits, &backend.specs()).await;
+        proxy.edit_pool(|pool| pool.backends[0].is_canary = true).await;
+        proxy.edit_route(|route| route.sticky = is_sticky).await;
+        let first = proxy.get("/", "").await.head;
+        let cookie = field(&first, "set-cookie").map(|cookie| format!("cookie: {cookie}\r\n"));
+        let cookie = cookie.unwrap_or_default();
+        let clients = [
+            proxy.begin("GET /hold", &cookie).await,
+            proxy.begin("GET /hold", &cookie).await,
+        ];
+        backend.has_requests(3).await;
+        eventually("the requests hang", async || {
+            proxy.pool().await.canary.unanswered == wanted[0]
+        })
+        .await;
+        drop(clients);
+        eventually("the requests have ended", async || {
+            proxy.pool().await.in_flight == 0
+        })
+        .await;
+        let canary = proxy.pool().await.canary;
+        assert_eq!((canary.unanswered, canary.errors), (wanted[1], 0));
+    }
+}

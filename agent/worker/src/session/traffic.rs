@@ -151,8 +151,9 @@ fn service_traffic(
     canary: Option<&TaskId>,
 ) -> Option<w::ServiceTraffic> {
     let side = |was: &SideCounters, is: &SideCounters| {
-        canary.map(|_| {
-            growth(
+        canary.map(|_| w::RequestCounts {
+            unanswered: is.unanswered.saturating_sub(was.unanswered),
+            ..growth(
                 (was.attempts, was.errors, &was.latency),
                 (is.attempts, is.errors, &is.latency),
             )

@@ -82,6 +82,7 @@ fn counts(counts: Option<wire::RequestCounts>) -> RequestCounts {
     RequestCounts {
         requests: counts.requests,
         errors: counts.errors,
+        unanswered: counts.unanswered,
         durations: bounds.zip(counts.in_bucket).collect(),
     }
 }
