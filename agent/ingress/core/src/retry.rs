@@ -58,7 +58,7 @@ pub enum AfterFailure {
     Answer(StatusCode),
 }
 
-/// Whether a request may reach a backend twice. The proxy keeps no body, so it cannot send one again.
+/// Whether a request may reach a backend twice.
 pub fn is_repeatable(method: &Method, has_body: bool) -> bool {
     !has_body && matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }

@@ -22,6 +22,7 @@ use crate::backend::{BackendLease, LiveBackend};
 use crate::clock;
 use crate::link::{BackendLink, LinkProtocol, RequestBody};
 use crate::pool::PoolRequest;
+use crate::received::ReceivedBody;
 use crate::worker::{ProcessState, ProxyWorker};
 
 /// After this time without a connection, a backend on another machine is tried as well.
@@ -87,6 +88,10 @@ impl Delivery {
             upload,
             sticky_client: to.sticky.map(|cookie| cookie.client),
         };
+        let kept = terms.upload.clone().filter(|_| is_http2);
+        if let Some(upload) = &kept {
+            upload.kept.begin();
+        }
         let mut request = Some(request);
         loop {
             let backend = self
@@ -103,9 +108,17 @@ impl Delivery {
                     attempt
                 }
             };
-            let copy = request.as_ref().filter(|_| terms.is_repeatable).map(copy_head);
+            let copy = request
+                .as_ref()
+                .filter(|_| terms.is_repeatable || is_http2)
+                .map(copy_head);
             let failure = match attempt.send(&mut request, &terms, now).await {
-                Ok(answer) => return Ok(answer.map(|body| AnswerBody::new(body, attempt, terms))),
+                Ok(answer) => {
+                    if let Some(upload) = &kept {
+                        upload.kept.forget();
+                    }
+                    return Ok(answer.map(|body| AnswerBody::new(body, attempt, terms)));
+                }
                 Err(failure) => failure,
             };
             match failure {
@@ -117,12 +130,17 @@ impl Delivery {
                 AttemptFailure::BackendTimeout if is_http2 => attempt.backend.forget_links(),
                 _ => self.tried.push(attempt.backend.clone()),
             }
-            self.is_refused = failure == AttemptFailure::Refused && !terms.is_repeatable;
+            let is_refused = failure == AttemptFailure::Refused && !terms.is_repeatable;
+            let copy = copy.filter(|_| terms.is_repeatable || is_refused);
+            let copy = copy.and_then(|head| with_kept_body(head, &terms));
             now = clock::now();
             let budget = &mut *terms.pool.budget.borrow_mut();
-            match after_failure(failure, terms.is_repeatable, self.attempts as usize, budget, now) {
+            match after_failure(failure, copy.is_some(), self.attempts as usize, budget, now) {
                 AfterFailure::Retry => request = request.or(copy),
-                AfterFailure::Answer(status) => return Err(status),
+                AfterFailure::Answer(status) => {
+                    self.is_refused = is_refused;
+                    return Err(status);
+                }
             }
         }
     }
@@ -320,6 +338,15 @@ fn copy_head(request: &Request<RequestBody>) -> Request<RequestBody> {
     *copy.version_mut() = request.version();
     *copy.headers_mut() = request.headers().clone();
     copy
+}
+
+/// Gives the copy of a head its body. `None` if the body is incomplete, or was not kept.
+fn with_kept_body(mut head: Request<RequestBody>, terms: &AttemptTerms) -> Option<Request<RequestBody>> {
+    if let Some(upload) = &terms.upload {
+        let body = upload.kept.copy().filter(|_| upload.is_complete.get())?;
+        *head.body_mut() = RequestBody::new(ReceivedBody::Kept(body));
+    }
+    Some(head)
 }
 
 /// Holds a request while its pool is asleep or waking.

@@ -30,6 +30,7 @@ mod postgres;
 mod prepared_rules;
 mod process;
 mod received;
+mod replay;
 mod reply;
 mod request;
 mod rules;

@@ -17,6 +17,7 @@ use crate::backend_socket::{BackendSocket, BackendStream};
 use crate::backend_tls::PoolTls;
 use crate::http2::Http2Client;
 use crate::received::{BodyError, ReceivedBody};
+use crate::replay::KeptBody;
 use crate::settings::{MAX_ANSWER_FIELDS, MAX_BUFFER};
 use crate::tls::{HTTP1_PROTOCOL, HTTP2_PROTOCOL};
 use crate::{clock, postgres};
@@ -24,6 +25,7 @@ use crate::{clock, postgres};
 /// How far the body of a request has come.
 #[derive(Default)]
 pub(crate) struct UploadProgress {
+    pub(crate) kept: KeptBody,
     pub(crate) latest: Cell<Duration>,
     pub(crate) waits_for_client: Cell<bool>,
     pub(crate) is_broken: Cell<bool>,
@@ -72,6 +74,9 @@ impl Body for RequestBody {
         match &polled {
             Poll::Ready(Some(Err(_))) => progress.is_broken.set(true),
             Poll::Ready(frame) => {
+                if let Some(Ok(frame)) = frame {
+                    progress.kept.add(frame);
+                }
                 let is_last = !matches!(frame, Some(Ok(frame)) if frame.is_data());
                 progress.is_complete.set(is_last || body.is_end_stream());
                 progress.latest.set(clock::roughly_now());

@@ -31,6 +31,8 @@ type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 /// The body of a client's request or of a backend's answer.
 pub(crate) enum ReceivedBody {
     Empty,
+    /// The whole body of a request that is sent again.
+    Kept(Bytes),
     Http1(Incoming),
     Http2(Rc<RefCell<StreamData>>),
 }
@@ -42,6 +44,9 @@ impl Body for ReceivedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         match &mut *self {
             Self::Empty => Poll::Ready(None),
+            Self::Kept(data) => {
+                Poll::Ready((!data.is_empty()).then(|| Ok(Frame::data(std::mem::take(data)))))
+            }
             Self::Http1(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Http2(data) => data.borrow_mut().poll_frame(cx),
         }
@@ -50,6 +55,7 @@ impl Body for ReceivedBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Empty => true,
+            Self::Kept(data) => data.is_empty(),
             Self::Http1(body) => body.is_end_stream(),
             Self::Http2(data) => data.borrow().is_at_end(),
         }
@@ -58,6 +64,7 @@ impl Body for ReceivedBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Empty => SizeHint::with_exact(0),
+            Self::Kept(data) => SizeHint::with_exact(data.len() as u64),
             Self::Http1(body) => body.size_hint(),
             // The header `Content-Length` passes the proxy, and h2 checks it.
             Self::Http2(_) => SizeHint::default(),

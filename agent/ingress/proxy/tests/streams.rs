@@ -305,6 +305,23 @@ async fn a_call_that_crosses_a_goaway_is_refused_and_counts_no_error() {
 }
 
 #[tokio::test]
+async fn a_refused_post_is_repeated_with_its_body() {
+    let (_proxy, mut client, mut calls) = both_ends().await;
+    let (answer, mut upload) = client.send_request(post(), false).unwrap();
+    upload.send_data(Bytes::from_static(b"order"), true).unwrap();
+    for is_refused in [true, true, false] {
+        let (request, mut respond) = soon(calls.recv()).await.unwrap();
+        assert_eq!(read_all(request.into_body()).await, b"order");
+        if is_refused {
+            respond.send_reset(h2::Reason::REFUSED_STREAM);
+        } else {
+            respond.send_response(Response::new(()), true).unwrap();
+        }
+    }
+    assert_eq!(soon(answer).await.unwrap().status(), 200);
+}
+
+#[tokio::test]
 async fn a_refused_get_is_repeated_and_a_client_may_have_250_calls() {
     let (proxy, mut client, mut calls) = both_ends().await;
     let get = Request::get("http://a.test/").body(()).unwrap();
