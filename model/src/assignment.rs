@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use crate::object::{Config, Network, Secret, Task, TunnelKey};
+use crate::object::{Config, Network, RouteHandover, Secret, Task, TunnelKey};
 use crate::spec::{BalancerSettings, EndpointMode, PortSpec, Protocol, Route};
 use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 
@@ -123,11 +123,39 @@ pub struct ServiceAccess {
     pub canary_weight: Option<u32>,
     /// The tasks that are canaries of a rollout.
     pub canaries: BTreeSet<TaskId>,
-    /// For each task, its port for the routes that have none: the only TCP port that its image exposes, or the one from its own
-    /// revision while a rollout changes the port of a route.
+    /// For each task, its port for the routes that have none: the only TCP port that its image exposes. Below
+    /// [`crate::Level::READY_ROUTES`], it also stands in for [`ServiceAccess::moved_ports`].
     pub exposed_ports: BTreeMap<TaskId, u16>,
-    /// Whether the forward login or an error page of a route names this service.
+    /// For each task that still listens as an earlier revision said: its own port, by the port that the routes have now.
+    pub moved_ports: BTreeMap<TaskId, BTreeMap<u16, u16>>,
+    /// How nodes check the ports of the routes; absent: they do not.
+    pub port_check: Option<PortCheck>,
+    /// The routes whose requests still go to another service.
+    pub handovers: Vec<RouteHandover>,
+    /// Whether a new task may be waiting for the end of an old one.
+    pub has_waiting_successor: bool,
+    /// Whether the route of another service needs this one, as a forward login, an error page and a handover do.
     pub is_login_service: bool,
+}
+
+/// The ports of routes at which a new task must accept connections before it is ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PortCheck {
+    /// The ports that a task of the present spec needs.
+    pub needed: NeededPorts,
+    /// Tasks of earlier revisions need one port at most, because they may not know a new route.
+    pub first_revision: u64,
+}
+
+/// How many ports of its routes a task needs, from the fewest to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NeededPorts {
+    /// The node only reports the ports.
+    Nothing,
+    /// Any port is enough.
+    One,
+    /// The task needs all ports.
+    All,
 }
 
 impl ServiceAccess {

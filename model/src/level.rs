@@ -107,6 +107,9 @@ impl Level {
     pub const BALANCERS: Self = Self(6);
     /// Lowest level at which a stored task names its spec instead of containing it. An older manager would find no spec.
     pub const SHARED_SPECS: Self = Self(6);
+    /// Lowest level at which nodes report the open ports of tasks, and a route stays with its old service until the new one is ready.
+    /// An older manager would lose both.
+    pub const READY_ROUTES: Self = Self(6);
     /// Lowest level at which a job records the times of its schedule that have fired. An older manager would lose the record.
     pub const FIRED_TIMES: Self = Self(6);
     /// Lowest level at which a restored cluster begins a new life. An older agent would remove the backups of other lives.

@@ -40,7 +40,9 @@ fn digest_of(data: &[u8]) -> Digest {
 fn access_of(service: &ServiceEndpoints, task: TaskId) -> Option<w::ServiceAccess> {
     let port = service.access.exposed_ports.get(&task);
     let is_canary = service.access.canaries.contains(&task);
-    (is_canary || port.is_some()).then(|| w::ServiceAccess {
+    let moved_ports = w::MovedPort::of(&service.access, task);
+    (is_canary || port.is_some() || !moved_ports.is_empty()).then(|| w::ServiceAccess {
+        moved_ports,
         canaries: Vec::from_iter(is_canary.then(|| task.to_string())),
         exposed_ports: BTreeMap::from_iter(port.map(|port| (task.to_string(), (*port).into()))),
         ..w::ServiceAccess::default()
@@ -81,7 +83,7 @@ impl CutList {
         let backends = std::mem::take(&mut head.backends).into_iter();
         let others = std::mem::take(&mut head.others).into_iter();
         let routes = head.access.as_mut().map(|access| {
-            (access.canaries, access.exposed_ports) = Default::default();
+            (access.canaries, access.exposed_ports, access.moved_ports) = Default::default();
             std::mem::take(&mut access.routes)
         });
         let routes = routes.into_iter().flatten().map(|route| {
@@ -403,7 +405,7 @@ mod tests {
         let mut wanted = set(1, &tasks, &[], &[]);
         let (mut node, mut sent) = (HeldParts::default(), SentLists::default());
         type Change = fn(&mut model::assignment::ServiceAccess);
-        let changes: [(Change, bool); 4] = [
+        let changes: [(Change, bool); 5] = [
             (
                 |access| {
                     let route = |n| model::spec::Route {
@@ -417,6 +419,14 @@ mod tests {
             ),
             (|access| access.routes[500].sticky = true, false),
             (|access| access.exposed_ports.extend([(TaskId(1), 8080)]), false),
+            (
+                |access| {
+                    access
+                        .moved_ports
+                        .extend([(TaskId(1), BTreeMap::from([(81, 80)]))])
+                },
+                false,
+            ),
             (|access| access.canaries.extend([TaskId(300)]), false),
         ];
         for (change, is_first) in changes {

@@ -213,8 +213,9 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
-        repeated_version, owner, job, tally, is_asleep, oldest_revision
+        repeated_version, owner, job, tally, is_asleep, oldest_revision, route_handovers
     }
+    types::RouteHandover { earlier_service, route, is_switched, until_ms }
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }
     types::Made { at_ms, by, cause }
@@ -236,7 +237,8 @@ classify! {
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports }
+    types::RoutePorts { open, closed }
     types::Network { id, meta, spec, subnets, vni, owner }
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }

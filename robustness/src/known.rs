@@ -17,21 +17,6 @@ struct Known {
 }
 
 const KNOWN: &[Known] = &[
-    // Routes.
-    Known {
-        name: "a second exposed port takes a route down",
-        symptoms: &["route-is-dead"],
-        subjects: &["site_web"],
-        during: &["web-mistake second-port"],
-        after: &[],
-    },
-    Known {
-        name: "an open stream stops a single replica during its update",
-        symptoms: &["turned-away"],
-        subjects: &["site_feed"],
-        during: &["client-stalls"],
-        after: &[],
-    },
     // Projects.
     Known {
         name: "down removes a stack that has the name of the folder",

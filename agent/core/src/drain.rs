@@ -2,7 +2,7 @@
 //!
 //! The agent first waits until no other host sends new connections to the task, which a manager reports. Then it waits
 //! until the clients have closed their connections. Both waits have a limit, so a silent manager or a persistent client
-//! cannot prevent the stop. The requests of routes may take the whole grace period.
+//! cannot prevent the stop. The requests of routes may take the whole grace period, unless new requests wait for the stop.
 
 use std::time::Duration;
 
@@ -60,6 +60,8 @@ pub struct ConnectionDrain {
     pub clients: Clients,
     /// Whether ingress proxies have ever sent requests to the task. They close a connection as soon as its requests have ended.
     pub is_routed: bool,
+    /// Whether new requests find no task until this one has ended.
+    pub blocks_visitors: bool,
     /// When this host stopped sending connections to the task. If another host stopped later, the time of the last one.
     /// `None` if the task never received connections.
     pub since: Option<Timestamp>,
@@ -79,6 +81,15 @@ pub fn served(task: &Task) -> bool {
 pub fn is_routed(task: &Task, set: &AssignmentSet) -> bool {
     let service = set.services.get(&task.service);
     service.is_some_and(|service| service.access.is_behind_proxy())
+}
+
+/// Whether the routes of a stopping task have no other task, and its successor starts only after its end.
+pub fn blocks_visitors(task: &Task, set: &AssignmentSet) -> bool {
+    !task.desired.is_live()
+        && set.services.get(&task.service).is_some_and(|service| {
+            (service.is_single || service.access.has_waiting_successor)
+                && service.backends.iter().all(|other| other.task == task.id)
+        })
 }
 
 /// The grace period of a task. Almost zero if the managers have already replaced the task: then the old and the new task
@@ -118,6 +129,7 @@ impl ConnectionDrain {
     pub fn note_clients(&mut self, task: &Task, set: &AssignmentSet) {
         self.clients = self.clients.max(Clients::of(task, set));
         self.is_routed |= is_routed(task, set);
+        self.blocks_visitors = blocks_visitors(task, set);
     }
 
     /// Decides the next step of the drain.
@@ -126,7 +138,7 @@ impl ConnectionDrain {
             // The task never received connections.
             return DrainStep::Over;
         };
-        let limit = match (self.is_routed, self.held) {
+        let limit = match (self.is_routed && !self.blocks_visitors, self.held) {
             (true, _) => self.grace,
             (false, true) => HOSTS_LIMIT,
             (false, false) => LIMIT,
@@ -255,12 +267,52 @@ mod tests {
     }
 
     #[test]
+    fn an_open_stream_delays_the_stop_only_if_no_visitor_waits_for_it() {
+        let other = model::assignment::Backend {
+            task: model::TaskId(7),
+            node: None,
+            name: String::new(),
+            hostname: String::new(),
+            addresses: Vec::new(),
+            earlier: Vec::new(),
+            is_early: false,
+        };
+        for (name, is_single, has_successor, backends, want) in [
+            ("the only replica", true, false, vec![], DrainStep::Over),
+            ("all replicas at once", false, true, vec![], DrainStep::Over),
+            ("another task serves", true, true, vec![other], DrainStep::Look),
+            ("scaled to zero", false, false, vec![], DrainStep::Look),
+        ] {
+            let task = Task {
+                desired: model::task_state::DesiredState::Shutdown,
+                ..Task::default()
+            };
+            let mut web = (*service(task.service)).clone();
+            (web.is_single, web.access.has_waiting_successor, web.backends) =
+                (is_single, has_successor, backends);
+            let set = AssignmentSet {
+                services: [(web.id, Arc::new(web))].into(),
+                ..AssignmentSet::default()
+            };
+            let mut drain = ConnectionDrain {
+                is_routed: true,
+                since: Some(Timestamp(0)),
+                grace: Duration::from_secs(40),
+                ..ConnectionDrain::default()
+            };
+            drain.note_clients(&task, &set);
+            assert_eq!(drain.next(Timestamp(0) + LIMIT), want, "{name}");
+        }
+    }
+
+    #[test]
     fn a_task_is_stopped_when_its_clients_are_gone_or_its_time_is_over() {
         let at = |ms: u64| Timestamp(1_000 + ms);
         let drain = |held, looked: Option<(u64, bool)>| ConnectionDrain {
             held,
             clients: Clients::AllHosts,
             is_routed: false,
+            blocks_visitors: false,
             since: Some(at(0)),
             looked: looked.map(|(ms, any)| (at(ms), any)),
             grace: Duration::from_secs(10),

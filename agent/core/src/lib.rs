@@ -14,6 +14,7 @@ pub mod health;
 pub mod hooks;
 pub mod http_probe;
 pub mod offline_restart;
+pub mod port_plan;
 pub mod readiness;
 pub mod secret_renewal;
 pub mod step;

@@ -24,6 +24,8 @@ const RETURN_DELAY_MAX: Duration = Duration::from_secs(60);
 pub struct Readiness {
     /// Whether the last result of the readiness check was a failure.
     fails: bool,
+    /// Whether the container has yet to accept a connection at a port of its routes.
+    awaits_port: bool,
     /// When the container lost its readiness within [`WINDOW`], the oldest time first. The growing delays keep this
     /// list below about twenty entries.
     losses: Vec<Timestamp>,
@@ -57,9 +59,14 @@ impl Readiness {
         self.fails = !passes;
     }
 
-    /// When the container is ready. `None` while its readiness check fails.
+    /// Stores whether the container has yet to accept a connection at a port of its routes.
+    pub fn await_port(&mut self, awaits_port: bool) {
+        self.awaits_port = awaits_port;
+    }
+
+    /// When the container is ready. `None` while its readiness check fails, or while it lacks a port.
     pub fn ready_at(&self) -> Option<Timestamp> {
-        (!self.fails).then_some(self.back_at)
+        (!self.fails && !self.awaits_port).then_some(self.back_at)
     }
 
     /// The number of losses of readiness within [`WINDOW`], and the delay before the container becomes ready again.

@@ -8,7 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use ingress_core::{PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table};
 use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment, ServiceEndpoints};
-use model::spec::{Protocol, Route, RouteAuth, RouteProtocol, RouteTls};
+use model::route_ports::resolve_port;
+use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
 use model::{NodeId, ServiceId, TaskId};
 
 use crate::network_access::routed_address;
@@ -73,8 +74,12 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
     builder.add_issued_certificates();
     builder.add_balancer();
     for service in services() {
+        let handed_over = handed_over(set, service);
         for route in &service.access.routes {
-            builder.add_route(service, route);
+            match handed_over.get(&route.name()) {
+                Some((earlier, way)) => builder.add_route(earlier, &route.clone().reaching_tasks_as(way)),
+                None => builder.add_route(service, route),
+            }
         }
     }
     let options = &mut builder.wanted.table.options;
@@ -118,7 +123,7 @@ impl TableBuilder<'_> {
             Some(_) => String::new(),
             None => self.add_pool_of_route(service, route),
         };
-        let lacks_port = |task| default_port(service, task).is_none();
+        let lacks_port = |task| port_of(service, task, 0).is_none();
         if !pool.is_empty() && route.port == 0 && service.backends.iter().any(lacks_port) {
             let name = &service.name;
             let problem = format!(
@@ -209,11 +214,7 @@ impl TableBuilder<'_> {
         let (access, node) = (&service.access, self.node);
         let backend = |task: &Backend| {
             let ip = routed_address(self.set, node.id, task.node, &task.addresses, node.host_address)?;
-            let port = if port == 0 {
-                default_port(service, task)?
-            } else {
-                port
-            };
+            let port = port_of(service, task, port)?;
             Some(PoolBackend {
                 id: task.task.to_string(),
                 address: SocketAddr::new(ip, port),
@@ -223,9 +224,10 @@ impl TableBuilder<'_> {
         };
         let is_ready = |task: &&Backend| !task.is_early && !node.withdrawn.contains(&task.task);
         let ready = || service.backends.iter().filter(is_ready);
-        // Between the old and the new task of a single replica, requests wait instead of failing.
-        let is_between_tasks =
-            service.is_single && ready().next().is_none() && service.tasks().next().is_some();
+        // Between the old and the new task of a single replica or of a handover, requests wait instead of failing.
+        let expects_task =
+            (service.is_single && service.tasks().next().is_some()) || !access.handovers.is_empty();
+        let is_between_tasks = expects_task && ready().next().is_none();
         let pool = Pool {
             backends: ready().filter_map(backend).collect(),
             http2: protocol == RouteProtocol::Http2,
@@ -238,15 +240,33 @@ impl TableBuilder<'_> {
     }
 }
 
-/// The port of a task for a route without one: the only exposed port of its image, or else the only published TCP port.
-fn default_port(service: &ServiceEndpoints, task: &Backend) -> Option<u16> {
-    service.access.exposed_ports.get(&task.task).copied().or_else(|| {
-        let published = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
-        let mut targets = published.map(|port| port.target);
-        targets
-            .next()
-            .filter(|first| targets.all(|other| other == *first))
-    })
+/// The port of a task for the routes with `port`.
+fn port_of(service: &ServiceEndpoints, task: &Backend, port: u16) -> Option<u16> {
+    let access = &service.access;
+    let moved = access
+        .moved_ports
+        .get(&task.task)
+        .and_then(|moved| moved.get(&port));
+    resolve_port(
+        *moved.unwrap_or(&port),
+        access.exposed_ports.get(&task.task).copied(),
+        &service.ports,
+    )
+}
+
+/// The routes of a service that the tasks of other services still answer, by name, each with the way to those tasks.
+fn handed_over<'a>(
+    set: &'a AssignmentSet,
+    service: &'a ServiceEndpoints,
+) -> BTreeMap<String, (&'a ServiceEndpoints, &'a Route)> {
+    let served = service.access.handovers.iter().filter_map(|handover| {
+        let earlier = set
+            .services
+            .get(&handover.from)
+            .filter(|s| !s.backends.is_empty())?;
+        Some((handover.route.name(), (&**earlier, &handover.route)))
+    });
+    served.collect()
 }
 
 /// Separates the certificates in a PEM text from its key, which must not appear where a chain is shown.

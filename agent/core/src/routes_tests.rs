@@ -7,7 +7,7 @@ use ingress_core::{ProxyPage, TcpMode};
 use model::NetworkId;
 use model::assignment::{Challenge, ServedCertificate, ServiceAccess};
 use model::object::{Meta, Secret};
-use model::spec::{ErrorPage, Hsts, PageSource, PortSpec, PublishMode, RateLimit, SecretSpec, TaskTls};
+use model::spec::{ErrorPage, Hsts, PageSource, PortSpec, Protocol, PublishMode, RateLimit, SecretSpec, TaskTls};
 
 use super::*;
 
@@ -105,7 +105,7 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
         service.ports = targets.iter().copied().map(published).collect();
     }
     type Row = (&'static str, fn(&mut ServiceEndpoints), &'static str);
-    let rows: [Row; 13] = [
+    let rows: [Row; 14] = [
         ("the exposed port", |_| {}, "10.0.0.1:80"),
         (
             "the route's port",
@@ -121,6 +121,11 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
             "the only published port",
             |s| unexposed(s, &[82, 82]),
             "10.0.0.1:82",
+        ),
+        (
+            "a moved port",
+            |s| s.access.moved_ports = [(TaskId(1), [(0, 79)].into())].into(),
+            "10.0.0.1:79",
         ),
         ("two published ports", |s| unexposed(s, &[82, 83]), "problem"),
         (
@@ -217,6 +222,36 @@ fn a_node_that_is_drained_or_lacks_keys_is_unfit() {
                 .unfit_because
                 .is_some(),
             is_unfit
+        );
+    }
+}
+
+#[test]
+fn a_handover_leads_to_the_old_tasks_with_the_new_guards_or_holds_the_requests() {
+    for (backends, want) in [(vec![task(2)], Some("10.0.0.2:81")), (Vec::new(), None)] {
+        let mut old = ServiceEndpoints {
+            id: ServiceId(2),
+            gone: true,
+            backends,
+            ..web()
+        };
+        let was = Route {
+            port: 81,
+            ..old.access.routes.remove(0)
+        };
+        let mut new = web();
+        new.backends.clear();
+        new.access.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()];
+        new.access.handovers = vec![model::object::RouteHandover::new(old.id, &was)];
+        let mut set = set_of(new, IngressAssignment::default());
+        set.services.insert(old.id, Arc::new(old));
+        let table = wanted(&set).table;
+        let route = table.find_route("a.test", "/").unwrap();
+        let pool = &table.pools[&route.pool];
+        let address = pool.backends.first().map(|b| b.address.to_string());
+        assert_eq!(
+            (address.as_deref(), pool.asleep, route.allow.len()),
+            (want, want.is_none(), 1)
         );
     }
 }

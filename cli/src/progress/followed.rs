@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::{Activity, Service, SlotKey, Task, UpdateState};
+use model::route_ports::{PortStanding, checked_ports};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
 use model::{NodeId, TaskId, Timestamp};
@@ -233,11 +234,33 @@ impl Followed {
         if running != wanted {
             return Standing::Busy;
         }
+        if let Some(standing) = self.standing_of_routes() {
+            return standing;
+        }
         // The manager has already monitored a completed update for the `monitor` period.
         if self.is_done() || service.update.is_some() {
             return Standing::Ended(self.converged());
         }
         Standing::Running
+    }
+
+    /// How far the routes are, once all tasks run; `None` if they serve. A change of routes alone has no rollout that could fail.
+    fn standing_of_routes(&self) -> Option<Standing> {
+        let service = &self.service;
+        let ports = checked_ports(&service.spec.effective_routes());
+        let ready = self
+            .tasks
+            .values()
+            .filter(|t| t.is_live() && t.is_ready() && service.is_current(t));
+        match ready.map(|task| service.port_standing(task, &ports)).min()? {
+            PortStanding::Open | PortStanding::Unreported => None,
+            PortStanding::Pending => Some(Standing::Busy),
+            PortStanding::Faulty(_) if self.was_rolled_back() => None,
+            PortStanding::Faulty(fault) => Some(Standing::Ended(Outcome {
+                text: format!("service {}: {fault}", self.name()),
+                code: FAILED,
+            })),
+        }
     }
 
     /// Whether all tasks of the service have done their work.

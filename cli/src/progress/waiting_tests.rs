@@ -265,3 +265,34 @@ fn a_task_that_must_stop_holds_the_wait_only_while_its_node_is_disconnected() {
         assert_eq!(waiting.result().map(|waited| waited.code), Some(0), "{later:?}");
     }
 }
+
+#[test]
+fn a_change_of_routes_succeeds_only_at_an_open_port() {
+    for (port, wanted) in [(80, Some(0)), (81, Some(FAILED)), (0, Some(FAILED)), (82, None)] {
+        let mut service = services((Any, 0), None).remove(0);
+        Arc::make_mut(&mut service.spec).routes = vec![model::spec::Route {
+            port,
+            ..Default::default()
+        }];
+        let mut task = Task::default();
+        task.status.state = Running;
+        task.status.container = Some(ContainerStatus {
+            route_ports: Some([(80, true), (81, false)].into()),
+            ..ContainerStatus::default()
+        });
+        let target = Target {
+            service: "db",
+            label: "",
+            known: None,
+            by_hand: false,
+        };
+        let mut followed = Followed::new(service, &target);
+        followed.put_task(task);
+        let code = match followed.standing() {
+            Standing::Busy => None,
+            Standing::Running => Some(0),
+            Standing::Ended(end) => Some(end.code),
+        };
+        assert_eq!(code, wanted, "port {port}");
+    }
+}

@@ -2,13 +2,15 @@
 
 mod audiences;
 mod ingress;
+mod task_ports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::assignment::{
-    AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceEndpoints, ServiceNetwork,
+    AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceAccess, ServiceEndpoints,
+    ServiceNetwork,
 };
 use model::object::{Key, Node, NodeState, Object, Service, Task};
 use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode};
@@ -18,7 +20,7 @@ use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 pub use audiences::Audiences;
 pub use ingress::{IngressDiffs, Routing};
 
-use crate::orchestrate::dependencies;
+use crate::orchestrate::{RouteTakers, dependencies};
 use crate::routes::serves_routes;
 use crate::state::{Kind, State};
 use crate::txn::Changes;
@@ -95,11 +97,11 @@ pub struct Common {
 impl Common {
     /// Computes the part of the assignments that is equal for all nodes.
     pub fn of(state: &State) -> Self {
+        let routing = Routing::default().renewed(state);
         let leaving = state
             .removed_services()
             .into_iter()
-            .filter_map(|id| leaving(state, id));
-        let routing = Routing::default().renewed(state);
+            .filter_map(|id| leaving(state, id, &routing));
         Self {
             peers: Arc::new(peers(state)),
             leaving: Arc::new(leaving.map(Arc::new).collect()),
@@ -140,10 +142,17 @@ fn encrypted<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Vec<NetworkId> {
 }
 
 /// The endpoint information of a removed service; `None` if none of its tasks is on a node any more.
-fn leaving(state: &State, id: ServiceId) -> Option<ServiceEndpoints> {
+fn leaving(state: &State, id: ServiceId, routing: &Routing) -> Option<ServiceEndpoints> {
     let placed: Vec<&Arc<Task>> = state.tasks_of_service(id).filter(|t| is_placed(t)).collect();
-    // Tasks that other removed services still need can be found by name.
-    let is_needed = placed.iter().any(|t| serves(t)) && dependencies::is_needed(state, id);
+    let mut access = ServiceAccess::default();
+    if routing.handing_over.contains(&id) {
+        access.is_login_service = true;
+        access.exposed_ports = task_ports::exposed(&placed);
+        access.has_waiting_successor = RouteTakers::of(state, id).is_some();
+    }
+    // Tasks that routes or other removed services still need can be found by name.
+    let is_needed = placed.iter().any(|t| serves(t))
+        && (access.has_waiting_successor || dependencies::is_needed(state, id));
     let (needed, ending): (Vec<&Arc<Task>>, Vec<_>) = placed.iter().partition(|t| is_needed && serves(t));
     let networks = needed.first().map(|t| t.spec.networks.iter());
     let named = networks.into_iter().flatten().map(|n| ServiceNetwork {
@@ -167,7 +176,7 @@ fn leaving(state: &State, id: ServiceId) -> Option<ServiceEndpoints> {
         backends: needed.into_iter().map(told).collect(),
         others: ending.into_iter().map(|t| backend(t)).collect(),
         gone: true,
-        access: Default::default(),
+        access,
     })
 }
 
@@ -206,7 +215,10 @@ impl Views {
             let told = |id: &ServiceId| known.leaving.iter().any(|s| s.id == *id);
             if now.since(self.leaving_of.0) >= age || !gone.iter().all(told) {
                 self.leaving_of = (now, state.index());
-                let fresh: Vec<_> = gone.into_iter().filter_map(|id| leaving(state, id)).collect();
+                let fresh: Vec<_> = gone
+                    .into_iter()
+                    .filter_map(|id| leaving(state, id, &known.routing))
+                    .collect();
                 if !fresh.iter().eq(known.leaving.iter().map(|s| &**s)) {
                     known.leaving = Arc::new(fresh.into_iter().map(Arc::new).collect());
                 }
@@ -227,8 +239,10 @@ impl Views {
         age: Duration,
     ) -> Arc<ServiceEndpoints> {
         let known = self.known.get(&service.id);
-        // The secrets of routes are never old, so the routes that name them must not be.
-        let may_be_old = |index: u64| service.meta.version <= index || !service.spec.has_routes();
+        // The secrets of routes are never old, so the routes that name them must not be. A route that moves must not appear twice.
+        let had_routes = known.is_some_and(|(.., view)| !view.access.routes.is_empty());
+        let may_be_old =
+            |index: u64| service.meta.version <= index || !(had_routes || service.spec.has_routes());
         if let Some((at, index, view)) = known
             && (*index >= state.index() || (now.since(*at) < age && may_be_old(*index)))
         {
@@ -339,7 +353,9 @@ const LEAVING_MAX: usize = 100;
 fn leaves(service: &ServiceEndpoints, near: &BTreeSet<NetworkId>) -> bool {
     let shares = |task: &Backend| task.addresses.iter().any(|(network, _)| near.contains(network));
     let mut all = service.tasks();
-    service.backends.len() + service.others.len() <= LEAVING_MAX || all.any(shares)
+    service.backends.len() + service.others.len() <= LEAVING_MAX
+        || service.access.is_behind_proxy()
+        || all.any(shares)
 }
 
 /// Computes the endpoint information of a service for other nodes.
@@ -420,10 +436,16 @@ fn is_placed(task: &Task) -> bool {
     task.node.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
+/// The exposed port of a task, and the results at the ports of its routes.
+type SeenPorts<'a> = (Option<u16>, Option<&'a BTreeMap<u16, bool>>);
+
 /// The part of a task that matters for other nodes: its addresses, whether it accepts connections, and where. `None` if the
 /// task is not on a node.
-fn seen(task: &Task) -> Option<(Backend, bool, Option<u16>)> {
-    is_placed(task).then(|| (backend(task), serves(task), ingress::exposed_port(task)))
+fn seen(task: &Task) -> Option<(Backend, bool, SeenPorts<'_>)> {
+    let container = task.status.container.as_ref();
+    let exposed = container.and_then(|c| c.exposed_port);
+    let found = container.and_then(|c| c.route_ports.as_ref());
+    is_placed(task).then(|| (backend(task), serves(task), (exposed, found)))
 }
 
 fn backend(task: &Task) -> Backend {
@@ -554,7 +576,9 @@ pub fn affected(changes: &Changes) -> Affected {
                     || ingress::is_drained(before) != ingress::is_drained(after)
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
-            (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => before.ingress != after.ingress,
+            (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => {
+                before.ingress != after.ingress || before.level != after.level
+            }
             (Some(Object::Certificate(before)), Some(Object::Certificate(after))) => {
                 !before.serves_the_same(after)
             }

@@ -287,6 +287,7 @@ mod tests {
             update: None,
             scaled: None,
             is_asleep: false,
+            route_handovers: Vec::new(),
             endpoint: Endpoint::default(),
             job: None,
         }))

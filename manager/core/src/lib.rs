@@ -92,6 +92,8 @@ mod plan_tests;
 #[cfg(test)]
 mod readiness_tests;
 #[cfg(test)]
+mod route_change_tests;
+#[cfg(test)]
 mod route_tests;
 #[cfg(test)]
 mod stack_tests;

@@ -12,6 +12,7 @@ mod reap;
 pub(crate) mod rebalance_on_join;
 mod restart;
 pub(crate) mod revision;
+mod route_handover;
 pub mod shortfall;
 pub(crate) mod sleep;
 mod slots;
@@ -29,6 +30,7 @@ use model::{ServiceId, TaskId, Timestamp, template};
 pub(crate) use lost::give_up;
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
+pub(crate) use route_handover::RouteTakers;
 pub(crate) use update::drop_prepared;
 
 use crate::state::volumes;
@@ -92,6 +94,15 @@ pub(crate) fn reconcile(
     }
     let slots = by_slot(scratch, id);
     start_prepared(scratch, &service, slots, &leaving, now, &mut wake);
+    if let Some(at) = route_handover::drive(scratch, id, now) {
+        wake.at(at);
+    }
+    // Tasks of removed services may have waited for this one.
+    for earlier in BTreeSet::from_iter(service.open_handovers().map(|handover| handover.from)) {
+        if scratch.service(earlier).is_none() {
+            remove_all(scratch, earlier);
+        }
+    }
     sleep::wake_dependencies(scratch, &service, now);
     lost::review_service(scratch, id);
     finish_unplaced(scratch, id, now);
@@ -361,11 +372,13 @@ fn finish_unplaced(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
 fn remove_all(scratch: &mut Scratch, id: ServiceId) {
     let tasks: Vec<Arc<Task>> = scratch.tasks_of_service(id).cloned().collect();
     let needed = dependencies::is_needed(scratch, id);
+    let takers = RouteTakers::of(scratch, id);
     for task in tasks {
         // Only a running task is useful for dependent services that must stop first. A task that must leave its node
         // gets no successor.
         let serves = task.desired == DesiredState::Running && task.status.state == TaskState::Running;
-        let stays = needed && serves && !leave::must_leave(scratch, &task);
+        let has_routes = takers.as_ref().is_some_and(|takers| takers.keep(&task));
+        let stays = (needed || has_routes) && serves && !leave::must_leave(scratch, &task);
         if task.desired != DesiredState::Remove && !stays && scratch.has_room(id) {
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Remove);
         }

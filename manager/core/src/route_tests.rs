@@ -309,6 +309,7 @@ fn a_change_of_routes_is_a_revision_that_replaces_no_task() {
 #[test]
 fn a_rollout_sends_each_task_to_its_own_port_and_an_abort_takes_no_foreign_route() {
     let mut sim = Sim::new(2);
+    sim.write_at(Level::ROUTES);
     sim.create(routed("web", &["a.test", "old.test"]));
     sim.update(|s| {
         image("b")(s);

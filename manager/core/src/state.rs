@@ -6,6 +6,7 @@ mod budget;
 mod certificates;
 mod dependencies;
 mod find;
+mod moved_routes;
 mod node_loads;
 mod released_addresses;
 mod scratch;

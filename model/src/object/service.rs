@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{Meta, SlotKey, Task};
+use super::{Meta, RouteHandover, SlotKey, Task};
 use crate::fields::EncodedSize;
 use crate::job::JobStatus;
 use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
@@ -48,6 +48,8 @@ pub struct Service {
     /// Whether autoscaling has removed the last task, so that the next request to a route wakes the service. The spec has the
     /// number of replicas with which it wakes.
     pub is_asleep: bool,
+    /// The routes that the service is taking from other services, each at most once.
+    pub route_handovers: Vec<RouteHandover>,
     /// The published ports and virtual addresses that the cluster assigned to the service.
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
@@ -113,6 +115,7 @@ impl Service {
             job: None,
             scaled: None,
             is_asleep: false,
+            route_handovers: Vec::new(),
             endpoint: Endpoint::default(),
         }
     }
@@ -133,6 +136,13 @@ impl Service {
             })
             .count();
         self.history.drain(..self.history.len() - fit);
+    }
+
+    /// The handovers whose requests still go to the earlier service.
+    pub fn open_handovers(&self) -> impl Iterator<Item = &RouteHandover> {
+        self.route_handovers
+            .iter()
+            .filter(|handover| !handover.is_switched)
     }
 
     /// The number of [`Service::previous_spec`].

@@ -1,5 +1,6 @@
 //! Tasks: what each task runs, on which node, and its state.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -264,6 +265,9 @@ pub struct ContainerStatus {
     pub oom_killed: bool,
     /// The only TCP port that the image exposes; absent: it exposes none, or several.
     pub exposed_port: Option<u16>,
+    /// Whether each port of the routes has accepted a connection. Absent until the task runs, and below
+    /// [`crate::Level::READY_ROUTES`].
+    pub route_ports: Option<BTreeMap<u16, bool>>,
 }
 
 #[cfg(test)]

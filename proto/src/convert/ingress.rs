@@ -1,5 +1,6 @@
 //! Converts the parts of assignments that the proxy and the network policy of a node need.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::assignment as m;
@@ -9,13 +10,17 @@ use super::{WireError, need, parse, small};
 use crate::dispatch as w;
 
 checked_messages! {
-    a: m::ServiceAccess, w::ServiceAccess, in "services.access" { routes, is_asleep, canary_weight, is_login_service }
+    a: m::ServiceAccess, w::ServiceAccess, in "services.access" {
+        routes, is_asleep, canary_weight, is_login_service, port_check, handovers, has_waiting_successor
+    }
     write {
+        moved_ports: a.moved_ports.keys().flat_map(|task| w::MovedPort::of(a, *task)).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
         exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
     }
     read {
+        moved_ports: moved_ports(a.moved_ports)?,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
         exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
@@ -28,10 +33,38 @@ checked_messages! {
 
 messages! {
     c: m::Challenge, w::Challenge { token, key_authorization; kind: is_tls_alpn };
+    c: m::PortCheck, w::PortCheck { needed, first_revision };
+}
+
+enums! {
+    m::NeededPorts, w::NeededPorts { Nothing: Nothing, One: One, All: All }
 }
 
 flags! {
     m::ChallengeKind { false: Http, true: TlsAlpn }
+}
+
+impl w::MovedPort {
+    /// The moved ports of one task.
+    pub(crate) fn of(access: &m::ServiceAccess, task: model::TaskId) -> Vec<Self> {
+        let moved = access.moved_ports.get(&task).into_iter().flatten();
+        let entries = moved.map(|(of_routes, of_task)| Self {
+            task: task.to_string(),
+            of_routes: (*of_routes).into(),
+            of_task: (*of_task).into(),
+        });
+        entries.collect()
+    }
+}
+
+fn moved_ports(all: Vec<w::MovedPort>) -> Result<BTreeMap<model::TaskId, BTreeMap<u16, u16>>, WireError> {
+    let field = "services.access.moved_ports";
+    let mut tasks: BTreeMap<model::TaskId, BTreeMap<u16, u16>> = BTreeMap::new();
+    for moved in all {
+        let ports = tasks.entry(parse(&moved.task, field)?).or_default();
+        ports.insert(small(moved.of_routes, field)?, small(moved.of_task, field)?);
+    }
+    Ok(tasks)
 }
 
 fn exposed_port((task, port): (String, u32)) -> Result<(model::TaskId, u16), WireError> {

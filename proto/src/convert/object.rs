@@ -1,6 +1,6 @@
 //! Converts objects of the cluster and their keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -28,13 +28,15 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, oldest_revision;
+        is_asleep, oldest_revision, route_handovers;
         origin: made
     }
     write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }
     read {
         endpoint: m::Endpoint { ports: Field::from_wire(s.ports, "ports")?, vips: Field::from_wire(s.vips, "vips")? }
     };
+
+    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_switched; from: earlier_service, until: until_ms };
 
     r: m::Revision, w::Revision, in "revision" { number, spec }
     write { made: r.origin.to_wire() }
@@ -125,8 +127,32 @@ messages! {
     o: m::RevisionOrigin, w::Made { by, cause; at: at_ms };
     s: m::Scaled, w::Scaled { from, to, why; at: at_ms };
     c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed }
-    write { exposed_port: c.exposed_port.map_or(0, u32::from) }
-    read { exposed_port: u16::try_from(c.exposed_port).ok().filter(|port| *port != 0) };
+    write { exposed_port: c.exposed_port.map_or(0, u32::from), route_ports: c.route_ports.as_ref().map(write_route_ports) }
+    read {
+        exposed_port: u16::try_from(c.exposed_port).ok().filter(|port| *port != 0),
+        route_ports: c.route_ports.map(read_route_ports)
+    };
+}
+
+fn write_route_ports(found: &BTreeMap<u16, bool>) -> w::RoutePorts {
+    let mut ports = w::RoutePorts::default();
+    for (port, is_open) in found {
+        let list = if *is_open {
+            &mut ports.open
+        } else {
+            &mut ports.closed
+        };
+        list.push((*port).into());
+    }
+    ports
+}
+
+fn read_route_ports(ports: w::RoutePorts) -> BTreeMap<u16, bool> {
+    let open = ports.open.into_iter().map(|port| (port, true));
+    let all = open.chain(ports.closed.into_iter().map(|port| (port, false)));
+    let valid = all.filter_map(|(port, is_open)| Some((u16::try_from(port).ok()?, is_open)));
+    // A node probes the ports of the routes, and both ends of as many moved ports.
+    valid.take(3 * model::route_ports::CHECKED_PORTS_MAX).collect()
 }
 
 enums! {

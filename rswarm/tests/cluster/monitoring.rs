@@ -131,13 +131,14 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
     bed.ok(
         1,
         "service create -q --name web --mode global --limit-memory 64M --update-monitor 0s \
-         --route web.test,port=8080,tls=off --route safe.test,port=8080 --route wrong.test,port=81,tls=off web:v1",
+         --route web.test,port=8080,tls=off --route safe.test,port=8080 web:v1",
     )?;
     bed.ok(
         1,
         "service create -q --name done --mode replicated-job web:v1 sleep 0",
     )?;
     bed.ok(1, "service update -q --force web")?;
+    bed.ok(1, "service update -d --route-add wrong.test,port=81,tls=off web")?;
     let folder = bed.hosts.dir().display();
     fs::write(format!("{folder}/restic.env"), "RESTIC_PASSWORD=test")?;
     bed.ok(1, &format!("secret create restic {folder}/restic.env"))?;

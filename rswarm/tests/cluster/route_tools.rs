@@ -44,7 +44,6 @@ services:
       - {host: shop.test, path: /account, auth: {forward: "http://login:8080/login", headers: [X-User]}}
       - {host: shop.test, path: /office, allow: [192.0.2.0/24]}
       - {host: shop.test, path: /known, allow: [SUBNET]}
-      - {host: shop.test, path: /wrong, port: 81}
       - {host: www.shop.test, redirect_to: shop.test}
       - {host: shop.test, path: /rules, exact: true, maintenance: {file: page.html}}
       - host: shop.test
@@ -365,6 +364,8 @@ fn checks_find_problems(clients: &Clients<'_>) -> Outcome {
         )
     };
     finds("other.test/x", "no route matches other.test/x")?;
+    let wrong = "service update -q --route-add shop.test/wrong,port=81 shop_web";
+    bed.refused(1, wrong, "port 81 of a route accepts no connections")?;
     finds("shop.test/wrong", "the tasks must listen at the port")?;
     finds("shop.test/rules", "shop.test/rules$ is closed for maintenance")?;
     finds("shop.test:444", "open the port in the firewalls")?;

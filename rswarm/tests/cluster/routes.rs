@@ -257,6 +257,33 @@ fn a_balancer_is_served_without_routes(bed: &Bed) -> Outcome {
     .map(drop)
 }
 
+/// The tasks have no health check, and listen late. The only replica gets another port, then another name, then a route that is wrong.
+fn a_route_changes_its_port_and_its_service(bed: &Bed) -> Outcome {
+    let file = bed.hosts.dir().join("site.yml");
+    let deploy = |name: &str, port: u16| -> Outcome {
+        let stack = serde_json::json!({"services": {name: {
+            "image": "web:v1",
+            "command": ["sh", "-c", format!("echo '{{\"version\": \"{name}\"}}' >/www/index.html; sleep 0.3; exec httpd -f -p {port} -h /www")],
+            "routes": [{"host": "site.test", "port": port, "tls": "off"}],
+            "deploy": {"update_config": {"monitor": "100ms"}},
+        }}});
+        fs::write(&file, stack.to_string())?;
+        bed.ok(1, &format!("stack deploy -q --prune -c {} site", file.display()))?;
+        serves(bed, &[1, 2, 3], "site.test", 1, name)
+    };
+    deploy("old", 81)?;
+    let changes = || {
+        deploy("old", 82)?;
+        deploy("new", 83)?;
+        bed.ok(
+            1,
+            "service update -d --route-add site.test,port=84,tls=off site_new",
+        )?;
+        serves(bed, &[1, 2, 3], "site.test", 1, "new")
+    };
+    under_load(bed, &[1, 2, 3], "site.test", "GET /", changes).map(drop)
+}
+
 /// Three services answer under their names at all hosts. A host that lacks port 80 says so, and takes it when it is free.
 pub(crate) fn every_host_serves_every_route(bed: &Bed) -> Outcome {
     testapp::load_image(bed, "v1")?;
@@ -326,6 +353,8 @@ pub(crate) fn every_host_serves_every_route(bed: &Bed) -> Outcome {
         serves(bed, &[1, 2, 3], "api.test", 1, "next")
     })?;
 
+    a_route_changes_its_port_and_its_service(bed)?;
+
     let ends = |host, pid: i32| {
         let is_left =
             || Ok::<_, Failed>(fs::exists(format!("/proc/{pid}"))? || !proxies(bed, host)?.is_empty());
@@ -336,7 +365,7 @@ pub(crate) fn every_host_serves_every_route(bed: &Bed) -> Outcome {
     let [first, second] = [only_proxy(bed, 1)?, only_proxy(bed, 2)?];
     bed.ok(2, "swarm leave")?;
     ends(2, second)?;
-    bed.ok(1, "service rm shop api own")?;
+    bed.ok(1, "service rm shop api own site_new")?;
     ends(1, first)?;
     a_balancer_is_served_without_routes(bed)
 }

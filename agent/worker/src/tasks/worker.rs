@@ -8,6 +8,7 @@ mod disk_limit;
 mod former_writers;
 mod hooks;
 mod image_fetch;
+mod ports;
 mod secrets;
 mod slow_steps;
 mod volume_arrival;
@@ -20,6 +21,7 @@ use agent_core::health::Health;
 use agent_core::hooks::needs_post_start;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
 use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
+use agent_core::port_plan::PortPlan;
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
 use agent_core::step::{RETRY, restart_at, without_container};
@@ -61,11 +63,21 @@ impl TaskOrder {
     /// Whether the worker of task `id` must react to this order at once. `known` is the last order of the worker.
     pub(super) fn is_news_to(&self, known: &Self, id: TaskId) -> bool {
         let drain = |order: &Self| {
-            let clients = (order.task.as_ref())
-                .map(|task| (Clients::of(task, &order.set), drain::is_routed(task, &order.set)));
+            let clients = (order.task.as_ref()).map(|task| {
+                (
+                    Clients::of(task, &order.set),
+                    drain::is_routed(task, &order.set),
+                    drain::blocks_visitors(task, &order.set),
+                )
+            });
             (order.set.held.contains(&id), clients)
         };
-        self.task != known.task || drain(self) != drain(known)
+        let ports = |order: &Self| {
+            let task = order.task.as_ref()?;
+            let exposed = task.status.container.as_ref().and_then(|c| c.exposed_port);
+            Some(PortPlan::of(task, &order.set, exposed))
+        };
+        self.task != known.task || drain(self) != drain(known) || ports(self) != ports(known)
     }
 }
 
@@ -102,6 +114,7 @@ pub(super) struct Worker {
     /// The only TCP port that the image of that container exposes.
     exposed_port: Option<u16>,
     checks: Checks,
+    ports: ports::PortProbes,
     secrets: secrets::TaskSecrets,
     post_start: Option<tokio::task::AbortHandle>,
     /// The error of a pre_stop hook that failed.
@@ -156,6 +169,7 @@ impl Worker {
         Self {
             absence: context.contact.absence(),
             last_gap: None,
+            ports: ports::PortProbes::of(&task),
             context,
             id,
             order,
@@ -198,6 +212,7 @@ impl Worker {
                 self.local.reached(since, until);
             }
             self.last_gap = absence.last_gap;
+            self.review_ports();
             self.report();
             let step = next_step(&self.local, boottime());
             match step {
@@ -250,6 +265,7 @@ impl Worker {
             exit_code: None,
             oom_killed: false,
             exposed_port: self.read_exposed_port().await,
+            route_ports: None,
         });
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
@@ -336,6 +352,7 @@ impl Worker {
                 None => return false,
             },
             verdict = self.checks.next() => self.judge(verdict),
+            () = self.ports.take_result() => {}
             // The sender is dropped when the agent stops.
             changed = self.absence.changed() => return changed.is_ok(),
             () = sleep => {}
@@ -412,6 +429,9 @@ impl Worker {
             Err(error) => return Preparation::Failed(error),
         };
         self.exposed_port = clients::only_tcp_port(&exposed_ports(Some(&image), &[]));
+        if let Some(error) = self.missing_port() {
+            return Preparation::Failed(error);
+        }
         match self.pre_start(&image, &namespace).await {
             Preparation::Done => {}
             other => return other,
@@ -510,6 +530,7 @@ impl Worker {
                     exit_code: None,
                     oom_killed: false,
                     exposed_port: self.exposed_port,
+                    route_ports: None,
                 });
                 self.local.seen = Seen::Running(Health::Starting);
                 let started = self.restarts.clone().unwrap_or_else(|| "started".into());
@@ -734,7 +755,7 @@ impl Worker {
             // Only a manager knows this and fills it in.
             preempted_by: None,
             error,
-            container: self.container.clone(),
+            container: self.container_status(),
         };
         // The managers have the last reported status or will get it, because it waits until it is acknowledged.
         if status.is_news_to(self.reported.as_ref().unwrap_or(&self.task.status)) {
@@ -761,6 +782,7 @@ fn drain_of(task: &Task, set: &AssignmentSet) -> ConnectionDrain {
         grace: drain::grace(task),
         clients: Clients::of(task, set),
         is_routed: drain::is_routed(task, set),
+        blocks_visitors: drain::blocks_visitors(task, set),
         ..ConnectionDrain::default()
     }
 }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
 use model::object::{Availability, Node, Service, Task};
 use model::spec::{Route, RouteAuth};
-use model::{ServiceId, TaskId};
+use model::ServiceId;
+use model::task_state::DesiredState;
 
+use super::task_ports;
 use crate::orchestrate;
 use crate::routes::{secret_named, service_named};
 use crate::state::State;
@@ -24,6 +26,8 @@ pub struct Routing {
     pub(super) logins: Arc<BTreeSet<ServiceId>>,
     /// The definitions of the named logins that routes use.
     pub(super) named_logins: Arc<BTreeMap<String, RouteAuth>>,
+    /// The services from which others are taking routes.
+    pub(super) handing_over: Arc<BTreeSet<ServiceId>>,
     /// The value of [`State::certificates_changed`] for the certificates in `ingress`.
     certificates_of: u64,
 }
@@ -88,6 +92,12 @@ impl Routing {
             })
         });
         Self {
+            handing_over: Arc::new(
+                routed()
+                    .flat_map(|s| &s.route_handovers)
+                    .map(|h| h.from)
+                    .collect(),
+            ),
             ingress: Some(ingress),
             logins: Arc::new(logins.map(|service| service.id).collect()),
             named_logins: named.clone(),
@@ -97,7 +107,11 @@ impl Routing {
 
     /// Whether the proxies connect to the tasks of a service.
     pub(super) fn is_behind_proxy(&self, service: &Service) -> bool {
-        self.ingress.is_some() && (service.spec.has_routes() || self.logins.contains(&service.id))
+        self.ingress.is_some() && (service.spec.has_routes() || self.serves_others(service.id))
+    }
+
+    fn serves_others(&self, id: ServiceId) -> bool {
+        self.logins.contains(&id) || self.handing_over.contains(&id)
     }
 
     /// Who may reach a service, whose tasks on nodes are `placed`.
@@ -109,7 +123,6 @@ impl Routing {
     ) -> ServiceAccess {
         let mut routes = service.spec.effective_routes().into_owned();
         let placed: Vec<_> = placed.collect();
-        let exposed_ports = ports_of_tasks(service, &mut routes, &placed);
         // Nodes are not told about a task until it has a node.
         let canaries = orchestrate::canaries(state, service);
         let canaries = placed
@@ -125,58 +138,22 @@ impl Routing {
                 auth.clone_from(defined);
             }
         }
-        ServiceAccess {
+        let waits = |task: &Arc<Task>| task.is_live() && task.desired == DesiredState::Ready;
+        let mut access = ServiceAccess {
             routes,
             allow_from: service.spec.allow_from.as_ref().map(ids),
             is_asleep: service.is_asleep,
             canary_weight: service.canary_split().and_then(|split| split.weight),
             canaries: canaries.collect(),
-            exposed_ports,
-            is_login_service: self.logins.contains(&service.id),
-        }
+            is_login_service: self.serves_others(service.id),
+            handovers: service.open_handovers().cloned().collect(),
+            has_waiting_successor: self.is_behind_proxy(service)
+                && state.tasks_of_service(service.id).any(waits),
+            ..ServiceAccess::default()
+        };
+        task_ports::add(&mut access, state, service, &placed);
+        access
     }
-}
-
-/// The port of each task for the routes without a port. While a rollout moves routes to another port, these routes lose their
-/// number, so that old and new tasks each get requests where they listen.
-fn ports_of_tasks(service: &Service, routes: &mut [Route], placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
-    let mut earlier: BTreeMap<u64, Option<(u16, u16)>> = BTreeMap::new();
-    if service.is_between_specs() && !routes.is_empty() {
-        for task in placed.iter().filter(|task| !service.is_current(task)) {
-            (earlier.entry(task.spec_version)).or_insert_with(|| moved_port(service, routes, task));
-        }
-    }
-    let lacks_port = routes.iter().any(|route| route.port == 0);
-    // A task has one such port, so routes that have none keep it.
-    let moved = (earlier.values().flatten().map(|(_, now)| *now)).find(|now| *now == 0 || !lacks_port);
-    let Some(now) = moved.or(lacks_port.then_some(0)) else {
-        return BTreeMap::new();
-    };
-    (routes.iter_mut().filter(|route| route.port == now)).for_each(|route| route.port = 0);
-    let port_of = |task: &Task| {
-        let change = earlier.get(&task.spec_version).copied().flatten();
-        match change.filter(|(_, to)| *to == now).map_or(now, |(was, _)| was) {
-            0 => exposed_port(task),
-            port => Some(port),
-        }
-    };
-    placed
-        .iter()
-        .filter_map(|task| Some((task.id, port_of(task)?)))
-        .collect()
-}
-
-/// The port that a route had in the last revision with the spec of an old task, and its other port today.
-fn moved_port(service: &Service, routes: &[Route], task: &Task) -> Option<(u16, u16)> {
-    let revision = service.history.iter().rfind(|r| r.spec.task == *task.spec)?;
-    let before = revision.spec.effective_routes();
-    let ports: BTreeMap<String, u16> = before.iter().map(|route| (route.name(), route.port)).collect();
-    let mut pairs = (routes.iter()).filter_map(|route| Some((*ports.get(&route.name())?, route.port)));
-    pairs.find(|(was, now)| was != now)
-}
-
-pub(super) fn exposed_port(task: &Task) -> Option<u16> {
-    task.status.container.as_ref()?.exposed_port
 }
 
 pub(super) fn is_drained(node: &Node) -> bool {

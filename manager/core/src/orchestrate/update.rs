@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::object::{Activity, Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{FailureAction, PortSpec, TaskSpec, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
@@ -437,7 +437,8 @@ fn deadline_failure(
     } else {
         let new = tasks.iter().rev().filter(|t| of_rollout(service, t));
         let error = new.map(|t| t.status.error.as_str()).find(|e| !e.is_empty());
-        let why = error.unwrap_or(task.status.state.as_str());
+        let not_ready = (task.status.activity == Activity::NotReady).then_some(task.status.message.as_str());
+        let why = error.or(not_ready).unwrap_or(task.status.state.as_str());
         let what = if ran(service, tasks) {
             "does not stay up after"
         } else {

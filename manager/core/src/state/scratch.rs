@@ -11,6 +11,7 @@ use model::{Level, ServiceId, TaskId};
 use super::State;
 use super::apply::naming_oldest_revision;
 use super::budget::Budget;
+use super::moved_routes;
 use super::stack_history::{self, Occasion};
 use crate::txn::{Action, Change, Txn};
 
@@ -148,6 +149,24 @@ impl Scratch {
         }
     }
 
+    /// Begins a handover for each route that the decision has given to another service.
+    fn record_moved_routes(&mut self) {
+        if self.origin.level() < Level::READY_ROUTES {
+            return;
+        }
+        let service = |key: &Key| {
+            if let Key::Service(id) = key {
+                Some(*id)
+            } else {
+                None
+            }
+        };
+        let changed: Vec<ServiceId> = self.touched.keys().filter_map(service).collect();
+        for (id, handovers) in moved_routes::handovers(&self.origin, &self.now, &changed) {
+            self.edit_service(id, |s| s.route_handovers = handovers);
+        }
+    }
+
     /// Adds a revision to each stack that the decision has changed, unless it has deleted the record of the stack.
     fn record_stacks(&mut self) {
         if self.origin.level() < Level::PROJECTS {
@@ -181,6 +200,7 @@ impl Scratch {
     /// reader of the actions never sees a reference to a deleted object. Records of stacks come first, because they
     /// keep the objects that the other actions replace.
     pub(crate) fn into_txn(mut self) -> Txn {
+        self.record_moved_routes();
         self.record_stacks();
         let mut txn = Txn {
             expect: Vec::with_capacity(self.touched.len() + self.unchanged.len()),

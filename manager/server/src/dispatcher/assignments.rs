@@ -163,12 +163,15 @@ impl Assignments {
     fn next_message(&self, sent: &mut SentAssignments, is_leaving: bool) -> (Vec<AssignmentsMessage>, u64) {
         // The time is taken before the state is read, so that a view of the services never seems newer than it is.
         let now = self.sessions.uptime();
+        // No view is newer than the state. Otherwise a node could learn that a route has left a service, but not where it went.
+        let mut views = self.views.lock();
         let state = self.log.read();
         let wanted = if is_leaving {
             AssignmentSet::default()
         } else {
-            self.for_node(&state, sent.node, now)
+            self.for_node(&mut views, &state, sent.node, now)
         };
+        drop(views);
         let full = sent.set.is_none() || is_leaving;
         let mut plain = wanted.clone();
         if sent.lists.is_some() {
@@ -218,9 +221,8 @@ impl Assignments {
     }
 
     /// Returns the assignments of a node according to `state`, which was read at `now` or later.
-    fn for_node(&self, state: &State, node: NodeId, now: Timestamp) -> AssignmentSet {
+    fn for_node(&self, views: &mut Views, state: &State, node: NodeId, now: Timestamp) -> AssignmentSet {
         let age = assignments::views_age(state.node_count());
-        let mut views = self.views.lock();
         let common = views.common(state, now, age);
         let mut set = assignments::for_node_by(state, node, &common, &mut |service| {
             views.of(state, service, now, age)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use manager_core::{Action, State, Txn};
 use model::object::TaskStatus;
-use model::{NodeId, TaskId};
+use model::{Level, NodeId, TaskId};
 use proto::status;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -56,6 +56,11 @@ impl TaskReports {
         let changes = updates.into_iter().filter_map(|(task, mut status)| {
             shorten(&mut status.message);
             shorten(&mut status.error);
+            if let Some(container) = &mut status.container
+                && state.level() < Level::READY_ROUTES
+            {
+                container.route_ports = None;
+            }
             changes_state(&state, node, task, &status).then_some(Action::TaskStatus { node, task, status })
         });
         let changes: Vec<Action> = changes.collect();

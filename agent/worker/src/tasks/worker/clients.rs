@@ -61,7 +61,16 @@ impl Worker {
             .container
             .as_ref()
             .and_then(|container| container.exposed_port);
-        routes.map(|route| route.port).chain(exposed).collect()
+        // The routes may have moved to another port or service.
+        let probed = self
+            .container_status()
+            .and_then(|status| status.route_ports)
+            .unwrap_or_default();
+        routes
+            .map(|route| route.port)
+            .chain(exposed)
+            .chain(probed.into_keys())
+            .collect()
     }
 
     /// The only TCP port that the image of the task exposes.

@@ -1,0 +1,108 @@
+//! Decides which ports of a task its node probes for the routes, and whether they keep the task from becoming ready.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::assignment::{AssignmentSet, NeededPorts, ServiceAccess};
+use model::object::Task;
+use model::route_ports::{CHECKED_PORTS_MAX, PortFault, checked_ports, resolve_port};
+use model::spec::PortSpec;
+
+/// The ports of one task for the routes of its service.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PortPlan {
+    /// The ports that the node probes and reports.
+    pub probed: BTreeSet<u16>,
+    /// The ports for which a new task waits. `None` stands for a default port that the task lacks.
+    awaited: BTreeSet<Option<u16>>,
+    is_one_enough: bool,
+}
+
+impl PortPlan {
+    /// The plan for a task whose image has the only port `exposed`.
+    pub fn of(task: &Task, set: &AssignmentSet, exposed: Option<u16>) -> Self {
+        let service = set.services.get(&task.service);
+        service
+            .and_then(|service| Self::new(task, &service.access, &service.ports, exposed))
+            .unwrap_or_default()
+    }
+
+    fn new(
+        task: &Task,
+        access: &ServiceAccess,
+        published: &[PortSpec],
+        exposed: Option<u16>,
+    ) -> Option<Self> {
+        let check = access.port_check?;
+        let resolve = |port: &u16| resolve_port(*port, exposed, published);
+        let (ports, moved) = (checked_ports(&access.routes), access.moved_ports.get(&task.id));
+        let is_one_enough = check.needed == NeededPorts::One || task.spec_version < check.first_revision;
+        let reached = ports
+            .iter()
+            .map(|port| resolve(moved.and_then(|moved| moved.get(port)).unwrap_or(port)));
+        let is_awaited =
+            |port: &Option<u16>| check.needed != NeededPorts::Nothing && (port.is_some() || !is_one_enough);
+        let ends = moved
+            .into_iter()
+            .flatten()
+            .take(CHECKED_PORTS_MAX)
+            .flat_map(|(of_routes, of_task)| [of_routes, of_task]);
+        Some(Self {
+            probed: ports.iter().chain(ends).filter_map(resolve).collect(),
+            awaited: reached.filter(is_awaited).collect(),
+            is_one_enough,
+        })
+    }
+
+    /// The reason why a new task is not ready, if `found` tells which ports have accepted a connection.
+    pub fn fault(&self, found: &BTreeMap<u16, bool>) -> Option<PortFault> {
+        let is_open = |port: &Option<u16>| port.is_some_and(|port| found.get(&port) == Some(&true));
+        if self.is_one_enough && self.awaited.iter().any(is_open) {
+            return None;
+        }
+        let missing = self.awaited.iter().find(|port| !is_open(port))?;
+        Some(missing.map_or(PortFault::Unresolved, PortFault::Closed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::assignment::PortCheck;
+    use model::spec::Route;
+
+    use super::*;
+
+    #[test]
+    fn a_new_task_waits_for_the_ports_that_it_needs() {
+        use NeededPorts::{All, Nothing, One};
+        use PortFault::{Closed, Unresolved};
+        // The task has revision 1 and listens at 80. The port 90 of routes is its port 80.
+        for (name, ports, exposed, needed, first_revision, wanted) in [
+            ("all are open", [0, 80], Some(80), All, 0, None),
+            ("a second EXPOSE", [0, 81], None, All, 0, Some(Unresolved)),
+            ("a wrong port", [80, 81], None, All, 0, Some(Closed(81))),
+            ("a moved port", [90, 90], None, All, 0, None),
+            ("an old task and a new route", [80, 81], None, All, 2, None),
+            ("a task that wakes", [0, 81], None, One, 0, Some(Closed(81))),
+            ("the route never worked", [0, 81], None, Nothing, 0, None),
+        ] {
+            let task = Task::default();
+            let access = ServiceAccess {
+                routes: ports
+                    .map(|port| Route {
+                        port,
+                        ..Route::default()
+                    })
+                    .into(),
+                moved_ports: [(task.id, [(90, 80)].into())].into(),
+                port_check: Some(PortCheck {
+                    needed,
+                    first_revision,
+                }),
+                ..ServiceAccess::default()
+            };
+            let plan = PortPlan::new(&task, &access, &[], exposed).unwrap();
+            assert_eq!(plan.fault(&[(80, true)].into()), wanted, "{name}");
+            assert!(plan.probed.is_superset(&[80, 90].into()), "{name}");
+        }
+    }
+}

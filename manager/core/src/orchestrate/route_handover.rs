@@ -1,0 +1,88 @@
+//! Drives the handovers of routes: switches to the new service when it is ready, and keeps the old tasks until then.
+
+use std::time::Duration;
+
+use model::object::{Service, Task};
+use model::route_ports::{PortStanding, checked_ports};
+use model::spec::{Mount, OnDisconnect, PROGRESS_DEADLINE, Reservations};
+use model::{ServiceId, Timestamp};
+
+use crate::state::{Scratch, State};
+
+/// Time after the switch in which the proxies still reach the earlier service: the default timeout of a request.
+const LINGER: Duration = Duration::from_secs(60);
+
+/// Advances the handovers to a service. Returns the end of the next phase.
+pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
+    let service = scratch
+        .service(id)
+        .filter(|s| !s.route_handovers.is_empty())?
+        .clone();
+    // A plan without room may not have created the tasks yet.
+    if !scratch.has_room(id) {
+        return None;
+    }
+    let is_ready = is_ready(scratch, &service);
+    let patience = Some(service.spec.update.progress_deadline).filter(|time| !time.is_zero());
+    let mut handovers = service.route_handovers.clone();
+    handovers.retain_mut(|handover| {
+        let until = *handover
+            .until
+            .get_or_insert(now + patience.unwrap_or(PROGRESS_DEADLINE));
+        if !handover.is_switched && (is_ready || until <= now) {
+            (handover.is_switched, handover.until) = (true, Some(now + LINGER));
+        }
+        handover.until > Some(now)
+    });
+    let next = handovers.iter().filter_map(|handover| handover.until).min();
+    if handovers != service.route_handovers {
+        scratch.edit_service(id, |s| s.route_handovers = handovers);
+    }
+    next
+}
+
+/// Whether all wanted tasks have the present spec, and accept the connections of the routes.
+fn is_ready(state: &State, service: &Service) -> bool {
+    let ports = checked_ports(&service.spec.effective_routes());
+    let tasks = || state.tasks_of_service(service.id).map(|task| &**task);
+    let serves = |task: &&Task| {
+        service.is_current(task) && service.port_standing(task, &ports) < PortStanding::Pending
+    };
+    service.count(tasks().filter(serves)).0 >= service.count(tasks()).1
+}
+
+/// The services whose routes still lead to the tasks of another one.
+pub(crate) struct RouteTakers {
+    /// Whether one of their tasks has found no node.
+    lacks_room: bool,
+}
+
+impl RouteTakers {
+    /// `None` if no route of another service leads to the service `from`.
+    pub(crate) fn of(state: &State, from: ServiceId) -> Option<Self> {
+        let takers = state
+            .services()
+            .filter(|s| s.open_handovers().any(|handover| handover.from == from));
+        let has_no_node =
+            |task: &Task| task.is_live() && task.node.is_none() && !task.status.error.is_empty();
+        let lacks_room = takers
+            .map(|s| state.tasks_of_service(s.id).any(|task| has_no_node(task)))
+            .max()?;
+        Some(Self { lacks_room })
+    }
+
+    /// Whether a task of a removed service runs on for them. It must hold nothing that its successors may need.
+    pub(crate) fn keep(&self, task: &Task) -> bool {
+        let spec = &task.spec;
+        let is_in_the_way = spec.host_network
+            || !task.host_ports.is_empty()
+            || spec.on_disconnect != OnDisconnect::Keep
+            || spec.container.mounts.iter().any(Mount::is_shared_and_writable)
+            || spec
+                .networks
+                .iter()
+                .any(|n| n.address.is_some() || n.address6.is_some())
+            || (self.lacks_room && spec.resources.reservations != Reservations::default());
+        !is_in_the_way
+    }
+}

@@ -1,0 +1,164 @@
+//! A route that changes its port or its service leads to the old side until the new one is ready.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::assignment::{NeededPorts, ServiceAccess};
+use model::object::ContainerStatus;
+use model::spec::{Route, ServiceSpec, StackSpec};
+use model::{Level, NodeId};
+
+use crate::orchestrate_tests::{Sim, image, spec};
+use crate::txn::{Action, Txn};
+use crate::{admit, assignments};
+
+/// A service with two replicas, and a route for each port.
+fn routed(name: &str, image: &str, ports: &[u16]) -> ServiceSpec {
+    let route = |(n, port): (usize, &u16)| Route {
+        host: format!("h{n}.test"),
+        port: *port,
+        ..Route::default()
+    };
+    let mut spec = spec(image, 2);
+    (spec.name, spec.routes) = (name.into(), ports.iter().enumerate().map(route).collect());
+    spec.update.progress_deadline = Duration::from_secs(20);
+    spec
+}
+
+fn deploy(sim: &mut Sim, services: Vec<ServiceSpec>) {
+    let stack = StackSpec {
+        namespace: "s".into(),
+        services,
+        ..StackSpec::default()
+    };
+    let decision = admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+    sim.admit(decision);
+    sim.run(5);
+}
+
+/// The service to which a node without tasks sends the requests of the only route, and the number of its ready tasks.
+fn answering(sim: &Sim) -> String {
+    let services = assignments::for_node(&sim.state, NodeId(99)).services;
+    let owner = services.values().find(|s| !s.access.routes.is_empty()).unwrap();
+    let earlier = owner.access.handovers.first().and_then(|h| services.get(&h.from));
+    let service = earlier.unwrap_or(owner);
+    assert!(service.access.is_behind_proxy());
+    format!("{} {}", service.name, service.backends.len())
+}
+
+fn access(sim: &Sim) -> ServiceAccess {
+    assignments::endpoints(&sim.state, sim.web()).access
+}
+
+fn moved(sim: &Sim) -> Vec<(u16, u16)> {
+    access(sim).moved_ports.into_values().flatten().collect()
+}
+
+/// Lets all running tasks report these ports.
+fn report(sim: &mut Sim, found: &[(u16, bool)]) {
+    let mut txn = Txn::default();
+    for task in sim.running() {
+        let mut status = task.status.clone();
+        status.container = Some(ContainerStatus {
+            route_ports: Some(BTreeMap::from_iter(found.iter().copied())),
+            ..ContainerStatus::default()
+        });
+        txn.actions.push(Action::TaskStatus {
+            node: task.node.unwrap(),
+            task: task.id,
+            status,
+        });
+    }
+    sim.commit(txn);
+}
+
+#[test]
+fn a_route_stays_with_its_old_tasks_until_the_new_service_is_ready() {
+    for is_pruned in [true, false] {
+        let mut sim = Sim::new(2);
+        sim.follows_changes = true;
+        deploy(&mut sim, vec![routed("s_a", "a", &[80])]);
+        for (name, image, wanted) in [
+            ("s_b", "unready", "s_a 2"),
+            ("s_c", "unready", "s_a 2"),
+            ("s_d", "a", "s_d 2"),
+        ] {
+            let mut services = vec![routed(name, image, &[81])];
+            services.extend((!is_pruned).then(|| routed("s_a", "a", &[])));
+            deploy(&mut sim, services);
+            assert_eq!(answering(&sim), wanted, "{name}");
+        }
+        assert!(sim.state.removed_services().is_empty());
+        sim.follows_changes = false;
+        sim.run(60);
+        assert!(sim.state.services().all(|s| s.route_handovers.is_empty()));
+    }
+}
+
+#[test]
+fn a_handover_has_a_deadline_and_keeps_no_task_that_is_private_or_in_the_way() {
+    type Row = (&'static str, fn(&mut Sim, &mut ServiceSpec), &'static str);
+    let rows: [Row; 4] = [
+        ("a usual task", |_, _| {}, "s_a 2"),
+        (
+            "a private route",
+            |_, s| s.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()],
+            "s_b 0",
+        ),
+        ("ports of the host", |_, s| s.task.host_network = true, "s_b 0"),
+        ("an older level", |sim, _| sim.write_at(Level::ROUTES), "s_b 0"),
+    ];
+    for (name, edit, wanted) in rows {
+        let (mut sim, mut old) = (Sim::new(2), routed("s_a", "a", &[80]));
+        edit(&mut sim, &mut old);
+        deploy(&mut sim, vec![old]);
+        deploy(&mut sim, vec![routed("s_b", "unready", &[80])]);
+        assert_eq!(answering(&sim), wanted, "{name}");
+        sim.run(20);
+        assert_eq!(answering(&sim), "s_b 0", "{name}");
+        assert!(sim.state.removed_services().is_empty(), "{name}");
+    }
+}
+
+#[test]
+fn old_tasks_keep_all_their_ports_during_a_rollout() {
+    let mut sim = Sim::new(2);
+    sim.create(routed("web", "a", &[80, 81]));
+    sim.update(|s| {
+        image("b")(s);
+        (s.update.canary, s.routes[0].port, s.routes[1].port) = (1, 90, 91);
+    });
+    sim.run(15);
+    assert_eq!(moved(&sim), [(90, 80), (91, 81)]);
+    let access = access(&sim);
+    assert!(
+        access
+            .moved_ports
+            .keys()
+            .all(|task| !access.canaries.contains(task))
+    );
+    assert_eq!(
+        (access.routes[0].port, access.port_check.unwrap().needed),
+        (90, NeededPorts::All)
+    );
+}
+
+#[test]
+fn a_task_keeps_its_port_until_the_new_one_is_open_and_a_broken_route_blocks_no_restart() {
+    let needed = |sim: &Sim| access(sim).port_check.unwrap().needed;
+    let mut sim = Sim::new(2);
+    sim.create(routed("web", "a", &[80]));
+    assert_eq!(needed(&sim), NeededPorts::Nothing, "no node has reported");
+    report(&mut sim, &[(80, true)]);
+    for port in [81, 82] {
+        sim.update(|s| s.routes[0].port = port);
+        assert_eq!(moved(&sim), [(port, 80); 2]);
+        report(&mut sim, &[(80, true), (port, false)]);
+        assert_eq!(
+            (moved(&sim), needed(&sim)),
+            (vec![(port, 80); 2], NeededPorts::Nothing)
+        );
+    }
+    report(&mut sim, &[(80, true), (82, true)]);
+    assert_eq!((moved(&sim), needed(&sim)), (Vec::new(), NeededPorts::All));
+}

@@ -1,0 +1,79 @@
+//! Finds the routes that a decision moves from one service to another, and begins their handovers.
+
+use std::collections::BTreeMap;
+
+use model::ServiceId;
+use model::object::{RouteHandover, Service};
+use model::route_ports::resolve_port;
+use model::spec::Route;
+
+use super::State;
+
+/// The new handovers of those `changed` services whose handovers differ after a decision.
+pub(super) fn handovers(
+    before: &State,
+    after: &State,
+    changed: &[ServiceId],
+) -> Vec<(ServiceId, Vec<RouteHandover>)> {
+    let has_new_spec =
+        |id: &ServiceId| before.service(*id).map(|s| &s.spec) != after.service(*id).map(|s| &s.spec);
+    let changed: Vec<ServiceId> = changed.iter().copied().filter(has_new_spec).collect();
+    // Each route as it was, and the handover that leads to the tasks which answered it.
+    let mut earlier: BTreeMap<String, (Route, RouteHandover)> = BTreeMap::new();
+    for service in changed.iter().filter_map(|id| before.service(*id)) {
+        let stays = |name: &String| {
+            after.service(service.id).is_some_and(|s| {
+                s.spec
+                    .effective_routes()
+                    .iter()
+                    .any(|route| route.name() == *name)
+            })
+        };
+        let known: BTreeMap<String, &RouteHandover> = (service.route_handovers.iter())
+            .map(|handover| (handover.route.name(), handover))
+            .collect();
+        for route in service.spec.effective_routes().iter() {
+            let name = route.name();
+            let handover = match known.get(&name).copied() {
+                // A repair of the new service gets the whole time again.
+                Some(open) if !open.is_switched => RouteHandover {
+                    until: None,
+                    ..open.clone()
+                },
+                Some(switched) if stays(&name) => switched.clone(),
+                Some(_) | None => begin(before, service, route),
+            };
+            earlier.insert(name, (route.clone(), handover));
+        }
+    }
+    let mut all = Vec::new();
+    for service in changed.iter().filter_map(|id| after.service(*id)) {
+        let taken = |route: &Route| {
+            let (was, handover) = earlier.remove(&route.name())?;
+            (handover.from != service.id && route.may_lead_to(&was)).then_some(handover)
+        };
+        let handovers: Vec<RouteHandover> =
+            service.spec.effective_routes().iter().filter_map(taken).collect();
+        if handovers != service.route_handovers {
+            all.push((service.id, handovers));
+        }
+    }
+    all
+}
+
+fn begin(state: &State, service: &Service, route: &Route) -> RouteHandover {
+    let mut handover = RouteHandover::new(service.id, route);
+    // The published ports go with a removed service, so a default port that comes from them is written down.
+    if route.port == 0
+        && let Some(published) = resolve_port(0, None, &service.endpoint.ports)
+        && let Some(task) = state.tasks_of_service(service.id).find(|task| task.is_ready())
+        && task
+            .status
+            .container
+            .as_ref()
+            .is_none_or(|c| c.exposed_port.is_none())
+    {
+        handover.route.port = published;
+    }
+    handover
+}

@@ -1,0 +1,65 @@
+//! The handover of a route: the tasks of its earlier service answer until those of its new service are ready.
+
+use crate::spec::{Route, RouteProtocol, RouteTls};
+use crate::{ServiceId, Timestamp};
+
+/// A route that a service has taken from another one. Only from [`crate::Level::READY_ROUTES`] on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouteHandover {
+    /// The earlier service of the route. It may have been removed.
+    pub from: ServiceId,
+    /// The name of the route, and the way in which it reached the tasks of that service. It has no guards.
+    pub route: Route,
+    /// Whether the new service has the requests. The proxies still reach the earlier one, so that its requests can end.
+    pub is_switched: bool,
+    /// The latest end of the present phase, by the clock of the log; absent: the planner has not seen the handover yet.
+    pub until: Option<Timestamp>,
+}
+
+impl RouteHandover {
+    /// Begins the handover of a route that the service `from` had.
+    pub fn new(from: ServiceId, earlier: &Route) -> Self {
+        let name = Route {
+            host: earlier.host.clone(),
+            path: earlier.path.clone(),
+            exact: earlier.exact,
+            ..Route::default()
+        };
+        Self {
+            from,
+            route: name.reaching_tasks_as(earlier),
+            is_switched: false,
+            until: None,
+        }
+    }
+}
+
+impl Route {
+    /// This route with the port, the protocol and the paths that the tasks behind `earlier` expect.
+    #[must_use]
+    pub fn reaching_tasks_as(mut self, earlier: &Self) -> Self {
+        (self.port, self.protocol, self.strip_path) = (earlier.port, earlier.protocol, earlier.strip_path);
+        self.task_tls.clone_from(&earlier.task_tls);
+        self.rules.add_prefix.clone_from(&earlier.rules.add_prefix);
+        self
+    }
+
+    /// Whether the requests of this route may go where those of `earlier` went. A private program must not become public by that,
+    /// and nodes have only the secrets of present routes.
+    pub fn may_lead_to(&self, earlier: &Self) -> bool {
+        let kind = |route: &Self| {
+            (
+                route.protocol == RouteProtocol::Tcp,
+                route.tls == RouteTls::Passthrough,
+            )
+        };
+        let [ca, earlier_ca] =
+            [self, earlier].map(|route| route.task_tls.as_ref().map_or("", |tls| tls.ca_secret.as_str()));
+        self.redirect_to.is_empty()
+            && earlier.redirect_to.is_empty()
+            && kind(self) == kind(earlier)
+            && (earlier_ca.is_empty() || earlier_ca == ca)
+            && (earlier.auth.is_none() || self.auth.is_some())
+            && (earlier.allow.is_empty() || !self.allow.is_empty())
+    }
+}

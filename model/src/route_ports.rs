@@ -1,0 +1,121 @@
+//! The ports at which routes reach a task, and whether the task accepts connections there.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::object::{Service, Task};
+use crate::spec::{PortSpec, Protocol, PublishMode, Route};
+
+/// Maximum number of different ports that are checked for one service. The status of each task has the results.
+pub const CHECKED_PORTS_MAX: usize = 32;
+
+/// The ports at which tasks must listen for these routes. 0 stands for the default port of each task.
+pub fn checked_ports(routes: &[Route]) -> BTreeSet<u16> {
+    let needs_tasks = |route: &&Route| route.redirect_to.is_empty() && route.rules.maintenance.is_none();
+    let all: BTreeSet<u16> = routes
+        .iter()
+        .filter(needs_tasks)
+        .map(|route| route.port)
+        .collect();
+    all.into_iter().take(CHECKED_PORTS_MAX).collect()
+}
+
+/// The port of a task for a route with `port`. The default is the only exposed port of its image, or else the only published TCP port.
+pub fn resolve_port(port: u16, exposed: Option<u16>, published: &[PortSpec]) -> Option<u16> {
+    Some(port).filter(|port| *port != 0).or(exposed).or_else(|| {
+        let counts = |port: &&PortSpec| port.protocol == Protocol::Tcp && port.mode == PublishMode::Ingress;
+        let mut targets = published.iter().filter(counts).map(|port| port.target);
+        targets
+            .next()
+            .filter(|first| targets.all(|other| other == *first))
+    })
+}
+
+/// The reason why a route does not reach a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PortFault {
+    /// The route has no port, and the task has no default.
+    Unresolved,
+    /// The task accepts no connection at this port.
+    Closed(u16),
+}
+
+impl fmt::Display for PortFault {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unresolved => out.write_str(
+                "a route has no port, and the image exposes no TCP port or several: give the route a port",
+            ),
+            Self::Closed(port) => write!(
+                out,
+                "port {port} of a route accepts no connections: listen at 0.0.0.0:{port}, or correct the route"
+            ),
+        }
+    }
+}
+
+/// What the node of a task has found at the port of a route, from the best result to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PortStanding {
+    /// The task has accepted a connection.
+    Open,
+    /// The node reports no ports for the task.
+    Unreported,
+    /// The node has no result yet.
+    Pending,
+    /// The route does not reach the task.
+    Faulty(PortFault),
+}
+
+impl Service {
+    /// The port of one of the tasks for a route with `port`.
+    pub fn port_of(&self, task: &Task, port: u16) -> Option<u16> {
+        let exposed = task.status.container.as_ref().and_then(|c| c.exposed_port);
+        resolve_port(port, exposed, &self.endpoint.ports)
+    }
+
+    /// The worst result of one of the tasks at these ports of routes.
+    pub fn port_standing<'a>(&self, task: &Task, ports: impl IntoIterator<Item = &'a u16>) -> PortStanding {
+        let Some(found) = task
+            .status
+            .container
+            .as_ref()
+            .and_then(|c| c.route_ports.as_ref())
+        else {
+            return PortStanding::Unreported;
+        };
+        let standing = |port: &u16| match self.port_of(task, *port).map(|port| (port, found.get(&port))) {
+            Some((_, Some(true))) => PortStanding::Open,
+            Some((_, None)) => PortStanding::Pending,
+            Some((port, Some(false))) => PortStanding::Faulty(PortFault::Closed(port)),
+            None => PortStanding::Faulty(PortFault::Unresolved),
+        };
+        ports
+            .into_iter()
+            .map(standing)
+            .max()
+            .unwrap_or(PortStanding::Open)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::Maintenance;
+
+    #[test]
+    fn redirects_and_maintenance_need_no_port_and_the_others_have_a_bound() {
+        let route = |port| Route {
+            port,
+            ..Route::default()
+        };
+        let mut routes: Vec<Route> = (1..100).map(route).collect();
+        routes[0].redirect_to = "a.test".into();
+        routes[1].rules.maintenance = Some(Maintenance {
+            page: String::new(),
+            except: Vec::new(),
+        });
+        let ports = checked_ports(&routes);
+        assert_eq!((ports.first(), ports.len()), (Some(&3), CHECKED_PORTS_MAX));
+    }
+}
