@@ -162,3 +162,13 @@ fn a_task_keeps_its_port_until_the_new_one_is_open_and_a_broken_route_blocks_no_
     report(&mut sim, &[(80, true), (82, true)]);
     assert_eq!((moved(&sim), needed(&sim)), (Vec::new(), NeededPorts::All));
 }
+
+#[test]
+fn at_an_older_level_only_a_rollout_checks_ports() {
+    let mut sim = Sim::new(1);
+    sim.write_at(Level::ROUTES);
+    sim.create(routed("web", "a", &[0]));
+    assert_eq!(access(&sim).port_check, None);
+    sim.update(image("b"));
+    assert_eq!(access(&sim).port_check.unwrap().needed, NeededPorts::All);
+}

@@ -23,7 +23,8 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
         return;
     }
     let moved = moved_ports(service, &access.routes, placed);
-    if state.level() < Level::READY_ROUTES {
+    // The log has no results of probes at an older level, but a rollout needs none.
+    if state.level() < Level::READY_ROUTES && !(rolls_forward(service) && moved.is_empty()) {
         move_as_default(access, &moved, placed);
         return;
     }
@@ -45,13 +46,17 @@ pub(super) fn exposed(placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
     ports.collect()
 }
 
+fn rolls_forward(service: &Service) -> bool {
+    let state = service.update.as_ref().map(|update| update.state);
+    matches!(
+        state,
+        Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
+    )
+}
+
 /// A new spec must serve all routes. A spec that has run beside a broken route keeps its other clients after a restart.
 fn needed_ports(state: &State, service: &Service, routes: &[Route]) -> NeededPorts {
-    let rollout = service.update.as_ref().map(|update| update.state);
-    if matches!(
-        rollout,
-        Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
-    ) {
+    if rolls_forward(service) {
         return NeededPorts::All;
     }
     let ports = checked_ports(routes);
