@@ -7,7 +7,9 @@ use ingress_core::{ProxyPage, TcpMode};
 use model::NetworkId;
 use model::assignment::{Challenge, ServedCertificate, ServiceAccess};
 use model::object::{Meta, Secret};
-use model::spec::{ErrorPage, Hsts, PageSource, PortSpec, Protocol, PublishMode, RateLimit, SecretSpec, TaskTls};
+use model::spec::{
+    ErrorPage, Hsts, PageSource, PortSpec, Protocol, PublishMode, RateLimit, SecretSpec, TaskTls,
+};
 
 use super::*;
 

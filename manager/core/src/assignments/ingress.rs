@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::ServiceId;
 use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
 use model::object::{Availability, Node, Service, Task};
 use model::spec::{Route, RouteAuth};
-use model::ServiceId;
 use model::task_state::DesiredState;
 
 use super::task_ports;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use manager_core::State;
-use manager_core::admit::{Admitted, Refusal, SecretOfRoute, new_default_certificate, new_secrets_of_logins, new_secrets_of_routes};
+use manager_core::admit::{
+    Admitted, Refusal, SecretOfRoute, new_default_certificate, new_secrets_of_logins, new_secrets_of_routes,
+};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
