@@ -62,7 +62,7 @@ impl Replica {
         compared
     }
 
-    /// [`Self::prove`] in the parts of [`Self::verify_part`], for a promotion: a proof counts for two days.
+    /// [`Self::verify_part`] for a promotion. A large copy that was proven within two days gets only [`Self::check`].
     ///
     /// # Errors
     /// Those of [`Self::check`].
