@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::NodeVolumes;
-use model::volume_duty::VolumeReport;
+use model::volume_duty::{FolderState, VolumeReport};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -58,6 +58,10 @@ impl VolumeKeeper {
                 }
                 let report = VolumeReport {
                     version: record.meta.version,
+                    folder: match result {
+                        Ok(false) => FolderState::Stray,
+                        Ok(true) | Err(_) => FolderState::Missing,
+                    },
                     problem: result.err().unwrap_or_default(),
                     ..VolumeReport::default()
                 };

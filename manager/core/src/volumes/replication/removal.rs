@@ -62,9 +62,10 @@ pub(super) fn confirm(scratch: &mut Scratch, reports: &VolumeReports, record: &V
     rest.upkeep.deleting.retain(|id| {
         let report = reports.get(*id, &record.name);
         let is_done = report.is_some_and(|r| r.version == record.meta.version && r.problem.is_empty());
-        // A new volume would go to the files in the description.
+        let is_spared = report.is_some_and(|r| r.folder == FolderState::Stray);
+        // A new volume would go to deleted files that are still in the description. A spared folder never leaves it.
         (scratch.node(*id))
-            .is_some_and(|node| !is_done || node.description.volumes.contains_key(&record.name))
+            .is_some_and(|node| !is_done || !is_spared && node.description.volumes.contains_key(&record.name))
     });
     if rest == *record {
         return;

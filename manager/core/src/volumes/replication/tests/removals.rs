@@ -1,6 +1,7 @@
 //! Tests of the removal of volumes whose nodes are away.
 
-use model::object::Moment;
+use model::object::{Moment, VolumeContent};
+use model::volume_duty::FolderState;
 use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
@@ -49,6 +50,18 @@ fn a_new_volume_avoids_the_nodes_that_must_still_delete_its_name() {
     hosts.silent.clear();
     hosts.steps(20);
     assert_eq!(hosts.host_of("web"), 2);
+}
+
+#[test]
+fn a_listed_folder_holds_up_a_removal_unless_its_node_has_spared_it() {
+    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    hosts.reports(2, "data", VolumeContent::Files);
+    hosts.revive(2);
+    hosts.steps(5);
+    assert_eq!(hosts.state.removed_volumes().count(), 1);
+    hosts.fault = |_, report| report.folder = FolderState::Stray;
+    hosts.steps(5);
+    assert_eq!(hosts.state.removed_volumes().count(), 0);
 }
 
 #[test]
