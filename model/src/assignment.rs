@@ -39,6 +39,8 @@ pub struct AssignmentSet {
 pub struct IngressAssignment {
     /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// The host name of the port for users, which no route gets; empty: that port is closed.
+    pub api_host: String,
     /// What else a load balancer needs.
     pub balancer: BalancerAssignment,
     /// The secrets that routes name for their certificates and their users, by these names.
@@ -128,6 +130,8 @@ pub struct ServiceAccess {
     pub exposed_ports: BTreeMap<TaskId, u16>,
     /// For each task that still listens as an earlier revision said: its own port, by the port that the routes have now.
     pub moved_ports: BTreeMap<TaskId, BTreeMap<u16, u16>>,
+    /// Earlier ports of the routes. Nodes probe them too, while a task has no open port for a route.
+    pub fallback_ports: BTreeSet<u16>,
     /// How nodes check the ports of the routes; absent: they do not.
     pub port_check: Option<PortCheck>,
     /// The routes whose requests still go to another service.

@@ -56,6 +56,7 @@ fn add_ingress(ingress: &mut Option<Arc<IngressAssignment>>, more: Option<Arc<In
     if let Some(more) = more.map(Arc::unwrap_or_clone) {
         let ingress = Arc::make_mut(ingress.get_or_insert_default());
         ingress.trusted_proxies = more.trusted_proxies;
+        ingress.api_host = more.api_host;
         ingress.balancer = more.balancer;
         ingress.secrets.extend(more.secrets);
         ingress.certificates.extend(more.certificates);

@@ -14,6 +14,8 @@ pub struct PortPlan {
     pub probed: BTreeSet<u16>,
     /// The ports for which a new task waits. `None` stands for a default port that the task lacks.
     awaited: BTreeSet<Option<u16>>,
+    /// Earlier ports of the routes, which count where one port is enough.
+    fallback: BTreeSet<Option<u16>>,
     is_one_enough: bool,
 }
 
@@ -47,7 +49,13 @@ impl PortPlan {
             .take(CHECKED_PORTS_MAX)
             .flat_map(|(of_routes, of_task)| [of_routes, of_task]);
         Some(Self {
-            probed: ports.iter().chain(ends).filter_map(resolve).collect(),
+            probed: ports
+                .iter()
+                .chain(ends)
+                .chain(&access.fallback_ports)
+                .filter_map(resolve)
+                .collect(),
+            fallback: access.fallback_ports.iter().map(resolve).collect(),
             awaited: reached.filter(is_awaited).collect(),
             is_one_enough,
         })
@@ -56,7 +64,7 @@ impl PortPlan {
     /// The reason why a new task is not ready, if `found` tells which ports have accepted a connection.
     pub fn fault(&self, found: &BTreeMap<u16, bool>) -> Option<PortFault> {
         let is_open = |port: &Option<u16>| port.is_some_and(|port| found.get(&port) == Some(&true));
-        if self.is_one_enough && self.awaited.iter().any(is_open) {
+        if self.is_one_enough && self.awaited.iter().chain(&self.fallback).any(is_open) {
             return None;
         }
         let missing = self.awaited.iter().find(|port| !is_open(port))?;
@@ -94,6 +102,7 @@ mod tests {
                     })
                     .into(),
                 moved_ports: [(task.id, [(90, 80)].into())].into(),
+                fallback_ports: [70].into(),
                 port_check: Some(PortCheck {
                     needed,
                     first_revision,
@@ -102,7 +111,9 @@ mod tests {
             };
             let plan = PortPlan::new(&task, &access, &[], exposed).unwrap();
             assert_eq!(plan.fault(&[(80, true)].into()), wanted, "{name}");
-            assert!(plan.probed.is_superset(&[80, 90].into()), "{name}");
+            let needs_all = (needed, first_revision) == (All, 0);
+            assert_eq!(plan.fault(&[(70, true)].into()).is_some(), needs_all, "{name}");
+            assert!(plan.probed.is_superset(&[70, 80, 90].into()), "{name}");
         }
     }
 }

@@ -77,11 +77,19 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
         let handed_over = handed_over(set, service);
         for route in &service.access.routes {
             match handed_over.get(&route.name()) {
-                Some((earlier, way)) => builder.add_route(earlier, &route.clone().reaching_tasks_as(way)),
+                Some((earlier, way)) => {
+                    let name = &service.name;
+                    let problem = format!(
+                        "the earlier service of the route answers until all tasks of {name} are ready: see rswarm service ps {name}"
+                    );
+                    builder.wanted.problems.insert(route.name(), problem);
+                    builder.add_route(earlier, &route.clone().reaching_tasks_as(way));
+                }
                 None => builder.add_route(service, route),
             }
         }
     }
+    builder.reserve_api_host();
     let options = &mut builder.wanted.table.options;
     options.trusted_proxies.clone_from(&ingress.trusted_proxies);
     options.https_port = Some(node.https_port);
@@ -114,6 +122,19 @@ impl TableBuilder<'_> {
                 };
                 answers.insert(name.clone(), challenge.key_authorization.clone());
             }
+        }
+    }
+
+    /// Keeps the cookies of the console from the route for any host. The proxy forgets a host without routes, so the name gets
+    /// a route without a pool.
+    fn reserve_api_host(&mut self) {
+        let (hosts, name) = (&mut self.wanted.table.hosts, &self.ingress.api_host);
+        if !name.is_empty() && hosts.contains_key("*") {
+            let closed = ProxyRoute {
+                id: name.clone(),
+                ..ProxyRoute::default()
+            };
+            hosts.insert(name.clone(), vec![closed]);
         }
     }
 

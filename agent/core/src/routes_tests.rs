@@ -247,7 +247,8 @@ fn a_handover_leads_to_the_old_tasks_with_the_new_guards_or_holds_the_requests()
         new.access.handovers = vec![model::object::RouteHandover::new(old.id, &was)];
         let mut set = set_of(new, IngressAssignment::default());
         set.services.insert(old.id, Arc::new(old));
-        let table = wanted(&set).table;
+        let WantedRoutes { table, problems } = wanted(&set);
+        assert_eq!(problems.is_empty(), want.is_none());
         let route = table.find_route("a.test", "/").unwrap();
         let pool = &table.pools[&route.pool];
         let address = pool.backends.first().map(|b| b.address.to_string());
@@ -256,6 +257,23 @@ fn a_handover_leads_to_the_old_tasks_with_the_new_guards_or_holds_the_requests()
             (want, want.is_none(), 1)
         );
     }
+}
+
+#[test]
+fn the_route_for_any_host_does_not_get_the_name_of_the_port_for_users() {
+    let mut service = web();
+    service.access.routes[0].host = "*".into();
+    let ingress = IngressAssignment {
+        api_host: "api.test".into(),
+        ..IngressAssignment::default()
+    };
+    let table = wanted(&set_of(service, ingress)).table;
+    let has_pool = |host: &str| {
+        table
+            .pools
+            .contains_key(&table.find_route(host, "/x").unwrap().pool)
+    };
+    assert_eq!(["api.test", "b.test"].map(has_pool), [false, true]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub use ingress::{IngressDiffs, Routing};
 
 use crate::orchestrate::{RouteTakers, dependencies};
 use crate::routes::serves_routes;
-use crate::state::{Kind, State};
+use crate::state::{API_ID, Kind, State};
 use crate::txn::Changes;
 
 /// Time by which each node of the cluster increases the result of [`views_age`].
@@ -562,7 +562,8 @@ pub fn affected(changes: &Changes) -> Affected {
                 }
                 Object::Task(t) => affected.nodes.extend(t.node),
                 Object::Cluster(_) | Object::Node(_) | Object::Volume(_) | Object::Stack(_) => {}
-                Object::Certificate(_) | Object::Issuers(_) | Object::Access(_) => {}
+                Object::Access(record) => affected.everyone |= record.id == API_ID,
+                Object::Certificate(_) | Object::Issuers(_) => {}
             }
         }
         affected.everyone |= match (&change.before, &change.after) {

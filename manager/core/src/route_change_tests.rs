@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
 use model::object::ContainerStatus;
-use model::spec::{Route, ServiceSpec, StackSpec};
+use model::spec::{Maintenance, Route, ServiceSpec, StackSpec};
 use model::{Level, NodeId};
 
 use crate::orchestrate_tests::{Sim, image, spec};
@@ -57,7 +57,7 @@ fn moved(sim: &Sim) -> Vec<(u16, u16)> {
 /// Lets all running tasks report these ports.
 fn report(sim: &mut Sim, found: &[(u16, bool)]) {
     let mut txn = Txn::default();
-    for task in sim.running() {
+    for task in sim.state.tasks().filter(|task| task.is_ready()) {
         let mut status = task.status.clone();
         status.container = Some(ContainerStatus {
             route_ports: Some(BTreeMap::from_iter(found.iter().copied())),
@@ -96,9 +96,19 @@ fn a_route_stays_with_its_old_tasks_until_the_new_service_is_ready() {
 }
 
 #[test]
-fn a_handover_has_a_deadline_and_keeps_no_task_that_is_private_or_in_the_way() {
+fn a_handover_outlasts_the_deadline_and_keeps_no_task_that_is_private_or_in_the_way() {
     type Row = (&'static str, fn(&mut Sim, &mut ServiceSpec), &'static str);
-    let rows: [Row; 4] = [
+    let rows: [Row; 5] = [
+        (
+            "maintenance",
+            |_, s| {
+                s.routes[0].rules.maintenance = Some(Maintenance {
+                    page: String::new(),
+                    except: Vec::new(),
+                });
+            },
+            "s_b 0",
+        ),
         ("a usual task", |_, _| {}, "s_a 2"),
         (
             "a private route",
@@ -115,7 +125,8 @@ fn a_handover_has_a_deadline_and_keeps_no_task_that_is_private_or_in_the_way() {
         deploy(&mut sim, vec![routed("s_b", "unready", &[80])]);
         assert_eq!(answering(&sim), wanted, "{name}");
         sim.run(20);
-        assert_eq!(answering(&sim), "s_b 0", "{name}");
+        assert_eq!(answering(&sim), wanted, "{name}");
+        deploy(&mut sim, vec![routed("s_b", "unready", &[])]);
         assert!(sim.state.removed_services().is_empty(), "{name}");
     }
 }
@@ -171,4 +182,33 @@ fn at_an_older_level_only_a_rollout_checks_ports() {
     assert_eq!(access(&sim).port_check, None);
     sim.update(image("b"));
     assert_eq!(access(&sim).port_check.unwrap().needed, NeededPorts::All);
+}
+
+#[test]
+fn a_new_task_and_a_handover_find_the_port_from_before_a_wrong_change() {
+    let mut sim = Sim::new(2);
+    for port in [80, 81, 82] {
+        deploy(&mut sim, vec![routed("s_a", "a", &[port])]);
+    }
+    let only = |sim: &Sim| assignments::endpoints(&sim.state, sim.state.services().next().unwrap()).access;
+    report(&mut sim, &[(82, false)]);
+    assert_eq!(Vec::from_iter(only(&sim).fallback_ports), [80, 81]);
+    report(&mut sim, &[(80, true), (82, false)]);
+    assert_eq!(
+        (only(&sim).moved_ports.len(), only(&sim).fallback_ports.len()),
+        (2, 0)
+    );
+    deploy(&mut sim, vec![routed("s_b", "unready", &[82])]);
+    assert_eq!(only(&sim).handovers[0].route.port, 80);
+}
+
+#[test]
+fn nodes_learn_the_name_that_a_route_for_any_host_must_not_get() {
+    let (mut sim, mut web) = (Sim::new(1), routed("web", "a", &[80]));
+    (web.routes[0].host, web.routes[0].tls) = ("*".into(), model::spec::RouteTls::Off);
+    sim.create(web);
+    let opened = crate::access::update_api(&sim.state, Some("api.test"), None);
+    sim.admit(opened);
+    let ingress = assignments::for_node(&sim.state, NodeId(1)).ingress.unwrap();
+    assert_eq!(ingress.api_host, "api.test");
 }

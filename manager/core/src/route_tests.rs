@@ -219,11 +219,6 @@ fn the_keys_of_a_route_need_their_level_and_what_they_name() {
 }
 
 #[test]
-fn a_route_for_any_host_would_get_the_name_of_the_port_for_users() {
-    assert!(crate::routes::covers("*", "cluster.example.com"));
-}
-
-#[test]
 fn a_program_of_a_host_blocks_only_the_ports_of_its_own_proxy() {
     let mut sim = Sim::new(2);
     let nginx = PortInUse {

@@ -5,14 +5,14 @@ pub(crate) mod logins;
 pub(crate) mod sharing;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use model::check::{self, RouteClaims, SpecProblem};
 use model::object::{Key, Node, NodeState, Object, Secret, Service};
 use model::spec::{
     PortSpec, Protocol, PublishMode, ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteAuth,
-    RouteTls, ServiceSpec,
+    RouteProtocol, RouteTls, ServiceSpec,
 };
 use model::{ServiceId, constraint};
 
@@ -24,10 +24,15 @@ pub fn serves_routes(state: &State, node: &Node) -> bool {
     (state.cluster()).is_some_and(|cluster| constraint::all_hold(node, &cluster.ingress.constraints))
 }
 
-/// Whether a route with the host `pattern` gets the requests for the name `host`.
-pub(crate) fn covers(pattern: &str, host: &str) -> bool {
+/// Whether a route would get the requests for `host`, the name of the port for users. The proxies keep that name from `*`, but
+/// the handshake of a TCP route never names an address.
+pub(crate) fn covers(route: &Route, host: &str) -> bool {
+    if route.host == "*" {
+        return route.protocol == RouteProtocol::Tcp
+            && host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    }
     let domain = host.split_once('.').map(|(_, domain)| domain);
-    pattern == "*" || pattern == host || (domain.is_some() && pattern.strip_prefix("*.") == domain)
+    route.host == host || (domain.is_some() && route.host.strip_prefix("*.") == domain)
 }
 
 /// The present version of the secret that a route names.
@@ -135,7 +140,7 @@ pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
 }
 
 fn lack(state: &State, spec: &ServiceSpec, route: &Route) -> Option<Lack> {
-    if let Some(api) = state.api().filter(|api| covers(&route.host, &api.host)) {
+    if let Some(api) = state.api().filter(|api| covers(route, &api.host)) {
         return Some(Lack::OwnName(api.host.clone()));
     }
     if let Some(lack) = route.secrets().find_map(|name| lack_of_secret(state, name)) {

@@ -12,7 +12,7 @@ pub struct RouteHandover {
     pub route: Route,
     /// Whether the new service has the requests. The proxies still reach the earlier one, so that its requests can end.
     pub is_switched: bool,
-    /// The latest end of the present phase, by the clock of the log; absent: the planner has not seen the handover yet.
+    /// The end of the handover, by the clock of the log; absent until the switch.
     pub until: Option<Timestamp>,
 }
 
@@ -55,11 +55,14 @@ impl Route {
         };
         let [ca, earlier_ca] =
             [self, earlier].map(|route| route.task_tls.as_ref().map_or("", |tls| tls.ca_secret.as_str()));
+        let admits_all =
+            |route: &Self| route.allow.is_empty() || route.allow.iter().any(|net| net.prefix_len() == 0);
         self.redirect_to.is_empty()
             && earlier.redirect_to.is_empty()
             && kind(self) == kind(earlier)
             && (earlier_ca.is_empty() || earlier_ca == ca)
             && (earlier.auth.is_none() || self.auth.is_some())
-            && (earlier.allow.is_empty() || !self.allow.is_empty())
+            && (admits_all(earlier) || !admits_all(self))
+            && (earlier.rules.maintenance.is_none() || self.rules.maintenance.is_some())
     }
 }

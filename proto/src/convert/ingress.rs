@@ -15,12 +15,14 @@ checked_messages! {
     }
     write {
         moved_ports: a.moved_ports.keys().flat_map(|task| w::MovedPort::of(a, *task)).collect(),
+        fallback_ports: a.fallback_ports.iter().copied().map(u32::from).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
         exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
     }
     read {
         moved_ports: moved_ports(a.moved_ports)?,
+        fallback_ports: a.fallback_ports.into_iter().map(|port| small(port, "services.access.fallback_ports")).collect::<Result<_, _>>()?,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
         exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
@@ -87,6 +89,7 @@ pub(super) fn write(diff: &m::AssignmentDiff) -> Option<w::IngressChange> {
         change.serves = Some(w::IngressSubnets {
             trusted_proxies,
             balancer,
+            api_host: ingress.api_host.clone(),
         });
         let secrets = ingress.secrets.iter().map(|(name, secret)| w::NamedSecret {
             name: name.clone(),
@@ -116,6 +119,7 @@ pub(super) fn read(change: w::IngressChange, diff: &mut m::AssignmentDiff) -> Re
     };
     let mut ingress = m::IngressAssignment {
         trusted_proxies: Field::from_wire(serves.trusted_proxies, "ingress.trusted_proxies")?,
+        api_host: serves.api_host,
         balancer: serves
             .balancer
             .map(m::BalancerAssignment::try_from)

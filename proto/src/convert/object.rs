@@ -152,7 +152,7 @@ fn read_route_ports(ports: w::RoutePorts) -> BTreeMap<u16, bool> {
     let all = open.chain(ports.closed.into_iter().map(|port| (port, false)));
     let valid = all.filter_map(|(port, is_open)| Some((u16::try_from(port).ok()?, is_open)));
     // A node probes the ports of the routes, and both ends of as many moved ports.
-    valid.take(3 * model::route_ports::CHECKED_PORTS_MAX).collect()
+    valid.take(4 * model::route_ports::CHECKED_PORTS_MAX).collect()
 }
 
 enums! {

@@ -126,6 +126,7 @@ fn write(path: &Path, set: &AssignmentSet) -> io::Result<()> {
             balancer.lacks_keys |= has_keys && balancer.settings.health_path.is_some();
             Arc::new(IngressAssignment {
                 balancer,
+                api_host: ingress.api_host.clone(),
                 trusted_proxies: ingress.trusted_proxies.clone(),
                 ..IngressAssignment::default()
             })

@@ -21,7 +21,7 @@ pub fn api_url(state: &State) -> Option<String> {
 
 fn check_host(state: &State, host: &str) -> Result<(), Refusal> {
     let wrong = |why: &str| Refusal::invalid(format!("the API host {host:.260?} cannot be used: {why}"));
-    if host.starts_with("*.") {
+    if host.starts_with('*') {
         return Err(wrong("it is a wildcard: give one name"));
     }
     if host.contains('/') || (host.contains(':') && !host.ends_with(']') && host.matches(':').count() == 1) {
@@ -31,8 +31,7 @@ fn check_host(state: &State, host: &str) -> Result<(), Refusal> {
     }
     check::route_host(host).map_err(|why| wrong(&why))?;
     for service in state.services() {
-        if let Some(route) = (service.spec.effective_routes().iter()).find(|route| covers(&route.host, host))
-        {
+        if let Some(route) = (service.spec.effective_routes().iter()).find(|route| covers(route, host)) {
             let message = format!(
                 "service {} has a route for {}, and would get the logins of the console: choose an API host that no route has",
                 service.spec.name, route.host

@@ -67,10 +67,12 @@ impl Routing {
                 .map(|node| node.id)
                 .collect();
         }
+        let api_host = state.api().map_or("", |api| api.host.as_str());
         let is_same = |known: &&Arc<IngressAssignment>| {
             (&known.secrets, &known.trusted_proxies, self.certificates_of)
                 == (&secrets, trusted, certificates_of)
                 && known.balancer == balancer
+                && known.api_host == api_host
         };
         let ingress = self.ingress.as_ref().filter(is_same).cloned();
         let ingress = ingress.unwrap_or_else(|| {
@@ -86,6 +88,7 @@ impl Routing {
             }
             Arc::new(IngressAssignment {
                 trusted_proxies: trusted.clone(),
+                api_host: api_host.to_owned(),
                 balancer,
                 secrets,
                 certificates,
@@ -177,6 +180,7 @@ pub(super) fn diff(old: &Served, new: &Served) -> Difference {
     }
     let mut update = IngressAssignment {
         trusted_proxies: new.trusted_proxies.clone(),
+        api_host: new.api_host.clone(),
         balancer: new.balancer.clone(),
         ..IngressAssignment::default()
     };

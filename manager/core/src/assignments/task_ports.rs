@@ -1,11 +1,11 @@
 //! Decides at which ports the routes of a service reach each task, and which of them a new task needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::assignment::{NeededPorts, PortCheck, ServiceAccess};
 use model::object::{Service, Task, UpdateState};
-use model::route_ports::{PortStanding, checked_ports};
+use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
 use model::spec::Route;
 use model::{Level, TaskId};
 
@@ -22,15 +22,18 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     if access.routes.is_empty() {
         return;
     }
-    let moved = moved_ports(service, &access.routes, placed);
+    let (moved, fallback) = moved_ports(service, &access.routes, placed);
     // The log has no results of probes at an older level, but a rollout needs none.
     if state.level() < Level::READY_ROUTES && !(rolls_forward(service) && moved.is_empty()) {
         move_as_default(access, &moved, placed);
         return;
     }
     access.moved_ports = moved;
+    if state.level() >= Level::READY_ROUTES {
+        access.fallback_ports = fallback.into_iter().take(CHECKED_PORTS_MAX).collect();
+    }
     access.port_check = Some(PortCheck {
-        needed: needed_ports(state, service, &access.routes),
+        needed: needed_ports(state, service, access),
         first_revision: if service.is_between_specs() {
             service.spec_version
         } else {
@@ -55,11 +58,11 @@ fn rolls_forward(service: &Service) -> bool {
 }
 
 /// A new spec must serve all routes. A spec that has run beside a broken route keeps its other clients after a restart.
-fn needed_ports(state: &State, service: &Service, routes: &[Route]) -> NeededPorts {
+fn needed_ports(state: &State, service: &Service, access: &ServiceAccess) -> NeededPorts {
     if rolls_forward(service) {
         return NeededPorts::All;
     }
-    let ports = checked_ports(routes);
+    let ports = checked_ports(&access.routes);
     let have_run = || {
         state
             .tasks_of_service(service.id)
@@ -69,21 +72,27 @@ fn needed_ports(state: &State, service: &Service, routes: &[Route]) -> NeededPor
         NeededPorts::All
     } else if have_run().next().is_some() {
         NeededPorts::Nothing
-    } else if service.scaled.is_some() {
-        // A service that has slept has no tasks that tell.
+    } else if service.scaled.is_some() || !access.fallback_ports.is_empty() {
+        // The tasks that could tell are gone, as after a sleep.
         NeededPorts::One
     } else {
         NeededPorts::All
     }
 }
 
-fn moved_ports(service: &Service, routes: &[Route], placed: &[&Arc<Task>]) -> BTreeMap<TaskId, PortMap> {
+/// The moved ports of each task, and the earlier ports at which tasks without an open one may listen.
+fn moved_ports(
+    service: &Service,
+    routes: &[Route],
+    placed: &[&Arc<Task>],
+) -> (BTreeMap<TaskId, PortMap>, BTreeSet<u16>) {
+    let mut fallback = BTreeSet::new();
     let checked = checked_ports(routes);
     let mut by_revision: BTreeMap<u64, Vec<PortMap>> = BTreeMap::new();
     let mut all: BTreeMap<TaskId, PortMap> = BTreeMap::new();
     for task in placed {
         let is_old = service.is_between_specs() && !service.is_current(task);
-        if !is_old && service.port_standing(task, &checked) < PortStanding::Pending {
+        if !is_old && service.port_standing(task, &checked) == PortStanding::Open {
             continue;
         }
         let earlier: &[PortMap] = by_revision.entry(task.spec_version).or_insert_with(|| {
@@ -104,13 +113,16 @@ fn moved_ports(service: &Service, routes: &[Route], placed: &[&Arc<Task>]) -> BT
                     .chain(earlier.iter().filter_map(|ports| ports.get(now).copied()))
             };
             let open = choices().find(|port| service.port_standing(task, [port]) == PortStanding::Open);
+            if open.is_none() {
+                fallback.extend(choices().filter(|port| port != now));
+            }
             let chosen = open.or_else(|| choices().next()).filter(|port| port != now);
             if let Some(port) = chosen.and_then(|port| service.port_of(task, port)) {
                 all.entry(task.id).or_default().insert(*now, port);
             }
         }
     }
-    all
+    (all, fallback)
 }
 
 /// The ports that `routes` had `before`. Routes with one port share a pool, so a port moves only if they agree.

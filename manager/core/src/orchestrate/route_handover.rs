@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::object::{Service, Task};
 use model::route_ports::{PortStanding, checked_ports};
-use model::spec::{Mount, OnDisconnect, PROGRESS_DEADLINE, Reservations};
+use model::spec::{Mount, OnDisconnect, Reservations};
 use model::{ServiceId, Timestamp};
 
 use crate::state::{Scratch, State};
@@ -12,7 +12,7 @@ use crate::state::{Scratch, State};
 /// Time after the switch in which the proxies still reach the earlier service: the default timeout of a request.
 const LINGER: Duration = Duration::from_secs(60);
 
-/// Advances the handovers to a service. Returns the end of the next phase.
+/// Advances the handovers to a service. Returns the time at which the next one ends.
 pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
     let service = scratch
         .service(id)
@@ -23,16 +23,12 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
         return None;
     }
     let is_ready = is_ready(scratch, &service);
-    let patience = Some(service.spec.update.progress_deadline).filter(|time| !time.is_zero());
     let mut handovers = service.route_handovers.clone();
     handovers.retain_mut(|handover| {
-        let until = *handover
-            .until
-            .get_or_insert(now + patience.unwrap_or(PROGRESS_DEADLINE));
-        if !handover.is_switched && (is_ready || until <= now) {
+        if !handover.is_switched && is_ready {
             (handover.is_switched, handover.until) = (true, Some(now + LINGER));
         }
-        handover.until > Some(now)
+        handover.until.is_none_or(|until| until > now)
     });
     let next = handovers.iter().filter_map(|handover| handover.until).min();
     if handovers != service.route_handovers {
@@ -48,7 +44,9 @@ fn is_ready(state: &State, service: &Service) -> bool {
     let serves = |task: &&Task| {
         service.is_current(task) && service.port_standing(task, &ports) < PortStanding::Pending
     };
-    service.count(tasks().filter(serves)).0 >= service.count(tasks()).1
+    // A global service that fits no node wants no task.
+    let least = usize::from(service.spec.mode.is_global());
+    service.count(tasks().filter(serves)).0 >= service.count(tasks()).1.max(least)
 }
 
 /// The services whose routes still lead to the tasks of another one.

@@ -6,14 +6,15 @@ use model::{ServiceId, Timestamp};
 
 use crate::state::{Kind, Scratch, State};
 
-/// Whether a service may be without tasks. A rollout needs tasks that prove it, and services that depend on this one do not
-/// call it by a route.
+/// Whether a service may be without tasks. A rollout and a handover need tasks that prove them, and services that depend on
+/// this one do not call it by a route.
 pub(crate) fn may_sleep(state: &State, service: &Service) -> bool {
     let spec = &service.spec;
     let has_tasks = |id: &ServiceId| state.tasks_of_service(*id).any(|t| t.is_live());
     spec.autoscale.as_ref().is_some_and(|rule| rule.min == 0)
         && matches!(spec.mode, ServiceMode::Replicated { replicas } if replicas > 0)
         && !service.is_between_specs()
+        && service.open_handovers().next().is_none()
         && !state.dependents(&spec.name).iter().any(has_tasks)
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::ServiceId;
 use model::object::{RouteHandover, Service};
-use model::route_ports::resolve_port;
+use model::route_ports::{PortStanding, resolve_port};
 use model::spec::Route;
 
 use super::State;
@@ -35,12 +35,7 @@ pub(super) fn handovers(
         for route in service.spec.effective_routes().iter() {
             let name = route.name();
             let handover = match known.get(&name).copied() {
-                // A repair of the new service gets the whole time again.
-                Some(open) if !open.is_switched => RouteHandover {
-                    until: None,
-                    ..open.clone()
-                },
-                Some(switched) if stays(&name) => switched.clone(),
+                Some(known) if !known.is_switched || stays(&name) => known.clone(),
                 Some(_) | None => begin(before, service, route),
             };
             earlier.insert(name, (route.clone(), handover));
@@ -63,10 +58,25 @@ pub(super) fn handovers(
 
 fn begin(state: &State, service: &Service, route: &Route) -> RouteHandover {
     let mut handover = RouteHandover::new(service.id, route);
+    let Some(task) = state.tasks_of_service(service.id).find(|task| task.is_ready()) else {
+        return handover;
+    };
+    // After a change to a closed port, the tasks answer at an earlier one.
+    let standing = |route: &Route| service.port_standing(task, [&route.port]);
+    if standing(route) >= PortStanding::Pending {
+        let works = |was: &&Route| {
+            was.host == route.host
+                && was.name() == route.name()
+                && route.may_lead_to(was)
+                && standing(was) == PortStanding::Open
+        };
+        let mut revisions = service.history.iter().rev();
+        let open = revisions.find_map(|r| r.spec.effective_routes().iter().find(works).map(|was| was.port));
+        handover.route.port = open.unwrap_or(route.port);
+    }
     // The published ports go with a removed service, so a default port that comes from them is written down.
-    if route.port == 0
+    if handover.route.port == 0
         && let Some(published) = resolve_port(0, None, &service.endpoint.ports)
-        && let Some(task) = state.tasks_of_service(service.id).find(|task| task.is_ready())
         && task
             .status
             .container
