@@ -281,7 +281,9 @@ impl Cluster {
                 }
                 (was, Some(Object::Service(s))) => {
                     let orders = [s.spec.update.order, s.spec.rollback.order];
-                    if orders.contains(&UpdateOrder::StartFirst) {
+                    let is_single =
+                        matches!(s.spec.mode, model::spec::ServiceMode::Replicated { replicas: 1 });
+                    if orders.contains(&UpdateOrder::StartFirst) || (is_single && s.spec.has_routes()) {
                         self.start_first.insert(s.id);
                     }
                     let state = s.update.as_ref().map(|u| u.state.as_str());

@@ -212,3 +212,23 @@ fn nodes_learn_the_name_that_a_route_for_any_host_must_not_get() {
     let ingress = assignments::for_node(&sim.state, NodeId(1)).ingress.unwrap();
     assert_eq!(ingress.api_host, "api.test");
 }
+
+#[test]
+fn the_only_task_of_a_route_outlives_a_bad_successor_if_two_may_run() {
+    type Row = (&'static str, fn(&mut ServiceSpec), usize);
+    let rows: [Row; 4] = [
+        ("no order", |_| {}, 1),
+        ("stop-first", |s| s.update.is_stop_first_explicit = true, 0),
+        ("ports of the host", |s| s.task.host_network = true, 0),
+        ("no route", |s| s.routes.clear(), 0),
+    ];
+    for (name, edit, wanted) in rows {
+        let (mut sim, mut web) = (Sim::new(1), routed("web", "a", &[80]));
+        web.mode = model::spec::ServiceMode::Replicated { replicas: 1 };
+        edit(&mut web);
+        sim.create(web);
+        sim.update(image("unready"));
+        sim.run(30);
+        assert_eq!(sim.running().len(), wanted, "{name}");
+    }
+}

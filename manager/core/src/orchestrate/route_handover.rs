@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use model::object::{Service, Task};
 use model::route_ports::{PortStanding, checked_ports};
-use model::spec::{Mount, OnDisconnect, Reservations};
-use model::{ServiceId, Timestamp};
+use model::spec::{Mount, OnDisconnect, Reservations, ServiceMode, TaskSpec};
+use model::task_state::DesiredState;
+use model::{Level, ServiceId, Timestamp};
 
 use crate::state::{Scratch, State};
 
@@ -71,16 +72,37 @@ impl RouteTakers {
 
     /// Whether a task of a removed service runs on for them. It must hold nothing that its successors may need.
     pub(crate) fn keep(&self, task: &Task) -> bool {
-        let spec = &task.spec;
-        let is_in_the_way = spec.host_network
-            || !task.host_ports.is_empty()
-            || spec.on_disconnect != OnDisconnect::Keep
-            || spec.container.mounts.iter().any(Mount::is_shared_and_writable)
-            || spec
-                .networks
-                .iter()
-                .any(|n| n.address.is_some() || n.address6.is_some())
-            || (self.lacks_room && spec.resources.reservations != Reservations::default());
-        !is_in_the_way
+        let holds_room = self.lacks_room && task.spec.resources.reservations != Reservations::default();
+        !holds_room && task.host_ports.is_empty() && may_run_twice(&task.spec)
     }
+}
+
+/// Whether a task has no files, addresses or rule that forbid a successor beside it.
+fn may_run_twice(spec: &TaskSpec) -> bool {
+    !spec.host_network
+        && spec.on_disconnect == OnDisconnect::Keep
+        && !spec.container.mounts.iter().any(Mount::is_shared_and_writable)
+        && (spec.networks.iter()).all(|n| n.address.is_none() && n.address6.is_none())
+}
+
+/// Whether the only task behind a route runs until its successor is ready, although the user has written no order.
+pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
+    let spec = &service.spec;
+    let fits_twice = |task: &TaskSpec| {
+        may_run_twice(task)
+            && task.resources.reservations == Reservations::default()
+            && task.placement.max_replicas_per_node == 0
+            && task.placement.affinity.is_empty()
+            && task.container.options.devices.is_empty()
+    };
+    // A prepared task may be waiting for the end of the old one.
+    let allows_it = |task: &Task| {
+        task.desired != DesiredState::Ready && task.host_ports.is_empty() && fits_twice(&task.spec)
+    };
+    state.level() >= Level::READY_ROUTES
+        && spec.has_routes()
+        && matches!(spec.mode, ServiceMode::Replicated { replicas: 1 })
+        && !spec.update.is_stop_first_explicit
+        && fits_twice(&spec.task)
+        && (state.tasks_of_service(service.id)).all(|task| task.status.state.is_terminal() || allows_it(task))
 }

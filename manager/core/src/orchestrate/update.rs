@@ -18,6 +18,7 @@ use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
+use super::route_handover::keeps_only_task;
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
 use crate::state::{Scratch, State};
 
@@ -201,6 +202,9 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateC
     if !revision::keeps_history(state) {
         // Older managers wait forever. One of them may lead next.
         config.progress_deadline = Duration::ZERO;
+    }
+    if status.state == UpdateState::Updating && keeps_only_task(state, service) {
+        config.order = UpdateOrder::StartFirst;
     }
     if service.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
         // The old task holds the port until it ends, so a new task beside it would wait forever.
