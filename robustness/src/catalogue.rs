@@ -7,6 +7,7 @@ use crate::{faults, steps};
 const TABLES: &[&[Action]] = &[
     steps::cluster::STEPS,
     steps::web::STEPS,
+    steps::routes::STEPS,
     steps::ledger::STEPS,
     steps::volumes::STEPS,
     steps::project::STEPS,

@@ -5,6 +5,7 @@ pub(crate) mod backups;
 pub(crate) mod bystanders;
 pub(crate) mod leftovers;
 pub(crate) mod rest;
+pub(crate) mod routes;
 pub(crate) mod rows;
 
 use std::collections::BTreeSet;
@@ -17,7 +18,7 @@ use crate::workloads::Workload;
 /// Checks a round after the cluster has come to rest. `before` are the processes at its start.
 pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
     let world = round.world;
-    let mut outcomes = vec![rows::jobs_ran_once(round)];
+    let mut outcomes = vec![rows::jobs_ran_once(round), routes::keep_their_features(world)];
     for service in world.services() {
         outcomes.push(bystanders::keep_their_processes(round, service, before));
         outcomes.push(bystanders::keep_their_clients(round, service));

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 // Plain data: what a run does, and what it finds.
+mod routes;
 mod schedule;
 mod violation;
 mod workloads;

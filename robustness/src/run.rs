@@ -114,6 +114,7 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
         for service in world.services() {
             scope.spawn(move || visit(world, service, is_running));
         }
+        scope.spawn(move || checks::routes::watch_logins(world, is_running));
         let mut happened = Vec::new();
         for (index, events) in schedule.rounds.iter().enumerate() {
             world.cluster.note(&format!("round {}", index + 1));

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 pub(crate) mod ledger;
 pub(crate) mod project;
+pub(crate) mod routes;
 pub(crate) mod tenant;
 pub(crate) mod volumes;
 pub(crate) mod web;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::clients::Request;
 use crate::cluster::{Cluster, last_words};
 use crate::patience::Patience;
+use crate::routes::Probe;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, Service, VOLUME, Workload};
 
@@ -60,6 +61,10 @@ pub(crate) struct Expected {
     pub(crate) facts: BTreeMap<(&'static str, &'static str), Answers>,
     /// The workloads for which a command has failed in this round.
     pub(crate) failed: BTreeSet<Workload>,
+    /// The features of routes that steps have begun, and what clients must see of each.
+    pub(crate) routes: BTreeMap<&'static str, &'static [Probe]>,
+    /// The route and the node that have admitted a client without a password.
+    pub(crate) open_login: Option<String>,
     /// The restores of the ledger in this round.
     pub(crate) restores: Vec<Restore>,
     /// ID and start of the newest backup of the ledger.

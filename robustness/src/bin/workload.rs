@@ -2,16 +2,21 @@
 //!
 //! | arguments | effect |
 //! |---|---|
-//! | `serve NAME [FOLDER]` | answers at port 8080, and keeps rows in the folder; `NAME` is for those who list processes |
+//! | `serve NAME [FOLDER]` | answers at port 8080, with the secret `pem` also by TLS at 8443, and keeps rows in the folder; `NAME` is for those who list processes |
 //! | `copy FROM TO` | copies a file |
 //! | `count LAST` | prints the numbers up to `LAST`, each by a write of its own |
 //! | `work FILE SECONDS` | adds a line to the file, and ends after that time |
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// Time that `/slow` takes, and time between two lines of `/stream`.
 const SLOW: Duration = Duration::from_millis(500);
@@ -63,6 +68,13 @@ fn serve(folder: &Path) -> io::Result<()> {
     let listener = TcpListener::bind(("0.0.0.0", 8080))?;
     println!("listening");
     std::thread::scope(|scope| {
+        if let Ok(pem) = fs::read("/run/secrets/pem") {
+            scope.spawn(move || {
+                if let Err(error) = serve_tls(&pem, folder, instance) {
+                    eprintln!("serve TLS: {error}");
+                }
+            });
+        }
         for client in listener.incoming().flatten() {
             scope.spawn(move || answer(&client, folder, instance));
         }
@@ -70,17 +82,35 @@ fn serve(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
+fn serve_tls(pem: &[u8], folder: &Path, instance: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let chain = vec![CertificateDer::from_pem_slice(pem)?];
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(pem)?)?;
+    let (config, listener) = (Arc::new(config), TcpListener::bind(("0.0.0.0", 8443))?);
+    std::thread::scope(|scope| {
+        for client in listener.incoming().flatten() {
+            let client = StreamOwned::new(ServerConnection::new(Arc::clone(&config))?, client);
+            scope.spawn(move || answer(client, folder, instance));
+        }
+        Ok(())
+    })
+}
+
 fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }
 
-fn answer(mut client: &TcpStream, folder: &Path, instance: &str) -> io::Result<()> {
-    let lines = BufReader::new(client).lines().map_while(Result::ok);
+fn answer(mut client: impl Read + Write, folder: &Path, instance: &str) -> io::Result<()> {
+    let lines = BufReader::new(&mut client).lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let path = head.first().and_then(|line| line.split(' ').nth(1));
     let path = path.unwrap_or_default().trim_start_matches('/');
     let body = match path.split_once('/').unwrap_or((path, "")) {
         ("version", _) => Ok(variable("VERSION")),
+        ("head", _) => Ok(head.join("\n")),
+        ("text", _) => Ok("a line\n".repeat(100) + "the end"),
         ("file", file) => fs::read_to_string(Path::new("/").join(file)),
         // The line break in front ends a row that a full disk has cut.
         ("append", row) => {
@@ -107,7 +137,8 @@ fn answer(mut client: &TcpStream, folder: &Path, instance: &str) -> io::Result<(
     };
     let (status, body) = body.map_or_else(|error| (500, error.to_string()), |body| (200, body));
     let length = body.len();
-    let answer =
-        format!("HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}");
+    let answer = format!(
+        "HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\r\n{body}"
+    );
     client.write_all(answer.as_bytes())
 }

@@ -1,0 +1,130 @@
+//! Steps that set up a feature of routes, in stacks of its own.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::action::{Action, Turn};
+use crate::checks;
+use crate::clients::{self, Answer, Door};
+use crate::routes::{Change, FEATURES, MAKE_SECRETS, Stage};
+use crate::violation::{Check, Outcome};
+use crate::workloads::{IMAGE, Workload};
+
+pub(crate) const STEPS: &[Action] = &[
+    Action {
+        name: "route",
+        variants: &[
+            "rules",
+            "shared-host",
+            "handover",
+            "rename",
+            "login",
+            "balancer",
+            "tls",
+        ],
+        workload: Some(Workload::Web),
+        run: |turn| walk(turn, turn.variant),
+        ..Action::USUAL
+    },
+    Action {
+        name: "route-any-host",
+        workload: Some(Workload::Web),
+        // It closes the port for users, which other steps need.
+        is_solitary: true,
+        run: any_host,
+        ..Action::USUAL
+    },
+];
+
+/// Time between two requests of a load. Without it, the load would stall a small machine.
+const LOAD_PAUSE: Duration = Duration::from_millis(10);
+const ROLLOUT: &str = "deploy: {update_config: {order: start-first, monitor: 1s}}";
+const SECRETS: &str =
+    r#"{users: {file: "$LAN/users"}, pem: {file: "$LAN/task.pem"}, crt: {file: "$LAN/task.crt"}}"#;
+
+fn any_host(turn: &Turn) -> Outcome {
+    if turn.world.has(Workload::Tenant) {
+        walk(turn, "any-host-with-users")
+    } else {
+        walk(turn, "any-host")
+    }
+}
+
+fn walk(turn: &Turn, name: &str) -> Outcome {
+    let world = turn.world;
+    let Some(&(feature, stages)) = FEATURES.iter().find(|(feature, _)| *feature == name) else {
+        return Err(Check::TheTestWorks.broken(
+            "schedule",
+            "the test",
+            format!("routes have no feature {name}"),
+        ));
+    };
+    // A release has all of these features or none.
+    if !world.knows("stack deploy --take-routes")? {
+        turn.skip();
+        return Ok(());
+    }
+    turn.insist(MAKE_SECRETS)?;
+    for stage in stages {
+        world.expected.lock().routes.insert(feature, &[]);
+        match stage.load {
+            Some(route) => under_load(turn, route, || reach(turn, feature, stage))?,
+            None => reach(turn, feature, stage)?,
+        }
+        world.expected.lock().routes.insert(feature, stage.probes);
+    }
+    Ok(())
+}
+
+fn reach(turn: &Turn, feature: &str, stage: &Stage) -> Outcome {
+    for change in stage.changes {
+        let line = match *change {
+            Change::Deploy(service, keys) | Change::Refused(service, keys) => {
+                deploy(service, keys, "--prune")
+            }
+            Change::Take(service, keys) => deploy(service, keys, "--take-routes"),
+            Change::Type(line) => line.replace("$SPARE", &turn.world.cluster.spare().address().to_string()),
+        };
+        if matches!(change, Change::Refused(..)) {
+            if turn.world.attempt(turn.world.manager(), &line)?.ok() {
+                return Err(Check::StrangersStayOutside.broken("route-is-not-refused", feature, line));
+            }
+        } else if !turn.attempt(&line)?.ok() {
+            turn.insist(&line)?;
+        }
+    }
+    turn.despite_troubles(|| checks::routes::answer(turn.world, feature, stage.probes))
+}
+
+/// The line that deploys a stack with one service. With `RUN`, its repetition replaces a rollout that a fault has paused.
+fn deploy(name: &str, keys: &str, option: &str) -> String {
+    let (stack, service) = name.split_once('_').unwrap_or_default();
+    let keys = Vec::from_iter(keys.split_whitespace()).join(" ");
+    let task = format!(r#"image: "{IMAGE}:1", command: [serve, {name}], environment: [RUN, VERSION={name}]"#);
+    let file = format!("{{services: {{{service}: {{{task}, {ROLLOUT}, {keys}}}}}, secrets: {SECRETS}}}");
+    format!("echo '{file}' >route.yml && RUN=$$ rswarm stack deploy {option} -c route.yml {stack}")
+}
+
+/// Asks the nodes for a route while `work` runs. Only a trouble excuses a refusal.
+fn under_load(turn: &Turn, route: &'static str, work: impl FnOnce() -> Outcome + Send) -> Outcome {
+    thread::scope(|scope| {
+        let worker = scope.spawn(work);
+        let nodes = turn.world.cluster.nodes().iter().cycle();
+        let refusal = nodes
+            .take_while(|_| !worker.is_finished())
+            .map(|host| {
+                thread::sleep(LOAD_PAUSE);
+                clients::get(host.address(), Door::Route(route), "/")
+            })
+            .find(|answer| matches!(answer, Answer::Refused(_)));
+        worker
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        match refusal {
+            Some(answer) if turn.round.troubles() == 0 => {
+                Err(Check::BystandersAreSpared.broken("turned-away", route, format!("{answer:?}")))
+            }
+            Some(_) | None => Ok(()),
+        }
+    })
+}
