@@ -2,6 +2,7 @@
 
 mod extends;
 mod fill;
+mod from_traefik;
 mod include;
 mod profiles;
 
@@ -20,6 +21,7 @@ use crate::paths::{absolute, change_in_file, project_name};
 use crate::problem::{Problem, Report};
 use crate::schema::FILE;
 use crate::yaml::{NODES_MAX, TEXT_MAX, YamlDocument, parse};
+pub use from_traefik::TraefikInputs;
 
 /// Most files that the caller gives for one stack.
 pub const FILES_MAX: usize = 64;
@@ -97,16 +99,7 @@ struct ProjectScope<'a> {
 /// # Errors
 /// All problems.
 pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
-    let mut loader = ProjectLoader {
-        project,
-        report: Report::new(Vec::new(), project.reading),
-        reads: 0,
-        nodes: 0,
-        text: 0,
-        including: Vec::new(),
-        bases: BTreeSet::new(),
-        data_variables: BTreeMap::new(),
-    };
+    let mut loader = ProjectLoader::new(project, Vec::new());
     let mut documents = Vec::new();
     for source in project.sources.iter().take(FILES_MAX) {
         documents.extend(loader.documents(source));
@@ -156,7 +149,21 @@ fn written_name(documents: &[YamlDocument], project: &Project<'_>) -> Option<Str
         .find(|name| !name.is_empty())
 }
 
-impl ProjectLoader<'_> {
+impl<'a> ProjectLoader<'a> {
+    /// `files` has the names of the files to which positions refer already.
+    fn new(project: &'a Project<'a>, files: Vec<String>) -> Self {
+        Self {
+            project,
+            report: Report::new(files, project.reading),
+            reads: 0,
+            nodes: 0,
+            text: 0,
+            including: Vec::new(),
+            bases: BTreeSet::new(),
+            data_variables: BTreeMap::new(),
+        }
+    }
+
     /// Reads a file that another one names.
     fn read(&mut self, path: &str) -> Result<Source, ReadError> {
         self.reads += 1;
@@ -307,19 +314,6 @@ impl Compose {
     /// Warnings for the user, for example about ignored keys and unset variables.
     pub fn warnings(&self) -> &[Problem] {
         &self.warnings
-    }
-
-    /// Turns the labels of Traefik into routes, and removes them and Traefik. What is left to do is added to [`Compose::warnings`].
-    ///
-    /// # Errors
-    /// All labels that a route cannot express. The files are unchanged then.
-    pub fn replace_traefik(&mut self) -> Result<(), Vec<Problem>> {
-        let mut report = Report::new(self.files.clone(), self.reading);
-        let (tree, new_secrets) = crate::traefik::rewrite(&self.tree, self.filled, &mut report);
-        (report.problems).sort_by_key(|problem| (problem.file.clone(), problem.line));
-        self.warnings.extend(report.finish()?);
-        (self.tree, self.new_secrets) = (tree, new_secrets);
-        Ok(())
     }
 
     /// Makes paths absolute, so that the output of [`Compose::to_yaml`] is valid in any folder.

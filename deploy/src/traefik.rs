@@ -1,110 +1,224 @@
-//! Turns the labels of Traefik into routes. A label whose effect a route cannot have is a problem, because it may protect the service.
+//! Turns the labels of Traefik into routes. A protection that a route cannot express is a problem, and one that cannot be seen
+//! closes the route.
 
-mod draft;
+// Traefik's own configuration.
+mod advice;
+mod configuration;
+mod constraint;
+mod mounts;
+mod proxy;
+mod setting;
+
+// Labels and their languages.
+mod expression;
 mod labels;
+mod pattern;
+mod rule;
+
+// From routers to routes.
+mod backend;
+mod candidate;
+mod draft;
+mod headers;
+mod login;
 mod middleware;
 mod overlap;
-mod proxy;
 mod router;
-mod rule;
 
 use std::collections::BTreeMap;
 
-use model::spec::RouteAuth;
+use model::spec::check_name;
 
+use crate::files::{Files, Source};
 use crate::merge::maps;
-use crate::node::{Position, YamlNode, YamlValue};
+use crate::node::{Position, YamlEntry, YamlNode, YamlValue};
 use crate::normalise::normalise;
 use crate::problem::Report;
 use crate::schema::ROUTE;
-use draft::mapping;
-use labels::{TraefikLabels, Unexpressed, own_key};
-use proxy::{Schemes, TraefikSettings, is_traefik};
-use router::{RouterContext, RouterRoute};
+use candidate::{RouterRoute, Schemes};
+use configuration::{TraefikConfiguration, is_traefik};
+use draft::{DraftLogin, mapping, placed, text};
+use labels::{GroupOwner, TraefikLabels, own_key};
+pub(crate) use mounts::{StackTree, configuration_files};
+use proxy::TraefikProxy;
+use router::{ROUTES_MAX, RouterContext, RouterOutcome};
 
-/// Most routes that the labels of one project make. Those of one host are compared with each other.
-const ROUTES_MAX: usize = 2_000;
+/// The files of one conversion.
+pub(crate) struct TraefikSources<'a> {
+    /// The stack that is converted.
+    pub own: StackTree<'a>,
+    /// Stacks that run Traefik or define middlewares.
+    pub others: Vec<StackTree<'a>>,
+    /// Configuration files that the user named.
+    pub named: &'a [Source],
+    pub files: &'a dyn Files,
+    /// Whether the variables of the stacks are filled in.
+    pub is_filled: bool,
+}
 
 /// Returns the merged files with routes in place of Traefik, and the keys of the new secrets, whose files the user must write.
-/// `is_filled` says whether the variables of the files are filled in.
-pub(crate) fn rewrite(tree: &YamlNode, is_filled: bool, report: &mut Report) -> (YamlNode, Vec<String>) {
+pub(crate) fn rewrite(sources: &TraefikSources<'_>, report: &mut Report) -> (YamlNode, Vec<String>) {
+    let tree = sources.own.tree;
     let mut new = without_traefik(tree, report);
-    let routes = overlap::join(routes_of_routers(tree, report), report);
-    let mut secrets = BTreeMap::new();
-    for found in &routes {
-        let (route, at) = (&found.route, found.rule.at);
-        let mut node = route.to_node(at, found.schemes != Schemes::Http);
-        if is_filled {
-            node = normalise(&node, &ROUTE, &found.rule.path, report).unwrap_or(node);
+    let stacks: Vec<StackTree<'_>> = std::iter::once(sources.own)
+        .chain(sources.others.iter().copied())
+        .collect();
+    let mut configuration = TraefikConfiguration::read(&stacks, sources.named, sources.files, report);
+    if !sources.is_filled {
+        for setting in &mut configuration.dynamics {
+            setting.value = setting.value.replace('$', "$$");
         }
-        new.edit(&["services", &route.service], &mut |service| {
-            let routes = [service.items_of("routes"), std::slice::from_ref(&node)].concat();
-            set(service, "routes", YamlValue::List(routes));
-        });
-        let (Some(RouteAuth::Basic { secret }), Some(users)) = (&route.auth, &found.users) else {
+    }
+    let proxy = TraefikProxy::judge(&configuration, report);
+    advice::advise(
+        &Vec::from_iter(configuration.statics.iter().chain(&configuration.dynamics)),
+        report,
+    );
+    let mut labels = TraefikLabels::default();
+    for (i, stack) in stacks.iter().enumerate() {
+        for service in stack.tree.entries_of("services") {
+            labels.add_service(service, i == 0, &proxy, report);
+        }
+    }
+    for setting in &configuration.dynamics {
+        if let Err(remark) = labels.add(GroupOwner::File, setting, report) {
+            remark.refuse(report);
+        }
+    }
+    let routes = routes_of_routers(tree, &labels, &proxy, report);
+    for found in &routes {
+        add_route(&mut new, found, sources.is_filled, report);
+    }
+    share_logins(&mut new, tree, &labels);
+    let secrets = declare_secrets(&mut new, tree, &routes, report);
+    if routes.is_empty() {
+        report.warn(Position::default(), "", "no label of Traefik became a route");
+    } else if configuration.service.is_none() {
+        let why = "Traefik's own service is not in these files, so its entry points count as public: if its ports or settings protect them, name its stack file with --traefik-config";
+        report.warn(Position::default(), "", why);
+    }
+    (new, secrets)
+}
+
+fn routes_of_routers<'a>(
+    tree: &'a YamlNode,
+    labels: &'a TraefikLabels<'a>,
+    proxy: &'a TraefikProxy<'a>,
+    report: &mut Report,
+) -> Vec<RouterRoute<'a>> {
+    let (mut all, mut omitted) = (Vec::new(), Vec::new());
+    for (groups, is_tcp) in [(&labels.http, false), (&labels.tcp, true)] {
+        let context = RouterContext {
+            tree,
+            proxy,
+            groups,
+            tls_options: &labels.tls_options,
+            is_tcp,
+        };
+        for (name, router) in &groups.routers {
+            match context.convert(name, router, report) {
+                Ok(RouterOutcome::Routes(routes)) => all.extend(routes),
+                Ok(RouterOutcome::Omitted(other)) => omitted.extend(other),
+                Err(remark) => remark.refuse(report),
+            }
+            if all.len() + omitted.len() > ROUTES_MAX {
+                let why = format!("the labels make more than {ROUTES_MAX} routes: split the stack");
+                router.first.remark(why).refuse(report);
+                return Vec::new();
+            }
+        }
+    }
+    overlap::join(all, &omitted, report)
+}
+
+fn add_route(new: &mut YamlNode, found: &RouterRoute<'_>, is_filled: bool, report: &mut Report) {
+    let mut node = found.route.to_node(
+        found.rule.at,
+        found.schemes != Schemes::Http,
+        !found.doubts.is_empty(),
+    );
+    for doubt in &found.doubts {
+        // A TCP route has no maintenance.
+        if node.text_of("protocol") == Some("tcp") {
+            doubt.refuse(report);
+        } else {
+            let why = format!(
+                "{}. Each route that this concerns stays closed until you remove its key maintenance",
+                doubt.text
+            );
+            report.warn(doubt.at, &doubt.path, why);
+        }
+    }
+    for note in &found.notes {
+        note.warn(report);
+    }
+    if is_filled {
+        node = normalise(&node, &ROUTE, &found.rule.path, report).unwrap_or(node);
+    }
+    new.edit(&["services", &found.route.service], &mut |service| {
+        let routes = [service.items_of("routes"), std::slice::from_ref(&node)].concat();
+        set(service, "routes", YamlValue::List(routes));
+    });
+}
+
+/// Lets the service of each forward login define it for the whole cluster, as its middleware was.
+fn share_logins(new: &mut YamlNode, tree: &YamlNode, labels: &TraefikLabels<'_>) {
+    for (name, group) in &labels.http.middlewares {
+        let shared = login::login_name(name);
+        // The logins of Traefik 1, whose names have a dot, belong to one frontend.
+        if !name.contains('.')
+            && check_name("login", &shared).is_ok()
+            && middleware::checked_kind(group).is_ok()
+            && let Ok((auth, Some(service))) = login::forward(name, group, tree)
+        {
+            new.edit(&["services", &service.key], &mut |service| {
+                set_within(
+                    service,
+                    ("logins", &shared),
+                    placed(auth.to_value(), group.first.at),
+                );
+            });
+        }
+    }
+}
+
+/// Declares a secret for the users of each basic login, and returns their keys.
+fn declare_secrets(
+    new: &mut YamlNode,
+    tree: &YamlNode,
+    routes: &[RouterRoute<'_>],
+    report: &mut Report,
+) -> Vec<String> {
+    let mut secrets = BTreeMap::new();
+    for found in routes {
+        let (Some(DraftLogin::Basic(secret)), Some(users)) = (&found.route.auth, found.users) else {
             continue;
         };
         let is_declared = tree.get("secrets").and_then(|all| all.get(secret)).is_some();
         if is_declared || *secrets.entry(secret.clone()).or_insert(&users.path) != &users.path {
             let why =
                 format!("the key {secret} for the secret with its users is taken: rename the middleware");
-            report.problem(users.at, &users.path, why);
+            users.remark(why).refuse(report);
         }
         let file = format!("./{secret}.htpasswd");
         let why = format!(
             "write these users to {file}, one on each line and with single $ signs. Hashes must be bcrypt or {{SHA}}: `htpasswd -nB NAME` makes such a line"
         );
-        report.warn(users.at, &users.path, why);
-        let mut all = new
-            .take("secrets")
-            .unwrap_or(YamlNode::new(at, YamlValue::Map(Vec::new())));
-        set(&mut all, secret, mapping(at, [("file", YamlValue::Text(file))]));
-        set(&mut new, "secrets", all.value);
+        users.remark(why).warn(report);
+        set_within(
+            new,
+            ("secrets", secret),
+            placed(mapping([("file", text(&file))]), users.at),
+        );
     }
-    let why = if routes.is_empty() {
-        "no label of Traefik became a route"
-    } else {
-        "Traefik's own configuration files were not read: if they protect whole entry points, give the routes auth or allow"
-    };
-    report.warn(Position::default(), "", why);
-    (new, secrets.into_keys().collect())
-}
-
-fn routes_of_routers<'a>(tree: &'a YamlNode, report: &mut Report) -> Vec<RouterRoute<'a>> {
-    let settings = TraefikSettings::read(tree, report);
-    let labels = TraefikLabels::collect(tree, &settings, report);
-    let context = RouterContext {
-        tree,
-        labels,
-        settings,
-    };
-    let mut all = Vec::new();
-    for (name, router) in &context.labels.routers {
-        let first = &router.first;
-        match context.routes(name, router) {
-            Ok(routes) if routes.is_empty() => {
-                report.warn(first.at, &first.path, "its router is left out with Traefik")
-            }
-            Ok(routes) => all.extend(routes),
-            Err(Unexpressed(label, why)) => report.problem(label.at, &label.path, why),
-        }
-        if all.len() > ROUTES_MAX {
-            report.problem(
-                first.at,
-                &first.path,
-                format!("the labels make more than {ROUTES_MAX} routes: split the stack"),
-            );
-            return Vec::new();
-        }
-    }
-    all
+    secrets.into_keys().collect()
 }
 
 /// The files without the labels of Traefik, and without the services that run it.
 fn without_traefik(tree: &YamlNode, report: &mut Report) -> YamlNode {
     let mut new = tree.clone();
     for proxy in tree.entries_of("services").iter().filter(|s| is_traefik(s)) {
-        let why = "is no longer needed, and is left out: it holds the ports 80 and 443, so remove it from the cluster with this deploy";
+        let why = "is no longer needed, and is left out: it holds the ports 80 and 443, so remove it from the cluster with this deploy. To convert other stacks, name this file with --traefik-config";
         report.warn(proxy.at, &format!("services.{}", proxy.key), why);
         new.edit(&["services"], &mut |all| drop(all.take(&proxy.key)));
         new.edit(&["services", "*"], &mut |service| {
@@ -131,26 +245,21 @@ fn remove_keys(node: &mut YamlNode, key: &str, is_unwanted: impl Fn(&str) -> boo
 }
 
 fn set(node: &mut YamlNode, key: &str, value: YamlValue) {
-    if let (YamlValue::Map(more), YamlValue::Map(all)) = (mapping(node.at, [(key, value)]), &mut node.value) {
-        maps(all, more, |_, old, new| old.value = new.value);
+    let entry = YamlEntry {
+        key: key.to_owned(),
+        at: node.at,
+        node: YamlNode::new(node.at, value),
+    };
+    if let YamlValue::Map(all) = &mut node.value {
+        maps(all, vec![entry], |_, old, new| old.value = new.value);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_number_of_routes_is_bounded() {
-        let hosts = "`a`,".repeat(199);
-        let labels = (0..11).map(|n| format!("traefik.http.routers.r{n}.rule: 'Host({hosts}`a`)'"));
-        let text = format!(
-            "services: {{a: {{labels: {{{}}}}}}}",
-            Vec::from_iter(labels).join(", ")
-        );
-        let mut report = Report::default();
-        let tree = crate::yaml::parse(0, &text, &mut report).unwrap().remove(0).tree;
-        rewrite(&tree, true, &mut report);
-        assert!(report.problems[0].message.contains("more than 2000 routes"));
-    }
+/// Sets a key of the mapping at `outer`, which may not exist yet.
+fn set_within(node: &mut YamlNode, (outer, key): (&str, &str), inner: YamlNode) {
+    let mut all = node
+        .take(outer)
+        .unwrap_or(YamlNode::new(inner.at, YamlValue::Map(Vec::new())));
+    set(&mut all, key, inner.value);
+    set(node, outer, all.value);
 }

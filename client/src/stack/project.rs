@@ -271,6 +271,22 @@ impl LoadedProject<'_> {
         check_name("stack", &self.name).map_err(|e| StackError::Refused(format!("{e}{way_out}")))
     }
 
+    /// Turns the labels of Traefik into routes. `names` are further files or folders with Traefik's configuration.
+    ///
+    /// # Errors
+    /// All settings that a route cannot express.
+    pub fn replace_traefik(&mut self, names: &[String]) -> Result<(), Vec<Problem>> {
+        let found = &self.found;
+        let paths: Vec<String> = names.iter().map(|name| found.machine.path(name)).collect();
+        self.compose.replace_traefik(&deploy::TraefikInputs {
+            paths: &paths,
+            folder: &found.folder,
+            home: &found.machine.home,
+            vars: &|name| found.variable(name),
+            files: &*found.machine.files,
+        })
+    }
+
     /// Converts the files to specs. `stored` has the mounts of the services that the stack has already.
     pub(super) fn convert(&mut self, node: ProjectNode, stored: &[Mount]) -> Result<Converted, Vec<Problem>> {
         let found = &self.found;

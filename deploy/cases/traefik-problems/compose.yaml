@@ -1,19 +1,15 @@
 services:
   proxy:
     image: traefik
-    command: --entrypoints.web.address=127.0.0.1:80
-    environment: {TRAEFIK_ENTRYPOINTS_HTTPS_HTTP_MIDDLEWARES: login@file}
-  file:
-    image: x
-    labels:
-      - traefik.http.routers.file.rule=Host(`file.test`)
-      - traefik.http.routers.file.middlewares=login@file
+    command: --providers.docker --entrypoints.web.address=127.0.0.1:81 --entrypoints.http.address=:80 --entrypoints.https.address=:443
+    environment: {TRAEFIK_PROVIDERS_REDIS_ENDPOINTS: "redis:6379"}
+    ports: ["80:80", "443:443"]
   unknown:
     image: x
     labels:
       - traefik.http.routers.unknown.rule=Host(`unknown.test`)
       - traefik.http.routers.unknown.middlewares=limit
-      - traefik.http.middlewares.limit.ratelimit.average=5
+      - traefik.http.middlewares.limit.inflightreq.amount=5
   digest:
     image: x
     labels:
@@ -26,7 +22,7 @@ services:
       - traefik.http.routers.two.rule=Host(`two.test`)
       - traefik.http.routers.two.middlewares=a,b
       - traefik.http.middlewares.a.basicauth.users=a:b
-      - traefik.http.middlewares.b.forwardauth.address=http://file
+      - traefik.http.middlewares.b.forwardauth.address=http://digest
   no-users:
     image: x
     labels:
@@ -62,36 +58,18 @@ services:
     image: x
     labels:
       - traefik.http.routers.method.rule=Host(`method.test`) && Method(`GET`)
-  client-certificates:
-    image: x
-    labels:
-      - traefik.http.routers.mtls.rule=Host(`mtls.test`)
-      - traefik.http.routers.mtls.tls.options=strict@file
   private:
     image: x
     labels:
       - traefik.http.routers.private.rule=Host(`private.test`)
       - traefik.http.routers.private.entrypoints=web
-  other-port:
-    image: x
-    labels:
-      - traefik.http.routers.vpn.rule=Host(`vpn.test`)
-      - traefik.http.routers.vpn.entrypoints=vpn
-  tls-inside:
-    image: x
-    labels:
-      - traefik.http.routers.inside.rule=Host(`inside.test`)
-      - traefik.http.services.inside.loadbalancer.server.scheme=https
-  tcp:
-    image: x
-    labels:
-      - traefik.tcp.routers.db.rule=HostSNI(`*`)
   lonely:
     image: x
     labels:
       - traefik.http.routers.lonely.rule=Host(`lonely.test`)
       - traefik.http.routers.lonely.entrypoints=http
-      - traefik.http.routers.lonely.middlewares=https-redirect
+      - traefik.http.routers.lonely.middlewares=secure
+      - traefik.http.middlewares.secure.redirectscheme.scheme=https
   twins:
     image: x
     labels:

@@ -1,7 +1,7 @@
 services:
   proxy:
     image: traefik:v3.1
-    command: [--providers.docker.exposedByDefault=false, "--entryPoints.tls.address=:443"]
+    command: [--providers.docker.exposedByDefault=false, "--entryPoints.tls.address=:443", "--entryPoints.web.address=:80"]
     ports: ["80:80", "443:443"]
     labels:
       traefik.enable: "true"
@@ -41,7 +41,7 @@ services:
       traefik.http.routers.api.service: grpc
       traefik.http.routers.api.middlewares: sso,strip
       traefik.http.routers.api-http.rule: Host(`api.example.com`) && PathPrefix(`/v1`)
-      traefik.http.routers.api-http.entrypoints: http
+      traefik.http.routers.api-http.entrypoints: web
       traefik.http.routers.api-http.service: grpc
       traefik.http.routers.api-http.middlewares: https-redirect
       traefik.http.routers.status.rule: Host(`status.example.com`)
@@ -63,6 +63,6 @@ services:
       traefik.enable: "true"
       traefik.port: 81
       traefik.frontend.rule: "Host:old.example.com;PathPrefixStrip:/app"
-      traefik.frontend.entryPoints: http,https
+      traefik.frontend.entryPoints: web,tls
       traefik.frontend.redirect.entryPoint: https
       traefik.frontend.auth.basic.users: "ann:{SHA}hash"

@@ -1,87 +1,107 @@
-//! Collects Traefik's labels of all services as routers, backends and middlewares. Those of Traefik 1 get the form of later versions.
+//! Collects labels and dynamic settings as routers, backends and middlewares. Those of Traefik 1 get the form of later versions.
 
 use std::collections::BTreeMap;
 
-use super::proxy::{TraefikSettings, is_traefik};
-use crate::node::{Position, YamlEntry, YamlNode};
+use super::configuration::is_traefik;
+use super::constraint::admits;
+use super::proxy::TraefikProxy;
+use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting};
+use crate::node::{YamlEntry, YamlNode};
 use crate::problem::Report;
 
-/// The options of a frontend of Traefik 1 that are middlewares in later versions, in the order in which Traefik applies them.
-const FRONTEND_MIDDLEWARES: [(&str, &str); 14] = [
-    ("whitelist.sourcerange", "ipallowlist.sourcerange"),
-    ("whitelistsourcerange", "ipallowlist.sourcerange"),
-    ("redirect.entrypoint", "redirectscheme.scheme"),
-    ("redirect.regex", "redirectregex.regex"),
-    ("redirect.replacement", "redirectregex.replacement"),
-    ("auth.basic", "basicauth.users"),
-    ("auth.basic.users", "basicauth.users"),
-    ("auth.basic.usersfile", "basicauth.usersfile"),
-    ("auth.basic.removeheader", "basicauth.removeheader"),
-    ("auth.forward.address", "forwardauth.address"),
-    (
-        "auth.forward.authresponseheaders",
-        "forwardauth.authresponseheaders",
-    ),
-    (
-        "auth.forward.trustforwardheader",
-        "forwardauth.trustforwardheader",
-    ),
-    ("headers.sslredirect", "headers.sslredirect"),
-    ("headers.customrequestheaders", "headers.customrequestheaders"),
+/// The kinds of middlewares that a frontend of Traefik 1 can have, in the order in which Traefik applies them.
+pub(super) const FRONTEND_KINDS: [&str; 6] = [
+    "ipallowlist",
+    "redirectscheme",
+    "redirectregex",
+    "headers",
+    "basicauth",
+    "forwardauth",
 ];
 
-/// A label with its place.
-#[derive(Debug, Clone)]
-pub(super) struct TraefikLabel<'a> {
-    pub value: &'a str,
-    pub at: Position,
-    pub path: String,
+/// The place that defines a group.
+#[derive(Clone, Copy)]
+pub(super) enum GroupOwner<'a> {
+    /// A service of the stack that is converted.
+    Own(&'a YamlEntry),
+    /// A service of another stack.
+    Foreign(&'a YamlEntry),
+    /// A file of Traefik's dynamic configuration.
+    File,
 }
 
-/// A label that no route can express, and why.
-pub(super) struct Unexpressed<'a>(pub TraefikLabel<'a>, pub String);
-
-impl<'a> TraefikLabel<'a> {
-    pub(super) fn fail<T>(&self, why: impl Into<String>) -> Result<T, Unexpressed<'a>> {
-        Err(Unexpressed(self.clone(), why.into()))
+impl<'a> GroupOwner<'a> {
+    pub(super) fn service(self) -> Option<&'a YamlEntry> {
+        match self {
+            Self::Own(service) | Self::Foreign(service) => Some(service),
+            Self::File => None,
+        }
     }
 
-    /// The parts of a value with commas.
-    pub(super) fn list(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.value
-            .split(',')
-            .map(str::trim)
-            .filter(|part| !part.is_empty())
+    /// The service, if it can get routes.
+    pub(super) fn converted(self) -> Option<&'a YamlEntry> {
+        self.service()
+            .filter(|service| matches!(self, Self::Own(_)) && !is_traefik(service))
     }
 
-    pub(super) fn is_true(&self) -> Result<bool, Unexpressed<'a>> {
-        match self.value.to_ascii_lowercase().as_str() {
-            "true" | "t" | "1" => Ok(true),
-            "false" | "f" | "0" => Ok(false),
-            _ => self.fail(format!("\"{}\" is neither true nor false", self.value)),
+    pub(super) fn is(self, other: Self) -> bool {
+        self.service().map(std::ptr::from_ref) == other.service().map(std::ptr::from_ref)
+    }
+
+    /// The name of the group that a reference from this place means. Only the groups of files keep their provider.
+    pub(super) fn resolve(self, reference: &str) -> String {
+        let name = reference.to_ascii_lowercase();
+        match (name.rsplit_once('@'), self) {
+            (Some((plain, "docker" | "swarm")), _) => plain.to_owned(),
+            (None, Self::File) => format!("{name}@file"),
+            _ => name.clone(),
         }
     }
 }
 
-/// The labels of one router, backend or middleware.
+/// The settings of one router, backend or middleware.
 pub(super) struct LabelGroup<'a> {
-    /// The service of the file that has the labels.
-    pub owner: &'a YamlEntry,
-    pub first: TraefikLabel<'a>,
-    /// The labels by the rest of their keys, in lower case.
-    pub options: BTreeMap<String, TraefikLabel<'a>>,
+    pub owner: GroupOwner<'a>,
+    pub first: TraefikSetting,
+    /// The settings by the rest of their keys.
+    pub options: BTreeMap<String, TraefikSetting>,
+}
+
+impl LabelGroup<'_> {
+    /// The setting without which the group makes no sense.
+    pub(super) fn needs(&self, option: &str) -> Result<&TraefikSetting, Remark> {
+        self.options
+            .get(option)
+            .ok_or_else(|| self.first.remark(format!("{option} is missing")))
+    }
+
+    /// Whether an option is present and true.
+    pub(super) fn is_true(&self, option: &str) -> Result<bool, Remark> {
+        self.options
+            .get(option)
+            .map_or(Ok(false), TraefikSetting::is_true)
+    }
 }
 
 /// Groups by their names in lower case.
 pub(super) type LabelGroups<'a> = BTreeMap<String, LabelGroup<'a>>;
 
-/// All that the labels of a file tell Traefik.
+/// The groups for HTTP, or those for TCP.
 #[derive(Default)]
-pub(super) struct TraefikLabels<'a> {
+pub(super) struct ProtocolGroups<'a> {
     pub routers: LabelGroups<'a>,
-    /// What Traefik calls services.
+    /// Traefik calls them services.
     pub backends: LabelGroups<'a>,
     pub middlewares: LabelGroups<'a>,
+    pub transports: LabelGroups<'a>,
+}
+
+/// The whole dynamic configuration.
+#[derive(Default)]
+pub(super) struct TraefikLabels<'a> {
+    pub http: ProtocolGroups<'a>,
+    pub tcp: ProtocolGroups<'a>,
+    pub tls_options: LabelGroups<'a>,
 }
 
 /// The key of a label in lower case and without `traefik.`; `None` for the labels of others.
@@ -91,25 +111,7 @@ pub(super) fn own_key(key: &str) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// The name under which a label of another router or middleware finds a group of this file.
-pub(super) fn group_name(reference: &str) -> String {
-    let name = reference.to_ascii_lowercase();
-    let plain = name.strip_suffix("@docker").or(name.strip_suffix("@swarm"));
-    plain.unwrap_or(&name).to_owned()
-}
-
-/// The names of the middlewares that the labels of a frontend of Traefik 1 may have made.
-pub(super) fn frontend_middlewares(router: &str) -> Vec<String> {
-    let mut names = Vec::from(FRONTEND_MIDDLEWARES.map(|(_, option)| frontend_middleware(router, option)));
-    names.dedup();
-    names
-}
-
-fn frontend_middleware(router: &str, option: &str) -> String {
-    format!("{router}.{}", option.split('.').next().unwrap_or_default())
-}
-
-fn labels_of(service: &YamlEntry) -> Vec<(String, TraefikLabel<'_>)> {
+fn labels_of(service: &YamlEntry) -> Vec<TraefikSetting> {
     let places = [
         ("labels", Some(&service.node)),
         ("deploy.labels", service.node.get("deploy")),
@@ -117,118 +119,186 @@ fn labels_of(service: &YamlEntry) -> Vec<(String, TraefikLabel<'_>)> {
     let mut all = Vec::new();
     for (place, node) in places {
         for entry in node.map_or(&[][..], |node| node.entries_of("labels")) {
-            let label = TraefikLabel {
-                value: entry.node.scalar().unwrap_or_default().trim(),
-                at: entry.at,
-                path: format!("services.{}.{place}.{}", service.key, entry.key),
-            };
-            all.extend(own_key(&entry.key).map(|key| (key, label)));
+            let path = format!("services.{}.{place}.{}", service.key, entry.key);
+            let value = entry.node.scalar().unwrap_or_default();
+            all.extend(own_key(&entry.key).map(|key| TraefikSetting::new(&key, value, entry.at, path)));
         }
     }
     all
 }
 
+/// Why Traefik ignores the labels of a service.
+fn why_ignored(
+    service: &YamlNode,
+    labels: &[TraefikSetting],
+    proxy: &TraefikProxy<'_>,
+) -> Result<Option<&'static str>, Remark> {
+    let switch = labels.iter().rfind(|label| label.key == "enable");
+    if !switch.map_or(Ok(!proxy.needs_enable), TraefikSetting::is_true)? {
+        return Ok(Some("Traefik is not enabled for it"));
+    }
+    for constraint in &proxy.constraints {
+        if !admits(constraint, service)? {
+            return Ok(Some("the constraints of Traefik leave it out"));
+        }
+    }
+    Ok(None)
+}
+
 impl<'a> TraefikLabels<'a> {
-    pub(super) fn collect(tree: &'a YamlNode, settings: &TraefikSettings, report: &mut Report) -> Self {
-        let mut all = Self::default();
-        for service in tree.entries_of("services") {
-            let labels = labels_of(service);
-            let Some((_, first)) = labels.first() else {
-                continue;
-            };
-            if let Some(files) = service.node.get("label_file") {
-                let why =
-                    "may have further labels of Traefik, such as a login: move its labels into this file";
-                report.problem(files.at, &format!("services.{}.label_file", service.key), why);
+    /// Adds the labels of a service. `is_own` says whether its stack is the one that is converted.
+    pub(super) fn add_service(
+        &mut self,
+        service: &'a YamlEntry,
+        is_own: bool,
+        proxy: &TraefikProxy<'_>,
+        report: &mut Report,
+    ) {
+        let (labels, path) = (labels_of(service), format!("services.{}", service.key));
+        let Some(first) = labels.first() else {
+            return;
+        };
+        if let Some(files) = service.node.get("label_file") {
+            let why = "may have further labels of Traefik, such as a login: move its labels into this file";
+            report.problem(files.at, &format!("{path}.label_file"), why);
+        }
+        let has_rule = labels.iter().any(|label| label.key.ends_with(".rule"));
+        match why_ignored(&service.node, &labels, proxy) {
+            Ok(None) => {}
+            Ok(Some(why)) if is_own && has_rule => {
+                return report.warn(first.at, &path, format!("gets no route, because {why}"));
             }
-            let switch = labels.iter().rfind(|(key, _)| key == "enable");
-            match switch.map_or(Ok(settings.exposes_by_default), |(_, label)| label.is_true()) {
-                Ok(true) => {}
-                Ok(false) => {
-                    if labels.iter().any(|(key, _)| key.ends_with(".rule")) {
-                        let why = "gets no route, because Traefik is not enabled for it";
-                        report.warn(first.at, &format!("services.{}", service.key), why);
-                    }
-                    continue;
-                }
-                Err(Unexpressed(label, why)) => report.problem(label.at, &label.path, why),
-            }
-            for (key, label) in labels {
-                if let Err(Unexpressed(label, why)) = all.add(service, &key, label) {
-                    report.problem(label.at, &label.path, why);
-                }
-            }
-            let has = |groups: &LabelGroups<'_>| groups.values().any(|group| group.owner.key == service.key);
-            if !has(&all.routers) && has(&all.backends) && !is_traefik(service) {
-                let why = "has no router of its own: it gets a route only if the router of another service leads to it";
-                report.warn(service.at, &format!("services.{}", service.key), why);
+            Ok(Some(_)) => return,
+            Err(remark) => return remark.refuse(report),
+        }
+        let owner = if is_own {
+            GroupOwner::Own(service)
+        } else {
+            GroupOwner::Foreign(service)
+        };
+        for label in &labels {
+            if let Err(remark) = self.add(owner, label, report)
+                && (is_own || label.key.contains(".middlewares."))
+            {
+                remark.refuse(report);
             }
         }
-        all
+        if !has_rule && owner.converted().is_some() {
+            let why = "has no router of its own: it gets a route only if another router leads to it";
+            report.warn(service.at, &path, why);
+        }
     }
 
-    fn add(
+    pub(super) fn add(
         &mut self,
-        owner: &'a YamlEntry,
-        key: &str,
-        label: TraefikLabel<'a>,
-    ) -> Result<(), Unexpressed<'a>> {
-        // No name of a later version has a dot.
-        let own = format!("{}.", owner.key.to_ascii_lowercase());
-        let parts: Vec<&str> = key.splitn(4, '.').collect();
-        let of_frontend = key.strip_prefix("frontend.");
-        let middleware = FRONTEND_MIDDLEWARES
-            .iter()
-            .find(|(old, _)| Some(*old) == of_frontend);
-        if let Some((_, option)) = middleware {
-            return put(
-                &mut self.middlewares,
-                (&frontend_middleware(&own, option), option),
-                owner,
-                label,
-            );
-        }
-        let (groups, name, option) = match parts[..] {
-            ["http", "routers", name, option] => (&mut self.routers, name, option),
-            ["http", "services", name, option] => (&mut self.backends, name, option),
-            ["http", "middlewares", name, option] => (&mut self.middlewares, name, option),
-            ["frontend", "rule"] => (&mut self.routers, &*own, "frontend.rule"),
-            ["frontend", option @ ("entrypoints" | "priority")] => (&mut self.routers, &*own, option),
-            ["frontend", "passhostheader"] => (&mut self.backends, &*own, "loadbalancer.passhostheader"),
-            ["port"] => (&mut self.backends, &*own, "loadbalancer.server.port"),
-            ["protocol"] => (&mut self.backends, &*own, "loadbalancer.server.scheme"),
-            ["backend", "loadbalancer", "stickiness" | "sticky"] => {
-                (&mut self.backends, &*own, "loadbalancer.sticky")
+        owner: GroupOwner<'a>,
+        label: &TraefikSetting,
+        report: &mut Report,
+    ) -> Result<(), Remark> {
+        let parts: Vec<&str> = label.key.splitn(4, '.').collect();
+        match parts[..] {
+            [protocol @ ("http" | "tcp"), kind, name, option] => {
+                let all = if protocol == "tcp" {
+                    &mut self.tcp
+                } else {
+                    &mut self.http
+                };
+                let groups = match kind {
+                    "routers" => &mut all.routers,
+                    "services" => &mut all.backends,
+                    "middlewares" => &mut all.middlewares,
+                    "serverstransports" => &mut all.transports,
+                    _ => return label.fail(NO_EQUIVALENT),
+                };
+                let name = owner.resolve(name);
+                if kind != "middlewares" && groups.get(&name).is_some_and(|group| !group.owner.is(owner)) {
+                    return label
+                        .fail("another service has labels with this name, and a route leads to one service");
+                }
+                return put(groups, (&name, option), owner, label);
             }
+            ["tls", "options", name, option] => {
+                return put(
+                    &mut self.tls_options,
+                    (&owner.resolve(name), option),
+                    owner,
+                    label,
+                );
+            }
+            ["udp", "routers", _, "entrypoints"] if owner.converted().is_some() => {
+                label
+                    .remark("its port stays closed, because routes have no UDP: publish it with `ports`")
+                    .warn(report);
+            }
+            ["udp", ..] | ["tls", "stores", ..] => {}
+            ["tls", word, ..] if word.starts_with("certificates") => {}
             // These choose the instance of Traefik, and its way to the tasks.
-            ["enable" | "tags" | "backend"]
+            ["enable" | "tags" | "backend" | "domain" | "network"]
             | ["docker" | "swarm", "network" | "lbswarm"]
             | ["backend", "loadbalancer", "swarm" | "method"]
-            | ["frontend", "redirect", "permanent"] => return Ok(()),
-            [word] if word.starts_with("constraint") => return Ok(()),
-            ["tcp" | "udp", ..] => {
-                return label
-                    .fail("routes are only for HTTP: publish the port with `ports`, and remove the label");
+            | ["frontend", "redirect", "permanent"] => {}
+            [word] if word.starts_with("constraint") => {}
+            // Traefik ignores this frequent misspelling.
+            ["enabled"] if label.value == "true" => {}
+            // A section without content.
+            _ if label.is_dynamic() && label.value.is_empty() => {}
+            _ => return self.add_of_version_1(owner, label),
+        }
+        Ok(())
+    }
+
+    fn add_of_version_1(&mut self, owner: GroupOwner<'a>, label: &TraefikSetting) -> Result<(), Remark> {
+        let Some(service) = owner.service() else {
+            return label.fail(NO_EQUIVALENT);
+        };
+        // No name of a later version has a dot.
+        let stack = if matches!(owner, GroupOwner::Own(_)) {
+            ""
+        } else {
+            "/"
+        };
+        let own = format!("{stack}{}.", service.key.to_ascii_lowercase());
+        let all = &mut self.http;
+        if let Some(option) = label.key.strip_prefix("frontend.").and_then(frontend_middleware) {
+            let name = format!("{own}{}", option.split('.').next().unwrap_or_default());
+            return put(&mut all.middlewares, (&name, &option), owner, label);
+        }
+        let (groups, option) = match label.key.as_str() {
+            "frontend.rule" => (&mut all.routers, "rule"),
+            "frontend.entrypoints" => (&mut all.routers, "entrypoints"),
+            "frontend.priority" => (&mut all.routers, "priority"),
+            "frontend.passhostheader" => (&mut all.backends, "loadbalancer.passhostheader"),
+            "port" => (&mut all.backends, "loadbalancer.server.port"),
+            "protocol" => (&mut all.backends, "loadbalancer.server.scheme"),
+            "backend.loadbalancer.stickiness" | "backend.loadbalancer.sticky" => {
+                (&mut all.backends, "loadbalancer.sticky")
             }
             _ => return label.fail(NO_EQUIVALENT),
         };
-        if groups.get(name).is_some_and(|group| group.owner.key != owner.key) && parts[1] != "middlewares" {
-            return label.fail("another service has labels with this name, and a route leads to one service");
-        }
-        put(groups, (name, option), owner, label)
+        put(groups, (&own, option), owner, label)
     }
 }
 
-/// The message for a setting that routes do not have.
-pub(super) const NO_EQUIVALENT: &str =
-    "a route cannot express this: let the application do it, and then remove the label";
+/// The option of a middleware that replaced an option of a frontend. Its kind is one of [`FRONTEND_KINDS`].
+fn frontend_middleware(option: &str) -> Option<String> {
+    let words: Vec<&str> = option.splitn(3, '.').collect();
+    Some(match words[..] {
+        ["whitelist", "sourcerange"] | ["whitelistsourcerange"] => "ipallowlist.sourcerange".to_owned(),
+        ["redirect", "entrypoint"] => "redirectscheme.scheme".to_owned(),
+        ["redirect", rest] => format!("redirectregex.{rest}"),
+        ["auth", "basic"] => "basicauth.users".to_owned(),
+        ["auth", kind @ ("basic" | "forward"), rest] => format!("{kind}auth.{rest}"),
+        ["headers", _] => option.to_owned(),
+        _ => return None,
+    })
+}
 
 fn put<'a>(
     groups: &mut LabelGroups<'a>,
     (name, option): (&str, &str),
-    owner: &'a YamlEntry,
-    label: TraefikLabel<'a>,
-) -> Result<(), Unexpressed<'a>> {
+    owner: GroupOwner<'a>,
+    label: &TraefikSetting,
+) -> Result<(), Remark> {
     let group = groups.entry(name.to_owned()).or_insert_with(|| LabelGroup {
         owner,
         first: label.clone(),

@@ -1,273 +1,443 @@
 //! Gives a route the effect of the middlewares of its router.
 
-use model::spec::{LoginAddress, RouteAuth};
+use model::spec::check_name;
 
-use super::draft::DraftRoute;
-use super::labels::{LabelGroup, NO_EQUIVALENT, TraefikLabel, TraefikLabels, Unexpressed, group_name};
-use crate::node::{YamlEntry, YamlNode};
+use super::candidate::{RouterRoute, Schemes};
+use super::draft::{DraftForwarding, DraftLogin, mapping, text};
+use super::labels::{GroupOwner, LabelGroup, ProtocolGroups};
+use super::mounts::below;
+use super::rule::RuleMatch;
+use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting, is_among};
+use super::{headers, login, pattern};
+use crate::node::{YamlNode, YamlValue};
 
 /// Most middlewares of a router, with those of its chains. A chain may contain itself.
 const MIDDLEWARES_MAX: usize = 64;
+/// Most bytes in the middlewares of a router, without users. Each route has a copy.
+const BYTES_MAX: usize = 64 << 10;
 
-/// The options that a route can follow, or that make no difference to clients.
-const KNOWN: [&str; 19] = [
-    "basicauth.realm",
-    "basicauth.removeheader",
-    "basicauth.users",
-    "basicauth.usersfile",
-    "chain.middlewares",
-    "forwardauth.address",
-    "forwardauth.authresponseheaders",
-    "forwardauth.trustforwardheader",
-    "headers.customrequestheaders.x-forwarded-proto",
-    "headers.sslredirect",
-    "ipallowlist.sourcerange",
-    "ipwhitelist.sourcerange",
-    "redirectregex.permanent",
-    "redirectregex.regex",
-    "redirectregex.replacement",
-    "redirectscheme.permanent",
-    "redirectscheme.scheme",
-    "stripprefix.forceslash",
-    "stripprefix.prefixes",
+/// For each kind of middleware, the options that a route can follow, or that protect nothing. `headers` has its own list.
+const KNOWN: [(&str, &str); 16] = [
+    ("addprefix", "prefix"),
+    ("basicauth", "realm removeheader users usersfile"),
+    (
+        "buffering",
+        "maxrequestbodybytes maxresponsebodybytes memrequestbodybytes memresponsebodybytes retryexpression",
+    ),
+    ("chain", "middlewares"),
+    (
+        "circuitbreaker",
+        "checkperiod expression fallbackduration recoveryduration responsecode",
+    ),
+    (
+        "compress",
+        "defaultencoding encodings excludedcontenttypes includedcontenttypes minresponsebodybytes",
+    ),
+    ("errors", "query service status"),
+    (
+        "forwardauth",
+        "addauthcookiestoresponse address authresponseheaders maxresponsebodysize trustforwardheader",
+    ),
+    ("ipallowlist", "rejectstatuscode sourcerange"),
+    ("ipwhitelist", "sourcerange"),
+    (
+        "ratelimit",
+        "average burst period sourcecriterion.ipstrategy.depth sourcecriterion.ipstrategy.excludedips",
+    ),
+    ("redirectregex", "permanent regex replacement"),
+    ("redirectscheme", "permanent port scheme"),
+    ("replacepathregex", "regex replacement"),
+    ("retry", "attempts initialinterval"),
+    ("stripprefix", "forceslash prefixes"),
 ];
 
-/// One route on its way through the middlewares.
-pub(super) struct MiddlewareWalk<'a, 'l> {
-    pub tree: &'a YamlNode,
-    pub labels: &'l TraefikLabels<'a>,
-    pub route: DraftRoute,
-    /// Whether clients of plain HTTP are sent to HTTPS.
-    pub wants_https: bool,
-    /// The label with the users of a basic login.
-    pub users: Option<TraefikLabel<'a>>,
-    pub steps: usize,
+/// The kind of a middleware whose options are all known.
+pub(super) fn checked_kind<'a>(group: &'a LabelGroup<'_>) -> Result<&'a str, Remark> {
+    let mut first = None;
+    for (option, label) in &group.options {
+        let (kind, rest) = option.split_once('.').unwrap_or((option.as_str(), ""));
+        let is_known = KNOWN
+            .iter()
+            .any(|row| row.0 == kind && (rest.is_empty() || is_among(rest, row.1)));
+        if !is_known && kind != "headers" {
+            return label.fail(NO_EQUIVALENT);
+        }
+        if *first.get_or_insert(kind) != kind {
+            return label.fail("gives its middleware a second kind, which Traefik refuses: use another name");
+        }
+        if kind != "basicauth" && label.value.contains("{{") {
+            return label.fail("is a template: write its value");
+        }
+    }
+    Ok(first.unwrap_or_default())
 }
 
-impl<'a> MiddlewareWalk<'a, '_> {
-    /// Applies the middlewares that a label lists.
-    pub(super) fn follow(&mut self, list: &TraefikLabel<'a>) -> Result<(), Unexpressed<'a>> {
+/// One route on its way through the middlewares.
+pub(super) struct MiddlewareWalk<'a> {
+    tree: &'a YamlNode,
+    groups: &'a ProtocolGroups<'a>,
+    found: RouterRoute<'a>,
+    /// Single paths that are redirected, with their targets.
+    redirects: Vec<(String, String)>,
+    /// The middlewares without a definition, each with its name if a login of that name could take its place.
+    unknown: Vec<(Remark, Option<String>)>,
+    steps: usize,
+    bytes: usize,
+}
+
+impl<'a> MiddlewareWalk<'a> {
+    pub(super) fn new(tree: &'a YamlNode, groups: &'a ProtocolGroups<'a>, found: RouterRoute<'a>) -> Self {
+        Self {
+            tree,
+            groups,
+            found,
+            redirects: Vec::new(),
+            unknown: Vec::new(),
+            steps: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Applies the middlewares that a setting of `owner` lists.
+    pub(super) fn follow(&mut self, list: &TraefikSetting, owner: GroupOwner<'_>) -> Result<(), Remark> {
+        let groups = self.groups;
         for reference in list.list() {
             self.steps += 1;
             if self.steps > MIDDLEWARES_MAX {
                 return list.fail(format!("leads to more than {MIDDLEWARES_MAX} middlewares"));
             }
-            let name = group_name(reference);
-            let Some(group) = self.labels.middlewares.get(&name) else {
-                return list.fail(format!(
-                    "no label of these files defines the middleware {reference}, and it may be a login: copy its definition into the labels, or remove it here"
-                ));
-            };
-            self.apply(&name, group)?;
+            let name = owner.resolve(&reference);
+            if let Some(group) = groups.middlewares.get(&name) {
+                self.apply(&name, group)?;
+                continue;
+            }
+            let why = format!(
+                "the middleware {reference:.80} is unknown, and may be a login: name the file that defines it with --traefik-config"
+            );
+            let fits = check_name("login", &name).is_ok() && self.is_request_unchanged();
+            self.unknown.push((list.remark(why), fits.then_some(name)));
         }
         Ok(())
     }
 
-    pub(super) fn apply(&mut self, name: &str, group: &LabelGroup<'a>) -> Result<(), Unexpressed<'a>> {
+    /// The route, and one more for each redirected path.
+    pub(super) fn finish(self) -> Vec<RouterRoute<'a>> {
+        let mut found = self.found;
+        match self.unknown.as_slice() {
+            [(remark, Some(name))] if found.route.auth.is_none() => {
+                let text = format!(
+                    "{}. The route stays closed until a service defines the login {name}",
+                    remark.text
+                );
+                found.notes.push(Remark {
+                    text,
+                    ..remark.clone()
+                });
+                found.route.auth = Some(DraftLogin::Named(name.clone()));
+            }
+            all => found.doubts.extend(all.iter().map(|(remark, _)| remark.clone())),
+        }
+        let tasks = &mut found.route.tasks;
+        tasks.strip_path |= found.matched.strips && !found.route.path.is_empty();
+        if found.schemes != Schemes::Http {
+            // The proxy sets this header itself.
+            tasks
+                .request_headers
+                .retain(|name, value| (name.as_str(), value.as_str()) != ("x-forwarded-proto", "https"));
+        }
+        let mut all = Vec::new();
+        for (path, target) in self.redirects {
+            let mut single = found.clone();
+            single.matched = RuleMatch::default();
+            (single.route.path, single.route.exact, single.route.redirect_to) = (path, true, target);
+            all.push(single);
+        }
+        if !found.route.exact || all.is_empty() {
+            all.push(found);
+        }
+        for one in all.iter_mut().filter(|one| !one.route.redirect_to.is_empty()) {
+            one.route.tasks = DraftForwarding::default();
+        }
+        all
+    }
+
+    pub(super) fn apply(&mut self, name: &str, group: &'a LabelGroup<'a>) -> Result<(), Remark> {
         // No request gets past a redirect.
-        if !self.route.redirect_to.is_empty() {
+        if !self.found.route.redirect_to.is_empty()
+            || (self.found.wants_https && self.found.schemes == Schemes::Http)
+        {
             return Ok(());
         }
-        let get = |option: &str| group.options.get(option);
-        for (option, label) in &group.options {
-            if !KNOWN.contains(&option.as_str()) {
-                return label.fail(NO_EQUIVALENT);
-            }
-            let (kind, _) = option.split_once('.').unwrap_or_default();
-            let needs = |main: &str| {
-                let missing = || Unexpressed(label.clone(), format!("{kind}.{main} is missing"));
-                get(&format!("{kind}.{main}")).ok_or_else(missing)
-            };
-            match (kind, option.as_str()) {
-                ("chain", _) => self.follow(label)?,
-                (_, "basicauth.usersfile") if get("basicauth.users").is_some() => {}
-                (_, "basicauth.users" | "basicauth.usersfile") => {
-                    let secret = secret_key(name);
-                    self.set_login(RouteAuth::Basic { secret }, label)?;
-                    self.users = Some(label.clone());
-                }
-                ("basicauth", _) => _ = needs("usersfile").or_else(|_| needs("users"))?,
-                (_, "forwardauth.address") => self.forward(label, get("forwardauth.authresponseheaders"))?,
-                ("forwardauth", _) => _ = needs("address")?,
-                ("ipallowlist" | "ipwhitelist", _)
-                    if self.route.allow.is_empty() && label.list().count() > 0 =>
-                {
-                    self.route.allow = label.list().map(str::to_owned).collect();
-                }
-                ("ipallowlist" | "ipwhitelist", _) => {
-                    return label.fail("a route needs exactly one list of subnets");
-                }
-                (_, "stripprefix.prefixes") => self.strip(label)?,
-                (_, "redirectregex.regex") => self.redirect(label, needs("replacement")?)?,
-                (_, "headers.sslredirect") => self.wants_https |= label.is_true()?,
-                (_, "redirectscheme.scheme") if label.value == "https" => self.wants_https = true,
-                // The proxy sets this header itself.
-                ("headers", _) if label.value == "https" => {}
-                ("headers", _) | (_, "redirectscheme.scheme") => return label.fail(NO_EQUIVALENT),
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn set_login(&mut self, auth: RouteAuth, label: &TraefikLabel<'a>) -> Result<(), Unexpressed<'a>> {
-        match self.route.auth.replace(auth) {
-            Some(_) => label.fail("is the second login of its router, and a route has only one"),
-            None => Ok(()),
-        }
-    }
-
-    fn forward(
-        &mut self,
-        url: &TraefikLabel<'a>,
-        headers: Option<&TraefikLabel<'a>>,
-    ) -> Result<(), Unexpressed<'a>> {
-        if self.route.strip_path {
-            return url.fail("comes after stripprefix, and the login of a route sees the whole path");
-        }
-        let found = LoginAddress::parse(url.value).and_then(|LoginAddress { service, port, path }| {
-            let own = self
-                .tree
-                .entries_of("services")
-                .iter()
-                .find(|s| has_name(s, service));
-            let key = own
-                .map(|s| s.key.as_str())
-                .or(service.contains('_').then_some(service))?;
-            Some(format!("http://{key}:{port}{path}"))
-        });
-        let Some(found) = found else {
-            return url.fail(
-                "a login must be http://SERVICE:PORT/PATH, with a service of this file, or STACK_SERVICE",
-            );
-        };
-        let headers = headers
+        for (option, label) in group
+            .options
             .iter()
-            .flat_map(|label| label.list())
-            .map(str::to_owned)
-            .collect();
-        self.set_login(RouteAuth::Forward { url: found, headers }, url)
-    }
-
-    fn strip(&mut self, prefixes: &TraefikLabel<'a>) -> Result<(), Unexpressed<'a>> {
-        let path = self.route.path.as_str();
-        let mut all = prefixes.list().map(|prefix| prefix.trim_end_matches('/'));
-        match all.find(|prefix| prefix.starts_with(path) || path.starts_with(prefix)) {
-            _ if self.route.strip_path => return prefixes.fail("a route removes its path only once"),
-            Some(prefix) if prefix == path => self.route.strip_path = !path.is_empty(),
-            Some(prefix) => {
-                return prefixes.fail(format!(
-                    "a route can remove only its whole path: give the router PathPrefix(`{prefix}`)"
-                ));
-            }
-            None => {}
+            .filter(|(option, _)| option.as_str() != "basicauth.users")
+        {
+            self.bytes += option.len() + label.value.len();
+        }
+        if self.bytes > BYTES_MAX {
+            return group.first.fail(format!(
+                "the middlewares of its router have more than {BYTES_MAX} bytes"
+            ));
+        }
+        let kind = checked_kind(group)?;
+        let needs = |option: &str| group.needs(&format!("{kind}.{option}"));
+        match kind {
+            "chain" => self.follow(needs("middlewares")?, group.owner)?,
+            "basicauth" => self.basic(name, group)?,
+            "forwardauth" => self.forward(name, group)?,
+            "ipallowlist" | "ipwhitelist" => self.allow(needs("sourcerange")?)?,
+            "headers" => self.found.wants_https |= headers::apply(group, &mut self.found.route)?,
+            "redirectscheme" if needs("scheme")?.value == "https" => self.found.wants_https = true,
+            "redirectregex" => self.redirect(needs("regex")?, &needs("replacement")?.value)?,
+            "replacepathregex" => self.replace(needs("regex")?, &needs("replacement")?.value)?,
+            "stripprefix" => self.strip(needs("prefixes")?)?,
+            "addprefix" => self
+                .found
+                .route
+                .tasks
+                .add_prefix
+                .insert_str(0, needs("prefix")?.value.trim_end_matches('/')),
+            "compress" => self.compress(group)?,
+            "ratelimit" => self.rate_limit(group)?,
+            "buffering" => self.buffering(group)?,
+            "errors" => self.errors(group)?,
+            "retry" | "circuitbreaker" => self.note(
+                &group.first,
+                "is left out: every route avoids failed tasks, and repeats requests where that is safe",
+            ),
+            _ => return group.first.fail(NO_EQUIVALENT),
         }
         Ok(())
     }
 
-    fn redirect(&mut self, regex: &TraefikLabel<'a>, to: &TraefikLabel<'a>) -> Result<(), Unexpressed<'a>> {
-        match redirected_host(&self.route.host, regex.value, to.value) {
-            None => {
-                return regex
-                    .fail("a route can only redirect a whole host to another one, and keep the path");
+    fn note(&mut self, label: &TraefikSetting, text: impl Into<String>) {
+        self.found.notes.push(label.remark(text));
+    }
+
+    /// The login of a route sees the request of the client, and that of Traefik sees the changes of earlier middlewares.
+    fn is_request_unchanged(&self) -> bool {
+        let tasks = &self.found.route.tasks;
+        !tasks.changes_path()
+            && tasks
+                .request_headers
+                .keys()
+                .all(|name| name == "x-forwarded-proto")
+    }
+
+    fn set_login(&mut self, auth: DraftLogin, label: &TraefikSetting) -> Result<(), Remark> {
+        match self.found.route.auth.replace(auth.clone()) {
+            Some(old) if old != auth => {
+                label.fail("is the second login of its router, and a route has only one")
             }
-            Some(host) if host == self.route.host => {}
-            Some(host) => self.route.redirect_to = host,
+            _ => Ok(()),
         }
+    }
+
+    fn basic(&mut self, name: &str, group: &'a LabelGroup<'a>) -> Result<(), Remark> {
+        let users = group
+            .needs("basicauth.usersfile")
+            .or_else(|_| group.needs("basicauth.users"))?;
+        self.found.users = Some(users);
+        if group.is_true("basicauth.removeheader")? {
+            self.found
+                .route
+                .tasks
+                .request_headers
+                .insert("authorization".to_owned(), String::new());
+        }
+        self.set_login(DraftLogin::Basic(login::secret_key(name)), users)
+    }
+
+    fn forward(&mut self, name: &str, group: &LabelGroup<'_>) -> Result<(), Remark> {
+        let url = group.needs("forwardauth.address")?;
+        if !self.is_request_unchanged() {
+            return url.fail("comes after a change of the path or of a header, and the login of a route sees the client's request: list it first");
+        }
+        let (auth, _) = login::forward(name, group, self.tree)?;
+        if let DraftLogin::Named(name) = &auth {
+            self.note(url, format!("leads to another stack: the route stays closed until a service there defines the login {name}"));
+        }
+        self.set_login(auth, url)
+    }
+
+    fn allow(&mut self, subnets: &TraefikSetting) -> Result<(), Remark> {
+        let (old, new) = (&mut self.found.route.allow, subnets.list());
+        if new.is_empty() || (!old.is_empty() && *old != new) {
+            return subnets.fail("a route needs exactly one list of subnets");
+        }
+        *old = new;
         Ok(())
     }
-}
 
-/// The key of the secret with the users of a middleware.
-fn secret_key(middleware: &str) -> String {
-    let words = middleware.split(|c: char| !c.is_ascii_alphanumeric());
-    Vec::from_iter(words.filter(|word| !word.is_empty()).chain(["users"])).join("-")
-}
-
-/// Whether other containers reach a service by this name.
-fn has_name(service: &YamlEntry, name: &str) -> bool {
-    let networks = service.node.entries_of("networks").iter();
-    let mut aliases = networks.flat_map(|network| network.node.items_of("aliases"));
-    service.key == name
-        || service.node.text_of("container_name") == Some(name)
-        || aliases.any(|alias| alias.scalar() == Some(name))
-}
-
-/// The host at which the clients of `host` arrive, for the usual ways to write a redirect between hosts; `None` for other patterns.
-fn redirected_host(host: &str, regex: &str, replacement: &str) -> Option<String> {
-    let regex = regex.replace('\\', "");
-    let regex = regex.trim_start_matches('^').trim_end_matches('$');
-    let from = (regex.strip_prefix("https?://")).or(regex.strip_prefix("https://"))?;
-    let from = from.strip_suffix("(.*)").or(from.strip_suffix("(.+)"))?;
-    let to = replacement.strip_prefix("https://")?;
-    let to = to
-        .strip_suffix("${1}")
-        .or(to.strip_suffix("$1"))?
-        .trim_end_matches('$');
-    if (from, to) == ("www.", "") {
-        return Some(host.strip_prefix("www.").unwrap_or(host).to_owned());
+    fn strip(&mut self, prefixes: &TraefikSetting) -> Result<(), Remark> {
+        if self.found.route.tasks.changes_path() {
+            return prefixes.fail(SECOND_CHANGE);
+        }
+        let (path, all) = (self.found.route.path.clone(), prefixes.list());
+        let mut all = all.iter().map(|prefix| prefix.trim_end_matches('/'));
+        match all.find(|prefix| prefix.starts_with(path.as_str()) || path.starts_with(*prefix)) {
+            Some("") | None => Ok(()),
+            Some(prefix) => self.replace_prefix(prefix, "", prefixes),
+        }
     }
-    let (from, to) = match (from.strip_suffix('/'), to.strip_suffix('/')) {
-        (Some(from), Some(to)) => (from, to),
-        (Some(_) | None, _) => (from, to),
-    };
-    let (from, bare) = match from.strip_prefix("(?:www.)?") {
-        Some(rest) => (rest, host.strip_prefix("www.").unwrap_or(host)),
-        None => (from, host),
-    };
-    let is_name = |text: &str| {
-        text.contains('.')
-            && text
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c))
-    };
-    let target = if from.eq_ignore_ascii_case(bare) { to } else { host };
-    (is_name(from) && is_name(to)).then(|| target.to_owned())
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    fn replace(&mut self, regex: &TraefikSetting, to: &str) -> Result<(), Remark> {
+        match pattern::replaced_prefix(&regex.value, to) {
+            _ if self.found.route.tasks.changes_path() => regex.fail(SECOND_CHANGE),
+            Some((from, to)) => self.replace_prefix(&from, &to, regex),
+            // The clients of these paths follow redirects.
+            None if regex.value.contains(".well-known") => self.redirect(regex, to),
+            None => regex.fail("a route can only replace the beginning of a path, as ^/old/(.*) by /new/$1"),
+        }
+    }
 
-    #[test]
-    fn only_a_redirect_of_a_whole_host_is_understood() {
-        for (host, regex, replacement, wanted) in [
-            (
-                "www.a.test",
-                r"^https?://www\.(.+)",
-                "https://${1}",
-                Some("a.test"),
-            ),
-            ("a.test", r"^https?://www\.(.+)", "https://$${1}", Some("a.test")),
-            (
-                "a.test",
-                r"^https://a\.test/(.*)$",
-                "https://b.test/$1",
-                Some("b.test"),
-            ),
-            (
-                "c.test",
-                r"^https://a\.test/(.*)",
-                "https://b.test/$1",
-                Some("c.test"),
-            ),
-            (
-                "www.a.test",
-                r"^https?://(?:www\.)?a.test(.*)",
-                "https://b.test${1}",
-                Some("b.test"),
-            ),
-            ("a.test", r"^https://a\.test/old/(.*)", "https://b.test/$1", None),
-            ("a.test", r"^https://a\.test/(.*)", "https://b.test/new/$1", None),
-            ("a.test", r"^https://a\.test/(.*)", "https://b.test$1", None),
-            ("a.test", r"^https://[a-z]+\.test/(.*)", "https://b.test/$1", None),
-            ("a.test", r"^(.*)/admin$", "${1}/admin/", None),
-        ] {
-            assert_eq!(
-                redirected_host(host, regex, replacement).as_deref(),
-                wanted,
-                "{regex}"
+    fn replace_prefix(&mut self, from: &str, to: &str, label: &TraefikSetting) -> Result<(), Remark> {
+        let path = self.found.route.path.clone();
+        let Some(rest) = below(&path, from) else {
+            return label.fail(format!(
+                "a route can remove only its own path: give the router PathPrefix(`{from}`)"
+            ));
+        };
+        if !rest.is_empty() {
+            self.note(
+                label,
+                format!("the tasks get {to}{rest}/ for {path} itself, and X-Forwarded-Prefix is {path}"),
             );
         }
+        self.found.route.tasks.strip_path = !path.is_empty();
+        self.found.route.tasks.add_prefix = format!("{to}{rest}");
+        Ok(())
+    }
+
+    fn redirect(&mut self, regex: &TraefikSetting, to: &str) -> Result<(), Remark> {
+        if pattern::redirects_to_https(&regex.value, to) {
+            self.found.wants_https = true;
+            return Ok(());
+        }
+        let wrong = || {
+            regex.remark(
+                "a route can only redirect a whole host and keep the path, or a single path to a fixed one",
+            )
+        };
+        let host = self.found.route.host.clone();
+        let is_wildcard = host.contains('*');
+        if let Some(target) = pattern::redirected_host(&host, &regex.value, to).filter(|_| !is_wildcard) {
+            if target != host {
+                self.found.route.redirect_to = target;
+            } else if self.found.schemes == Schemes::Http {
+                // The pattern may match and change only the scheme.
+                self.found.wants_https |= regex.value.contains("https?");
+            }
+            return Ok(());
+        }
+        let (paths, target) = pattern::redirected_paths(&host, &regex.value, to).ok_or_else(wrong)?;
+        for path in &paths {
+            let (path, route) = (path.trim_end_matches('/'), &self.found.route);
+            // An exact route also matches with a final slash, so it would redirect to itself.
+            if target.ends_with(&format!("{host}{path}/")) {
+                self.note(regex, format!("is left out, because a route serves {path} like {path}/: let links end with the slash"));
+            } else if is_wildcard || route.tasks.changes_path() {
+                return Err(wrong());
+            } else if below(path, &route.path).is_some_and(|rest| rest.is_empty() || !route.exact) {
+                self.redirects.push((path.to_owned(), target.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    fn compress(&mut self, group: &LabelGroup<'_>) -> Result<(), Remark> {
+        let get = |option: &str| group.options.get(option);
+        // The length of a compressed page can betray its secrets.
+        let excluded = get("compress.excludedcontenttypes").filter(|types| {
+            types
+                .list()
+                .iter()
+                .any(|one| !is_among(one, "text/event-stream application/grpc"))
+        });
+        if let Some(types) = excluded.or(get("compress.includedcontenttypes")) {
+            self.note(
+                types,
+                "a route compresses all texts or none: add compress: true if all may be compressed",
+            );
+        } else if get("compress").map_or(Ok(true), TraefikSetting::is_on)? {
+            self.found
+                .route
+                .tasks
+                .keys
+                .insert("compress", YamlValue::Bool(true));
+        }
+        Ok(())
+    }
+
+    fn rate_limit(&mut self, group: &LabelGroup<'_>) -> Result<(), Remark> {
+        let get = |option: &str| group.options.get(option).filter(|label| label.value != "0");
+        let Some(average) = get("ratelimit.average") else {
+            return Ok(());
+        };
+        let limit = mapping([
+            ("average", text(&average.value)),
+            (
+                "period",
+                text(&get("ratelimit.period").map_or_else(|| "1s".to_owned(), TraefikSetting::duration)),
+            ),
+            (
+                "burst",
+                text(get("ratelimit.burst").map_or("1", |burst| burst.value.as_str())),
+            ),
+        ]);
+        match self.found.route.keys.insert("rate_limit", limit.clone()) {
+            Some(old) if old != limit => average.fail(SECOND_LIMIT),
+            _ => Ok(()),
+        }
+    }
+
+    fn buffering(&mut self, group: &LabelGroup<'_>) -> Result<(), Remark> {
+        let get = |option: &str| group.options.get(option).filter(|label| label.value != "0");
+        if let Some(limit) = get("buffering.maxresponsebodybytes") {
+            self.note(
+                limit,
+                "is left out: a route buffers no answers, and so has no limit for them",
+            );
+        }
+        let Some(limit) = get("buffering.maxrequestbodybytes") else {
+            return Ok(());
+        };
+        match self.found.route.tasks.keys.insert("max_body", text(&limit.value)) {
+            Some(old) if old != text(&limit.value) => limit.fail(SECOND_LIMIT),
+            _ => Ok(()),
+        }
+    }
+
+    fn errors(&mut self, group: &LabelGroup<'_>) -> Result<(), Remark> {
+        let (status, service) = (group.needs("errors.status")?, group.needs("errors.service")?);
+        let query = group
+            .options
+            .get("errors.query")
+            .map_or("", |query| query.value.trim_start_matches('/'));
+        let backend = self.groups.backends.get(&group.owner.resolve(&service.value));
+        let url = backend.and_then(|backend| {
+            let port = &backend.options.get("loadbalancer.server.port")?.value;
+            Some(format!(
+                "http://{}:{port}/{query}",
+                backend.owner.converted()?.key
+            ))
+        });
+        let page = match url {
+            Some(url) => ("url", text(&url)),
+            // The page may hide what the errors of the tasks betray.
+            None => {
+                self.note(service, "is no service of this stack, so errors get a plain page: give error_pages the url http://STACK_SERVICE:PORT/PATH");
+                ("html", text("<h1>The request failed</h1>"))
+            }
+        };
+        let status = ("status", text(&status.list().join(",")));
+        self.found.route.tasks.error_pages.push(mapping([status, page]));
+        Ok(())
     }
 }
+
+const SECOND_CHANGE: &str =
+    "comes after another change of the path, and a route first removes its path and then adds a prefix";
+const SECOND_LIMIT: &str =
+    "is the second limit of this kind for its router, and a route has only one: remove the weaker one";

@@ -2,85 +2,194 @@
 
 use std::collections::BTreeMap;
 
-use super::labels::Unexpressed;
-use super::proxy::Schemes;
-use super::router::{HttpsRedirect, RouterRoute};
+use super::candidate::{OmittedRouter, RouterRoute, Schemes};
+use super::setting::Remark;
 use crate::problem::Report;
 
 /// The routes that stay, each with its own host and path.
-pub(super) fn join<'a>(all: Vec<RouterRoute<'a>>, report: &mut Report) -> Vec<RouterRoute<'a>> {
+pub(super) fn join<'a>(
+    mut all: Vec<RouterRoute<'a>>,
+    omitted: &[OmittedRouter<'_>],
+    report: &mut Report,
+) -> Vec<RouterRoute<'a>> {
     let mut by_host: BTreeMap<String, Vec<RouterRoute<'a>>> = BTreeMap::new();
     // A router for HTTPS comes before its twin for plain HTTP.
-    let (plain, secure): (Vec<_>, Vec<_>) = all.into_iter().partition(|new| new.schemes == Schemes::Http);
-    for new in secure.into_iter().chain(plain) {
+    all.sort_by_key(|new| new.schemes);
+    for mut new in all {
+        if let Some(other) = omitted.iter().find(|other| takes_requests(other, &new)) {
+            let why = format!(
+                "Traefik may prefer {}, which gets no route here: check whether that router protects this one",
+                other.rule.path
+            );
+            new.doubts.push(new.rule.remark(why));
+        }
         let kept = by_host.entry(new.route.host.to_ascii_lowercase()).or_default();
-        let is_redirect = new.schemes == Schemes::Http && !matches!(new.redirect, HttpsRedirect::No);
-        let twin = kept.iter().find(|old| old.route.path == new.route.path);
-        let fail = |why: String, report: &mut Report| report.problem(new.rule.at, &new.rule.path, why);
-        match (twin, &new.redirect) {
-            (_, HttpsRedirect::ByName(Unexpressed(label, why))) => match twin {
-                Some(twin) if twin.schemes != Schemes::Http => {
-                    let why = "is taken for a redirect to HTTPS, which the route of the other router does by itself";
-                    report.warn(label.at, &label.path, why);
-                }
-                Some(_) | None => report.problem(label.at, &label.path, why.clone()),
-            },
-            _ if is_redirect && kept.iter().any(|old| old.schemes != Schemes::Http) => {}
-            // Its login, if any, belongs to a router that is not in these files.
-            _ if is_redirect => fail(
-                "only redirects to HTTPS, and no router of these files serves that".into(),
-                report,
-            ),
-            (Some(twin), _) if twin.route == new.route => {}
-            (Some(twin), _) => fail(
-                format!(
-                    "{} has the same host and path with other settings, and there can be only one route",
-                    twin.rule.path
-                ),
-                report,
-            ),
-            (None, _) => kept.push(new),
+        match is_needed(&new, kept, report) {
+            Ok(true) => kept.push(new),
+            Ok(false) => {}
+            Err(remark) => remark.refuse(report),
         }
     }
     for (host, routes) in &by_host {
-        let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
-        let wider = wildcard
-            .filter(|name| name != host)
-            .and_then(|name| by_host.get(&name));
-        for inner in routes {
-            let outer = routes
+        let wider = by_host
+            .iter()
+            .filter(|(other, _)| *other != host && covers(other, host));
+        let wider: Vec<&RouterRoute<'a>> = wider.flat_map(|(_, routes)| routes).collect();
+        let has = |prefix: &str| {
+            routes
                 .iter()
-                .filter(|outer| outer.route.path.len() < inner.route.path.len());
-            for outer in outer.chain(wider.into_iter().flatten()) {
-                if let Some(why) = conflict(inner, outer) {
-                    report.problem(inner.rule.at, &inner.rule.path, why);
+                .any(|one| one.matched.prefix == prefix && !one.route.exact)
+        };
+        for inner in routes {
+            let rank = |one: &RouterRoute<'_>| (one.route.path.len(), one.route.exact);
+            let outer = routes.iter().filter(|outer| rank(outer) < rank(inner));
+            for outer in outer.chain(wider.iter().copied()) {
+                compare(inner, outer, report);
+            }
+            for path in &inner.matched.excluded {
+                if !has(path) || path.trim_end_matches('/').len() <= inner.route.path.len() {
+                    let why = format!(
+                        "leaves out {path}, which a route can do only if a router of this stack has that PathPrefix: add one"
+                    );
+                    inner.rule.remark(why).refuse(report);
                 }
             }
+        }
+        for outer in wider
+            .iter()
+            .filter(|_| !routes.is_empty() && !has("") && !has("/"))
+        {
+            outer
+                .rule
+                .remark(format!(
+                    "no longer serves {host}, because that host has routes of its own"
+                ))
+                .warn(report);
         }
     }
     by_host.into_values().flatten().collect()
 }
 
-/// Why some requests would go another way, now that the more exact route `inner` always wins over `outer`.
-fn conflict(inner: &RouterRoute<'_>, outer: &RouterRoute<'_>) -> Option<String> {
-    let (path, other) = (&inner.route.path, &outer.rule.path);
+/// Whether a route adds something to the `kept` ones of its host.
+fn is_needed<'a>(
+    new: &RouterRoute<'a>,
+    kept: &[RouterRoute<'a>],
+    report: &mut Report,
+) -> Result<bool, Remark> {
+    let is_plain = new.schemes == Schemes::Http;
+    if is_plain && new.wants_https {
+        let is_for_all = new.route.host == "*" && new.route.path.is_empty();
+        if is_for_all || kept.iter().any(|old| old.schemes != Schemes::Http) {
+            return Ok(false);
+        }
+        // Its login, if any, belongs to a router that is not in these files.
+        return new
+            .rule
+            .fail("only redirects to HTTPS, and no router of these files serves that");
+    }
+    let is_target = |old: &RouterRoute<'a>| {
+        old.schemes == Schemes::Https && old.route.service == new.route.service && !new.is_stricter_than(old)
+    };
+    if new.schemes == Schemes::Both && new.wants_https && kept.iter().any(is_target) {
+        return Ok(false);
+    }
+    let twin = kept
+        .iter()
+        .find(|old| old.route.path == new.route.path && old.route.exact == new.route.exact);
+    match twin {
+        None => Ok(true),
+        Some(twin) if twin.route == new.route && !new.is_stricter_than(twin) => Ok(false),
+        Some(twin)
+            if (is_plain && twin.schemes == Schemes::Https)
+                || (new.schemes == Schemes::Both && is_target(twin)) =>
+        {
+            let why = format!(
+                "is left out: the route of {} redirects plain HTTP to HTTPS",
+                twin.rule.path
+            );
+            new.rule.remark(why).warn(report);
+            Ok(false)
+        }
+        Some(twin) => new.rule.fail(format!(
+            "{} has the same host and path with other settings, and there can be only one route",
+            twin.rule.path
+        )),
+    }
+}
+
+/// Whether Traefik may match `host` with the rule that became `pattern`. Its wildcards can span several labels.
+fn covers(pattern: &str, host: &str) -> bool {
+    pattern == host || pattern.strip_prefix('*').is_some_and(|end| host.ends_with(end))
+}
+
+/// Whether Traefik matches some path with both of two paths, each with whether it is exact.
+fn are_nested(a: (&str, bool), b: (&str, bool)) -> bool {
+    a.0 == b.0 || (!b.1 && a.0.starts_with(b.0)) || (!a.1 && b.0.starts_with(a.0))
+}
+
+/// Whether Traefik may give some requests of a route to a router that is left out.
+fn takes_requests(other: &OmittedRouter<'_>, found: &RouterRoute<'_>) -> bool {
+    let are_apart = other.schemes != Schemes::Both
+        && (other.schemes == Schemes::Http) != (found.schemes == Schemes::Http);
+    if are_apart || other.priority < found.priority {
+        return false;
+    }
+    let (route, host) = (&found.route, found.route.host.to_ascii_lowercase());
+    let Some(matches) = &other.matches else {
+        let rule = other.rule.value.to_ascii_lowercase();
+        return rule.contains(host.trim_start_matches('*')) || rule.contains("{{") || !rule.contains("host(");
+    };
+    matches.iter().any(|one| {
+        let theirs = one.host.to_ascii_lowercase();
+        let still_wins = covers(&host, &theirs) && (theirs != host || one.path().len() > route.path.len());
+        if other.is_converted_elsewhere && still_wins {
+            return false;
+        }
+        (covers(&theirs, &host) || covers(&host, &theirs))
+            && are_nested((one.path(), one.exact), (&route.path, route.exact))
+    })
+}
+
+/// Reports the requests that would go another way, now that the more exact route `inner` always wins over `outer`.
+fn compare<'a>(inner: &RouterRoute<'a>, outer: &RouterRoute<'a>, report: &mut Report) {
+    let (own, theirs) = (&inner.route, &outer.route);
+    let (path, other) = (own.path.as_str(), &outer.rule.path);
     let are_apart =
         inner.schemes != outer.schemes && ![inner.schemes, outer.schemes].contains(&Schemes::Both);
-    let are_nested = path.starts_with(&outer.route.path) || outer.route.path.starts_with(path);
-    if are_apart || !are_nested || inner.rule.path == *other {
-        return None;
+    if are_apart || !are_nested((path, own.exact), (&theirs.path, theirs.exact)) || inner.rule.path == *other
+    {
+        return;
     }
-    if inner.priority < outer.priority {
-        return Some(format!(
+    let is_excluded = outer
+        .matched
+        .excluded
+        .iter()
+        .any(|prefix| inner.matched.prefix.starts_with(prefix.as_str()));
+    let is_weaker = outer.is_stricter_than(inner);
+    // Traefik also matches a longer last segment.
+    let has_open_end = !own.exact && !path.is_empty() && path == inner.matched.prefix;
+    let is_fallback = own.service == theirs.service && own.host.eq_ignore_ascii_case(&theirs.host);
+    if !is_excluded && (inner.priority < outer.priority || (inner.priority == outer.priority && is_weaker)) {
+        let why = format!(
             "Traefik prefers {other}, and among routes the more exact one wins: give this router a higher priority, or remove it"
-        ));
-    }
-    let (own, theirs) = (&inner.route, &outer.route);
-    let is_stricter = (own.auth.is_some() && own.auth != theirs.auth)
-        || (!own.allow.is_empty() && own.allow != theirs.allow);
-    (inner.has_open_end && is_stricter && own.service == theirs.service).then(|| {
-        format!(
+        );
+        inner.rule.remark(why).refuse(report);
+    } else if has_open_end && is_fallback && inner.is_stricter_than(outer) {
+        let why = format!(
             "also protects paths such as {path}.php, and a route matches whole segments: if only {path} and the paths below it need protection, write {path}/"
-        )
-    })
+        );
+        inner.rule.remark(why).refuse(report);
+    } else if own.exact && is_weaker && !path.is_empty() {
+        let why = format!("its route serves both {path} and {path}/ without the protection of {other}");
+        inner.rule.remark(why).warn(report);
+    } else if own.host.starts_with("*.")
+        && theirs.host == "*"
+        && own.service == theirs.service
+        && inner.is_stricter_than(outer)
+    {
+        let why = format!(
+            "may also protect names with several more labels, which would go to {other}: give that router its hosts"
+        );
+        inner.rule.remark(why).refuse(report);
+    }
 }

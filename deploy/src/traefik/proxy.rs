@@ -1,86 +1,239 @@
-//! The service that runs Traefik, and the settings of its command and environment that decide what labels mean.
+//! Judges Traefik's static settings. Each one is harmless, has an effect on the routes, or is refused.
 
 use std::collections::BTreeMap;
 
-use crate::node::{YamlEntry, YamlNode};
+use super::configuration::TraefikConfiguration;
+use super::setting::{Remark, TraefikSetting, is_among};
+use crate::node::YamlNode;
 use crate::problem::Report;
 
-/// The schemes by which clients reach a router.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Schemes {
-    Http,
+/// Sections that keep no client from a service, with all their settings. The second line is that of Traefik 1.
+const HARMLESS_SECTIONS: &str =
+    "accesslog api certificatesresolvers configfile global log metrics ocsp pilot ping tracing
+    acme c checknewversion debug loglevel retry sendanonymoususage traefiklog web";
+/// The same for the second word of a key. A plugin acts only through a middleware or a provider.
+const HARMLESS_PARTS: &str = "core.defaultrulesyntax experimental.fastproxy experimental.http3 experimental.localplugins
+    experimental.otlplogs experimental.plugins providers.providersthrottleduration serverstransport.forwardingtimeouts
+    serverstransport.maxidleconnsperhost";
+/// The same for the options of the providers that read labels. A router without a rule gets no route.
+const HARMLESS_OF_PROVIDER: &str =
+    "allowemptyservices defaultrule domain endpoint httpclienttimeout network refreshseconds
+    swarmmode swarmmoderefreshseconds tls usebindportip watch";
+/// The same for the options of an entry point.
+const HARMLESS_OF_ENTRY_POINT: &str =
+    "allowacmebypass forwardedheaders http2 http3 observability proxyprotocol reuseport transport udp";
+
+const UNKNOWN: &str = "routes do not have this setting of Traefik, and it may protect services: give their labels that protection, and then remove it";
+
+/// How clients reach an entry point, from the best case to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum EntryReach {
+    /// At port 443 of all addresses.
     Https,
-    Both,
+    /// At port 80 of all addresses.
+    Http,
+    /// At an unknown port, or at another one, which a firewall may close.
+    #[default]
+    Doubtful,
+    /// At one address, or only from containers.
+    Private,
 }
 
-/// What the file says about Traefik itself. Without such a service, the defaults hold.
-pub(super) struct TraefikSettings {
-    /// Whether services without `traefik.enable` are served.
-    pub exposes_by_default: bool,
-    /// The address of each entry point.
-    addresses: BTreeMap<String, String>,
+/// An entry point, with the settings that apply to all its routers.
+#[derive(Debug, Clone, Default)]
+pub(super) struct TraefikEntryPoint<'a> {
+    pub reach: EntryReach,
+    pub is_default: bool,
+    pub has_tls: bool,
+    pub redirects: bool,
+    pub middlewares: Vec<&'a TraefikSetting>,
+    pub tls_options: Option<&'a TraefikSetting>,
 }
 
-pub(super) fn is_traefik(service: &YamlEntry) -> bool {
-    let image = service.node.text_of("image").unwrap_or_default();
-    let name = image.rsplit('/').next().unwrap_or_default();
-    name.split([':', '@']).next() == Some("traefik")
+/// The static settings that decide what labels mean. Without any, Traefik's defaults hold.
+#[derive(Default)]
+pub(super) struct TraefikProxy<'a> {
+    /// Whether services need `traefik.enable`.
+    pub needs_enable: bool,
+    /// Whether Traefik accepts any certificate of a task.
+    pub skips_verification: bool,
+    pub constraints: Vec<&'a TraefikSetting>,
+    /// Reasons to keep all routes closed.
+    pub doubts: Vec<Remark>,
+    /// Empty: they are unknown.
+    entry_points: BTreeMap<String, TraefikEntryPoint<'a>>,
+    reads_labels: bool,
 }
 
-impl TraefikSettings {
-    pub(super) fn read(tree: &YamlNode, report: &mut Report) -> Self {
-        let mut settings = Self {
-            exposes_by_default: true,
-            addresses: BTreeMap::new(),
+impl<'a> TraefikProxy<'a> {
+    pub(super) fn judge(configuration: &'a TraefikConfiguration<'a>, report: &mut Report) -> Self {
+        let mut proxy = Self {
+            doubts: configuration.unseen.clone(),
+            ..Self::default()
         };
-        for service in tree.entries_of("services").iter().filter(|s| is_traefik(s)) {
-            let words = ["entrypoint", "command"].map(|key| service.node.items_of(key));
-            let flags = words.into_iter().flatten().flat_map(|word| {
-                let parts = word.scalar().unwrap_or_default().split_whitespace();
-                parts.filter_map(|part| Some((word.at, part.strip_prefix("--")?.to_owned())))
-            });
-            let variables = service.node.entries_of("environment").iter().filter_map(|entry| {
-                let name = entry.key.strip_prefix("TRAEFIK_")?.replace('_', ".");
-                Some((
-                    entry.at,
-                    format!("{name}={}", entry.node.scalar().unwrap_or_default()),
-                ))
-            });
-            for (at, setting) in flags.chain(variables) {
-                let setting = setting.to_ascii_lowercase();
-                let (key, value) = setting.split_once('=').unwrap_or((&setting, ""));
-                match key.split('.').collect::<Vec<_>>()[..] {
-                    [.., "exposedbydefault"] => settings.exposes_by_default = value != "false",
-                    ["entrypoints", name, "address"] => {
-                        drop(settings.addresses.insert(name.into(), value.into()))
-                    }
-                    ["entrypoints", _, "http", "middlewares"]
-                    | ["entrypoints", _, "http", "tls", "options"] => {
-                        let why = format!(
-                            "{key} applies to all routers of the entry point: move it to their labels"
-                        );
-                        report.problem(at, &format!("services.{}", service.key), why);
-                    }
-                    _ => {}
-                }
+        let node = configuration.service.map(|service| &service.node);
+        for setting in &configuration.statics {
+            if let Err(remark) = proxy.add(setting, node) {
+                remark.refuse(report);
             }
         }
-        settings
+        if proxy.reads_labels && proxy.entry_points.is_empty() {
+            proxy.entry("http").reach = reach(":80", node);
+        }
+        if let Some(service) = configuration
+            .service
+            .filter(|_| !proxy.reads_labels && proxy.doubts.is_empty())
+        {
+            proxy.doubts.push(Remark {
+                at: service.at,
+                path: format!("services.{}", service.key),
+                text: "no known setting lets Traefik read labels: name its static configuration with --traefik-config".into(),
+            });
+        }
+        proxy
     }
 
-    /// The scheme of an entry point; `None` if it may not be one of the public ports 80 and 443.
-    pub(super) fn scheme_of(&self, entry_point: &str) -> Option<Schemes> {
-        let name = entry_point.to_ascii_lowercase();
-        let address = self
-            .addresses
-            .get(&name)
-            .and_then(|address| address.rsplit_once(':'));
-        match (address.unwrap_or_default(), name.as_str()) {
-            ((host, _), _) if !["", "0.0.0.0", "[::]"].contains(&host) => None,
-            ((_, "443"), _) => Some(Schemes::Https),
-            ((_, "80"), _) | (_, "web" | "http") => Some(Schemes::Http),
-            (_, "websecure" | "web-secure" | "https") => Some(Schemes::Https),
-            _ => None,
-        }
+    fn entry(&mut self, name: &str) -> &mut TraefikEntryPoint<'a> {
+        self.entry_points.entry(name.to_ascii_lowercase()).or_default()
     }
+
+    fn add(&mut self, setting: &'a TraefikSetting, service: Option<&YamlNode>) -> Result<(), Remark> {
+        let words: Vec<&str> = setting.key.split('.').collect();
+        match words.as_slice() {
+            [section, ..] if is_among(section, HARMLESS_SECTIONS) => {}
+            [section, part, ..] if is_among(&format!("{section}.{part}"), HARMLESS_PARTS) => {}
+            ["providers", "file", "filename" | "directory" | "watch"] => {}
+            ["providers", "docker" | "swarm"] | ["docker"] => self.reads_labels |= setting.is_on()?,
+            ["providers", "docker" | "swarm", option, ..] | ["docker", option, ..] => {
+                self.reads_labels = true;
+                match *option {
+                    "exposedbydefault" => self.needs_enable |= !setting.is_true()?,
+                    "constraints" if setting.value.is_empty() => {}
+                    "constraints" => self.constraints.push(setting),
+                    _ if is_among(option, HARMLESS_OF_PROVIDER) => {}
+                    _ => return setting.fail(UNKNOWN),
+                }
+            }
+            ["constraints"] => self.constraints.push(setting),
+            ["serverstransport", "insecureskipverify"] | ["insecureskipverify"] => {
+                self.skips_verification = setting.is_true()?
+            }
+            ["defaultentrypoints"] => {
+                for name in setting.list() {
+                    self.entry(&name).is_default = true;
+                }
+            }
+            ["entrypoints", name, option @ ..] => self.entry(name).add(option, setting, service)?,
+            ["entrypoints" | "experimental" | "providers" | "serverstransport"]
+                if setting.value.is_empty() => {}
+            _ => return setting.fail(UNKNOWN),
+        }
+        Ok(())
+    }
+
+    /// The entry points of a router that lists these names. There is at least one.
+    pub(super) fn entry_points(&self, names: &[String]) -> Vec<TraefikEntryPoint<'a>> {
+        let known = &self.entry_points;
+        let named = |name: &String| {
+            let name = name.to_ascii_lowercase();
+            if known.is_empty() {
+                guessed(&name)
+            } else {
+                known.get(&name).cloned().unwrap_or_default()
+            }
+        };
+        if !names.is_empty() {
+            return names.iter().map(named).collect();
+        }
+        if known.is_empty() {
+            return vec![guessed("http"), guessed("https")];
+        }
+        let has_default = known.values().any(|entry| entry.is_default);
+        known
+            .values()
+            .filter(|entry| entry.is_default == has_default)
+            .cloned()
+            .collect()
+    }
+}
+
+impl<'a> TraefikEntryPoint<'a> {
+    fn add(
+        &mut self,
+        option: &[&str],
+        setting: &'a TraefikSetting,
+        service: Option<&YamlNode>,
+    ) -> Result<(), Remark> {
+        match option {
+            [word, ..] if is_among(word, HARMLESS_OF_ENTRY_POINT) => {}
+            ["http"] if setting.value.is_empty() => {}
+            ["http", "encodedcharacters", _] if setting.is_true()? => {}
+            ["address"] => self.reach = reach(&setting.value, service),
+            ["asdefault"] => self.is_default = setting.is_true()?,
+            ["http", "middlewares"] => self.middlewares.push(setting),
+            ["http", "redirections", "entrypoint", _] | ["redirect", "entrypoint" | "permanent"] => {
+                self.redirects = true
+            }
+            ["http", "tls"] => self.has_tls |= setting.is_on()?,
+            ["http", "tls", "options"] => (self.has_tls, self.tls_options) = (true, Some(setting)),
+            ["http", "tls", "certresolver"] | ["tls"] => self.has_tls = true,
+            ["http", "tls", word, ..] | ["tls", word, ..]
+                if word.starts_with("domains") || word.starts_with("certificates") =>
+            {
+                self.has_tls = true
+            }
+            _ => return setting.fail(UNKNOWN),
+        }
+        Ok(())
+    }
+}
+
+/// The entry point for which a name usually stands.
+fn guessed<'a>(name: &str) -> TraefikEntryPoint<'a> {
+    let reach = match name.replace(['-', '_'], "").as_str() {
+        "web" | "http" => EntryReach::Http,
+        "websecure" | "websecured" | "https" => EntryReach::Https,
+        _ => EntryReach::Doubtful,
+    };
+    TraefikEntryPoint {
+        reach,
+        ..TraefikEntryPoint::default()
+    }
+}
+
+/// Follows the address of an entry point through the published ports of Traefik's service.
+fn reach(address: &str, service: Option<&YamlNode>) -> EntryReach {
+    let at = |host: &str, port: &str| match (host, port) {
+        _ if !matches!(host, "" | "0.0.0.0" | "::" | "[::]") => EntryReach::Private,
+        (_, "443") => EntryReach::Https,
+        (_, "80") => EntryReach::Http,
+        _ => EntryReach::Doubtful,
+    };
+    let (host, port) = address
+        .trim_end_matches("/tcp")
+        .rsplit_once(':')
+        .unwrap_or_default();
+    let inside = at(host, port);
+    let Some(service) = service else {
+        return inside;
+    };
+    let is_on_host = service.text_of("network_mode") == Some("host")
+        || service
+            .entries_of("networks")
+            .iter()
+            .any(|network| network.key == "host");
+    if is_on_host || inside == EntryReach::Private {
+        return inside;
+    }
+    let published = (service.items_of("ports").iter())
+        .filter(|one| {
+            one.text_of("target") == Some(port) && one.text_of("protocol").unwrap_or("tcp") == "tcp"
+        })
+        .map(|one| {
+            at(
+                one.text_of("host_ip").unwrap_or_default(),
+                one.text_of("published").unwrap_or_default(),
+            )
+        });
+    published.min().unwrap_or(EntryReach::Private)
 }

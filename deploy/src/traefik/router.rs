@@ -1,227 +1,298 @@
 //! Makes the routes of one router.
 
-use super::draft::DraftRoute;
-use super::labels::{
-    LabelGroup, NO_EQUIVALENT, TraefikLabel, TraefikLabels, Unexpressed, frontend_middlewares, group_name,
-};
+use super::candidate::{OmittedRouter, RouterRoute, Schemes};
+use super::configuration::is_traefik;
+use super::draft::{DraftRoute, text};
+use super::labels::{FRONTEND_KINDS, GroupOwner, LabelGroup, LabelGroups, ProtocolGroups};
 use super::middleware::MiddlewareWalk;
-use super::proxy::{Schemes, TraefikSettings, is_traefik};
-use super::rule;
+use super::proxy::{EntryReach, TraefikEntryPoint, TraefikProxy};
+use super::rule::RuleMatch;
+use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting, is_among};
+use super::{backend, rule};
 use crate::node::YamlNode;
+use crate::problem::Report;
 
-/// A route, and what decides whether it fits the routes of other routers.
-pub(super) struct RouterRoute<'a> {
-    pub route: DraftRoute,
-    pub rule: TraefikLabel<'a>,
-    pub schemes: Schemes,
-    /// Among the routers that match a request, Traefik takes the one with the highest priority.
-    pub priority: i64,
-    /// Whether Traefik also matches a longer last segment, as `/admin.php` for `/admin`.
-    pub has_open_end: bool,
-    pub redirect: HttpsRedirect<'a>,
-    /// The label with the users of a basic login.
-    pub users: Option<TraefikLabel<'a>>,
-}
+/// Most routes that the labels of one project make. They are compared with each other.
+pub(super) const ROUTES_MAX: usize = 2_000;
+/// Traefik's service for routers that only redirect.
+const NO_BACKEND: &str = "noop@internal";
+const OPTIONS: &str =
+    "entrypoints middlewares priority rule rulesyntax service tls tls.certresolver tls.options";
+/// The options of TLS that admit every client. The proxy has only TLS 1.2 and 1.3, with strong ciphers.
+const HARMLESS_OF_TLS: &str =
+    "alpnprotocols ciphersuites curvepreferences maxversion minversion preferserverciphersuites snistrict";
 
-/// Whether a router sends the clients of plain HTTP to HTTPS.
-pub(super) enum HttpsRedirect<'a> {
-    No,
-    Yes,
-    /// Only the name of its middleware says so. The error counts unless another router serves the same requests by HTTPS.
-    ByName(Unexpressed<'a>),
-}
-
-/// The files, as far as routers need them.
+/// The files, as far as the routers of one protocol need them.
 pub(super) struct RouterContext<'a> {
     pub tree: &'a YamlNode,
-    pub labels: TraefikLabels<'a>,
-    pub settings: TraefikSettings,
+    pub proxy: &'a TraefikProxy<'a>,
+    pub groups: &'a ProtocolGroups<'a>,
+    pub tls_options: &'a LabelGroups<'a>,
+    pub is_tcp: bool,
+}
+
+/// The result of one router.
+pub(super) enum RouterOutcome<'a> {
+    Routes(Vec<RouterRoute<'a>>),
+    Omitted(Option<OmittedRouter<'a>>),
+}
+
+fn has_tls(router: &LabelGroup<'_>) -> bool {
+    let mut options = router.options.iter();
+    options.any(|(option, label)| {
+        option.starts_with("tls.") || (option == "tls" && label.is_on().unwrap_or(true))
+    })
+}
+
+fn priority(router: &LabelGroup<'_>, rule: &TraefikSetting) -> Result<i64, Remark> {
+    match router
+        .options
+        .get("priority")
+        .map(|label| (label, label.value.parse::<i64>()))
+    {
+        None | Some((_, Ok(0))) => Ok(i64::try_from(rule.value.len()).unwrap_or(i64::MAX)),
+        Some((_, Ok(number))) => Ok(number),
+        Some((label, Err(_))) => label.fail("is not a whole number"),
+    }
+}
+
+fn service_name<'a>(router: &'a LabelGroup<'_>) -> &'a str {
+    router
+        .options
+        .get("service")
+        .map_or("", |label| label.value.as_str())
 }
 
 impl<'a> RouterContext<'a> {
-    /// The routes of a router; none if it leads to Traefik itself.
-    pub(super) fn routes(
+    pub(super) fn convert(
+        &self,
+        name: &str,
+        router: &'a LabelGroup<'a>,
+        report: &mut Report,
+    ) -> Result<RouterOutcome<'a>, Remark> {
+        let backend = match backend::find(self.groups, name, router) {
+            Err(_) if router.owner.converted().is_none() => None,
+            found => found?,
+        };
+        let target = backend.map_or(router.owner, |backend| backend.owner);
+        let is_dashboard = service_name(router) != NO_BACKEND
+            && (service_name(router).ends_with("@internal") || target.service().is_some_and(is_traefik));
+        let Some(service) = target.converted().filter(|_| !is_dashboard) else {
+            let has_traefik = self.tree.entries_of("services").iter().any(is_traefik);
+            if has_traefik || matches!(router.owner, GroupOwner::Own(_)) {
+                router
+                    .first
+                    .remark("its router leads to no service of this stack, and is left out with Traefik")
+                    .warn(report);
+            }
+            let omitted = self.omitted(name, router, target);
+            return Ok(RouterOutcome::Omitted(omitted.filter(|_| !is_dashboard)));
+        };
+        let (entries, _) = self.entry_points(router);
+        if self.is_tcp && (!has_tls(router) || entries.iter().all(|entry| entry.reach != EntryReach::Https)) {
+            let why =
+                "its port stays closed, because a TCP route needs TLS at port 443: publish it with `ports`";
+            router.first.remark(why).warn(report);
+            return Ok(RouterOutcome::Omitted(None));
+        }
+        let mut base = self.base(router)?;
+        base.route.service.clone_from(&service.key);
+        if let Some(backend) = backend {
+            backend::apply(
+                backend,
+                self.groups,
+                self.proxy.skips_verification && !self.is_tcp,
+                &mut base,
+            )?;
+        }
+        let mut all = Vec::new();
+        for matched in
+            rule::rule(&base.rule.value, name.ends_with('.')).map_err(|why| base.rule.remark(why))?
+        {
+            let mut found = base.clone();
+            (found.route.host, found.route.path) = (matched.host.clone(), matched.path().to_owned());
+            (found.route.exact, found.route.allow) = (matched.exact, matched.clients.clone());
+            found.matched = matched;
+            all.extend(self.with_middlewares(name, router, &entries, found)?);
+            if all.len() > ROUTES_MAX {
+                break;
+            }
+        }
+        Ok(RouterOutcome::Routes(all))
+    }
+
+    /// The entry points whose settings the routes of a router get, and the schemes that the router serves there.
+    fn entry_points(&self, router: &LabelGroup<'_>) -> (Vec<TraefikEntryPoint<'a>>, Schemes) {
+        let names = router
+            .options
+            .get("entrypoints")
+            .map(TraefikSetting::list)
+            .unwrap_or_default();
+        let mut all = self.proxy.entry_points(&names);
+        // Browsers speak no TLS at port 80, so that port does not make such a router public.
+        if has_tls(router) && all.iter().any(|entry| entry.reach != EntryReach::Http) {
+            all.retain(|entry| entry.reach != EntryReach::Http);
+        }
+        let best = all.iter().map(|entry| entry.reach).min().unwrap_or_default();
+        let is_secure = has_tls(router) || all.iter().any(|entry| entry.reach == best && entry.has_tls);
+        all.retain(|entry| entry.reach == best || (!is_secure && entry.reach == EntryReach::Http));
+        let schemes = match best {
+            _ if is_secure || all.iter().all(|entry| entry.reach == EntryReach::Https) => Schemes::Https,
+            EntryReach::Http => Schemes::Http,
+            EntryReach::Https | EntryReach::Doubtful | EntryReach::Private => Schemes::Both,
+        };
+        (all, schemes)
+    }
+
+    /// Checks the options of a router, and returns the settings that all its routes have.
+    fn base(&self, router: &'a LabelGroup<'a>) -> Result<RouterRoute<'a>, Remark> {
+        let Some(rule) = router.options.get("rule") else {
+            return router.first.fail("its router has no rule: add one with Host");
+        };
+        for (option, label) in &router.options {
+            let is_known = is_among(option, OPTIONS)
+                || option.starts_with("tls.domains")
+                || option.starts_with("observability.")
+                || (self.is_tcp && option == "tls.passthrough");
+            if !is_known {
+                return label.fail(NO_EQUIVALENT);
+            }
+        }
+        let (entries, schemes) = self.entry_points(router);
+        let mut found = RouterRoute {
+            route: DraftRoute::default(),
+            rule,
+            matched: RuleMatch::default(),
+            schemes,
+            priority: priority(router, rule)?,
+            wants_https: schemes == Schemes::Http && entries.iter().any(|entry| entry.redirects),
+            users: None,
+            notes: Vec::new(),
+            doubts: self.proxy.doubts.clone(),
+        };
+        let place = router.options.get("entrypoints").unwrap_or(rule);
+        match entries.first().map(|entry| entry.reach).unwrap_or_default() {
+            EntryReach::Https | EntryReach::Http => {}
+            EntryReach::Doubtful => found.doubts.push(place.remark(
+                "a route is public at the ports 80 and 443, and the entry point is unknown or has another port: add allow if it was private",
+            )),
+            EntryReach::Private => {
+                return place.fail(
+                    "a route is public, and Traefik's entry point has one address or no published port: give the router ipallowlist, and publish the entry point at 80 or 443 in the file",
+                );
+            }
+        }
+        if self.is_tcp {
+            found.route.keys.insert("protocol", text("tcp"));
+        }
+        if router.is_true("tls.passthrough")? {
+            found.route.keys.insert("tls", text("passthrough"));
+        } else if schemes != Schemes::Http {
+            let own = router.options.get("tls.options");
+            let shared = entries.iter().find_map(|entry| entry.tls_options);
+            self.check_tls(own.or(shared), &mut found)?;
+            // A router with any TLS setting of its own may not get those of its entry point.
+            if own.is_none() && has_tls(router) {
+                self.check_tls(None, &mut found)?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Checks the named options of TLS, or else the default ones.
+    fn check_tls(
+        &self,
+        reference: Option<&TraefikSetting>,
+        found: &mut RouterRoute<'_>,
+    ) -> Result<(), Remark> {
+        let reference = reference.filter(|label| label.value != "default");
+        let name = GroupOwner::File.resolve(reference.map_or("default", |label| label.value.as_str()));
+        let Some(group) = self.tls_options.get(&name) else {
+            let why = "these options are unknown, and may ask for certificates of clients: name their file with --traefik-config";
+            found.doubts.extend(reference.map(|label| label.remark(why)));
+            return Ok(());
+        };
+        for (option, label) in &group.options {
+            if !is_among(option, HARMLESS_OF_TLS) {
+                return label.fail("may ask for certificates of clients, which a route cannot do: let the tasks check them behind tls: passthrough");
+            }
+            if option == "minversion" && label.value == "VersionTLS13" {
+                found
+                    .notes
+                    .push(label.remark("is left out: routes also accept TLS 1.2"));
+            }
+        }
+        Ok(())
+    }
+
+    fn with_middlewares(
         &self,
         name: &str,
         router: &LabelGroup<'a>,
-    ) -> Result<Vec<RouterRoute<'a>>, Unexpressed<'a>> {
-        let Some(base) = self.backend(name, router)? else {
-            return Ok(Vec::new());
-        };
-        let get = |option: &str| router.options.get(option);
-        let (rule, matches) = match (get("rule"), get("frontend.rule")) {
-            (Some(label), _) => (label, rule::rule(label.value)),
-            (None, Some(label)) => (label, rule::frontend_rule(label.value)),
-            (None, None) => return router.first.fail("its router has no rule: add one with Host"),
-        };
-        let schemes = self.schemes(router)?;
-        let priority = match get("priority").map(|label| (label, label.value.parse())) {
-            None | Some((_, Ok(0))) => i64::try_from(rule.value.len()).unwrap_or(i64::MAX),
-            Some((_, Ok(number))) => number,
-            Some((label, Err(_))) => return label.fail("is not a whole number"),
-        };
-        let mut all = Vec::new();
-        for found in matches.or_else(|why| rule.fail(why))? {
-            let path = found.prefix.trim_end_matches('/').to_owned();
-            let has_open_end = !path.is_empty() && path == found.prefix;
-            let mut walk = MiddlewareWalk {
-                tree: self.tree,
-                labels: &self.labels,
-                route: DraftRoute {
-                    host: found.host,
-                    path,
-                    ..base.clone()
-                },
-                wants_https: false,
-                users: None,
-                steps: 0,
-            };
-            let redirect = self.middlewares(name, router, schemes, &mut walk)?;
-            let mut route = walk.route;
-            route.strip_path |= found.strips && !route.path.is_empty();
-            if !route.redirect_to.is_empty() {
-                (route.port, route.http2, route.sticky) = (String::new(), false, false);
-            } else if get("service").is_some_and(|label| label.value == NO_BACKEND) && !walk.wants_https {
-                return rule.fail(format!(
-                    "leads to {NO_BACKEND} without a redirect, and a route needs an answer"
-                ));
+        entries: &[TraefikEntryPoint<'a>],
+        found: RouterRoute<'a>,
+    ) -> Result<Vec<RouterRoute<'a>>, Remark> {
+        let groups = self.groups;
+        let mut walk = MiddlewareWalk::new(self.tree, groups, found);
+        let mut shared: Vec<&TraefikSetting> = entries
+            .iter()
+            .filter(|_| !self.is_tcp)
+            .flat_map(|entry| entry.middlewares.iter().copied())
+            .collect();
+        shared.dedup_by(|a, b| a.value == b.value);
+        for list in shared {
+            walk.follow(list, router.owner)?;
+        }
+        for own in FRONTEND_KINDS.map(|kind| format!("{name}{kind}")) {
+            if let Some(group) = groups.middlewares.get(&own).filter(|_| name.ends_with('.')) {
+                walk.apply(&own, group)?;
             }
-            all.push(RouterRoute {
-                route,
-                rule: rule.clone(),
-                schemes,
-                priority,
-                has_open_end,
-                redirect,
-                users: walk.users,
-            });
+        }
+        if let Some(list) = router.options.get("middlewares") {
+            walk.follow(list, router.owner)?;
+        }
+        let mut all = walk.finish();
+        for found in &mut all {
+            if service_name(router) == NO_BACKEND && found.route.redirect_to.is_empty() {
+                if found.schemes == Schemes::Https || (found.schemes == Schemes::Both && !found.wants_https) {
+                    return found.rule.fail(format!(
+                        "leads to {NO_BACKEND} without a redirect, and a route needs an answer"
+                    ));
+                }
+                (found.schemes, found.wants_https) = (Schemes::Http, true);
+            }
+            if self.is_tcp && found.route.auth.is_some() {
+                return found.rule.fail("its router has an unknown middleware: name the file that defines it with --traefik-config");
+            }
         }
         Ok(all)
     }
 
-    fn middlewares(
+    fn omitted(
         &self,
         name: &str,
-        router: &LabelGroup<'a>,
-        schemes: Schemes,
-        walk: &mut MiddlewareWalk<'a, '_>,
-    ) -> Result<HttpsRedirect<'a>, Unexpressed<'a>> {
-        for own in frontend_middlewares(name) {
-            if let Some(group) = self.labels.middlewares.get(&own) {
-                walk.apply(&own, group)?;
-            }
-        }
-        if let Some(list) = router.options.get("middlewares")
-            && let Err(error) = walk.follow(list)
-        {
-            // The stack of Traefik often defines this middleware for all others.
-            let name = group_name(list.value);
-            let is_redirect =
-                name.contains("redirect") && name.contains("https") && !name.contains([',', '@']);
-            if is_redirect && schemes == Schemes::Http && !self.labels.middlewares.contains_key(&name) {
-                return Ok(HttpsRedirect::ByName(error));
-            }
-            return Err(error);
-        }
-        Ok(if walk.wants_https {
-            HttpsRedirect::Yes
-        } else {
-            HttpsRedirect::No
+        router: &'a LabelGroup<'a>,
+        target: GroupOwner<'_>,
+    ) -> Option<OmittedRouter<'a>> {
+        let rule = router.options.get("rule")?;
+        let (entries, schemes) = self.entry_points(router);
+        let names = router
+            .options
+            .get("middlewares")
+            .map(TraefikSetting::list)
+            .unwrap_or_default();
+        let only = names
+            .first()
+            .filter(|_| names.len() == 1)
+            .and_then(|one| self.groups.middlewares.get(&router.owner.resolve(one)));
+        let is_redirect = schemes == Schemes::Both
+            && only.is_some_and(|group| group.options.contains_key("redirectscheme.scheme"));
+        entries.iter().any(|entry| entry.reach <= EntryReach::Http).then(|| OmittedRouter {
+            rule,
+            matches: rule::rule(&rule.value, name.ends_with('.')).ok(),
+            schemes: if is_redirect { Schemes::Http } else { schemes },
+            priority: priority(router, rule).unwrap_or(i64::MAX),
+            is_converted_elsewhere: matches!(target, GroupOwner::Foreign(service) if !is_traefik(service)),
         })
-    }
-
-    /// Checks the options of a router, and returns the schemes that it serves.
-    fn schemes(&self, router: &LabelGroup<'a>) -> Result<Schemes, Unexpressed<'a>> {
-        let (mut has_tls, mut of_entry_points) = (false, None);
-        for (option, label) in &router.options {
-            match option.as_str() {
-                "rule" | "frontend.rule" | "rulesyntax" | "service" | "middlewares" | "priority" => {}
-                "tls" => has_tls |= label.value.is_empty() || label.is_true()?,
-                "tls.options" => {
-                    return label.fail("may ask for certificates of clients, which a route cannot do");
-                }
-                "tls.certresolver" => has_tls = true,
-                _ if option.starts_with("tls.domains") => has_tls = true,
-                "entrypoints" => {
-                    for name in label.list() {
-                        let Some(scheme) = self.settings.scheme_of(name) else {
-                            return label.fail(format!(
-                                "a route is public at the ports 80 and 443, and the entry point {name} may not be: if the route may be public, remove this label"
-                            ));
-                        };
-                        let is_same = of_entry_points.is_none_or(|known| known == scheme);
-                        of_entry_points = Some(if is_same { scheme } else { Schemes::Both });
-                    }
-                }
-                _ => return label.fail(NO_EQUIVALENT),
-            }
-        }
-        Ok(if has_tls {
-            Schemes::Https
-        } else {
-            of_entry_points.unwrap_or(Schemes::Both)
-        })
-    }
-
-    /// A route with the service and the settings of the router's backend; `None` if that is Traefik itself.
-    fn backend(&self, name: &str, router: &LabelGroup<'a>) -> Result<Option<DraftRoute>, Unexpressed<'a>> {
-        let backends = &self.labels.backends;
-        let is_frontend = |name: &str| name.ends_with('.');
-        let mut own = (backends.iter())
-            .filter(|(other, group)| {
-                group.owner.key == router.owner.key && is_frontend(other) == is_frontend(name)
-            })
-            .map(|(_, group)| group);
-        let backend = match router.options.get("service") {
-            Some(label) if label.value == NO_BACKEND => None,
-            Some(label) if label.value.ends_with("@internal") && is_traefik(router.owner) => None,
-            Some(label) => match backends.get(&group_name(label.value)) {
-                None => return label.fail("no label of these files defines this service of Traefik"),
-                found => found,
-            },
-            None => match (own.next(), own.next()) {
-                (_, Some(_)) => {
-                    return router
-                        .first
-                        .fail("its router must name one of several services of Traefik");
-                }
-                (only, None) => only,
-            },
-        };
-        let owner = backend.map_or(router.owner, |backend| backend.owner);
-        if is_traefik(owner) {
-            return Ok(None);
-        }
-        let mut route = DraftRoute {
-            service: owner.key.clone(),
-            ..DraftRoute::default()
-        };
-        for (option, label) in backend.iter().flat_map(|backend| &backend.options) {
-            match (
-                option.strip_prefix("loadbalancer.").unwrap_or_default(),
-                label.value,
-            ) {
-                ("server.port", port) => port.clone_into(&mut route.port),
-                ("server.scheme", "http" | "h2c") => route.http2 = label.value == "h2c",
-                ("server.scheme", _) => {
-                    return label.fail("the proxy speaks to tasks without TLS: use their plain port");
-                }
-                ("passhostheader", _) if label.is_true()? => {}
-                ("sticky" | "sticky.cookie", _) => {
-                    route.sticky |= label.value.is_empty() || label.is_true()?
-                }
-                (option, _) if option.starts_with("sticky.cookie.") => route.sticky = true,
-                (option, _) if option.starts_with("healthcheck.") => {
-                    return label.fail(
-                        "routes follow the checks of the service: write healthcheck or readiness with http",
-                    );
-                }
-                _ => return label.fail(NO_EQUIVALENT),
-            }
-        }
-        Ok(Some(route))
     }
 }
-
-/// Traefik's service for routers that only redirect.
-const NO_BACKEND: &str = "noop@internal";

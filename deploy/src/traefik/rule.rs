@@ -1,126 +1,142 @@
 //! Reads the rule of a router as a list of hosts with paths.
 
+use super::expression::{RuleExpression, parse, parse_frontend};
+use super::pattern;
+
 /// Most hosts with paths of one rule. Each `&&` of two lists multiplies them.
 const MATCHES_MAX: usize = 256;
-/// Deepest nesting of parentheses, which the parser follows by recursion.
-const DEPTH_MAX: usize = 16;
 
 /// One alternative of a rule. An empty part matches all requests.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct RuleMatch {
     pub host: String,
     /// The prefix as it is written. Traefik compares letters, not segments.
     pub prefix: String,
+    /// Whether the prefix is the whole path.
+    pub exact: bool,
     /// Whether the rule removes the prefix, as `PathPrefixStrip` of Traefik 1 does.
     pub strips: bool,
+    /// The subnets of `ClientIP`.
+    pub clients: Vec<String>,
+    /// The prefixes of `!PathPrefix`, as they are written.
+    pub excluded: Vec<String>,
+}
+
+impl RuleMatch {
+    /// The path of the route.
+    pub(super) fn path(&self) -> &str {
+        self.prefix.trim_end_matches('/')
+    }
 }
 
 type Matches = Result<Vec<RuleMatch>, String>;
 
-/// Reads a rule of Traefik 2 and 3.
-pub(super) fn rule(text: &str) -> Matches {
-    let mut rest = text;
-    let all = any_of(&mut rest, 0)?;
-    if !rest.trim().is_empty() {
-        return Err(unreadable(rest));
-    }
-    with_hosts(all)
-}
-
-/// Reads a rule of Traefik 1, such as `Host:a,b;PathPrefix:/api`.
-pub(super) fn frontend_rule(text: &str) -> Matches {
-    let mut all = vec![RuleMatch::default()];
-    for part in text.split(';').filter(|part| !part.trim().is_empty()) {
-        let (name, values) = part.split_once(':').ok_or_else(|| unreadable(part))?;
-        all = both(&all, &matcher(name.trim(), values.split(',').map(str::trim))?)?;
-    }
-    with_hosts(all)
-}
-
-fn with_hosts(all: Vec<RuleMatch>) -> Matches {
-    if all.iter().any(|one| one.host.is_empty()) {
-        return Err("matches all hosts, and a route needs a name: add Host".into());
+/// Reads a rule; `is_frontend`: one of Traefik 1. An alternative without a host gets the host `*`.
+pub(super) fn rule(text: &str, is_frontend: bool) -> Matches {
+    let expression = if is_frontend {
+        parse_frontend(text)?
+    } else {
+        parse(text)?
+    };
+    let mut all: Vec<RuleMatch> = Vec::new();
+    for mut new in alternatives(&expression)? {
+        if new.host.is_empty() {
+            new.host.push('*');
+        }
+        let requests = |one: &RuleMatch| RuleMatch {
+            clients: Vec::new(),
+            ..one.clone()
+        };
+        match all.iter().position(|old| requests(old) == requests(&new)) {
+            Some(i) if all[i].clients.is_empty() || new.clients.is_empty() => all[i].clients.clear(),
+            Some(i) => all[i].clients.extend(new.clients),
+            None => all.push(new),
+        }
     }
     Ok(all)
 }
 
-fn unreadable(rest: &str) -> String {
-    let near: String = rest.trim().chars().take(20).collect();
-    format!(
-        "the rule cannot be read at \"{near}\": a route has only Host and PathPrefix, joined by && and ||"
-    )
-}
-
-fn take(rest: &mut &str, sign: &str) -> bool {
-    let after = rest.trim_start().strip_prefix(sign);
-    after.map(|after| *rest = after).is_some()
-}
-
-fn any_of(rest: &mut &str, depth: usize) -> Matches {
+fn alternatives(expression: &RuleExpression) -> Matches {
     let mut all = Vec::new();
-    loop {
-        let mut joined = term(rest, depth)?;
-        while take(rest, "&&") {
-            joined = both(&joined, &term(rest, depth)?)?;
+    match expression {
+        RuleExpression::Call(name, values) => {
+            for value in values {
+                all.extend(matcher(name, value)?);
+                check_number(all.len())?;
+            }
         }
-        all.extend(joined);
-        check_number(all.len())?;
-        if !take(rest, "||") {
-            return Ok(all);
+        RuleExpression::Any(parts) => {
+            for part in parts {
+                all.extend(alternatives(part)?);
+                check_number(all.len())?;
+            }
+        }
+        RuleExpression::All(parts) => {
+            all.push(RuleMatch::default());
+            for part in parts {
+                all = both(&all, &alternatives(part)?)?;
+            }
+        }
+        RuleExpression::Not(inner) => {
+            let mut rest = RuleMatch::default();
+            for one in alternatives(inner)? {
+                let only_prefix = RuleMatch {
+                    prefix: one.prefix.clone(),
+                    ..RuleMatch::default()
+                };
+                if one != only_prefix {
+                    return Err(
+                        "a route can leave out only a PathPrefix: name the requests that it serves".into(),
+                    );
+                }
+                rest.excluded.push(one.prefix);
+            }
+            all.push(rest);
         }
     }
+    Ok(all)
 }
 
-fn term(rest: &mut &str, depth: usize) -> Matches {
-    if depth > DEPTH_MAX {
-        return Err(format!("has more than {DEPTH_MAX} levels of parentheses"));
-    }
-    let all = if take(rest, "(") {
-        any_of(rest, depth + 1)?
-    } else {
-        let call = rest.trim_start().split_once('(');
-        let (name, after) = call.ok_or_else(|| unreadable(rest))?;
-        *rest = after;
-        let mut values = vec![quoted(rest)?];
-        while take(rest, ",") {
-            values.push(quoted(rest)?);
-        }
-        matcher(name.trim(), values.into_iter())?
-    };
-    take(rest, ")").then_some(all).ok_or_else(|| unreadable(rest))
-}
-
-fn quoted<'a>(rest: &mut &'a str) -> Result<&'a str, String> {
-    let quote = ["`", "\""].into_iter().find(|quote| take(rest, quote));
-    let parts = quote.and_then(|quote| rest.split_once(quote));
-    let (value, after) = parts.ok_or_else(|| unreadable(rest))?;
-    *rest = after;
-    Ok(value)
-}
-
-fn matcher<'a>(name: &str, values: impl Iterator<Item = &'a str>) -> Matches {
+fn matcher(name: &str, value: &str) -> Matches {
     let kind = name.to_ascii_lowercase();
-    let one = |value: &str| {
-        let mut found = RuleMatch::default();
-        match kind.as_str() {
-            "host" if value.is_empty() => return Err("a host is empty: is a variable not set?".to_owned()),
-            "host" => found.host = value.to_owned(),
-            // Traefik 1 and 2 have patterns in braces. `${` begins a variable that is not filled in.
-            "pathprefix" | "pathprefixstrip" if value.replace("${", "").contains('{') => {
-                return Err(format!("{value} is a pattern, and the path of a route is plain"));
-            }
-            "pathprefix" | "pathprefixstrip" => {
-                (found.prefix, found.strips) = (value.to_owned(), kind == "pathprefixstrip");
-            }
-            _ => {
-                return Err(format!(
-                    "a route cannot match by {name}: it has only Host, also as *.example.com, and PathPrefix"
-                ));
-            }
-        }
-        Ok(found)
+    let host = |host: String| RuleMatch {
+        host,
+        ..RuleMatch::default()
     };
-    values.map(one).collect()
+    let path = |prefix: String| RuleMatch {
+        prefix,
+        exact: kind == "path" || (kind == "pathregexp" && value.ends_with('$')),
+        strips: kind == "pathprefixstrip",
+        ..RuleMatch::default()
+    };
+    let is_pattern = || {
+        format!(
+            "{value} is a pattern that a route cannot have: use Host, also as *.example.com, Path or PathPrefix"
+        )
+    };
+    match kind.as_str() {
+        _ if value.is_empty() => Err(format!("{name} is empty: is a variable not set?")),
+        "hostregexp" | "hostsniregexp" => Ok(pattern::hosts(value)
+            .ok_or_else(is_pattern)?
+            .into_iter()
+            .map(host)
+            .collect()),
+        // Traefik 1 and 2 have patterns in braces. `${` begins a variable that is not filled in.
+        _ if value.replace("${", "").contains('{') => Err(is_pattern()),
+        "host" | "hostheader" | "hostsni" => Ok(vec![host(value.to_owned())]),
+        "path" | "pathprefix" | "pathprefixstrip" => Ok(vec![path(value.to_owned())]),
+        "pathregexp" => {
+            let paths = pattern::literals(value.trim_end_matches(".*")).filter(|_| value.starts_with('^'));
+            Ok(paths.ok_or_else(is_pattern)?.into_iter().map(path).collect())
+        }
+        "clientip" => Ok(vec![RuleMatch {
+            clients: vec![value.to_owned()],
+            ..RuleMatch::default()
+        }]),
+        _ => Err(format!(
+            "a route cannot match by {name}: it has only a host, a path and subnets of clients"
+        )),
+    }
 }
 
 fn both(left: &[RuleMatch], right: &[RuleMatch]) -> Matches {
@@ -131,15 +147,22 @@ fn both(left: &[RuleMatch], right: &[RuleMatch]) -> Matches {
             "needs both {a} and {b}: a route has one host and one path"
         )),
     };
-    let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (a, b)));
-    let joined = pairs.map(|(a, b)| {
-        Ok(RuleMatch {
+    let mut all = Vec::new();
+    for (a, b) in left.iter().flat_map(|a| right.iter().map(move |b| (a, b))) {
+        if !a.clients.is_empty() && !b.clients.is_empty() {
+            return Err("needs a client in two subnets at once: name the smaller one".into());
+        }
+        check_number(a.excluded.len() + b.excluded.len())?;
+        all.push(RuleMatch {
             host: one(&a.host, &b.host)?,
             prefix: one(&a.prefix, &b.prefix)?,
+            exact: a.exact || b.exact,
             strips: a.strips || b.strips,
-        })
-    });
-    joined.collect()
+            clients: [a.clients.as_slice(), b.clients.as_slice()].concat(),
+            excluded: [a.excluded.as_slice(), b.excluded.as_slice()].concat(),
+        });
+    }
+    Ok(all)
 }
 
 fn check_number(count: usize) -> Result<(), String> {
@@ -155,8 +178,10 @@ mod tests {
 
     #[test]
     fn a_rule_is_a_list_of_hosts_with_paths() {
-        let deep = format!("{}Host(`a`)", "(".repeat(100_000));
+        let deep = format!("{}Host(`a`)", "!(".repeat(1_000));
+        let long = format!("Host(`{}`)", "a".repeat(20_000));
         let wide = format!("Host({0}`a`) && PathPrefix({0}`/`)", "`a`,".repeat(16));
+        let many = format!("HostRegexp(`({}a).test`)", "a|".repeat(64));
         for (text, wanted) in [
             ("Host(`a`, \"b\")", Ok("a b")),
             ("host(`a`)||Host(`b`) && PathPrefix(`/x`)", Ok("a b/x")),
@@ -164,25 +189,35 @@ mod tests {
                 "(Host(`a`) || Host(`b`)) && PathPrefix(`/x`,`/y`)",
                 Ok("a/x a/y b/x b/y"),
             ),
-            ("Host(`a`) || PathPrefix(`/x`)", Err("matches all hosts")),
+            ("Host(`a`) || PathPrefix(`/x`)", Ok("a */x")),
+            ("HostRegexp(`{any:.+}`, `.*`)", Ok("*")),
+            ("HostRegexp(`{name}.a`, `{name:[a-z0-9-]+}.b`)", Ok("*.a *.b")),
+            (r"HostRegexp(`^.+\.a$`, `^(b|c)\.d$`)", Ok("*.a b.d c.d")),
+            ("HostRegexp(`[a-z]+.a`)", Err("is a pattern")),
+            ("HostRegexp(`a{any:.*}`)", Err("is a pattern")),
+            ("PathRegexp(`^/(x|y)`)", Ok("*/x */y")),
+            ("PathRegexp(`/x`)", Err("is a pattern")),
             ("Host(`a`) && Host(`b`)", Err("needs both a and b")),
-            ("Host(`a`) && !PathPrefix(`/x`)", Err("by !PathPrefix")),
-            ("Host(`a`) && !(PathPrefix(`/x`))", Err("cannot be read")),
-            ("Host(`a`) && Path(`/x`)", Err("by Path:")),
+            ("ClientIP(`::1`) && ClientIP(`::/0`)", Err("two subnets")),
+            ("Host(`a`) && !ClientIP(`::1`)", Err("only a PathPrefix")),
+            ("Host(`a`) && Method(`GET`)", Err("by Method:")),
             ("Host(`a`) && PathPrefix(`/{id:.*}`)", Err("is a pattern")),
             ("Host(`a`) Host(`b`)", Err("cannot be read")),
             ("Host(`a`", Err("cannot be read")),
             ("Host(``)", Err("is empty")),
             ("", Err("cannot be read")),
             (&deep, Err("levels of parentheses")),
+            (&long, Err("bytes")),
             (&wide, Err("more than 256")),
+            (&many, Err("is a pattern")),
         ] {
             let names = |all: Vec<RuleMatch>| Vec::from_iter(all.into_iter().map(|m| m.host + &m.prefix));
-            match (rule(text).map(names), wanted) {
+            match (rule(text, false).map(names), wanted) {
                 (Ok(got), Ok(wanted)) => assert_eq!(got.join(" "), wanted),
                 (Err(got), Err(wanted)) => assert!(got.contains(wanted), "{got}"),
                 (got, _) => panic!("{text}: {got:?}"),
             }
         }
+        assert!(rule("", true).is_err());
     }
 }

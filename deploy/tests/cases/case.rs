@@ -156,6 +156,16 @@ impl Case {
         })
     }
 
+    pub(crate) fn replace_traefik(&self, compose: &mut Compose, folder: &str) -> Result<(), Vec<Problem>> {
+        compose.replace_traefik(&deploy::TraefikInputs {
+            paths: &[],
+            folder,
+            home: HOME,
+            vars: &|_| None,
+            files: &CaseFiles(folder, &self.folder),
+        })
+    }
+
     pub(crate) fn convert(
         &self,
         compose: &mut Compose,

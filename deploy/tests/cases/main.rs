@@ -18,6 +18,7 @@ mod limits;
 mod real_compose;
 mod route_keys;
 mod specs;
+mod traefik;
 
 use std::fmt::Write;
 
@@ -32,7 +33,7 @@ fn result(case: &Case, reading: Reading, wrong: &mut Vec<String>) -> String {
     let mut out = String::new();
     let converted = case.load(reading, FOLDER).and_then(|mut compose| {
         if case.name.starts_with("traefik") {
-            compose.replace_traefik()?;
+            case.replace_traefik(&mut compose, FOLDER)?;
         }
         let yaml = compose.to_yaml();
         let again = case

@@ -23,6 +23,9 @@ pub(crate) struct ConfigArgs {
     /// Turn the labels of Traefik into routes, and leave Traefik out. Fails at a label that a route cannot express
     #[arg(long)]
     from_traefik: bool,
+    /// Read Traefik's static or dynamic configuration from this file or folder, or from the compose file of its stack (repeatable)
+    #[arg(long, value_name = "FILE", requires = "from_traefik")]
+    traefik_config: Vec<String>,
     /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
@@ -43,7 +46,7 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Fail> {
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
     if args.from_traefik
-        && let Err(problems) = project.compose.replace_traefik()
+        && let Err(problems) = project.replace_traefik(&args.traefik_config)
     {
         project.judge(problems, &[], &out)?;
     }

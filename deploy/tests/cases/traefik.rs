@@ -1,0 +1,367 @@
+//! Rows of Traefik's settings, and the routes that they become.
+
+use deploy::{
+    Files, FolderEntry, Problem, Project, ProjectNode, ReadError, Source, StackEnvironment, TraefikInputs,
+};
+use model::spec::Reading;
+use serde_json::{Value, json};
+
+/// A machine with these paths and texts. The files in `/named` are given as Traefik's configuration.
+struct ListedFiles<'a>(&'a [(&'a str, &'a str)]);
+
+impl Files for ListedFiles<'_> {
+    fn read(&self, path: &str, _: usize) -> Result<Vec<u8>, ReadError> {
+        let found = self.0.iter().find(|file| file.0 == path);
+        found
+            .map(|file| file.1.as_bytes().to_vec())
+            .ok_or(ReadError::Missing)
+    }
+
+    fn list(&self, path: &str) -> Result<Vec<FolderEntry>, ReadError> {
+        if !path.starts_with("/src/endless") {
+            return Err(ReadError::IsNoFolder);
+        }
+        Ok(vec![FolderEntry {
+            name: "a".into(),
+            kind: deploy::EntryKind::Folder,
+            mode: 0,
+            uid: 0,
+            gid: 0,
+        }])
+    }
+
+    fn entry(&self, _: &str) -> Result<FolderEntry, ReadError> {
+        Err(ReadError::Missing)
+    }
+}
+
+/// Converts a service `app` with the router `r` for `a.test`, beside the service `traefik` if that is not empty. Labels are separated
+/// by `; `, and `r.`, `m.` and `s.` abbreviate their keys. Returns the service and the warnings, or null and the problems.
+fn converted(labels: &str, traefik: &str, files: &[(&str, &str)]) -> (Value, String) {
+    let mut all = Vec::new();
+    if !labels.starts_with("tcp") {
+        all.push("traefik.http.routers.r.rule=Host(`a.test`)".to_owned());
+    }
+    if labels.starts_with("m.") {
+        all.push("traefik.http.routers.r.middlewares=m".to_owned());
+    }
+    for label in labels.replace('$', "$$").split_terminator("; ") {
+        all.push(match label.split_once('.') {
+            Some(("r" | "q", _)) => format!("traefik.http.routers.{label}"),
+            Some(("m" | "n", _)) => format!("traefik.http.middlewares.{label}"),
+            Some(("s", rest)) => format!("traefik.http.services.s.loadbalancer.{rest}"),
+            _ => format!("traefik.{label}"),
+        });
+    }
+    let mut text = format!("services:\n  app: {}\n", json!({"image": "x", "labels": all}));
+    if !traefik.is_empty() {
+        text.push_str(&format!("  traefik: {{image: traefik, {traefik}}}\n"));
+    }
+    let named = files.iter().filter(|file| file.0.starts_with("/named"));
+    let paths: Vec<String> = named.map(|file| file.0.to_owned()).collect();
+    let (folder, home, files) = ("/src", "/home", &ListedFiles(files));
+    let vars: deploy::Vars<'_> = &|_| None;
+    let sources = &[Source {
+        name: "stack.yml".into(),
+        text,
+    }];
+    let project = Project {
+        reading: Reading::Swarm,
+        sources,
+        folder,
+        home,
+        vars,
+        interpolate: true,
+        profiles: &[],
+        files,
+    };
+    let mut compose = deploy::load(&project).unwrap();
+    let lines = |all: &[Problem]| Vec::from_iter(all.iter().map(Problem::to_string)).join("\n");
+    if let Err(problems) = compose.replace_traefik(&TraefikInputs {
+        paths: &paths,
+        folder,
+        home,
+        vars,
+        files,
+    }) {
+        return (Value::Null, lines(&problems));
+    }
+    let from = StackEnvironment {
+        folder,
+        home,
+        vars,
+        files,
+        stored: &[],
+        node: ProjectNode::Unknown,
+    };
+    compose.convert("st", &from).expect(labels);
+    let output: Value = serde_yaml::from_str(&compose.to_yaml()).unwrap();
+    (output["services"]["app"].clone(), lines(compose.warnings()))
+}
+
+/// `wanted` is `refused: TEXT`, or the routes without the host `a.test`. After ` # ` may follow a part of a warning.
+fn check(labels: &str, traefik: &str, files: &[(&str, &str)], wanted: &str) {
+    let (service, said) = converted(labels, traefik, files);
+    let row = format!("{labels:.300} {traefik}\n{service}\n{said}");
+    if let Some(text) = wanted.strip_prefix("refused: ") {
+        assert!(service.is_null() && said.contains(text), "{row}");
+        return;
+    }
+    let (routes, warning) = wanted.split_once(" # ").unwrap_or((wanted, ""));
+    let mut routes: Vec<Value> = serde_yaml::from_str(&format!("[{routes}]")).unwrap();
+    for route in routes.iter_mut().filter(|route| route.get("host").is_none()) {
+        route["host"] = json!("a.test");
+    }
+    assert!(!service.is_null() && said.contains(warning), "{row}");
+    assert_eq!(
+        service["routes"].as_array().cloned().unwrap_or_default(),
+        routes,
+        "{row}"
+    );
+}
+
+/// Checks rows of two lines: the labels, and the result.
+fn check_labels(rows: &str) {
+    let lines: Vec<&str> = rows.trim().lines().map(str::trim).collect();
+    for row in lines.chunks(2) {
+        check(row[0], "", &[], row[1]);
+    }
+}
+
+/// The keys of a Traefik with a public entry point `e`, and with further flags.
+fn traefik_with(flags: &str) -> String {
+    format!("ports: ['443:443'], command: '--providers.docker --entrypoints.e.address=:443 {flags}'")
+}
+
+#[test]
+fn labels_become_keys_of_routes() {
+    check_labels(
+        r"
+        m.basicauth.users=a:b; m.basicauth.removeheader=true
+            {auth: {basic: m-users}, headers: {request: {authorization: ''}}}
+        m.headers.frameDeny=true; m.headers.customFrameOptionsValue=SAMEORIGIN; m.headers.customResponseHeaders.Server=
+            {headers: {response: {x-frame-options: SAMEORIGIN, server: ''}}}
+        m.headers.referrerPolicy=no-referrer; n.headers.referrerPolicy=origin; r.middlewares=m,n
+            {headers: {response: {referrer-policy: no-referrer}}}
+        m.headers.stsSeconds=30; m.headers.stsPreload=true
+            {hsts: {max_age: 30s, preload: true}}
+        m.headers.accessControlAllowOriginList=*; m.headers.accessControlAllowCredentials=true
+            {cors: {origins: ['*'], methods: [GET, HEAD, POST], headers: [Accept]}}
+        m.compress=true
+            {compress: true}
+        m.compress.excludedContentTypes=text/html
+            {} # all texts or none
+        m.ratelimit.average=5
+            {rate_limit: {average: 5, period: 1s, burst: 1}}
+        m.buffering.maxRequestBodyBytes=2000
+            {max_body: '2000'}
+        m.errors.status=500-599; m.errors.service=s; m.errors.query=/{status}; s.server.port=81
+            {port: 81, error_pages: [{status: 500-599, url: 'http://app:81/{status}'}]}
+        m.addprefix.prefix=/x
+            {add_prefix: /x}
+        m.replacepathregex.regex=^/x/(.*); m.replacepathregex.replacement=/y/$1; r.rule=PathPrefix(`/x`)
+            {host: '*', path: /x, strip_path: true, add_prefix: /y}
+        m.redirectregex.regex=https://(.*)/.well-known/(a|b); m.redirectregex.replacement=https://${1}/d
+            {path: /.well-known/a, exact: true, redirect_to: 'https://a.test/d'}, {path: /.well-known/b, exact: true, redirect_to: 'https://a.test/d'}, {}
+        m.redirectregex.regex=^(.*)/x$; m.redirectregex.replacement=$1/x/
+            {} # end with the slash
+        r.rule=Host(`a.test`) && Path(`/x`) && (ClientIP(`10.0.0.0/8`) || ClientIP(`11.0.0.0/8`))
+            {path: /x, exact: true, allow: [10.0.0.0/8, 11.0.0.0/8]}
+        r.rule=Host(`a.test`) && !PathPrefix(`/x`); q.rule=Host(`a.test`) && PathPrefix(`/x`)
+            {path: /x}, {}
+        s.server.scheme=https
+            {task_tls: true} # checks the certificate
+        tcp.routers.t.rule=HostSNI(`a.test`); tcp.routers.t.tls.passthrough=true
+            {protocol: tcp, tls: passthrough}
+    ",
+    );
+    let (service, _) = converted("m.forwardauth.address=http://app:81/check", "", &[]);
+    assert_eq!(
+        service["logins"],
+        json!({"m": {"forward": "http://app:81/check"}})
+    );
+}
+
+#[test]
+fn a_protection_in_labels_is_never_dropped() {
+    check_labels(
+        r"
+        r.middlewares=sso@docker
+            {auth: {use: sso}} # stays closed
+        m.forwardauth.address=http://elsewhere/
+            {auth: {use: m}} # stays closed
+        r.middlewares=sso@file
+            {maintenance: true} # stays closed
+        r.middlewares=sso,office
+            {maintenance: true} # office is unknown
+        r.entrypoints=vpn
+            {maintenance: true} # another port
+        r.tls.options=strict@file
+            {maintenance: true} # certificates of clients
+        m.redirectscheme.scheme=https; q.rule=Host(`a.test`) && PathPrefix(`/x`); q.tls=true
+            {path: /x}
+        m.redirectscheme.scheme=https; r.service=noop@internal
+            refused: only redirects
+        m.basicauth.users=a:b; r.rule=PathPrefix(`/admin/`); q.rule=Host(`a.test`)
+            refused: Traefik prefers
+        r.rule=Host(`a.test`) && !PathPrefix(`/admin`)
+            refused: leaves out /admin
+        m.redirectregex.regex=^https://a.test/admin; m.redirectregex.replacement=https://a.test/no
+            refused: can only redirect
+        m.headers.allowedHosts=b.test
+            refused: keeps clients from a.test
+        m.basicauth.users=a:b; m.basicauth.headerField=X-User
+            refused: cannot express
+        m.plugin.guard.enabled=true
+            refused: cannot express
+        m.addprefix.prefix=/admin; n.forwardauth.address=http://app/; r.middlewares=m,n
+            refused: list it first
+        tcp.routers.t.rule=HostSNI(`a.test`); tcp.routers.t.tls=true; tcp.routers.t.middlewares=office@file
+            refused: is unknown
+    ",
+    );
+}
+
+#[test]
+fn each_static_setting_is_followed_or_refused() {
+    let office = "n.ipallowlist.sourcerange=10.0.0.0/8";
+    let zone = "--providers.docker.constraints=Label(`traefik.tags`,`a`)";
+    for (labels, flags, wanted) in [
+        ("", "--log.level=INFO --api", "{}"),
+        ("", "--entrypoints.e.new=1", "refused: may protect"),
+        ("", "--providers.redis", "refused: may protect"),
+        (
+            "",
+            "\"--entryPoints=Name:e Auth.Basic.Users:a:b\"",
+            "refused: may protect",
+        ),
+        ("", "--providers.docker.exposedByDefault=0", " # not enabled"),
+        ("", zone, " # constraints"),
+        ("tags=a", zone, "{}"),
+        (
+            office,
+            "--entrypoints.e.http.middlewares n@docker",
+            "{allow: [10.0.0.0/8]}",
+        ),
+        ("", "--configFile=/t.yml", "{maintenance: true} # static"),
+        (
+            "",
+            "--providers.file.directory=/d",
+            "{maintenance: true} # dynamic",
+        ),
+        (
+            "s.server.scheme=https",
+            "--serversTransport.insecureSkipVerify",
+            "{task_tls: {insecure_skip_verify: true}}",
+        ),
+        (
+            "",
+            "--entrypoints.e.proxyProtocol.trustedIPs=::1",
+            "{} # --proxy-protocol ::1",
+        ),
+        (
+            "",
+            "--entrypoints.e.forwardedHeaders.trustedIPs=::1",
+            "{} # --trusted-proxies ::1",
+        ),
+        (
+            "",
+            "--certificatesResolvers.a.acme.email=a@b",
+            "{} # --acme letsencrypt --acme-email a@b",
+        ),
+        ("", "--ping", "{} # --health-path"),
+    ] {
+        check(labels, &traefik_with(flags), &[], wanted);
+    }
+    for (port, wanted) in [
+        ("10.8.0.1:443:443", "refused: one address"),
+        ("443:443/udp", "refused: no published port"),
+        ("8443:443", "{maintenance: true}"),
+    ] {
+        check("", &traefik_with("").replace("443:443", port), &[], wanted);
+    }
+}
+
+#[test]
+fn mounted_and_named_files_are_read() {
+    let flags = traefik_with("--providers.file.filename=/d.yml");
+    let (near, far) = (
+        format!("{flags}, volumes: ['./d.yml:/d.yml']"),
+        format!("{flags}, volumes: ['/node/d.yml:/d.yml']"),
+    );
+    let office = "http: {middlewares: {o: {ipAllowList: {sourceRange: [10.0.0.0/8]}}}}";
+    let (uses, allowed) = ("r.middlewares=o@file", "{allow: [10.0.0.0/8]}");
+    check(uses, &near, &[("/src/d.yml", office)], allowed);
+    check(uses, &far, &[("/named/d.yml", office)], allowed);
+    check(uses, &far, &[("/node/d.yml", office)], "{maintenance: true}");
+    let stack = format!(
+        "services: {{t: {{image: traefik, {}}}}}",
+        near.replace("./", "../other/")
+    );
+    check(
+        uses,
+        "",
+        &[("/named/s.yml", stack.as_str()), ("/other/d.yml", office)],
+        allowed,
+    );
+    check(
+        "",
+        &near,
+        &[("/named/s.yml", stack.as_str())],
+        "refused: second Traefik",
+    );
+    let toml = "[entryPoints.e]\naddress = ':443'\nhttp.middlewares = ['o@file']";
+    check(
+        "",
+        "",
+        &[("/named/t.toml", toml), ("/named/d.yml", office)],
+        allowed,
+    );
+    for (text, wanted) in [
+        (
+            "tls: {options: {default: {clientAuth: {caFiles: [a]}}}}",
+            "refused: certificates of clients",
+        ),
+        (
+            "http: {routers: {b: {rule: 'PathPrefix(`/admin`)', service: noop@internal}}}",
+            "{maintenance: true} # may prefer",
+        ),
+        (
+            "tls: {stores: {default: {defaultCertificate: {certFile: a}}}}",
+            "{} # --default-certificate",
+        ),
+        ("http: [", "{maintenance: true}"),
+    ] {
+        check("", &near, &[("/src/d.yml", text)], wanted);
+    }
+}
+
+#[test]
+fn the_work_of_a_conversion_is_bounded() {
+    let routers = (0..2_000).map(|n| format!("http.routers.r{n}.rule=Host(`a`)"));
+    check(
+        &Vec::from_iter(routers).join("; "),
+        "",
+        &[],
+        "refused: more than 2000 routes",
+    );
+    check(
+        &format!("m.addprefix.prefix={}", "/a".repeat(40_000)),
+        "",
+        &[],
+        "refused: bytes",
+    );
+    for text in [
+        format!("log: [{}]", "{},".repeat(10_001)),
+        format!("{}: 1", "a".repeat(513)),
+    ] {
+        check(
+            "",
+            "",
+            &[("/named/t.yml", text.as_str())],
+            "refused: more than 10000 settings",
+        );
+    }
+    let endless = traefik_with("--providers.file.directory=/d") + ", volumes: ['./endless:/d']";
+    check("", &endless, &[], "{maintenance: true} # more than 256 files");
+}
