@@ -179,6 +179,29 @@ pub(crate) fn names(socket: &mut Socket) -> io::Result<Vec<String>> {
     Ok(socket.dump(request)?.iter().filter_map(read).collect())
 }
 
+/// An interface whose neighbours find it by ARP.
+pub(crate) struct EthernetLink {
+    pub(crate) index: u32,
+    pub(crate) mac: [u8; 6],
+    /// Whether it is up and has a carrier.
+    pub(crate) is_running: bool,
+}
+
+/// All interfaces that use ARP.
+pub(crate) fn ethernet_links(socket: &mut Socket) -> io::Result<Vec<EthernetLink>> {
+    let request = Message::new(libc::RTM_GETLINK, REQUEST | DUMP, &header(0, false));
+    let read = |body: &Vec<u8>| {
+        let flags = i32::from_ne_bytes(body.get(8..12)?.try_into().ok()?);
+        let link = EthernetLink {
+            index: u32::from_ne_bytes(body.get(4..8)?.try_into().ok()?),
+            mac: find(body.get(HEADER..)?, libc::IFLA_ADDRESS)?.try_into().ok()?,
+            is_running: flags & libc::IFF_RUNNING != 0,
+        };
+        (flags & (libc::IFF_NOARP | libc::IFF_LOOPBACK) == 0).then_some(link)
+    };
+    Ok(socket.dump(request)?.iter().filter_map(read).collect())
+}
+
 /// The index of the other end of a veth pair, in the namespace of that end.
 pub(crate) fn peer(socket: &mut Socket, index: u32) -> io::Result<Option<u32>> {
     Ok(number_in(&attributes_of(socket, index)?, libc::IFLA_LINK))

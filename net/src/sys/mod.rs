@@ -3,6 +3,7 @@
 // Netlink, and the subsystems of the kernel that speak it.
 pub(crate) mod conntrack;
 pub(crate) mod diag;
+pub(crate) mod leased_address;
 pub(crate) mod link;
 pub(crate) mod netlink;
 pub(crate) mod nft;
@@ -12,6 +13,7 @@ pub(crate) mod wireguard;
 // Other system calls.
 pub(crate) mod bpf;
 pub(crate) mod echo;
+pub(crate) mod neighbour_socket;
 pub(crate) mod path_mtu;
 pub(crate) mod tun;
 

@@ -48,7 +48,7 @@ pub(crate) fn readable(file: &impl AsFd, limit: Duration) -> io::Result<bool> {
     }
 }
 
-/// Sets an option of a socket (setsockopt(2)). The value consists of integers.
+/// Sets an option of a socket (setsockopt(2)). The kernel only reads the value.
 pub(crate) fn set_option<T: Copy>(fd: RawFd, level: i32, name: i32, value: T) -> io::Result<()> {
     let size = libc::socklen_t::try_from(size_of::<T>()).map_err(io::Error::other)?;
     // SAFETY: the value outlives the call, and its size is given.
