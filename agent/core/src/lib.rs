@@ -28,6 +28,9 @@ pub mod single;
 // The image of a task.
 pub mod fetch;
 
+// The election of the node that holds the floating address.
+pub mod floating;
+
 // All tasks of the host: their network, their statuses and their use of the host.
 pub mod network;
 pub mod network_access;

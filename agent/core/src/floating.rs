@@ -1,0 +1,322 @@
+//! The election of the node that holds the floating address, as one candidate sees it.
+//!
+//! A candidate counts rounds and not seconds, so its own pause makes no holder silent. `docs/design/floating-address.md` has the rules.
+
+mod tenure;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use tenure::Tenure;
+
+/// Time between two rounds.
+pub const ROUND: Duration = Duration::from_millis(100);
+/// Rounds without a message after which a holder is lost.
+const SILENCE_ROUNDS: u32 = 15;
+/// Rounds in which a bidder waits for a holder, a better bid, or a machine that has the address.
+const BID_ROUNDS: u32 = 5;
+/// Rounds in which a former holder repeats that it has released the address.
+const RELEASE_ROUNDS: u32 = 3;
+
+/// What the managers have told a candidate. Nodes are the numbers of their IDs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Electorate {
+    /// This node.
+    pub own: u128,
+    /// The floating address.
+    pub address: IpAddr,
+    /// Newer assignments have a higher version.
+    pub version: u64,
+    /// The candidates whose daemons are not away.
+    pub eligible: BTreeSet<u128>,
+}
+
+/// A message between candidates. Different releases exchange it, so fields can only be added.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingMessage {
+    sender: u128,
+    address: IpAddr,
+    version: u64,
+    statement: FloatingStatement,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum FloatingStatement {
+    /// The sender wants the address. The fewest setbacks win, and then the lowest ID.
+    Bid {
+        setbacks: u32,
+    },
+    /// The sender has the address. Of two holders, the higher term stays, and then the higher ID.
+    Hold {
+        term: i64,
+    },
+    Release,
+    /// By the newer assignments of the sender, this node must not hold its address.
+    Dismiss {
+        node: u128,
+    },
+}
+
+/// Whether a host can serve at the address. Only a fit one bids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Fitness {
+    /// The host can serve.
+    #[default]
+    Fit,
+    /// The host may only be busy.
+    Doubtful,
+    /// The host cannot serve.
+    Unfit,
+}
+
+/// Another machine that answers for the address in the subnet. Two holders that hear only this compare their MAC addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OtherOwner {
+    /// Its MAC address is lower than that of this host.
+    Lower,
+    /// Its MAC address is higher.
+    Higher,
+}
+
+/// What the driver has done since the last round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DriverProgress {
+    /// It does not run, or there is none.
+    #[default]
+    Idle,
+    /// It still runs.
+    Running,
+    /// It has led the address to this host.
+    Succeeded,
+    /// It has failed.
+    Failed,
+}
+
+/// The state of the host at the start of a round.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FloatingFacts {
+    /// Whether the host can serve.
+    pub fitness: Fitness,
+    /// Whether the kernel has the address.
+    pub has_address: bool,
+    /// A machine that has answered for the address since the last round.
+    pub other_owner: Option<OtherOwner>,
+    /// The state of the driver.
+    pub driver: DriverProgress,
+}
+
+/// The work of one round. The messages leave last, so that a successor finds the address free.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FloatingPlan {
+    /// Whether the host must have the address. Otherwise it must not, and its driver must end.
+    pub holds: bool,
+    /// Tell the subnet that the address is here.
+    pub announces: bool,
+    /// Ask the subnet whether another machine has the address.
+    pub probes: bool,
+    /// Start the driver, if there is one.
+    pub starts_driver: bool,
+    /// The message to all other candidates.
+    pub to_all: Option<FloatingMessage>,
+    /// Replies, each with the position of the message that it answers.
+    pub replies: Vec<(usize, FloatingMessage)>,
+}
+
+#[derive(Debug)]
+enum ElectionPhase {
+    Following { holder: Option<u128>, silent: u32 },
+    Bidding { rounds: u32, is_alone: bool },
+    Holding(Tenure),
+}
+
+const LISTENING: ElectionPhase = ElectionPhase::Following {
+    holder: None,
+    silent: 0,
+};
+
+/// The state of one candidate.
+#[derive(Debug)]
+pub struct FloatingElection {
+    electorate: Electorate,
+    phase: ElectionPhase,
+    /// The term of the last known holder.
+    term: i64,
+    /// How often this node had to give the address up.
+    setbacks: u32,
+    /// The newest version by which this node was dismissed.
+    dismissed_by: u64,
+    releases_left: u32,
+}
+
+impl FloatingElection {
+    /// A candidate that listens first. It goes on as the holder if an earlier process has left the address to it.
+    pub fn new(electorate: Electorate, has_address: bool) -> Self {
+        Self {
+            electorate,
+            phase: if has_address {
+                ElectionPhase::Holding(Tenure::inherited())
+            } else {
+                LISTENING
+            },
+            term: 0,
+            setbacks: 0,
+            dismissed_by: 0,
+            releases_left: 0,
+        }
+    }
+
+    /// Takes newer assignments for the same address.
+    pub fn set_electorate(&mut self, electorate: Electorate) {
+        self.electorate = electorate;
+    }
+
+    /// The node that holds the address, as far as this one knows.
+    pub fn holder(&self) -> Option<u128> {
+        match self.phase {
+            ElectionPhase::Following { holder, .. } => holder,
+            ElectionPhase::Bidding { .. } => None,
+            ElectionPhase::Holding(_) => Some(self.electorate.own),
+        }
+    }
+
+    /// The last plan of a node that stops being a candidate.
+    pub fn farewell(&self) -> FloatingPlan {
+        let is_holder = matches!(self.phase, ElectionPhase::Holding(_));
+        FloatingPlan {
+            to_all: is_holder.then(|| self.message(FloatingStatement::Release)),
+            ..FloatingPlan::default()
+        }
+    }
+
+    /// Decides one round. `heard` are the messages since the last one.
+    pub fn round(&mut self, facts: &FloatingFacts, heard: &[FloatingMessage]) -> FloatingPlan {
+        // This comes first, so that a holder that wakes without the address does not defend it.
+        if let ElectionPhase::Holding(tenure) = &mut self.phase
+            && !tenure.survives(facts)
+        {
+            self.setbacks = self.setbacks.saturating_add(1);
+            self.release();
+        }
+        let mut plan = FloatingPlan::default();
+        for (at, message) in heard.iter().enumerate() {
+            if let Some(reply) = self.hear(message, facts) {
+                plan.replies.push((at, self.message(reply)));
+            }
+        }
+        self.advance(facts);
+        let statement = match &mut self.phase {
+            ElectionPhase::Following { .. } => (self.releases_left > 0).then_some(FloatingStatement::Release),
+            ElectionPhase::Bidding { .. } => {
+                plan.probes = true;
+                Some(FloatingStatement::Bid {
+                    setbacks: self.setbacks,
+                })
+            }
+            ElectionPhase::Holding(tenure) => {
+                tenure.plan(facts, &mut plan);
+                Some(FloatingStatement::Hold { term: self.term })
+            }
+        };
+        self.releases_left = self.releases_left.saturating_sub(1);
+        plan.to_all = statement.map(|statement| self.message(statement));
+        plan
+    }
+
+    fn message(&self, statement: FloatingStatement) -> FloatingMessage {
+        FloatingMessage {
+            sender: self.electorate.own,
+            address: self.electorate.address,
+            version: self.electorate.version,
+            statement,
+        }
+    }
+
+    fn may_bid(&self, facts: &FloatingFacts) -> bool {
+        facts.fitness == Fitness::Fit && self.dismissed_by <= self.electorate.version
+    }
+
+    fn release(&mut self) {
+        if matches!(self.phase, ElectionPhase::Holding(_)) {
+            self.phase = LISTENING;
+            self.releases_left = RELEASE_ROUNDS;
+            // If this node takes the address again before it hears its successor, the successor must win.
+            self.term = self.term.saturating_sub(1);
+        }
+    }
+
+    /// Takes one message, and returns the reply.
+    fn hear(&mut self, message: &FloatingMessage, facts: &FloatingFacts) -> Option<FloatingStatement> {
+        use FloatingStatement::{Bid, Dismiss, Hold, Release};
+        let (own, sender) = (self.electorate.own, message.sender);
+        let is_same_address = message.address == self.electorate.address;
+        let is_eligible = is_same_address && self.electorate.eligible.contains(&sender);
+        // A holder without a successor is better than none.
+        let dismisses = !is_eligible && message.version < self.electorate.version && self.may_bid(facts);
+        if let (Hold { .. } | Release, ElectionPhase::Holding(tenure)) = (message.statement, &mut self.phase)
+        {
+            tenure.note_rival();
+        }
+        match (message.statement, &mut self.phase) {
+            _ if sender == own => {}
+            (Dismiss { node }, _) if node == own && message.version > self.electorate.version => {
+                self.dismissed_by = self.dismissed_by.max(message.version);
+                self.release();
+            }
+            (Bid { .. } | Hold { .. }, _) if dismisses => return Some(Dismiss { node: sender }),
+            _ if !is_same_address => {}
+            // A holder with old assignments may not know the sender, and reaches it only by these replies.
+            (Bid { .. }, ElectionPhase::Holding(_)) => return Some(Hold { term: self.term }),
+            (Hold { term }, ElectionPhase::Holding(_)) if (term, sender) < (self.term, own) => {
+                return Some(Hold { term: self.term });
+            }
+            (Hold { term }, _) => {
+                self.release();
+                self.term = term;
+                self.phase = ElectionPhase::Following {
+                    holder: Some(sender),
+                    silent: 0,
+                };
+            }
+            (Bid { setbacks }, ElectionPhase::Bidding { rounds, is_alone }) => {
+                *is_alone = false;
+                if (setbacks, sender) < (self.setbacks, own) {
+                    *rounds = 0;
+                }
+            }
+            (Release, ElectionPhase::Following { holder, silent }) if *holder == Some(sender) => {
+                *silent = SILENCE_ROUNDS;
+            }
+            (Bid { .. } | Release | Dismiss { .. }, _) => {}
+        }
+        None
+    }
+
+    fn advance(&mut self, facts: &FloatingFacts) {
+        let may_bid = self.may_bid(facts);
+        match &mut self.phase {
+            ElectionPhase::Following { silent, .. } if *silent < SILENCE_ROUNDS => *silent += 1,
+            ElectionPhase::Following { holder, .. } if !may_bid => *holder = None,
+            ElectionPhase::Following { .. } => {
+                self.phase = ElectionPhase::Bidding {
+                    rounds: 1,
+                    is_alone: true,
+                }
+            }
+            ElectionPhase::Bidding { .. } if !may_bid || facts.other_owner.is_some() => {
+                self.phase = LISTENING
+            }
+            ElectionPhase::Bidding { rounds, .. } if *rounds < BID_ROUNDS => *rounds += 1,
+            ElectionPhase::Bidding { is_alone, .. } => {
+                // A node that hears nobody may be the one that is cut off. It must lose when it returns.
+                self.term = self.term.saturating_add(if *is_alone { -1 } else { 1 });
+                self.phase = ElectionPhase::Holding(Tenure::default());
+            }
+            ElectionPhase::Holding(_) => {}
+        }
+    }
+}
