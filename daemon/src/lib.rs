@@ -33,7 +33,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use settings::Settings;
 
-pub use agent_worker::{run_backup_process, run_ingress_proxy, run_name_stand_in};
+pub use agent_worker::{run_address_keeper, run_backup_process, run_ingress_proxy, run_name_stand_in};
 pub use proto::release::set_commit;
 
 /// Reason why the daemon did not start, or why it ended, in one line.
@@ -107,6 +107,14 @@ pub struct Args {
     /// configuration file, or /etc/rswarm/secret-drivers]
     #[arg(long, value_name = "PATH", env = "RSWARM_SECRET_DRIVER_DIR")]
     secret_driver_dir: Option<PathBuf>,
+    /// Folder with the programs that the floating address can have as its driver
+    #[arg(
+        long,
+        value_name = "PATH",
+        default_value = "/etc/rswarm/floating-drivers",
+        env = "RSWARM_FLOATING_DRIVER_DIR"
+    )]
+    floating_driver_dir: PathBuf,
     #[command(flatten)]
     ingress: ingress_options::IngressOptions,
     #[command(flatten)]
@@ -288,6 +296,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         registries: settings.registries,
         containers: settings.containers,
         ingress,
+        floating_driver_dir: std::path::absolute(&args.floating_driver_dir)?,
         secrets: (args.secret_driver_dir)
             .map_or(settings.secrets, |driver_dir| SecretSettings { driver_dir }),
     })

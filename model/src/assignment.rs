@@ -37,6 +37,8 @@ pub struct AssignmentSet {
 /// The settings and keys with which a node serves routes. They are equal for all nodes that do so.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IngressAssignment {
+    /// The floating address; absent: the cluster has none.
+    pub floating: Option<Arc<FloatingAssignment>>,
     /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     /// The host name of the port for users, which no route gets; empty: that port is closed.
@@ -58,6 +60,44 @@ pub struct BalancerAssignment {
     pub drained: BTreeSet<NodeId>,
     /// Whether secrets or certificates were left out, as in the file of an agent; false without a health path.
     pub lacks_keys: bool,
+}
+
+/// The floating address, and the nodes that elect its holder. The `Debug` output does not contain the key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct FloatingAssignment {
+    /// The address, with the prefix that the operator gave.
+    pub address: IpNet,
+    /// The name of the driver; empty: there is none.
+    pub driver: String,
+    /// The index of a log entry after which all other fields had these values.
+    pub version: u64,
+    /// The key with which the candidates sign their messages.
+    pub key: Vec<u8>,
+    /// The nodes that may hold the address.
+    pub candidates: Vec<FloatingCandidate>,
+}
+
+impl std::fmt::Debug for FloatingAssignment {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        (out.debug_struct("FloatingAssignment"))
+            .field("address", &self.address)
+            .field("version", &self.version)
+            .field("candidates", &self.candidates)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A node that may hold the floating address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FloatingCandidate {
+    /// Id of the node.
+    pub node: NodeId,
+    /// Host name of the node.
+    pub hostname: String,
+    /// Address of the node, as `IP:port`.
+    pub address: String,
+    /// Whether its daemon has been silent for so long that its routes may be old.
+    pub is_away: bool,
 }
 
 /// A certificate that the cluster has got for a host. The `Debug` output does not contain the key.

@@ -114,6 +114,8 @@ impl Level {
     pub const FIRED_TIMES: Self = Self(6);
     /// Lowest level at which a restored cluster begins a new life. An older agent would remove the backups of other lives.
     pub const LIVES: Self = Self(6);
+    /// Lowest level with a floating address. An older manager would lose the setting, and an older agent would not hold the address.
+    pub const FLOATING: Self = Self(6);
     /// Lowest level at which a volume has an owner, and remembers that it had a backup. An older manager would lose both.
     pub const VOLUME_OWNERS: Self = Self(6);
     /// Lowest level at which the managers have the files of a removed volume deleted. An older agent would confirm, and keep them.

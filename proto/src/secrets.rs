@@ -290,7 +290,8 @@ classify! {
     control::RouteStatus { route, service, stack, ready_tasks, wanted_tasks, is_asleep, ports, load, certificate }
     control::RouteLoad { requests_per_second, error_share, p95_micros }
     control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms }
-    control::ProxyStatus { is_serving, problems, has_route, requests, unnamed }
+    control::ProxyStatus { is_serving, problems, has_route, requests, unnamed, floating }
+    control::FloatingStatus { address, holder, is_holder, problem }
     control::ServiceWhyReply { tasks, waiting }
     control::TaskWhy { task, name, message, nodes }
     control::NodeWhy { node, hostname, reason }

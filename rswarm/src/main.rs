@@ -71,6 +71,7 @@ fn main() -> ExitCode {
     daemon::run_backup_process();
     runtime::tune_memory();
     daemon::run_name_stand_in();
+    daemon::run_address_keeper();
     daemon::set_commit(env!("RSWARM_BUILT_FROM"));
     cli::answer_completion(Cli::command);
     let words = cli::oci::expand_link(std::env::args_os().collect());

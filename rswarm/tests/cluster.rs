@@ -30,6 +30,8 @@ mod dual;
 mod encrypted;
 #[path = "cluster/failover.rs"]
 mod failover;
+#[path = "cluster/floating.rs"]
+mod floating;
 #[path = "cluster/guestbook.rs"]
 mod guestbook;
 #[path = "cluster/health.rs"]
@@ -636,6 +638,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "drivers give and renew the values of secrets",
         Start::Hosts(1),
         secret_drivers::values_are_given_and_renewed,
+    ),
+    (
+        "the floating address survives its daemon and its host",
+        Start::Cluster(1, 2),
+        floating::the_address_survives_its_daemon_and_its_host,
     ),
     (
         "every host serves every route",

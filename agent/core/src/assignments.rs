@@ -60,6 +60,7 @@ fn add_ingress(ingress: &mut Option<Arc<IngressAssignment>>, more: Option<Arc<In
         ingress.balancer = more.balancer;
         ingress.secrets.extend(more.secrets);
         ingress.certificates.extend(more.certificates);
+        ingress.floating = more.floating;
     }
 }
 

@@ -26,6 +26,7 @@ use crate::build_containers;
 use crate::container_labels::is_host_container;
 use crate::containers::{HostContainers, HostNetworks};
 use crate::events::EventLog;
+use crate::floating::{FloatingAddress, FloatingFolders};
 use crate::host_api::{ControlService, HostService};
 use crate::images::Images;
 use crate::ingress::{Ingress, IngressAddresses};
@@ -97,6 +98,8 @@ pub struct AgentConfig {
     pub secrets: SecretSettings,
     /// Where this node serves routes.
     pub ingress: IngressAddresses,
+    /// The folder with the drivers of the floating address.
+    pub floating_driver_dir: PathBuf,
 }
 
 /// Why an agent cannot start, or cannot remove its network.
@@ -177,9 +180,15 @@ impl Agent {
         })
         .await?;
         let network = Arc::new(HostNetwork::new(plane, keychain.clone()).await);
+        let folders = FloatingFolders {
+            claims: private(data("floating"))?,
+            proxies: data("ingress"),
+            drivers: config.floating_driver_dir.clone(),
+        };
         let ingress = Ingress::open(
             private(data("ingress"))?,
             config.ingress.clone(),
+            FloatingAddress::new(folders, runtime.clone()),
             runtime.clone(),
             network.clone(),
             keychain.clone(),
@@ -388,6 +397,7 @@ impl Agent {
             () = session.keeper.delete_removed(delete, session.volumes.clone()) => {}
             () = network.run() => {}
             () = tasks.ingress.run() => {}
+            () = tasks.ingress.floating().run() => {}
             () = tasks.cache.run() => {}
             () = tasks.follow_resolvers() => {}
             () = containers.clone().follow_attachments() => {}

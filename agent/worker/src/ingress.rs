@@ -23,6 +23,7 @@ use runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 
 use crate::blocking::in_place;
+use crate::floating::FloatingAddress;
 use crate::network::HostNetwork;
 use launch::ProxyLauncher;
 use supervisor::ProxySupervisor;
@@ -75,6 +76,7 @@ pub(crate) struct Ingress {
 }
 
 struct IngressParts {
+    floating: FloatingAddress,
     network: Arc<HostNetwork>,
     keychain: Keychain,
     https_port: u16,
@@ -90,6 +92,7 @@ impl Ingress {
     pub(crate) async fn open(
         folder: PathBuf,
         addresses: IngressAddresses,
+        floating: FloatingAddress,
         runtime: Runtime,
         network: Arc<HostNetwork>,
         keychain: Keychain,
@@ -98,6 +101,7 @@ impl Ingress {
         let launcher = ProxyLauncher::new(&folder, runtime, network.clone())?;
         let supervisor = ProxySupervisor::adopt(launcher, addresses).await;
         let parts = Arc::new(IngressParts {
+            floating,
             network,
             keychain,
             https_port,
@@ -113,6 +117,7 @@ impl Ingress {
 
     /// Gives the proxy the routes of assignments from a manager. Returns whether it has stopped using older ones in time.
     pub(crate) async fn assign(&self, set: Arc<AssignmentSet>) -> bool {
+        self.parts.floating.assign(&set, self.parts.keychain.node());
         let mut generation = 0;
         self.parts.inputs.send_if_modified(|inputs| {
             let differs = inputs.set.as_ref().is_none_or(|old| !has_same_routes(old, &set));
@@ -188,10 +193,15 @@ impl Ingress {
     /// Kills all processes of the proxy and forgets the routes. Call this only while [`Self::run`] does not run.
     pub(crate) async fn end(&self) {
         let parts = &*self.parts;
+        parts.floating.end().await;
         let mut supervisor = parts.supervisor.lock().await;
         parts.inputs.send_replace(TableInputs::default());
         supervisor.end();
         parts.publish(&supervisor, 0, &BTreeMap::new());
+    }
+
+    pub(crate) fn floating(&self) -> &FloatingAddress {
+        &self.parts.floating
     }
 
     /// Whether the proxy serves, or why not.

@@ -10,6 +10,7 @@
 mod blocking;
 mod chunk_streams;
 mod clock;
+mod driver_program;
 mod file_servers;
 mod hardware;
 mod mount_table;
@@ -34,7 +35,8 @@ mod secret_drivers;
 mod volume_gates;
 mod volumes;
 
-// The proxy for the routes of services.
+// The proxy for the routes of services, and the address that moves between the proxies.
+mod floating;
 mod ingress;
 
 // The tasks of this host, and its containers without a service.
@@ -59,6 +61,7 @@ mod metrics;
 pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use causes::chain;
+pub use floating::run_address_keeper;
 pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;
 pub use ingress::{IngressAddresses, run_ingress_proxy};

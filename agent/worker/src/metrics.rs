@@ -107,6 +107,7 @@ impl Agent {
         let (counts, tasks) = read.await.unwrap_or_default();
         add_usage(registry, &tasks);
         self.network().reachability.add_metrics(registry);
+        self.ingress().floating().add_metrics(registry);
         if self.ingress().state().is_wanted {
             routes::add(registry, self.ingress().counters().await);
         }

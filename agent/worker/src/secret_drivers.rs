@@ -1,35 +1,26 @@
 //! Runs the drivers of secrets: programs that the operator of this host has installed, and that print the value for one task.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Secret, SlotKey, Task};
-use model::spec::{SECRET_MAX, SecretDriver, check_name};
+use model::spec::SecretDriver;
 use model::template::TemplateNode;
-use model::units::format_duration;
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::sync::Semaphore;
+
+use crate::driver_program::{self, DriverOutput, quote};
 
 /// Longest run of a driver. A server of secrets answers within seconds.
 const RUN_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of runs of one driver at the same time. A driver that hangs does not hold up the others.
 const RUNS_MAX: usize = 8;
-/// The agent keeps this many bytes of the end of a driver's standard error.
-const STDERR_MAX: usize = 16 << 10;
-/// Maximum number of characters of a driver's standard error in a message, which becomes part of the task.
-const QUOTE_MAX: usize = 300;
 /// A line of the standard error that begins with this gives the time to live.
 const TTL_LINE: &str = "ttl=";
-/// Variables by which systemd talks to the daemon.
-const DAEMON_VARIABLES: [&str; 4] = ["NOTIFY_SOCKET", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES"];
 
 /// Settings for secrets on this host: the table `[secrets]` of the settings file.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
@@ -97,32 +88,19 @@ impl SecretDrivers {
 
     async fn answer(&self, question: &DriverQuestion<'_>) -> Result<DriverAnswer, String> {
         let name = &question.driver.name;
-        check_name("secret driver", name).map_err(|e| format!("is refused: {e}"))?;
-        let path = self.folder.join(name);
-        let cannot_run = |e: io::Error| {
-            format!(
-                "cannot run: {}: {e}: check its mode and its first line",
-                path.display()
-            )
-        };
-        if !path.try_exists().map_err(cannot_run)? {
-            return Err(format!("is not installed: put the program at {}", path.display()));
-        }
+        let path = driver_program::find("secret driver", &self.folder, name)?;
         let limit = || Arc::new(Semaphore::new(RUNS_MAX));
         let runs = self.runs.lock().entry(name.clone()).or_insert_with(limit).clone();
         let _permit = runs.acquire().await;
-        let mut run = DriverRun(command(&path, question).spawn().map_err(cannot_run)?);
-        let (mut value, mut stderr, input) = (Vec::new(), Vec::new(), request(question));
-        let ended =
-            tokio::time::timeout(self.run_max, run.talk(input.as_bytes(), &mut value, &mut stderr)).await;
-        let stderr = String::from_utf8_lossy(&stderr);
-        let why = match ended {
-            Err(_) => format!("did not end within {}", format_duration(self.run_max)),
-            Ok(Err(_)) if value.len() > SECRET_MAX => format!("printed more than {SECRET_MAX} bytes"),
-            Ok(Err(e)) => format!("cannot be read: {e}"),
-            Ok(Ok(status)) if !status.success() => format!("failed ({status})"),
-            Ok(Ok(_)) if value.is_empty() => "printed no value".to_owned(),
-            Ok(Ok(_)) => {
+        let DriverOutput {
+            value,
+            stderr,
+            failure,
+        } = driver_program::run(command(&path, question), &request(question), self.run_max).await;
+        let why = match failure {
+            Some(why) => why,
+            None if value.is_empty() => "printed no value".to_owned(),
+            None => {
                 let line = stderr.lines().rev().find_map(|line| line.strip_prefix(TTL_LINE));
                 match line.map(|text| SecretDriver::parse_ttl(text.trim())).transpose() {
                     Ok(ttl) => return Ok(DriverAnswer { value, ttl }),
@@ -130,25 +108,17 @@ impl SecretDrivers {
                 }
             }
         };
-        Err(why + &quote(&stderr, [&value, question.old]))
+        Err(why + &quote(&stderr, &[&value[..], question.old]))
     }
 }
 
 fn command(path: &Path, question: &DriverQuestion<'_>) -> Command {
     let mut command = Command::new(path);
-    for name in DAEMON_VARIABLES {
-        command.env_remove(name);
-    }
     command
         .env("RSWARM_SECRET", &question.secret.spec.name)
         .env("RSWARM_SERVICE", &question.task.service_name)
         .env("RSWARM_TASK", question.task.container_name())
-        .env("RSWARM_NODE", question.node.hostname)
-        .current_dir("/")
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+        .env("RSWARM_NODE", question.node.hostname);
     command
 }
 
@@ -171,80 +141,13 @@ fn request(question: &DriverQuestion<'_>) -> String {
     format!("{request}\n")
 }
 
-/// The end of a driver's standard error in one line, without the lines of `values`.
-fn quote(stderr: &str, values: [&[u8]; 2]) -> String {
-    let mut text = stderr.to_owned();
-    for value in values.map(String::from_utf8_lossy) {
-        let lines = value.lines().map(str::trim).filter(|line| !line.is_empty());
-        // The mark is one character, so that the text cannot grow.
-        lines.for_each(|line| text = text.replace(line, "*"));
-    }
-    let words: Vec<&str> = text
-        .split(|c: char| c.is_whitespace() || c.is_control())
-        .filter(|w| !w.is_empty())
-        .collect();
-    let line = words.join(" ");
-    match line.char_indices().rev().nth(QUOTE_MAX) {
-        Some((at, cut)) => format!(": …{}", &line[at + cut.len_utf8()..]),
-        None if line.is_empty() => line,
-        None => format!(": {line}"),
-    }
-}
-
-/// A running driver. Dropping this value kills it with all processes that it has started.
-struct DriverRun(Child);
-
-impl DriverRun {
-    async fn talk(
-        &mut self,
-        input: &[u8],
-        value: &mut Vec<u8>,
-        stderr: &mut Vec<u8>,
-    ) -> io::Result<ExitStatus> {
-        let pipes = (self.0.stdin.take(), self.0.stdout.take(), self.0.stderr.take());
-        let (Some(mut stdin), Some(stdout), Some(errors)) = pipes else {
-            return Err(ErrorKind::BrokenPipe.into());
-        };
-        let write = async move {
-            // A driver need not read its input.
-            let _ = stdin.write_all(input).await;
-            Ok(())
-        };
-        let read = async {
-            let size = stdout.take(SECRET_MAX as u64 + 1).read_to_end(value).await?;
-            if size > SECRET_MAX {
-                Err(ErrorKind::FileTooLarge.into())
-            } else {
-                Ok(())
-            }
-        };
-        tokio::try_join!(write, read, keep_end(errors, stderr))?;
-        self.0.wait().await
-    }
-}
-
-impl Drop for DriverRun {
-    fn drop(&mut self) {
-        // The child has an ID only until it was awaited, so the ID cannot belong to another process.
-        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            let _ = kill_process_group(group, Signal::KILL);
-        }
-    }
-}
-
-async fn keep_end(mut from: impl AsyncRead + Unpin, end: &mut Vec<u8>) -> io::Result<()> {
-    while (&mut from).take(STDERR_MAX as u64).read_buf(end).await? > 0 {
-        end.drain(..end.len().saturating_sub(STDERR_MAX));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use model::spec::SecretSpec;
     use model::{NodeId, SecretId};
 
     use super::*;
+    use crate::driver_program::QUOTE_MAX;
 
     /// Installs a script as the driver `d`.
     fn installed(script: &str) -> (tempfile::TempDir, SecretDrivers) {

@@ -3,6 +3,7 @@
 mod acme_flags;
 mod add;
 mod balancer_flags;
+mod floating;
 mod install;
 mod node_options;
 mod update;
@@ -595,6 +596,7 @@ fn pending_rotation(missing: &[Arc<Node>]) -> String {
 pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     let i = client.control().get_info(GetInfoRequest {}).await?.into_inner();
     let ingress = i.ingress.unwrap_or_default();
+    let floating = floating::status(client, &ingress).await;
     let balancer = ingress.balancer.unwrap_or_default();
     let state = match (i.active, i.error.is_empty()) {
         (false, _) => "inactive",
@@ -604,6 +606,7 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
     let value = json!({
         "Name": i.hostname, "ServerVersion": i.engine_version, "RootDir": i.data_dir,
         "Swarm": {
+            "FloatingAddress": floating.address, "FloatingDriver": ingress.floating_driver, "FloatingHolder": floating.holder,
             "LocalNodeState": state, "Error": i.error, "NodeID": i.node_id, "NodeAddr": i.node_address,
             "ControlAvailable": i.manager, "RemoteManagers": i.known_managers.iter().map(|p| json!({"NodeID": p.node_id, "Addr": p.address})).collect::<Vec<_>>(), "Nodes": i.nodes, "Managers": i.managers, "Cluster": {"ID": i.cluster_id},
             "ProxyProtocol": balancer.proxy_protocol, "DefaultCertificate": balancer.default_certificate, "HealthPath": balancer.health_path,
@@ -645,6 +648,7 @@ pub(crate) async fn info(client: &Client, args: InfoArgs) -> Result<u8, Fail> {
                     render::line(format!("{name}: {}", list.join(", ")));
                 }
             }
+            floating::print(&floating, &ingress.floating_driver);
             if i.active {
                 render::line(" Manager Addresses:");
                 i.known_managers

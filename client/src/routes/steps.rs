@@ -1,5 +1,6 @@
 //! Judges the facts about a URL, step by step. This module does no I/O.
 
+mod floating;
 #[cfg(test)]
 mod tests;
 
@@ -52,7 +53,8 @@ pub(super) struct RequestFacts {
 
 impl CheckFacts {
     fn node_at(&self, address: IpAddr) -> Option<&ServingNode> {
-        self.nodes.iter().find(|node| node.address.parse() == Ok(address))
+        let own = self.nodes.iter().find(|node| node.address.parse() == Ok(address));
+        own.or_else(|| floating::holder_of(self, address))
     }
 
     fn serving_nodes(&self) -> impl Iterator<Item = &ServingNode> {
@@ -95,6 +97,11 @@ pub(super) fn judge(facts: &CheckFacts) -> Vec<CheckStep> {
     let mut verdicts = vec![("DNS", dns(facts)), ("route", route(facts))];
     if let Some(route) = &facts.route {
         verdicts.extend(balancer(facts, route).map(|verdict| ("balancer", verdict)));
+        verdicts.extend(
+            floating::judge(facts)
+                .into_iter()
+                .map(|verdict| ("address", verdict)),
+        );
         verdicts.extend(proxies(facts).into_iter().map(|verdict| ("proxy", verdict)));
         verdicts.push(("certificate", certificate(facts, route)));
         verdicts.push(("tasks", tasks(route)));

@@ -81,7 +81,17 @@ async fn proxy_problems(channel: Channel) -> Option<Vec<String>> {
     let Ok(reply) = tokio::time::timeout(ANSWER_LIMIT, asked).await else {
         return Some(vec!["the daemon does not say whether the proxy serves".into()]);
     };
-    let status = reply.ok()?.into_inner();
+    let mut status = reply.ok()?.into_inner();
+    if let Some(floating) = status
+        .floating
+        .take()
+        .filter(|floating| !floating.problem.is_empty())
+    {
+        status.problems.push(format!(
+            "floating address {}: {}",
+            floating.address, floating.problem
+        ));
+    }
     (status.is_serving || !status.problems.is_empty()).then_some(status.problems)
 }
 

@@ -6,6 +6,7 @@ mod balancer;
 mod cluster;
 mod dependencies;
 pub mod duplicate;
+mod floating;
 mod health;
 mod job;
 mod join;

@@ -20,6 +20,7 @@ use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 pub use audiences::Audiences;
 pub use ingress::{IngressDiffs, Routing};
 
+use crate::floating;
 use crate::orchestrate::{RouteTakers, dependencies};
 use crate::routes::serves_routes;
 use crate::state::{API_ID, Kind, State};
@@ -573,12 +574,13 @@ pub fn affected(changes: &Changes) -> Affected {
                 if (&before.spec, &before.description) != (&after.spec, &after.description) {
                     affected.nodes.insert(after.id);
                 }
-                (peer(before, None), silence(before)) != (peer(after, None), silence(after))
-                    || ingress::is_drained(before) != ingress::is_drained(after)
+                // The spec also decides whether it is drained, and a candidate for the floating address.
+                before.spec != after.spec
+                    || (peer(before, None), silence(before)) != (peer(after, None), silence(after))
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
             (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => {
-                before.ingress != after.ingress || before.level != after.level
+                before.ingress != after.ingress || before.level != after.level || floating::key(before) != floating::key(after)
             }
             (Some(Object::Certificate(before)), Some(Object::Certificate(after))) => {
                 !before.serves_the_same(after)

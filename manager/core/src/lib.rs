@@ -63,6 +63,7 @@ pub mod events;
 pub mod failover;
 
 // Facts about nodes that the steps above need.
+pub mod floating;
 pub mod host_ports;
 pub mod members;
 pub mod node_health;

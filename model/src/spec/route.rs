@@ -248,6 +248,10 @@ pub enum RouteTls {
 /// The settings of a cluster for its routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IngressSettings {
+    /// The address that one node with a working proxy holds. Its prefix names the subnet of the nodes that can hold it.
+    pub floating_address: Option<IpNet>,
+    /// The program that leads the floating address to its holder; empty: the holder announces it in its subnet.
+    pub floating_driver: String,
     /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     /// The other settings for load balancers.

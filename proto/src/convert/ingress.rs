@@ -42,6 +42,11 @@ enums! {
     m::NeededPorts, w::NeededPorts { Nothing: Nothing, One: One, All: All }
 }
 
+checked_messages! {
+    f: m::FloatingAssignment, w::FloatingAssignment, in "ingress.floating" { address, driver, version, key, candidates };
+    c: m::FloatingCandidate, w::FloatingCandidate, in "ingress.floating.candidates" { node, hostname, address, is_away };
+}
+
 flags! {
     m::ChallengeKind { false: Http, true: TlsAlpn }
 }
@@ -95,6 +100,7 @@ pub(super) fn write(diff: &m::AssignmentDiff) -> Option<w::IngressChange> {
             name: name.clone(),
             secret: Some((&**secret).into()),
         });
+        change.floating = ingress.floating.as_deref().map(Into::into);
         change.secrets = secrets.collect();
         let certificates = (ingress.certificates.iter()).map(|(host, served)| w::ServedCertificate {
             host: host.clone(),
@@ -127,6 +133,9 @@ pub(super) fn read(change: w::IngressChange, diff: &mut m::AssignmentDiff) -> Re
             .unwrap_or_default(),
         ..m::IngressAssignment::default()
     };
+    if let Some(floating) = change.floating {
+        ingress.floating = Some(Arc::new(floating.try_into()?));
+    }
     for named in change.secrets {
         let secret = need(named.secret, "ingress.secrets.secret")?.try_into()?;
         ingress.secrets.insert(named.name, Arc::new(secret));

@@ -14,7 +14,7 @@ classify! {
     }
     w::RouteLogin { basic_secret, forward_url, forward_headers }
     w::AllowFrom { services }
-    w::IngressSettings { trusted_proxies, constraints, balancer }
+    w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver, balancer }
     w::BalancerSettings { proxy_protocol, default_certificate, health_path }
 }
 
@@ -37,7 +37,7 @@ checked_messages! {
     }
     read { auth: auth(&r), tls: tls(&r), protocol: protocol(&r), rules: r.rules.unwrap_or_default().try_into()? };
 
-    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints }
+    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver }
     write { balancer: (s.balancer != m::BalancerSettings::default()).then(|| (&s.balancer).into()) }
     read { balancer: s.balancer.unwrap_or_default().try_into()? };
 

@@ -68,11 +68,17 @@ impl Runtime {
             cgroup::remove(&confinement.cgroups);
             cgroup::make(&confinement.cgroups)?;
         }
-        let mut command = self.helper();
+        let mut command = self.own_command();
         command.env_clear();
+        Ok(command)
+    }
+
+    /// Returns a command that starts this program, for a process that outlives the caller.
+    pub fn own_command(&self) -> Command {
+        let mut command = self.helper();
         // The daemon may have got descriptors from the program that started it.
         sys::inherit_only_stdio(&mut command);
-        Ok(command)
+        command
     }
 }
 

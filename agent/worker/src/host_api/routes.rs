@@ -26,6 +26,7 @@ pub(super) async fn inspect(ingress: &Ingress, route: &str) -> ProxyStatus {
     let known = table.hosts.values().flatten().find(|known| known.id == route);
     let of_pool = known.and_then(|known| tls_problem(counters.as_ref()?.pools.get(&known.pool)?));
     ProxyStatus {
+        floating: ingress.floating().status(),
         is_serving: counters.is_some(),
         problems: state
             .problems

@@ -47,6 +47,12 @@ pub(crate) struct UpdateArgs {
     /// TCP port at which the managers accept users [default: 2378]
     #[arg(long, value_name = "PORT")]
     api_port: Option<u16>,
+    /// Let one node with a working proxy hold this address, and another node take it over when that one fails; none removes it
+    #[arg(long, value_name = "IP[/PREFIX]")]
+    floating_address: Option<String>,
+    /// Lead the floating address to its holder with this program, which each node has in /etc/rswarm/floating-drivers; none removes it
+    #[arg(long, value_name = "NAME")]
+    floating_driver: Option<String>,
     /// Declare that this restored cluster replaces the original, which is gone. This turns on backups of volumes and orders of certificates
     #[arg(long)]
     successor: bool,
@@ -91,10 +97,15 @@ fn list(mut items: Vec<String>) -> TextList {
     TextList { items }
 }
 
+/// The value of a flag that `none` turns off.
+fn unless_none(text: String) -> String {
+    if text == "none" { String::new() } else { text }
+}
+
 /// Opens, moves or closes the port for users, if a flag asks for it.
 async fn update_api(client: &Client, host: Option<String>, port: Option<u16>) -> Result<(), Fail> {
     if host.is_some() || port.is_some() {
-        let host = host.map(|host| if host == "none" { String::new() } else { host });
+        let host = host.map(unless_none);
         let port = port.map(u32::from);
         client
             .tokens()
@@ -113,8 +124,11 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         Some(0) => Some(newest(client).await?.number()),
         given => given,
     };
+    let sets_floating = args.floating_address.is_some() || args.floating_driver.is_some();
     let request = UpdateClusterRequest {
         version: 0,
+        floating_address: args.floating_address.map(unless_none),
+        floating_driver: args.floating_driver.map(unless_none),
         task_history_limit: args.task_history_limit,
         heartbeat_ns: args.dispatcher_heartbeat.map(nanos),
         certificate_expiry_ns: args.cert_expiry.map(nanos),
@@ -133,6 +147,10 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     {
         Err(Fail::new(
             "the settings for routes were not stored: the manager that leads does not know them; install a newer rswarm there",
+        ))
+    } else if sets_floating && reply.level < Level::FLOATING.number() {
+        Err(Fail::new(
+            "the floating address was not stored: the manager that leads does not know it; install a newer rswarm there",
         ))
     } else {
         acme_flags::apply(client, acme).await

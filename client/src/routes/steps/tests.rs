@@ -82,6 +82,17 @@ fn second(facts: &mut CheckFacts) -> &mut ProxyStatus {
     facts.proxies[1].as_mut().unwrap()
 }
 
+fn floats(facts: &mut CheckFacts, holders: [&str; 2], problem: &str) {
+    for ((node, proxy), holder) in facts.nodes.iter().zip(&mut facts.proxies).zip(holders) {
+        proxy.as_mut().unwrap().floating = Some(proto::control::FloatingStatus {
+            address: "198.51.100.7".into(),
+            holder: holder.into(),
+            is_holder: node.hostname == holder,
+            problem: if holder.is_empty() { problem } else { "" }.into(),
+        });
+    }
+}
+
 fn elsewhere(facts: &mut CheckFacts) {
     facts.addresses = Ok(vec![[198, 51, 100, 7].into()]);
 }
@@ -98,6 +109,10 @@ const ROWS: &[Row] = &[
     (|f| { elsewhere(f); sent(f).was_unnamed = true; spec(f).allow = vec!["10.0.0.0/8".into()]; }, Some("balancer"), "--proxy-protocol"),
     (|f| { sent(f).was_unnamed = true; spec(f).allow = vec!["10.0.0.0/8".into()]; }, None, "answered 200"),
     (|f| f.nodes[0].is_down = true, Some("DNS"), "start h1"),
+    (|f| { elsewhere(f); floats(f, ["h2", "h2"], ""); }, None, "198.51.100.7 (node h2)"),
+    (|f| floats(f, ["", ""], ""), Some("address"), "no node holds"),
+    (|f| floats(f, ["h1", "h2"], ""), Some("address"), "2377/udp"),
+    (|f| floats(f, ["h1", ""], "the driver failed"), Some("address"), "node h2: the driver failed"),
     (|f| f.route = None, Some("route"), "--route-add a.test"),
     (|f| { f.nodes.clear(); f.proxies.clear(); }, Some("proxy"), "--ingress-constraint"),
     (|f| f.proxies[1] = Err("it is down".into()), Some("proxy"), "node h2 does not answer: it is down"),

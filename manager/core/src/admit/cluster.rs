@@ -14,7 +14,7 @@ use model::spec::{Family, Labels, NetworkSpec};
 use model::{ClusterId, Level, NetworkId, NodeId, Timestamp};
 
 use super::balancer::{self, BalancerChanges};
-use super::{Admitted, Refusal, RefusalKind, level, route};
+use super::{Admitted, Refusal, RefusalKind, floating, level, route};
 use crate::allocate;
 use crate::state::{Scratch, State};
 
@@ -89,6 +89,10 @@ pub struct ClusterChanges {
     pub certificate_expiry: Option<Duration>,
     /// New key that encrypts the private keys on the disks of managers; empty: autolock is switched off.
     pub unlock_key: Option<Vec<u8>>,
+    /// New floating address, as `IP` or `IP/PREFIX`; empty: none.
+    pub floating_address: Option<String>,
+    /// New driver of the floating address; empty: none.
+    pub floating_driver: Option<String>,
     /// New level (format version) of the log and messages.
     pub level: Option<Level>,
     /// New subnets of the load balancers in front of the nodes.
@@ -189,6 +193,11 @@ pub fn update_cluster(
                 warnings.extend(balancer::trust_warning(&cluster.ingress));
             }
         }
+        let (address, driver) = (
+            changes.floating_address.as_deref(),
+            changes.floating_driver.as_deref(),
+        );
+        warnings.extend(floating::change(state, cluster, address, driver)?);
         Ok(())
     })?;
     Ok(Admitted { warnings, ..admitted })

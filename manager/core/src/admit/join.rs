@@ -11,7 +11,7 @@ use model::spec::Labels;
 use model::{Level, NodeId, Timestamp};
 
 use super::cluster::{edit_cluster, put_cluster};
-use super::{Admitted, Refusal, RefusalKind, level, validate};
+use super::{Admitted, Refusal, RefusalKind, floating, level, validate};
 use crate::members;
 use crate::state::{Scratch, State};
 
@@ -83,6 +83,7 @@ pub fn join(state: &State, request: &JoinRequest, now: Timestamp) -> Result<Admi
         ));
     }
     validate::labels("node", &request.hostname, &request.labels)?;
+    floating::check_advertised(cluster, &request.hostname, &request.address)?;
     if state.node_count() >= NODES_MAX {
         return Err(Refusal::invalid(format!(
             "the cluster has {NODES_MAX} nodes already, which is the maximum"

@@ -10,6 +10,7 @@ use model::spec::{Route, RouteAuth};
 use model::task_state::DesiredState;
 
 use super::task_ports;
+use crate::floating;
 use crate::orchestrate;
 use crate::routes::{secret_named, service_named};
 use crate::state::State;
@@ -75,6 +76,8 @@ impl Routing {
                 && known.api_host == api_host
         };
         let ingress = self.ingress.as_ref().filter(is_same).cloned();
+        let floating = floating::assignment(state, self.ingress.as_ref().and_then(|i| i.floating.as_ref()));
+        let ingress = ingress.filter(|known| known.floating == floating);
         let ingress = ingress.unwrap_or_else(|| {
             let mut certificates = state.served_certificates();
             for (host, served) in &mut certificates {
@@ -92,6 +95,7 @@ impl Routing {
                 balancer,
                 secrets,
                 certificates,
+                floating,
             })
         });
         Self {
@@ -159,7 +163,7 @@ impl Routing {
     }
 }
 
-pub(super) fn is_drained(node: &Node) -> bool {
+fn is_drained(node: &Node) -> bool {
     node.spec.availability == Availability::Drain
 }
 
@@ -184,6 +188,7 @@ pub(super) fn diff(old: &Served, new: &Served) -> Difference {
         balancer: new.balancer.clone(),
         ..IngressAssignment::default()
     };
+    update.floating.clone_from(&new.floating);
     (update.secrets, removal.secrets) = changed(&old.secrets, &new.secrets);
     (update.certificates, removal.certificates) = changed(&old.certificates, &new.certificates);
     (Some(Arc::new(update)), removal)

@@ -261,6 +261,15 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
             ("task_history_limit", cluster.task_history_limit.to_string()),
             ("heartbeat", duration(cluster.heartbeat)),
             ("level", cluster.level.to_string()),
+            (
+                "ingress.floating_address",
+                cluster
+                    .ingress
+                    .floating_address
+                    .map(|net| net.to_string())
+                    .unwrap_or_default(),
+            ),
+            ("ingress.floating_driver", cluster.ingress.floating_driver.clone()),
             ("drill", cluster.is_drill.to_string()),
             (
                 "certificate_expiry",

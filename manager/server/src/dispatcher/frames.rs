@@ -88,6 +88,7 @@ impl FrameBuilder {
     fn add_ingress(&mut self, change: IngressChange) {
         let head = IngressChange {
             serves: change.serves,
+            floating: change.floating,
             is_removed: change.is_removed,
             ..IngressChange::default()
         };

@@ -168,6 +168,7 @@ impl ControlRpc {
             .extend(state.is_drill().then(|| Cluster::DRILL_ADVICE.to_owned()));
         info.warnings.extend(admit::level::advice(&state));
         info.warnings.extend(admit::network_advice(&state));
+        info.warnings.extend(manager_core::floating::advice(&state));
         info.warnings.extend(self.manager.user_port_warnings(&state));
         info.warnings.extend(cluster.dispatcher.duplicates.warnings());
         info.warnings.extend(cluster.log.calendar_offset().advice());
@@ -304,6 +305,8 @@ impl ControlRpc {
             task_history_limit: request.task_history_limit,
             heartbeat: request.heartbeat_ns.map(Duration::from_nanos),
             certificate_expiry: request.certificate_expiry_ns.map(Duration::from_nanos),
+            floating_address: request.floating_address,
+            floating_driver: request.floating_driver,
             unlock_key,
             level: None,
             balancer: request.balancer.map(balancer_changes).transpose()?,

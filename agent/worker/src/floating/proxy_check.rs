@@ -1,0 +1,67 @@
+//! Asks the ingress proxy whether it would serve clients of the floating address. This needs no daemon.
+
+use std::fs::File;
+use std::net::{IpAddr, TcpListener};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+use std::time::Duration;
+
+use agent_core::floating::Fitness;
+use futures::future::join_all;
+use ingress_proxy::{Control, Listeners};
+
+/// Longest wait for a process.
+const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+
+/// How bad a problem of the proxy is, and a sentence about it.
+pub(super) type ProxyTrouble = (Fitness, &'static str);
+
+pub(super) const SILENT: ProxyTrouble = (Fitness::Doubtful, "the ingress proxy has not answered yet");
+const ABSENT: ProxyTrouble = (Fitness::Unfit, "no ingress proxy runs: see `rswarm doctor`");
+const ELSEWHERE: ProxyTrouble = (
+    Fitness::Unfit,
+    "the ingress proxy does not listen at the address with both ports: see `rswarm doctor`, and leave out --ingress-address",
+);
+
+/// Asks all processes whose control sockets are in `folder`. `None` if one of them serves.
+pub(super) async fn trouble(folder: &Path, address: IpAddr) -> Option<ProxyTrouble> {
+    let Ok(folder) = File::open(folder) else {
+        return Some(ABSENT);
+    };
+    // The path of a socket has at most 107 bytes.
+    let Ok(sockets) = files::entries_in(format!("/proc/self/fd/{}", folder.as_raw_fd())) else {
+        return Some(ABSENT);
+    };
+    let paths: Vec<_> = sockets.iter().map(std::fs::DirEntry::path).collect();
+    let answers = join_all(
+        paths
+            .iter()
+            .map(|path| tokio::time::timeout(ANSWER_LIMIT, listeners(path))),
+    )
+    .await;
+    let covers = |socket: &TcpListener| {
+        (socket.local_addr()).is_ok_and(|at| {
+            at.ip() == address || (at.ip().is_unspecified() && at.is_ipv4() == address.is_ipv4())
+        })
+    };
+    let mut trouble = ABSENT;
+    for answer in answers {
+        match answer {
+            Ok(Some(open)) if open.http.iter().any(covers) && open.https.iter().any(covers) => return None,
+            Ok(Some(_)) => trouble = ELSEWHERE,
+            Ok(None) => {}
+            Err(_) => trouble = SILENT,
+        }
+    }
+    Some(trouble)
+}
+
+/// The sockets at which a process accepts clients.
+async fn listeners(path: &Path) -> Option<Listeners> {
+    let control = Control::connect(path).await.ok()?;
+    let hello = control.hello().await.ok()?;
+    if !hello.has_table || hello.is_retired {
+        return None;
+    }
+    control.listeners().await.ok()
+}

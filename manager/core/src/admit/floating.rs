@@ -1,0 +1,88 @@
+//! Checks and changes the floating address of the cluster and its driver.
+
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use model::Level;
+use model::object::{Cluster, Object};
+use model::spec::check_name;
+
+use super::{Refusal, level};
+use crate::state::{Scratch, State};
+
+/// Sets the values that are given. An empty one removes its setting. Returns a warning.
+pub(super) fn change(
+    state: &State,
+    cluster: &mut Cluster,
+    address: Option<&str>,
+    driver: Option<&str>,
+) -> Result<Option<String>, Refusal> {
+    if address.is_none() && driver.is_none() {
+        return Ok(None);
+    }
+    if let Some(text) = address {
+        cluster.ingress.floating_address = (!text.is_empty()).then(|| parse(state, text)).transpose()?;
+        for node in state.nodes() {
+            check_advertised(cluster, &node.description.hostname, &node.description.address)?;
+        }
+    }
+    if let Some(name) = driver {
+        if !name.is_empty() {
+            check_name("floating driver", name).map_err(|error| Refusal::invalid(error.to_string()))?;
+        }
+        name.clone_into(&mut cluster.ingress.floating_driver);
+    }
+    let mut after = Scratch::new(state);
+    after.put(Object::Cluster(Arc::new(cluster.clone())));
+    level::require(&after, Level::FLOATING, "the floating address", "lose it")?;
+    Ok(crate::floating::advice(&after))
+}
+
+/// Refuses a node that advertises the floating address.
+pub(super) fn check_advertised(cluster: &Cluster, hostname: &str, advertised: &str) -> Result<(), Refusal> {
+    let is_own = |net: &IpNet| {
+        advertised
+            .parse()
+            .is_ok_and(|at: SocketAddr| at.ip() == net.addr())
+    };
+    match cluster.ingress.floating_address.filter(is_own) {
+        Some(net) => Err(Refusal::invalid(format!(
+            "{} cannot be both the floating address and the address of node {hostname}: give one of them an address that no host has",
+            net.addr()
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn parse(state: &State, text: &str) -> Result<IpNet, Refusal> {
+    let refuse = |cause: &str| {
+        Refusal::invalid(format!(
+            "the floating address \"{text:.80}\" {cause}: name a free address in the network of the nodes, like 192.0.2.10 or 2001:db8::10/64"
+        ))
+    };
+    let single = text.parse::<IpAddr>().map(IpNet::from);
+    let net = (single.or_else(|_| text.parse::<IpNet>())).map_err(|_| refuse("cannot be read"))?;
+    let address = net.addr();
+    let is_reserved = match address {
+        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some(),
+    };
+    if is_reserved || address.is_unspecified() || address.is_loopback() || address.is_multicast() {
+        return Err(refuse("is reserved for another purpose"));
+    }
+    // A subnet with one or two addresses reserves none (RFC 3021).
+    if net.prefix_len() + 1 < net.max_prefix_len() && [net.network(), net.broadcast()].contains(&address) {
+        return Err(refuse("is the first or the last address of its subnet"));
+    }
+    match (state.networks()).find(|network| network.subnets.iter().any(|subnet| subnet.contains(&address))) {
+        Some(network) => Err(refuse(&format!(
+            "belongs to the containers of network {}",
+            network.spec.name
+        ))),
+        None => Ok(net),
+    }
+}

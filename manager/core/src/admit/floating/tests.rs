@@ -1,0 +1,113 @@
+//! The floating address in admission and in the assignments of nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::{Availability, Cluster, Node, NodeState, Object};
+use model::{Level, NodeId};
+
+use crate::admit::{self, Admitted, ClusterChanges, Refusal};
+use crate::floating::{CANDIDATES_MAX, advice, assignment};
+use crate::orchestrate_tests::Sim;
+use crate::txn::{Action, Txn};
+
+fn set(sim: &Sim, address: &str, driver: &str) -> Result<Admitted, Refusal> {
+    let changes = ClusterChanges {
+        floating_address: Some(address.into()),
+        floating_driver: Some(driver.into()),
+        ..ClusterChanges::default()
+    };
+    admit::update_cluster(&sim.state, None, &changes)
+}
+
+fn put(sim: &mut Sim, object: Object) {
+    sim.commit(Txn {
+        actions: vec![Action::Put(object)],
+        ..Txn::default()
+    });
+}
+
+fn edit_node(sim: &mut Sim, id: u128, edit: impl FnOnce(&mut Node)) {
+    let mut node = (**sim.state.node(NodeId(id)).unwrap()).clone();
+    edit(&mut node);
+    put(sim, Object::Node(Arc::new(node)));
+}
+
+fn edit_cluster(sim: &mut Sim, edit: impl FnOnce(&mut Cluster)) {
+    let mut cluster = (**sim.state.cluster().unwrap()).clone();
+    edit(&mut cluster);
+    put(sim, Object::Cluster(Arc::new(cluster)));
+}
+
+#[test]
+fn only_a_free_address_of_a_host_is_admitted() {
+    let mut sim = Sim::new(1);
+    edit_node(&mut sim, 1, |node| {
+        node.description.address = "192.0.2.1:2377".into()
+    });
+    let of_containers = sim.state.ingress().unwrap().subnets[0].addr().to_string();
+    for (address, driver, wanted) in [
+        ("192.0.2.10", "cloud", ""),
+        ("192.0.2.10/31", "", ""),
+        ("2001:db8::10/64", "", ""),
+        ("", "", ""),
+        ("shop.test", "", "cannot be read"),
+        ("192.0.2.10/33", "", "cannot be read"),
+        ("127.0.0.1", "", "is reserved"),
+        ("fe80::1", "", "is reserved"),
+        ("::ffff:192.0.2.1", "", "is reserved"),
+        ("192.0.2.255/24", "", "the last address"),
+        ("192.0.2.1/24", "", "the address of node n1"),
+        (of_containers.as_str(), "", "belongs to the containers"),
+        ("192.0.2.10", "../sh", "floating driver"),
+    ] {
+        let said = set(&sim, address, driver)
+            .err()
+            .map(|refusal| refusal.to_string())
+            .unwrap_or_default();
+        assert!(
+            said.contains(wanted) && said.is_empty() == wanted.is_empty(),
+            "{address}: {said}"
+        );
+    }
+    edit_cluster(&mut sim, |cluster| cluster.level = Level::new(5));
+    assert!(set(&sim, "192.0.2.10", "").is_err_and(|refusal| refusal.to_string().contains("E_LEVEL")));
+}
+
+#[test]
+fn the_candidates_follow_the_nodes_and_a_drill_has_none() {
+    let mut sim = Sim::new(4);
+    sim.admit(set(&sim, "192.0.2.10", ""));
+    let first = assignment(&sim.state, None).unwrap();
+    // A client of an earlier release sends such a request. It keeps the address.
+    let constrain = ClusterChanges {
+        ingress_constraints: Some(vec!["node.hostname!=n4".into()]),
+        ..ClusterChanges::default()
+    };
+    sim.admit(admit::update_cluster(&sim.state, None, &constrain));
+    edit_node(&mut sim, 3, |node| node.spec.availability = Availability::Drain);
+    for (id, seconds) in [(1, 5), (2, 20)] {
+        edit_node(&mut sim, id, |node| {
+            node.status.state = NodeState::Disconnected;
+            node.status.silent = Duration::from_secs(seconds);
+        });
+    }
+    let second = assignment(&sim.state, Some(&first)).unwrap();
+    let told: Vec<_> = second.candidates.iter().map(|c| (c.node.0, c.is_away)).collect();
+    assert_eq!(told, [(1, false), (2, true)]);
+    assert!(second.version > first.version && second.key == first.key);
+
+    edit_cluster(&mut sim, |cluster| cluster.is_drill = true);
+    assert_eq!(assignment(&sim.state, Some(&second)), None);
+    assert!(advice(&sim.state).unwrap().contains("--successor"));
+}
+
+#[test]
+fn the_candidates_have_a_bound() {
+    let mut sim = Sim::new(CANDIDATES_MAX as u128 + 1);
+    sim.admit(set(&sim, "192.0.2.10", ""));
+    assert_eq!(
+        assignment(&sim.state, None).unwrap().candidates.len(),
+        CANDIDATES_MAX
+    );
+}

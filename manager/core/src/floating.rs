@@ -1,0 +1,87 @@
+//! Names the candidates for the floating address. They elect its holder among themselves, without a manager.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::assignment::{FloatingAssignment, FloatingCandidate};
+use model::object::{Availability, Cluster, Node};
+use sha2::{Digest, Sha256};
+
+use crate::routes::serves_routes;
+use crate::state::State;
+
+/// The most candidates. In an election, each one sends messages to all others.
+pub(crate) const CANDIDATES_MAX: usize = 64;
+/// Silence of a daemon after which another node takes the address. A restart takes less.
+const AWAY_AFTER: Duration = Duration::from_secs(20);
+
+fn suitable_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
+    (state.nodes())
+        .filter(move |node| node.spec.availability != Availability::Drain && serves_routes(state, node))
+}
+
+/// The key for the messages of the candidates; `None` if no node may hold an address. A new authority and a restore change it.
+pub(crate) fn key(cluster: &Cluster) -> Option<Vec<u8>> {
+    (cluster.ingress.floating_address.is_some() && !cluster.is_drill).then(|| {
+        let digest = Sha256::new()
+            .chain_update("floating address")
+            .chain_update(&cluster.security.authority.certificate)
+            .chain_update(cluster.lives().concat())
+            .chain_update(&cluster.security.token_key);
+        digest.finalize().to_vec()
+    })
+}
+
+/// What the nodes that serve routes are told. `known` is an earlier result.
+pub(crate) fn assignment(
+    state: &State,
+    known: Option<&Arc<FloatingAssignment>>,
+) -> Option<Arc<FloatingAssignment>> {
+    let cluster = state.cluster()?;
+    let address = cluster.ingress.floating_address?;
+    let version = state.nodes_changed().max(cluster.meta.version);
+    if let Some(known) = known.filter(|known| known.version == version) {
+        return Some(known.clone());
+    }
+    let key = key(cluster)?;
+    let mut nodes: Vec<_> = suitable_nodes(state).collect();
+    // A node that joins must not push the holder out.
+    nodes.sort_by_key(|node| node.meta.created_at);
+    let candidates = nodes.iter().take(CANDIDATES_MAX).map(|node| FloatingCandidate {
+        node: node.id,
+        hostname: node.description.hostname.clone(),
+        address: node.description.address.clone(),
+        is_away: node.status.is_silent() && node.status.silent >= AWAY_AFTER,
+    });
+    Some(Arc::new(FloatingAssignment {
+        address,
+        driver: cluster.ingress.floating_driver.clone(),
+        version,
+        key,
+        candidates: candidates.collect(),
+    }))
+}
+
+/// A warning if the state keeps nodes from holding the floating address.
+pub fn advice(state: &State) -> Option<String> {
+    let address = state.cluster()?.ingress.floating_address?.addr();
+    let reason = match suitable_nodes(state).count() {
+        _ if state.is_drill() => {
+            "this cluster was restored and the original may still run: if this is no drill, run `rswarm swarm update --successor`"
+        }
+        0 => "each node is drained or fails the ingress constraints: see `rswarm node ls`",
+        _ if !state.services().any(|service| service.spec.has_routes()) => {
+            "no proxy runs: give a service a route"
+        }
+        1..=CANDIDATES_MAX => return None,
+        _ => {
+            return Some(format!(
+                "only the {CANDIDATES_MAX} oldest nodes that serve routes can hold the floating address {address}: choose nodes with \
+                 `rswarm swarm update --ingress-constraint`"
+            ));
+        }
+    };
+    Some(format!(
+        "no node holds the floating address {address}, because {reason}"
+    ))
+}
