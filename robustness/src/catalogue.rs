@@ -6,6 +6,7 @@ use crate::{faults, steps};
 
 const TABLES: &[&[Action]] = &[
     steps::cluster::STEPS,
+    steps::floating::STEPS,
     steps::web::STEPS,
     steps::routes::STEPS,
     steps::ledger::STEPS,

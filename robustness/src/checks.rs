@@ -3,6 +3,7 @@
 pub(crate) mod absence;
 pub(crate) mod backups;
 pub(crate) mod bystanders;
+pub(crate) mod floating;
 pub(crate) mod leftovers;
 pub(crate) mod rest;
 pub(crate) mod routes;
@@ -18,7 +19,7 @@ use crate::workloads::Workload;
 /// Checks a round after the cluster has come to rest. `before` are the processes at its start.
 pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
     let world = round.world;
-    let mut outcomes = vec![rows::jobs_ran_once(round), routes::keep_their_features(world)];
+    let mut outcomes = vec![rows::jobs_ran_once(round), routes::keep_their_features(world), floating::keeps_its_clients(round)];
     for service in world.services() {
         outcomes.push(bystanders::keep_their_processes(round, service, before));
         outcomes.push(bystanders::keep_their_clients(round, service));

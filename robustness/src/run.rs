@@ -10,7 +10,7 @@ use hosts::Host;
 use parking_lot::Mutex;
 
 use crate::action::{Harm, Planned, Round, Turn};
-use crate::checks::{self, backups, leftovers, rest};
+use crate::checks::{self, backups, floating, leftovers, rest};
 use crate::cluster::{Cluster, install, text};
 use crate::patience::Patience;
 use crate::programs::Programs;
@@ -19,7 +19,7 @@ use crate::steps::cluster::UPGRADE;
 use crate::violation::{Check, Outcome, Violation};
 use crate::workloads::{Service, Workload};
 use crate::world::{World, deployed};
-use crate::{catalogue, clients, known};
+use crate::{catalogue, clients, known, steps};
 
 /// A violation, and where it was found.
 #[derive(Debug, Clone)]
@@ -115,6 +115,7 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
             scope.spawn(move || visit(world, service, is_running));
         }
         scope.spawn(move || checks::routes::watch_logins(world, is_running));
+        scope.spawn(move || floating::visit(world, is_running));
         let mut happened = Vec::new();
         for (index, events) in schedule.rounds.iter().enumerate() {
             world.cluster.note(&format!("round {}", index + 1));
@@ -173,6 +174,9 @@ fn set_up(world: &World, schedule: &Schedule) -> Outcome {
     for host in &cluster.nodes()[1..] {
         world.join(host, first)?;
     }
+    if world.has(Workload::Web) {
+        steps::floating::set_up(world)?;
+    }
     let deploy = |workload: &Workload| {
         for line in workload.preparation() {
             world.insist(first, line)?;
@@ -184,7 +188,8 @@ fn set_up(world: &World, schedule: &Schedule) -> Outcome {
     side_by_side(&world.workloads, deploy)
         .into_iter()
         .collect::<Outcome>()?;
-    rest::comes(world)
+    rest::comes(world)?;
+    floating::settles(world, None)
 }
 
 /// The client of one service. It asks each host in turn.
@@ -248,7 +253,7 @@ fn play_round(
     report.overlaps.extend(overlaps(&spans));
     done.extend(spans.into_iter().map(|(event, ..)| event));
 
-    let rest = rest::comes(world);
+    let rest = rest::comes(world).and_then(|()| floating::settles(world, None));
     report.stalled_rounds += usize::from(world.patience.has_stalled_since(round.began));
     outcomes.push(leftovers::no_panic(world));
     rest?;

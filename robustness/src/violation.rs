@@ -7,6 +7,7 @@ use std::fmt;
 pub(crate) enum Check {
     NothingIsLost,
     OneWriter,
+    OneHolder,
     SuccessHasItsEffect,
     FailureChangesNothing,
     BystandersAreSpared,

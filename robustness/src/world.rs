@@ -1,6 +1,7 @@
 //! One run while it lasts: the cluster, the record of its clients, and what the steps so far let the checks expect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -65,6 +66,8 @@ pub(crate) struct Expected {
     pub(crate) routes: BTreeMap<&'static str, &'static [Probe]>,
     /// The route and the node that have admitted a client without a password.
     pub(crate) open_login: Option<String>,
+    /// The floating address of the cluster.
+    pub(crate) floating: Option<Ipv4Addr>,
     /// The restores of the ledger in this round.
     pub(crate) restores: Vec<Restore>,
     /// ID and start of the newest backup of the ledger.

@@ -4,7 +4,7 @@ use std::thread::sleep;
 
 use super::daemon;
 use crate::action::{Action, Harm, Place, Turn};
-use crate::checks::absence;
+use crate::checks::{absence, floating};
 use crate::cluster::last_words;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, VOLUME, Workload};
@@ -76,6 +76,10 @@ fn power_cut(turn: &Turn) -> Outcome {
     let is_replaceable = is_replaceable(turn);
     turn.note(" loses its power");
     world.cluster.hosts.cut_power(host)?;
+    if turn.round.troubles() == 1 && world.cluster.nodes().len() > 1 {
+        let moved = floating::fails_over(turn);
+        turn.round.noticed.lock().extend(moved.err());
+    }
     if turn.variant == "promote" && turn.round.troubles() == 1 {
         world.attempt(
             world.manager(),

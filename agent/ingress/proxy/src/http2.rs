@@ -70,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
             let request = request.map(|stream| self.arrivals.body(stream, UploadTask::default()));
             let upload = match request.body() {
                 ReceivedBody::Http2(data) => Some(data.clone()),
-                ReceivedBody::Empty | ReceivedBody::Http1(_) => None,
+                ReceivedBody::Empty | ReceivedBody::Kept(_) | ReceivedBody::Http1(_) => None,
             };
             let (is_held, stall) = (
                 upload.is_some() && holds_body(request.headers()),

@@ -1,0 +1,96 @@
+//! One holder: exactly one node has the floating address, and a client at that address is served.
+
+use std::net::{Ipv4Addr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::action::{Harm, Round, Turn};
+use crate::clients::{self, Answer};
+use crate::violation::{Check, Outcome};
+use crate::workloads::Workload;
+use crate::world::World;
+
+/// The addresses that the cluster gets in turn.
+pub(crate) const ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 99, 0, 100), Ipv4Addr::new(10, 99, 0, 101)];
+/// The name of the step that changes the address, of the record of its client, and the subject of violations.
+pub(crate) const STEP: &str = "floating-address";
+/// A daemon that is away for so many seconds may lose the address, which ends open connections.
+const MOVES_AFTER: u32 = 15;
+
+/// The client at the floating address.
+pub(crate) fn visit(world: &World, is_running: &AtomicBool) {
+    for number in (0..).take_while(|_| is_running.load(Ordering::Relaxed)) {
+        let address = world.expected.lock().floating;
+        if let Some((address, service)) = address.zip(Workload::Web.services().next()) {
+            let request = clients::visit(service, address, number);
+            world.requests.lock().entry(STEP).or_default().push(request);
+        }
+        world.patience.tick();
+    }
+}
+
+/// Waits until one kernel has the address and none has a former one, and until clients reach a proxy there. The host `lost` does not count.
+pub(crate) fn settles(world: &World, lost: Option<u8>) -> Outcome {
+    world.patience.until(|| {
+        let wanted = world.expected.lock().floating;
+        for address in ADDRESSES {
+            let mut holders = Vec::new();
+            for host in world
+                .cluster
+                .nodes()
+                .iter()
+                .filter(|host| Some(host.number) != lost)
+            {
+                if host.inside(|| UdpSocket::bind((address, 0)).is_ok())? {
+                    holders.push(&host.name);
+                }
+            }
+            if holders.len() != usize::from(wanted == Some(address)) {
+                let detail = format!("{holders:?} have {address}, and the setting is {wanted:?}");
+                return Err(Check::OneHolder.broken("wrong-holders", STEP, detail));
+            }
+        }
+        match wanted.map(|address| clients::open(address, clients::Door::Port(80), "/")) {
+            Some(Err(error)) => Err(Check::OneHolder.broken("address-is-dead", STEP, error.to_string())),
+            Some(Ok(_)) | None => Ok(()),
+        }
+    })
+}
+
+fn is_changed(round: &Round) -> bool {
+    round.events.iter().any(|planned| planned.action.name == STEP)
+}
+
+/// Another node has the address while the host of the turn has no power, with or without a quorum.
+pub(crate) fn fails_over(turn: &Turn) -> Outcome {
+    if is_changed(turn.round) {
+        return Ok(());
+    }
+    settles(turn.world, Some(turn.host.number))
+}
+
+/// The client at the address is turned away only if those at the hosts may be, or if the address may move.
+pub(crate) fn keeps_its_clients(round: &Round) -> Outcome {
+    let may_move = (round.events.iter()).any(|planned| {
+        planned.action.harm == Harm::Daemon
+            && (planned.action.is_solitary || planned.event.seconds >= MOVES_AFTER)
+    });
+    let service = Workload::Web.services().next();
+    let Some(service) =
+        service.filter(|service| !(may_move || is_changed(round) || round.may_refuse(service)))
+    else {
+        return Ok(());
+    };
+    let requests = round.world.requests.lock();
+    let mut all = requests.get(STEP).into_iter().flatten();
+    match all.find(|request| request.began > round.began && matches!(request.answer, Answer::Refused(_))) {
+        Some(first) => {
+            let detail = format!(
+                "at the floating address, after {:.1?} of the round: {:?}",
+                first.began - round.began,
+                first.answer
+            );
+            Err(Check::BystandersAreSpared.broken("turned-away", service.name, detail))
+        }
+        None => Ok(()),
+    }
+}
