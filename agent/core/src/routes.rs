@@ -6,7 +6,9 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use ingress_core::{PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table};
+use ingress_core::{
+    PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, split_pem,
+};
 use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment, ServiceEndpoints};
 use model::route_ports::resolve_port;
 use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
@@ -288,23 +290,6 @@ fn handed_over<'a>(
         Some((handover.route.name(), (&**earlier, &handover.route)))
     });
     served.collect()
-}
-
-/// Separates the certificates in a PEM text from its key, which must not appear where a chain is shown.
-fn split_pem(text: &str) -> PemCertificate {
-    let (mut parts, mut is_certificate) = (PemCertificate::default(), false);
-    for line in text.split_inclusive('\n') {
-        if let Some((_, label)) = line.split_once("-----BEGIN ") {
-            is_certificate = label.starts_with("CERTIFICATE");
-        }
-        let part = if is_certificate {
-            &mut parts.chain
-        } else {
-            &mut parts.key
-        };
-        part.push_str(line);
-    }
-    parts
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod header_edits;
 pub mod headers;
 mod host;
 mod path;
+mod pem;
 #[cfg(test)]
 mod properties;
 mod proxy_protocol;
@@ -42,6 +43,7 @@ pub use host::{find_by_name, find_host, host_name, request_authority};
 pub use path::{longest_match, normalize_path, strip_route_path};
 pub use proxy_protocol::{ProxiedEnds, ProxyHeader};
 pub use rate::RateLimiter;
+pub use pem::split_pem;
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
 pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};
 pub use table::{
