@@ -110,6 +110,9 @@ pub fn certificate(certificate: &RouteCertificate, now: Timestamp) -> String {
         (true, true) => "failed".into(),
         (true, false) => "ordered".into(),
         (false, true) => format!("{}, renewal failed", validity(certificate, now)),
+        (false, false) if certificate.expires_at_ms <= now.0 => validity(certificate, now),
+        (false, false) if !certificate.flaw.is_empty() => "invalid".into(),
+        (false, false) if certificate.is_untrusted => format!("{}, untrusted", validity(certificate, now)),
         (false, false) => validity(certificate, now),
     }
 }
@@ -139,6 +142,23 @@ async fn ask<E: CallError, T, F: Future<Output = Result<T, Status>>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_certificate_that_browsers_refuse_does_not_look_good() {
+        for (flaw, now, wanted) in [
+            ("", 0, "9 s left, untrusted"),
+            ("bad", 0, "invalid"),
+            ("bad", 9000, "expired"),
+        ] {
+            let shown = RouteCertificate {
+                expires_at_ms: 9000,
+                flaw: flaw.into(),
+                is_untrusted: true,
+                ..RouteCertificate::default()
+            };
+            assert_eq!(certificate(&shown, Timestamp(now)), wanted);
+        }
+    }
 
     #[test]
     fn the_validity_has_a_unit_that_fits() {

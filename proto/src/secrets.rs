@@ -245,9 +245,11 @@ classify! {
     types::Stack { id, meta, name, oldest, history: nothing, pruned }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
-        unused_since_ms
+        unused_since_ms, spares: nothing
     }
-    types::Issuers { id, meta, authority: nothing, acme: nothing, generation, account: nothing, failure: nothing, paused_until_ms }
+    types::Issuers {
+        id, meta, authority: nothing, acme: nothing, generation, account: nothing, spare_accounts: nothing, failure: nothing, paused_until_ms
+    }
     types::Volume { id, meta, name, owner, is_reassigned, scope, home, epoch, role, may_have_data, size_bytes, upkeep: nothing }
     types::VolumeClaim { name, epoch, role }
     types::NodeVolumes { files, mounts, owners, unwritten }
@@ -289,7 +291,7 @@ classify! {
     control::ServingNode { id, hostname, address, is_down }
     control::RouteStatus { route, service, stack, ready_tasks, wanted_tasks, is_asleep, ports, load, certificate }
     control::RouteLoad { requests_per_second, error_share, p95_micros }
-    control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms }
+    control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms, flaw, is_untrusted, note }
     control::ProxyStatus { is_serving, problems, has_route, requests, unnamed, floating }
     control::FloatingStatus { address, holder, is_holder, problem }
     control::ServiceWhyReply { tasks, waiting }

@@ -19,7 +19,11 @@ use crate::workloads::Workload;
 /// Checks a round after the cluster has come to rest. `before` are the processes at its start.
 pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
     let world = round.world;
-    let mut outcomes = vec![rows::jobs_ran_once(round), routes::keep_their_features(world), floating::keeps_its_clients(round)];
+    let mut outcomes = vec![
+        rows::jobs_ran_once(round),
+        routes::keep_their_features(world),
+        floating::keeps_its_clients(round),
+    ];
     for service in world.services() {
         outcomes.push(bystanders::keep_their_processes(round, service, before));
         outcomes.push(bystanders::keep_their_clients(round, service));

@@ -242,7 +242,7 @@ fn certificate(facts: &CheckFacts, status: &RouteStatus) -> Verdict {
     let (Some(route), Some(certificate)) = (&status.route, &status.certificate) else {
         return match NoCertificate::of(status) {
             NoCertificate::Passthrough => ("the tasks have the certificate".into(), None),
-            NoCertificate::AnyHost => ("the route is for any host, so HTTPS uses the certificate of rswarm swarm update --default-certificate".into(), None),
+            NoCertificate::AnyHost => ("the route is for any host, so HTTPS uses the certificate of rswarm swarm update --default-certificate, or else one of the cluster".into(), None),
             NoCertificate::Off if facts.is_https => problem(
                 "the route has tls: off",
                 "use http://, or remove tls: off from the route",
@@ -258,6 +258,12 @@ fn certificate(facts: &CheckFacts, status: &RouteStatus) -> Verdict {
             validity(certificate, facts.now)
         ),
     };
+    let parts = [
+        state.as_str(),
+        certificate.flaw.as_str(),
+        certificate.note.as_str(),
+    ];
+    let state = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("; ");
     let way_out = match route.tls_secret.as_str() {
         "" => format!("remove the cause, and run rswarm route renew {}", route.host),
         secret => {
@@ -287,7 +293,7 @@ fn certificate(facts: &CheckFacts, status: &RouteStatus) -> Verdict {
             "check again in a minute",
         );
     }
-    if Timestamp(certificate.expires_at_ms) <= facts.now {
+    if Timestamp(certificate.expires_at_ms) <= facts.now || !certificate.flaw.is_empty() {
         return problem(state, way_out);
     }
     (state, None)

@@ -179,7 +179,7 @@ pub(crate) fn certificate_tone(certificate: &RouteCertificate, now: Timestamp) -
     match (is_missing, certificate.error.is_empty()) {
         (true, true) => Tone::Busy,
         (true, false) => Tone::Bad,
-        (false, _) if certificate.expires_at_ms <= now.0 => Tone::Bad,
+        (false, _) if certificate.expires_at_ms <= now.0 || !certificate.flaw.is_empty() => Tone::Bad,
         (false, false) => Tone::Warn,
         (false, true) => Tone::Good,
     }

@@ -131,7 +131,11 @@ fn concerns(survey: &ClusterSurvey, now: Timestamp) -> Vec<Concern> {
         let toned =
             (route.certificate.as_ref()).map(|certificate| (certificate, certificate_tone(certificate, now)));
         if let Some((certificate, tone)) = toned.filter(|(_, tone)| *tone < Tone::Busy) {
-            let why = joined([routes::certificate(certificate, now), certificate.error.clone()]);
+            let why = joined([
+                routes::certificate(certificate, now),
+                certificate.flaw.clone(),
+                certificate.error.clone(),
+            ]);
             all.push(Concern::new(
                 (tone, "Certificate"),
                 &routes::name(route),

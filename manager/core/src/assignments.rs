@@ -580,7 +580,9 @@ pub fn affected(changes: &Changes) -> Affected {
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
             (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => {
-                before.ingress != after.ingress || before.level != after.level || floating::key(before) != floating::key(after)
+                before.ingress != after.ingress
+                    || before.level != after.level
+                    || floating::key(before) != floating::key(after)
             }
             (Some(Object::Certificate(before)), Some(Object::Certificate(after))) => {
                 !before.serves_the_same(after)

@@ -10,13 +10,18 @@ mod requests;
 mod status;
 mod step;
 
+mod sources;
+
 mod outcome;
 
+mod accounts;
+mod choice;
 mod dns_job;
 
 #[cfg(test)]
 mod tests;
 
+pub use choice::wildcard_above;
 pub use dns_job::DnsAction;
 pub use outcome::{AttemptFailure, CertificateOutcome, FailureCause, IssuerOutcome, record, record_issuer};
 pub use planner::{CertificatePlan, CertificatePlanner, needs_registration};

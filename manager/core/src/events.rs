@@ -71,10 +71,7 @@ fn failure_facts(failure: Option<&AcmeFailure>) -> Facts {
 fn certificate_facts(certificate: &Certificate) -> Facts {
     let mut facts = failure_facts(certificate.failure.as_ref());
     if let Some(issued) = &certificate.issued {
-        facts.push((
-            "issuer",
-            issued.directory.as_deref().unwrap_or("cluster").to_owned(),
-        ));
+        facts.push(("issuer", issued.source().to_owned()));
         facts.push(("expires", issued.expires_at.rfc3339()));
     }
     facts

@@ -38,6 +38,7 @@ mod audit;
 
 // Small modules that many others need.
 mod ca;
+mod chain_report;
 mod clock;
 mod https_client;
 mod membership;

@@ -1,89 +1,212 @@
-//! The state of the certificate of each route, for operators and their metrics. It contains no key.
+//! The state of the certificate of each route, for operators, their metrics and the admission of secrets. It contains no key.
 
 use std::collections::BTreeMap;
 
 use manager_core::{State, certificates, routes};
+use model::SecretId;
+use model::object::{AcmeSettings, Secret};
 use model::spec::{Route, RouteTls};
 use proto::control::RouteCertificate;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+use rustls::RootCertStore;
+
+use crate::chain_report::{ChainReport, ChainTrust, host_roots};
+use crate::clock::wall_clock;
 
 /// Looks up certificates in one state. It reads each secret once, however many routes name it.
 pub(crate) struct RouteCertificates<'a> {
     state: &'a State,
-    of_secrets: BTreeMap<String, RouteCertificate>,
+    /// The trusted authorities; absent: those of the host, which are read only for a secret.
+    roots: Option<&'a RootCertStore>,
+    reports: BTreeMap<SecretId, Result<ChainReport, String>>,
 }
 
 impl<'a> RouteCertificates<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
         Self {
             state,
-            of_secrets: BTreeMap::new(),
+            roots: None,
+            reports: BTreeMap::new(),
         }
     }
 
     /// Returns the state of the certificate of a route; `None` if the route has none of its own.
     pub(crate) fn of(&mut self, route: &Route) -> Option<RouteCertificate> {
-        let state = self.state;
         match &route.tls {
             RouteTls::Off | RouteTls::Passthrough => None,
             RouteTls::Auto if route.is_for_any_host() => None,
-            RouteTls::Auto => Some(issued(state, &route.host).unwrap_or_default()),
-            RouteTls::Secret(name) => Some(
-                self.of_secrets
-                    .entry(name.clone())
-                    .or_insert_with(|| given(state, name))
-                    .clone(),
-            ),
+            RouteTls::Auto => Some(issued(self.state, &route.host).unwrap_or_default()),
+            RouteTls::Secret(name) => {
+                Some(self.given(name, &route.host).unwrap_or_else(|| RouteCertificate {
+                    error: format!("the secret {name} has no certificate that can be read"),
+                    ..RouteCertificate::default()
+                }))
+            }
         }
+    }
+
+    /// Checks a secret that a host gets, and returns a warning. A bad certificate is accepted unless it replaces a better one,
+    /// because a load balancer in front of the nodes may accept it.
+    ///
+    /// # Errors
+    /// A sentence for the operator.
+    pub(crate) fn admit(&mut self, secret: &Secret, host: &str) -> Result<Option<String>, String> {
+        let advice =
+            "put a valid certificate, its issuers and then its key without a password into one PEM file";
+        let new = self.report(secret).map_err(|why| format!("{why}: {advice}"))?;
+        let (why, is_worse) = match (new.flaw(host), new.distrust()) {
+            (Some(flaw), _) => (
+                format!("{flaw}, so browsers will refuse it"),
+                self.present(host).is_some(),
+            ),
+            (None, Some(distrust)) => (
+                format!("{distrust}, so only clients that have installed its authority will accept it"),
+                new.trust != ChainTrust::Private && self.present(host) == Some(ChainTrust::Trusted),
+            ),
+            (None, None) => return Ok(None),
+        };
+        if is_worse {
+            return Err(format!(
+                "{why}, and {host} has a better one now: {advice}, or remove the route first"
+            ));
+        }
+        Ok(Some(why))
+    }
+
+    fn judge(&self, pem: &[u8]) -> Result<ChainReport, String> {
+        match self.roots {
+            Some(roots) => ChainReport::of(pem, roots, wall_clock()),
+            None => ChainReport::of(pem, host_roots(), wall_clock()),
+        }
+    }
+
+    fn report(&mut self, secret: &Secret) -> Result<ChainReport, String> {
+        if let Some(known) = self.reports.get(&secret.id) {
+            return known.clone();
+        }
+        let report = self.judge(&secret.spec.data);
+        self.reports.insert(secret.id, report.clone());
+        report
+    }
+
+    /// The trust in the certificate of a host; `None` if it has none, a flawed one, or one of the cluster.
+    fn present(&mut self, host: &str) -> Option<ChainTrust> {
+        let state = self.state;
+        let mut all = state.services().flat_map(|service| &service.spec.routes);
+        let own = all.find(|route| route.host == host).and_then(Route::tls_secret);
+        let report = match own.or(state.default_certificate().filter(|_| host == "*")) {
+            Some(name) => self.report(routes::secret_named(state, name)?),
+            None => {
+                let used = state
+                    .certificate(host)
+                    .filter(|certificate| certificate.unused_since.is_none())?;
+                let signed = used.issued.as_ref().filter(|signed| !signed.is_of_cluster())?;
+                self.judge(format!("{}\n{}", signed.key.0, signed.chain).as_bytes())
+            }
+        };
+        report
+            .ok()
+            .filter(|report| report.flaw(host).is_none())
+            .map(|report| report.trust)
+    }
+
+    fn given(&mut self, name: &str, host: &str) -> Option<RouteCertificate> {
+        let secret = routes::secret_named(self.state, name)?;
+        let report = self.report(secret).ok()?;
+        let flaw = report.flaw(host);
+        let distrust = report.distrust().filter(|_| flaw.is_none());
+        Some(RouteCertificate {
+            issuer: report.issuer,
+            expires_at_ms: report.expires_at.0.max(1),
+            flaw: flaw.unwrap_or_default(),
+            is_untrusted: distrust.is_some(),
+            note: distrust.unwrap_or_default(),
+            ..RouteCertificate::default()
+        })
     }
 }
 
+/// The leader has judged such a certificate before it stored it.
 fn issued(state: &State, host: &str) -> Option<RouteCertificate> {
     let status = certificates::status(state, host)?;
     Some(RouteCertificate {
+        is_untrusted: AcmeSettings::is_staging(&status.issuer),
         issuer: status.issuer,
         is_stand_in: status.is_stand_in,
         expires_at_ms: status.expires_at.map_or(0, |at| at.0),
         error: status.error,
         failures: status.failures,
         retry_at_ms: status.retry_at.map_or(0, |at| at.0),
-    })
-}
-
-fn given(state: &State, name: &str) -> RouteCertificate {
-    let secret = routes::secret_named(state, name);
-    secret
-        .and_then(|secret| read(&secret.spec.data))
-        .unwrap_or_else(|| RouteCertificate {
-            error: format!("the secret {name} has no certificate that can be read"),
-            ..RouteCertificate::default()
-        })
-}
-
-/// Reads the issuer and the end of the first certificate in a PEM text.
-fn read(pem: &[u8]) -> Option<RouteCertificate> {
-    let der = CertificateDer::from_pem_slice(pem).ok()?;
-    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
-    let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
-    Some(RouteCertificate {
-        issuer: certificate.issuer().to_string(),
-        expires_at_ms: seconds.saturating_mul(1000).max(1),
-        ..RouteCertificate::default()
+        flaw: String::new(),
+        note: status.note,
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use model::ServiceId;
+    use model::object::{Meta, Object, Service};
+    use model::spec::{SecretSpec, ServiceSpec};
+
     use super::*;
+    use crate::chain_report::tests::TestAuthority;
 
     #[test]
-    fn the_end_of_a_given_certificate_is_read_after_its_key() {
-        let key = rcgen::KeyPair::generate().unwrap();
-        let mut params = rcgen::CertificateParams::new(["a.test".to_owned()]).unwrap();
-        params.not_after = rcgen::date_time_ymd(2030, 1, 1);
-        let pem = key.serialize_pem() + &params.self_signed(&key).unwrap().pem();
-        assert_eq!(read(pem.as_bytes()).unwrap().expires_at_ms, 1_893_456_000_000);
-        assert_eq!(read(key.serialize_pem().as_bytes()), None);
+    fn a_secret_is_refused_only_if_it_replaces_a_better_one() {
+        let [root, other] = ["root", "other"].map(|name| TestAuthority::new(name, None, 3000));
+        let (good, wrong) = (root.sign("a.test", |_| ()), root.sign("b.test", |_| ()));
+        let expired = root.sign("a.test", |p| p.not_after = rcgen::date_time_ymd(2000, 1, 1));
+        let incomplete = other.sign("a.test", |_| ());
+        let (private, roots) = (incomplete.clone() + &other.pem, root.roots());
+        let secret = |id: u128, data: &str| Secret {
+            id: SecretId(id),
+            meta: Meta::default(),
+            owner: None,
+            is_earlier: false,
+            spec: SecretSpec {
+                name: "s".into(),
+                data: data.into(),
+                ..SecretSpec::default()
+            }
+            .into(),
+        };
+        let route = Route {
+            host: "a.test".into(),
+            tls: RouteTls::Secret("s".into()),
+            ..Route::default()
+        };
+        let spec = ServiceSpec {
+            name: "web".into(),
+            routes: vec![route.clone()],
+            ..ServiceSpec::default()
+        };
+        let service = Object::Service(Service::new(ServiceId(1), Meta::default(), spec).into());
+        let (refused, warned, accepted) = (None, Some(true), Some(false));
+        let rows = [
+            (&good, &expired, refused),
+            (&good, &wrong, refused),
+            (&good, &incomplete, refused),
+            (&good, &private, warned),
+            (&private, &expired, refused),
+            (&private, &incomplete, warned),
+            (&expired, &wrong, warned),
+            (&expired, &good, accepted),
+        ];
+        for (row, (old, new, wanted)) in rows.into_iter().enumerate() {
+            let state = State::from_objects(1, vec![Object::Secret(secret(2, old).into()), service.clone()]);
+            let mut all = RouteCertificates::new(&state);
+            all.roots = Some(&roots);
+            let answer = all.admit(&secret(3, new), "a.test");
+            assert_eq!(answer.ok().map(|warning| warning.is_some()), wanted, "{row}");
+            let shown = all.of(&route).unwrap();
+            assert_eq!(shown.is_untrusted, *old == private, "{row}");
+            assert_eq!(
+                [
+                    shown.flaw.contains("expired"),
+                    shown.expires_at_ms == 946_684_800_000
+                ],
+                [*old == expired; 2],
+                "{row}"
+            );
+        }
     }
 }

@@ -28,6 +28,8 @@ pub struct Certificate {
     pub name: String,
     /// The certificate that the nodes serve; absent: none was signed yet.
     pub issued: Option<Arc<SignedChain>>,
+    /// Valid certificates of other ACME directories, which are not better than [`Certificate::issued`].
+    pub spares: Vec<Arc<SignedChain>>,
     /// The open order at the ACME authority.
     pub order: Option<AcmeOrder>,
     /// The value of a TXT record that may be in the DNS. It stays until the job has removed the record.
@@ -43,6 +45,17 @@ pub struct Certificate {
 }
 
 impl Certificate {
+    /// The served certificate, and then the spare ones.
+    pub fn chains(&self) -> impl Iterator<Item = &Arc<SignedChain>> {
+        self.issued.iter().chain(&self.spares)
+    }
+
+    /// The certificate of an ACME directory, served or spare.
+    pub fn signed_by(&self, directory: &str) -> Option<&Arc<SignedChain>> {
+        self.chains()
+            .find(|signed| signed.directory.as_deref() == Some(directory))
+    }
+
     /// The challenge that the nodes must answer. The nodes have no part in DNS-01.
     pub fn challenge(&self) -> Option<&AcmeChallenge> {
         let challenge = self.order.as_ref()?.challenge.as_ref()?;
@@ -64,12 +77,30 @@ pub struct SignedChain {
     pub chain: String,
     /// The private key, as PKCS#8 in PEM format.
     pub key: Confidential,
-    /// URL of the ACME directory that issued the certificate; absent: the cluster signed it.
+    /// URL of the ACME directory that issued the certificate; absent: the cluster signed it, or a secret had it.
     pub directory: Option<String>,
+    /// Whether it is a copy of the certificate in the secret of a route.
+    pub is_from_secret: bool,
+    /// Whether the leader's host trusted its authority.
+    pub is_trusted: bool,
     /// End of the validity.
     pub expires_at: Timestamp,
     /// Time at which the renewal begins.
     pub renew_at: Timestamp,
+}
+
+impl SignedChain {
+    /// Whether the authority of the cluster signed it.
+    pub fn is_of_cluster(&self) -> bool {
+        self.directory.is_none() && !self.is_from_secret
+    }
+
+    /// The URL of the ACME directory, `secret` or `cluster`.
+    pub fn source(&self) -> &str {
+        self.directory
+            .as_deref()
+            .unwrap_or(if self.is_from_secret { "secret" } else { "cluster" })
+    }
 }
 
 /// An order at an ACME authority (RFC 8555). It is in the log before it is used, so a new leader continues it.
@@ -128,6 +159,8 @@ pub struct AcmeFailure {
     pub message: String,
     /// Number of attempts in the series.
     pub count: u32,
+    /// Number of these attempts that the authority has refused.
+    pub refusals: u32,
     /// Time of the next attempt, by the wall clock.
     pub retry_at: Timestamp,
     /// The [`Issuers::generation`] at the attempt. Other settings end the series.
@@ -147,8 +180,10 @@ pub struct Issuers {
     pub acme: AcmeSettings,
     /// Number of the settings. It grows with each change.
     pub generation: u64,
-    /// The account that was registered last.
+    /// The account that was used last.
     pub account: Option<AcmeAccount>,
+    /// The accounts of earlier settings, beginning with the latest.
+    pub spare_accounts: Vec<AcmeAccount>,
     /// The last failure to register the account.
     pub failure: Option<AcmeFailure>,
     /// Time before which no order begins, by the wall clock, because the authority has failed or asked for a pause.
@@ -191,6 +226,11 @@ impl AcmeSettings {
     /// The directory of Let's Encrypt for trials.
     pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 
+    /// Whether a directory is meant for trials, so that no client trusts its certificates.
+    pub fn is_staging(directory: &str) -> bool {
+        directory.contains("staging")
+    }
+
     /// Whether the authority is asked for this name. The cluster signs the other names.
     pub fn signs(&self, name: &str) -> bool {
         /// Domains that are not in the public DNS.
@@ -213,6 +253,7 @@ impl AcmeSettings {
         let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         !(self.directory.is_empty()
             || is_address
+            || name == "*"
             || last == "localhost"
             || (is_private && is_public_authority))
     }
@@ -227,6 +268,8 @@ pub struct AcmeAccount {
     pub url: String,
     /// The address that the authority knows; empty: none.
     pub email: String,
+    /// Key id of the external account to which it is bound; empty: none, or that of the settings.
+    pub eab_kid: String,
     /// The private key of the account, as PKCS#8 in base64url.
     pub key: Confidential,
 }

@@ -66,11 +66,6 @@ impl Route {
         self.host == "*"
     }
 
-    /// Whether the cluster gets and renews a certificate for the host.
-    pub fn wants_issued_certificate(&self) -> bool {
-        self.tls == RouteTls::Auto && !self.is_for_any_host()
-    }
-
     /// Name of the secret with the authorities that sign the certificates of the tasks.
     pub fn ca_secret(&self) -> Option<&str> {
         Some(self.task_tls.as_ref()?.ca_secret.as_str()).filter(|name| !name.is_empty())

@@ -6,18 +6,18 @@ use crate::types as w;
 
 checked_messages! {
     c: m::Certificate, w::Certificate {
-        id, meta, name, issued, order, dns_value, method, failure, is_renewal_requested; unused_since: unused_since_ms
+        id, meta, name, issued, spares, order, dns_value, method, failure, is_renewal_requested; unused_since: unused_since_ms
     };
-    i: m::Issuers, w::Issuers { id, meta, authority, acme, generation, account, failure; paused_until: paused_until_ms };
+    i: m::Issuers, w::Issuers { id, meta, authority, acme, generation, account, spare_accounts, failure; paused_until: paused_until_ms };
 }
 
 messages! {
-    s: m::SignedChain, w::SignedChain { chain, key, directory; expires_at: expires_at_ms, renew_at: renew_at_ms };
+    s: m::SignedChain, w::SignedChain { chain, key, directory, is_from_secret, is_trusted; expires_at: expires_at_ms, renew_at: renew_at_ms };
     o: m::AcmeOrder, w::AcmeOrder { account, url, key, challenge; since: since_ms };
     c: m::AcmeChallenge, w::AcmeChallenge { method, token, key_authorization };
-    f: m::AcmeFailure, w::AcmeFailure { message, count, generation; retry_at: retry_at_ms };
+    f: m::AcmeFailure, w::AcmeFailure { message, count, refusals, generation; retry_at: retry_at_ms };
     s: m::AcmeSettings, w::AcmeSettings { directory, email, roots, eab_kid, eab_key, dns_job, skips_dns_check };
-    a: m::AcmeAccount, w::AcmeAccount { directory, url, email, key };
+    a: m::AcmeAccount, w::AcmeAccount { directory, url, email, eab_kid, key };
 }
 
 enums! {

@@ -41,9 +41,9 @@ pub use handshake::{address_before_nat, tcp_protocol};
 pub use header_edits::{HeaderEdits, HeaderRuleError};
 pub use host::{find_by_name, find_host, host_name, request_authority};
 pub use path::{longest_match, normalize_path, strip_route_path};
+pub use pem::split_pem;
 pub use proxy_protocol::{ProxiedEnds, ProxyHeader};
 pub use rate::RateLimiter;
-pub use pem::split_pem;
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
 pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};
 pub use table::{

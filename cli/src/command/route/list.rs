@@ -38,6 +38,7 @@ fn row(status: &RouteStatus, now: Timestamp) -> Value {
         "RequestsPerSecond": rate, "ErrorShare": load.map(|load| load.error_share),
         "P95Seconds": load.map(|load| load.p95_micros as f64 / 1e6),
         "CertificateIssuer": signed.map(|signed| &signed.issuer), "CertificateError": signed.map(|signed| &signed.error),
+        "CertificateFlaw": signed.map(|signed| &signed.flaw), "CertificateNote": signed.map(|signed| &signed.note),
         "CertificateEnd": end.map(|end| Timestamp(end).rfc3339()),
     })
 }

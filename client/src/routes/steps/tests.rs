@@ -122,6 +122,8 @@ const ROWS: &[Row] = &[
     (|f| status(f).certificate = None, Some("certificate"), "use http://"),
     (|f| { status(f).certificate = None; f.is_https = false; }, None, "needs none"),
     (|f| signed(f).is_stand_in = true, Some("certificate"), "has not issued one yet"),
+    (|f| signed(f).flaw = "it is for b.test".into(), Some("certificate"), "left; it is for b.test"),
+    (|f| signed(f).note = "it is self-signed".into(), None, "left; it is self-signed"),
     (|f| signed(f).expires_at_ms = NOW, Some("certificate"), "route renew a.test"),
     (|f| { signed(f).expires_at_ms = NOW; spec(f).tls_secret = "pem".into(); }, Some("certificate"), "another secret than pem"),
     (

@@ -7,10 +7,12 @@ use model::Timestamp;
 use model::ids::IdSource;
 use model::job::RunState;
 use model::object::{
-    AcmeAccount, AcmeFailure, AcmeOrder, Authority, Certificate, ChallengeMethod, Issuers, Key, Meta,
-    ObjectKind, SignedChain,
+    AcmeAccount, AcmeFailure, AcmeOrder, AcmeSettings, Authority, Certificate, ChallengeMethod, Issuers, Key,
+    Meta, ObjectKind, SignedChain,
 };
 
+use super::accounts;
+use super::choice::{ChainChoice, keeps_spares};
 use super::dns_job::{self, DnsAction};
 use crate::admit::Admitted;
 use crate::state::{Scratch, State};
@@ -19,6 +21,9 @@ use crate::txn::Action;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Minutes to wait after the first, second, third and each later failure. Let's Encrypt allows five failures an hour.
 const BACK_OFF_MINUTES: [u32; 4] = [1, 5, 20, 60];
+/// Number of refusals from which there is one attempt a day. Let's Encrypt blocks a name that fails each hour for weeks.
+pub(super) const HOURLY_REFUSALS_MAX: u32 = 48;
+const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Longest wait for a name without an address. The check costs the authority nothing.
 const UNRESOLVED_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 /// Longest `Retry-After` that is obeyed. The longest limit of Let's Encrypt lasts a week.
@@ -33,6 +38,10 @@ const MESSAGE_MAX: usize = 600;
 pub enum CertificateOutcome {
     /// The name has got its first route, or lost its last one.
     Used(bool),
+    /// The name chooses again among its certificates, and this one of its secret or its wildcard.
+    Chosen(Option<Arc<SignedChain>>),
+    /// A wildcard serves the name, so its own failures do not matter.
+    Covered,
     /// An authority has signed a certificate.
     Issued {
         /// The certificate; [`record`] sets its `renew_at`.
@@ -102,7 +111,7 @@ pub enum FailureCause {
     Refused,
     /// The authority does not work or asks for a pause, with its `Retry-After`. The next attempt continues the order.
     Unavailable(Option<Duration>),
-    /// The authority does not know the account any more.
+    /// The authority does not know the account any more, or has closed it.
     UnknownAccount,
 }
 
@@ -156,7 +165,12 @@ fn counted(
 ) -> AcmeFailure {
     let before = current(state, earlier).map_or(0, |earlier| earlier.count);
     let back_off = MINUTE * BACK_OFF_MINUTES[(before as usize).min(BACK_OFF_MINUTES.len() - 1)];
+    let is_refusal = failure.cause == FailureCause::Refused && keeps_spares(state);
+    let refusals = current(state, earlier)
+        .map_or(0, |earlier| earlier.refusals)
+        .saturating_add(u32::from(is_refusal));
     let wait = match failure.cause {
+        FailureCause::Refused if refusals >= HOURLY_REFUSALS_MAX => DAY,
         FailureCause::Unresolved => back_off.min(UNRESOLVED_WAIT_MAX),
         FailureCause::Unavailable(asked) => back_off.max(asked.unwrap_or_default().min(RETRY_AFTER_MAX)),
         FailureCause::Refused | FailureCause::UnknownAccount => back_off,
@@ -168,6 +182,7 @@ fn counted(
     AcmeFailure {
         message: printable.take(MESSAGE_MAX).collect(),
         count: before.saturating_add(1),
+        refusals,
         retry_at: now + wait,
         generation: failure.generation,
     }
@@ -181,9 +196,7 @@ pub fn record_issuer(state: &State, outcome: &IssuerOutcome, now: Timestamp) -> 
         IssuerOutcome::Created(authority) => {
             issuers.authority.get_or_insert_with(|| authority.clone());
         }
-        IssuerOutcome::Registered(account) => {
-            (issuers.account, issuers.failure) = (Some(account.clone()), None)
-        }
+        IssuerOutcome::Registered(account) => accounts::store(state, issuers, account.clone()),
         IssuerOutcome::Failed(failure) if failure.generation != issuers.generation => {}
         IssuerOutcome::Failed(failure) => {
             issuers
@@ -211,6 +224,11 @@ pub fn record(
     let certificate = &mut edit.certificate;
     match outcome {
         CertificateOutcome::Used(is_used) => certificate.unused_since = (!is_used).then_some(now),
+        CertificateOutcome::Chosen(offer) => {
+            let choice = ChainChoice::new(state, name, now);
+            choice.apply(certificate, offer.as_ref().filter(|_| !choice.is_api));
+        }
+        CertificateOutcome::Covered => certificate.failure = None,
         CertificateOutcome::Issued { signed, valid_from } => edit.issue(signed, *valid_from),
         CertificateOutcome::Ordered { order, dns_value } => {
             certificate.method = order.challenge.as_ref().map_or(certificate.method, |c| c.method);
@@ -268,6 +286,7 @@ impl CertificateEdit {
             meta: Meta::default(),
             name: name.to_owned(),
             issued: None,
+            spares: Vec::new(),
             order: None,
             dns_value: None,
             method: ChallengeMethod::default(),
@@ -294,12 +313,19 @@ impl CertificateEdit {
         // An authority that dates its certificates far back must not cause one renewal after the other.
         let renew_at = (end - end.since(valid_from) / 3).max(now + end.since(now) / 2);
         let certificate = &mut self.certificate;
-        let is_stand_in =
-            signed.directory.is_none() && self.scratch.acme().is_some_and(|a| a.signs(&certificate.name));
-        certificate.issued = Some(Arc::new(SignedChain {
+        let choice = ChainChoice::new(&self.scratch, &certificate.name, now);
+        let is_stand_in = signed.is_of_cluster() && !choice.is_of_signer(signed);
+        // An operator who asks for a new certificate wants it served, unless it is a trial.
+        let is_demanded = certificate.is_renewal_requested && !AcmeSettings::is_staging(signed.source());
+        if choice.is_of_signer(signed) && (is_demanded || !keeps_spares(&self.scratch)) {
+            (certificate.issued, certificate.spares) = (None, Vec::new());
+        }
+        let new = Arc::new(SignedChain {
             renew_at,
+            is_trusted: signed.is_trusted && keeps_spares(&self.scratch),
             ..signed.clone()
-        }));
+        });
+        choice.apply(certificate, Some(&new));
         if !is_stand_in {
             (
                 certificate.order,
@@ -311,7 +337,13 @@ impl CertificateEdit {
 
     fn renew_within(&mut self, (start, end): (Timestamp, Timestamp)) {
         let place = self.certificate.id.0;
-        let Some(issued) = &mut self.certificate.issued else {
+        let choice = ChainChoice::new(&self.scratch, &self.certificate.name, self.now);
+        let mut all = self
+            .certificate
+            .issued
+            .iter_mut()
+            .chain(&mut self.certificate.spares);
+        let Some(issued) = all.find(|signed| choice.is_of_signer(signed)) else {
             return;
         };
         let length = end.min(issued.expires_at).since(start).as_millis();

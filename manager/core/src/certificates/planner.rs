@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::object::{AcmeAccount, Certificate, Issuers};
-use model::{Level, Timestamp};
+use model::Timestamp;
+use model::object::{AcmeAccount, Certificate, Issuers, Secret, SignedChain};
 
+use super::choice::ChainChoice;
 use super::outcome::{CertificateOutcome, current};
+use super::sources::{CertificateSources, automatic_names};
 use super::step::{AcmeCall, AcmeStep, LeaderClocks, LeaderFacts, back_off, next};
 use crate::state::State;
 
@@ -55,7 +57,7 @@ impl CertificatePlan {
 #[derive(Debug)]
 pub struct CertificatePlanner {
     since: Timestamp,
-    wanted: BTreeSet<String>,
+    sources: CertificateSources,
     /// The names whose calls have not ended.
     calling: BTreeSet<String>,
     is_registering: bool,
@@ -69,7 +71,7 @@ impl CertificatePlanner {
     pub fn new(state: &State, now: Timestamp) -> Self {
         let mut planner = Self {
             since: now,
-            wanted: BTreeSet::new(),
+            sources: CertificateSources::default(),
             calling: BTreeSet::new(),
             is_registering: false,
             ask_at: BTreeMap::new(),
@@ -81,13 +83,13 @@ impl CertificatePlanner {
 
     /// Collects the names that need a certificate. Call this after the routes or the level have changed.
     pub fn read_routes(&mut self, state: &State) {
-        self.wanted.clear();
-        self.wanted.extend(state.api().map(|api| api.host.clone()));
-        for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
-            let routes = service.spec.effective_routes();
-            let automatic = routes.iter().filter(|route| route.wants_issued_certificate());
-            self.wanted.extend(automatic.map(|route| route.host.clone()));
-        }
+        self.sources.automatic = automatic_names(state);
+    }
+
+    /// Collects the certificates in the secrets of routes. Call this before the first plan, and after the routes, the secrets or the
+    /// level have changed. `read` returns the certificate of a secret if it is good for a host.
+    pub fn read_secrets(&mut self, state: &State, read: impl Fn(&Secret, &str) -> Option<SignedChain>) {
+        self.sources.read_secrets(state, read);
     }
 
     /// Plans the work that begins now. `is_confirmed` tells whether the nodes have the challenge with a token.
@@ -99,13 +101,19 @@ impl CertificatePlanner {
     ) -> CertificatePlan {
         let mut plan = CertificatePlan::default();
         self.plan_account(state, clocks.wall, &mut plan);
-        let (mut calls, mut missing) = (
-            Vec::new(),
-            self.wanted.iter().map(String::as_str).collect::<BTreeSet<_>>(),
-        );
+        let (mut calls, mut missing) = (Vec::new(), self.sources.names());
         for certificate in state.certificates() {
+            let name = certificate.name.as_str();
+            let offer = self.sources.offer(state, name, clocks.wall);
+            let choice = ChainChoice::new(state, name, clocks.wall);
+            let ends = certificate.chains().map(|signed| choice.end(signed));
+            ends.filter(|end| *end > clocks.wall)
+                .for_each(|end| plan.wake_at(end));
             let facts = LeaderFacts {
-                is_wanted: missing.remove(certificate.name.as_str()),
+                is_used: missing.remove(name),
+                is_wanted: self.sources.automatic.contains(name),
+                offer: offer.as_ref(),
+                covered_until: self.sources.covered_until(state, name),
                 is_confirmed: certificate.challenge().is_some_and(|c| is_confirmed(&c.token)),
                 leads_since: self.since,
                 ask_at: self.ask_at.get(&certificate.name).copied().unwrap_or_default(),
@@ -121,8 +129,13 @@ impl CertificatePlanner {
                 }
             }
         }
-        plan.steps
-            .extend(missing.into_iter().map(|name| (name.to_owned(), AcmeStep::Sign)));
+        for name in missing {
+            let step = match self.sources.offer(state, name, clocks.wall) {
+                Some(offer) => AcmeStep::Record(CertificateOutcome::Chosen(Some(offer))),
+                None => AcmeStep::Sign,
+            };
+            plan.steps.push((name.to_owned(), step));
+        }
         plan.steps.truncate(LOCAL_STEPS_MAX);
         if state.issuers().is_none_or(|issuers| issuers.authority.is_none()) {
             plan.needs_authority = plan.steps.iter().any(|(_, step)| *step == AcmeStep::Sign);
@@ -158,7 +171,7 @@ impl CertificatePlanner {
             let is_new = certificate
                 .issued
                 .as_ref()
-                .is_none_or(|issued| issued.directory.is_none());
+                .is_none_or(|issued| issued.is_of_cluster());
             (
                 certificate.order.is_none(),
                 *call == AcmeCall::AskRenewal,

@@ -3,7 +3,9 @@
 use model::object::{AcmeSettings, Confidential, Kind, ObjectKind};
 use model::{Level, Timestamp};
 
+use super::accounts;
 use super::outcome::{admitted, edit_issuers};
+use super::sources::automatic_names;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::state::{Scratch, State};
 
@@ -87,6 +89,7 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
         .issuers()
         .map(|issuers| issuers.acme.clone())
         .unwrap_or_default();
+    let names_kid = changes.eab_kid.is_some();
     let (changes, kept) = (changes.clone(), old.clone());
     let acme = AcmeSettings {
         directory: changes.directory.clone().unwrap_or(kept.directory),
@@ -112,24 +115,25 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
             "the settings have no effect until the cluster has a directory: choose one with --acme".into(),
         );
     }
+    let is_real = |directory: &str| !directory.is_empty() && !AcmeSettings::is_staging(directory);
+    if is_real(&old.directory) && !is_real(&acme.directory) {
+        warnings.push(format!("the certificates of {0} serve until they end, and nothing renews them: to go back, run rswarm swarm update --acme {0}", old.directory));
+    }
     let mut scratch = Scratch::new(state);
     edit_issuers(&mut scratch, |issuers| {
+        accounts::switch(state, issuers, &acme, names_kid);
         // The same settings again are a way to repeat a failed registration.
         if acme != old || issuers.failure.is_some() {
             issuers.generation += 1;
             (issuers.acme, issuers.failure, issuers.paused_until) = (acme, None, None);
         }
     });
-    let mut stuck = scratch
-        .certificates()
-        .filter(|c| c.unused_since.is_none() && !scratch.can_issue(&c.name));
-    warnings.extend(stuck.next().map(|wildcard| {
-        format!(
-            "{} gets no certificate by ACME, because a wildcard needs DNS-01: set --acme-dns-job",
-            wildcard.name
-        )
+    let stuck = automatic_names(state)
+        .into_iter()
+        .find(|name| !scratch.can_issue(name));
+    warnings.extend(stuck.map(|wildcard| {
+        format!("{wildcard} gets no certificate by ACME, because a wildcard needs DNS-01: set --acme-dns-job")
     }));
-    drop(stuck);
     Ok(admitted(scratch, warnings))
 }
 
@@ -139,7 +143,7 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
 /// [`Refusal`] if no route with `tls: auto` has the name.
 pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
     let found = state.certificate(&name.to_ascii_lowercase());
-    let Some(found) = found.filter(|certificate| certificate.unused_since.is_none()) else {
+    let Some(found) = found.filter(|certificate| automatic_names(state).contains(&certificate.name)) else {
         let message = format!(
             "the cluster has no certificate for {name:.253}: give the host of a route with tls: auto, as rswarm route ls shows it"
         );

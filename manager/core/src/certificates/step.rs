@@ -1,10 +1,12 @@
 //! Decides the next step for one certificate.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{AcmeAccount, AcmeOrder, AcmeSettings, Certificate, ChallengeMethod, SignedChain};
 
+use super::choice::ChainChoice;
 use super::dns_job::{self, DnsAction, JOB_TIME_MAX, JobProgress};
 use super::outcome::{AttemptFailure, CertificateOutcome, FailureCause, current, generation, methods};
 use crate::state::State;
@@ -58,9 +60,15 @@ pub struct LeaderClocks {
 
 /// What only the present leader knows about a certificate.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LeaderFacts {
+pub(super) struct LeaderFacts<'a> {
     /// Whether a route has the name.
+    pub(super) is_used: bool,
+    /// Whether the cluster must get and renew its certificate.
     pub(super) is_wanted: bool,
+    /// The certificate of its secret or its wildcard.
+    pub(super) offer: Option<&'a Arc<SignedChain>>,
+    /// Time until which its wildcard makes an order needless, by the wall clock.
+    pub(super) covered_until: Option<Timestamp>,
     /// Whether all live nodes that serve routes have the challenge.
     pub(super) is_confirmed: bool,
     /// Time at which this leader began, by the wall clock.
@@ -89,12 +97,16 @@ pub(super) fn back_off(state: &State, certificate: &Certificate, now: Timestamp)
 pub(super) fn next(
     state: &State,
     certificate: &Certificate,
-    facts: LeaderFacts,
+    facts: LeaderFacts<'_>,
     clocks: LeaderClocks,
 ) -> AcmeStep {
     let now = clocks.wall;
-    if facts.is_wanted == certificate.unused_since.is_some() {
-        return AcmeStep::Record(CertificateOutcome::Used(facts.is_wanted));
+    if facts.is_used == certificate.unused_since.is_some() {
+        return AcmeStep::Record(CertificateOutcome::Used(facts.is_used));
+    }
+    let choice = ChainChoice::new(state, &certificate.name, now);
+    if !certificate.chains().eq(&choice.ranked(certificate, facts.offer)) {
+        return AcmeStep::Record(CertificateOutcome::Chosen(facts.offer.cloned()));
     }
     // The order and its TXT record belong to the original cluster.
     if state.is_drill() && (certificate.order.is_some() || certificate.dns_value.is_some()) {
@@ -112,10 +124,7 @@ pub(super) fn next(
     }
     if let Some(since) = certificate.unused_since {
         // The limits of an authority make its certificates and its failures worth keeping.
-        let is_ordered = certificate
-            .issued
-            .as_ref()
-            .is_some_and(|issued| issued.directory.is_some());
+        let is_ordered = certificate.chains().any(|signed| signed.directory.is_some());
         let is_kept = (is_ordered || certificate.failure.is_some()) && now < since + UNUSED_AGE_MAX;
         return if is_kept {
             AcmeStep::Wait(since + UNUSED_AGE_MAX)
@@ -123,15 +132,44 @@ pub(super) fn next(
             AcmeStep::Record(CertificateOutcome::Removed)
         };
     }
-    let Some(issued) = &certificate.issued else {
+    if !facts.is_wanted {
+        return AcmeStep::Wait(Timestamp(u64::MAX));
+    }
+    renewal(state, certificate, choice, facts, now)
+}
+
+/// The next step for a name with `tls: auto` that has no open order.
+fn renewal(
+    state: &State,
+    certificate: &Certificate,
+    choice: ChainChoice<'_>,
+    facts: LeaderFacts<'_>,
+    now: Timestamp,
+) -> AcmeStep {
+    let is_due_at_cluster = |issued: &SignedChain| issued.is_of_cluster() && issued.renew_at <= now;
+    let Some(issued) = certificate
+        .issued
+        .as_ref()
+        .filter(|issued| !is_due_at_cluster(issued))
+    else {
         return AcmeStep::Sign;
     };
-    let is_due = issued.renew_at <= now;
-    match state.acme().filter(|acme| acme.signs(&certificate.name)) {
-        Some(_) if is_due && issued.directory.is_none() => AcmeStep::Sign,
-        Some(acme) => begin_order(state, acme, certificate, issued, facts, now),
-        None if is_due || certificate.is_renewal_requested => AcmeStep::Sign,
-        None => AcmeStep::Wait(issued.renew_at),
+    let is_requested = certificate.is_renewal_requested;
+    let covered_until = facts.covered_until.filter(|until| now < *until && !is_requested);
+    match (
+        state.acme().filter(|acme| acme.signs(&certificate.name)),
+        covered_until,
+    ) {
+        (None, _) if is_requested => AcmeStep::Sign,
+        _ if choice.outdoes_signer(issued) => AcmeStep::Wait(choice.end(issued)),
+        (None, _) if issued.is_of_cluster() => AcmeStep::Wait(issued.renew_at),
+        (None, _) => AcmeStep::Sign,
+        (Some(_), Some(_)) if certificate.failure.is_some() => AcmeStep::Record(CertificateOutcome::Covered),
+        (Some(_), Some(until)) => AcmeStep::Wait(until),
+        (Some(acme), None) => {
+            let newest = certificate.signed_by(&acme.directory).unwrap_or(issued);
+            begin_order(state, acme, certificate, newest, facts, now)
+        }
     }
 }
 
@@ -148,7 +186,7 @@ fn begin_order(
     acme: &AcmeSettings,
     certificate: &Certificate,
     issued: &SignedChain,
-    facts: LeaderFacts,
+    facts: LeaderFacts<'_>,
     now: Timestamp,
 ) -> AcmeStep {
     let is_good = issued.directory.as_ref() == Some(&acme.directory)
@@ -185,7 +223,7 @@ fn continue_order(
     state: &State,
     certificate: &Certificate,
     order: &AcmeOrder,
-    facts: LeaderFacts,
+    facts: LeaderFacts<'_>,
     clocks: LeaderClocks,
 ) -> AcmeStep {
     let now = clocks.wall;

@@ -1,5 +1,7 @@
 //! Tables for the steps of certificates, and a seeded model of an authority with leaders that die at each step.
 
+mod changes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -139,7 +141,7 @@ impl World {
 
     fn signed(&self, directory: Option<String>) -> CertificateOutcome {
         let signed = SignedChain {
-            chain: format!("{directory:?} {:?}", self.wall),
+            chain: format!("{directory:?} {}", self.sim.state.index()),
             key: Confidential("s3cret".into()),
             directory,
             expires_at: self.wall + 90 * DAY,
@@ -243,11 +245,17 @@ impl World {
             self.write_issuer(&IssuerOutcome::Created(Authority::default()));
         }
         if plan.registers {
-            let AcmeSettings { directory, email, .. } = self.sim.state.acme().unwrap().clone();
+            let AcmeSettings {
+                directory,
+                email,
+                eab_kid,
+                ..
+            } = self.sim.state.acme().unwrap().clone();
             self.write_issuer(&match self.failing {
                 Some(("Register", cause)) => IssuerOutcome::Failed(self.failure(cause)),
                 _ => IssuerOutcome::Registered(AcmeAccount {
-                    url: directory.clone(),
+                    url: format!("{directory}/{}", self.sim.state.index()),
+                    eab_kid,
                     directory,
                     email,
                     ..AcmeAccount::default()
@@ -320,7 +328,7 @@ fn each_name_has_its_signer() {
         (DIRECTORY, &["a.test", "nas"], true),
         (
             DIRECTORY,
-            &["localhost", "a.localhost", "192.0.2.1", "[2001:db8::1]"],
+            &["*", "localhost", "a.localhost", "192.0.2.1", "[2001:db8::1]"],
             false,
         ),
     ] {
@@ -470,7 +478,7 @@ fn a_restored_cluster_orders_nothing_until_it_is_the_successor() {
 }
 
 #[test]
-fn another_directory_orders_again_and_none_keeps_the_certificate_until_its_renewal() {
+fn another_directory_orders_again_and_none_keeps_the_certificate_until_its_end() {
     let mut world = World::with_acme(&[SHOP]);
     world.now();
     world.use_directory(DIRECTORY);
@@ -484,7 +492,7 @@ fn another_directory_orders_again_and_none_keeps_the_certificate_until_its_renew
     world.failing = None;
     assert_eq!(world.after(MINUTE), ISSUE);
     world.use_directory("");
-    world.after(59 * DAY);
+    world.after(89 * DAY);
     assert_eq!(world.status(SHOP).issuer, "https://other.example.com/");
     world.after(DAY);
     assert_eq!(world.status(SHOP).issuer, "cluster");
@@ -744,7 +752,7 @@ fn a_failure_is_an_event_and_no_key_is_in_events_or_debug_output() {
 fn each_need_gets_one_certificate_wherever_leaders_die() {
     let mut deaths = BTreeSet::new();
     for seed in 0..100 {
-        let names = [SHOP, "www.example.com", WILDCARD];
+        let names = ["example.com", "www.example.org", WILDCARD];
         let mut world = World::new(&names);
         world.use_dns_job("exit");
         world.use_directory(DIRECTORY);

@@ -12,8 +12,8 @@ use std::time::Duration;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use http::StatusCode;
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, ExternalAccountKey, Identifier,
-    NewAccount, NewOrder, Order, OrderStatus, Problem,
+    Account, AuthorizationStatus, Challenge, ChallengeStatus, ChallengeType, Error, ExternalAccountKey,
+    Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem,
 };
 use manager_core::certificates::{AcmeCall, AttemptFailure, CertificateOutcome, FailureCause, IssuerOutcome};
 use model::Timestamp;
@@ -21,8 +21,10 @@ use model::object::{
     AcmeAccount, AcmeChallenge, AcmeOrder, Certificate, ChallengeMethod, Confidential, Issuers,
 };
 use rustls_pki_types::PrivatePkcs8KeyDer;
+use tokio::time::Instant;
 
 use super::certificate_pem;
+use crate::chain_report::timestamp;
 use crate::clock::wall_clock;
 use transport::AcmeTransport;
 
@@ -30,6 +32,10 @@ pub(crate) use transport::given_roots;
 
 /// Longest time of a call, with its waits for the authority. The next attempt continues the order.
 const CALL_LIMIT: Duration = Duration::from_secs(180);
+/// Seconds before each look at the challenge of an order that stays pending. Their sum is below [`CALL_LIMIT`].
+const CHALLENGE_LOOKS: [u64; 3] = [1, 30, 120];
+/// Age of an order from which a validation without a result has failed, so that the next method gets its turn.
+const VALIDATION_AGE_MAX: Duration = Duration::from_secs(10 * 60);
 /// First pause between two looks at an order. It doubles each time.
 const POLL_FIRST: Duration = Duration::from_millis(100);
 /// Longest such pause, unless the authority asks for more.
@@ -84,6 +90,66 @@ fn described(problem: &Problem) -> String {
         .or(problem.r#type.as_deref())
         .unwrap_or("no reason");
     [first].into_iter().chain(details).collect::<Vec<_>>().join("; ")
+}
+
+/// The last part of the type of a problem, such as `caa`.
+fn kind(problem: &Problem) -> Option<&str> {
+    problem.r#type.as_deref()?.rsplit(':').next()
+}
+
+fn is_unauthorized(error: &Error) -> bool {
+    matches!(error, Error::Api(problem) if kind(problem) == Some("unauthorized"))
+}
+
+/// The way out of a problem that no other method avoids.
+fn advice(problem: &Problem) -> Option<&'static str> {
+    let parts = problem
+        .subproblems
+        .iter()
+        .filter_map(|sub| sub.r#type.as_deref()?.rsplit(':').next());
+    parts.chain(kind(problem)).find_map(|kind| match kind {
+        "caa" => Some("allow this authority and account in the CAA records of the domain"),
+        "dns" => Some("check the records, the name servers and DNSSEC of the domain"),
+        "rejectedIdentifier" => {
+            Some("choose another name or authority, or give the route a secret with a certificate")
+        }
+        "externalAccountRequired" => Some("give --acme-eab-kid and --acme-eab-key to rswarm swarm update"),
+        _ => None,
+    })
+}
+
+/// The words of the authority about a problem, and the way out if it is known.
+fn advised(problem: &Problem) -> String {
+    described(problem)
+        + &advice(problem)
+            .map(|advice| format!(": {advice}"))
+            .unwrap_or_default()
+}
+
+/// The error for a failed validation. `otherwise` is the cause if the authority names none.
+fn not_validated(method: ChallengeMethod, problem: Option<&Problem>, otherwise: &str) -> CallError {
+    let advice = problem.and_then(advice).unwrap_or(match method {
+        ChallengeMethod::Http => "check that the name leads to port 80 of the nodes",
+        ChallengeMethod::TlsAlpn => "check that the name leads to port 443 of the nodes",
+        ChallengeMethod::Dns => "check that the job ends only when the name servers have the record",
+    });
+    let why = problem.map_or_else(|| otherwise.into(), described);
+    refused(format!("{} failed ({why}): {advice}", method.as_str()))
+}
+
+/// Reads the error of the first challenge of an order that `counts`.
+async fn challenge_error(
+    order: &mut Order,
+    counts: impl Fn(&Challenge) -> bool,
+) -> Result<Option<Problem>, Error> {
+    let mut authorizations = order.authorizations();
+    let Some(mut authorization) = authorizations.next().await.transpose()? else {
+        return Ok(None);
+    };
+    let challenges = &authorization.refresh().await?.challenges;
+    Ok(challenges
+        .iter()
+        .find_map(|challenge| challenge.error.clone().filter(|_| counts(challenge))))
 }
 
 /// Registers the account, or gives the existing one its new address. The terms of the authority are accepted.
@@ -145,7 +211,7 @@ struct AcmeSession {
 }
 
 impl AcmeSession {
-    async fn run<T, F: Future<Output = Result<T, CallError>>>(
+    async fn run<T: Send, F: Future<Output = Result<T, CallError>>>(
         issuers: Arc<Issuers>,
         work: impl FnOnce(Self) -> F,
     ) -> Result<T, AttemptFailure> {
@@ -165,10 +231,43 @@ impl AcmeSession {
                 "the ACME authority {directory} came to no result within {seconds} s"
             )))
         };
-        done.unwrap_or_else(late).map_err(|error| match error {
-            CallError::Known(cause, message) => failure((cause, message)),
-            CallError::Protocol(error) => failure(session.explain(&error)),
-        })
+        let error = match done.unwrap_or_else(late) {
+            Ok(result) => return Ok(result),
+            Err(CallError::Known(cause, message)) => return Err(failure((cause, message))),
+            Err(CallError::Protocol(error)) => error,
+        };
+        let (cause, message) = session.explain(&error);
+        let is_closed = is_unauthorized(&error) && session.is_account_closed().await;
+        Err(failure((
+            if is_closed {
+                FailureCause::UnknownAccount
+            } else {
+                cause
+            },
+            message,
+        )))
+    }
+
+    /// `unauthorized` can concern a name or an order. Only a closed account gets it for a request that changes nothing in the
+    /// account itself (RFC 8555, section 7.3.6).
+    async fn is_account_closed(&self) -> bool {
+        let Some(stored) = self.stored_account() else {
+            return false;
+        };
+        matches!(self.set_address(&stored.email).await, Err(CallError::Protocol(error)) if is_unauthorized(&error))
+    }
+
+    fn stored_account(&self) -> Option<&AcmeAccount> {
+        self.issuers
+            .account
+            .as_ref()
+            .filter(|account| account.directory == self.issuers.acme.directory)
+    }
+
+    async fn set_address(&self, email: &str) -> Result<(), CallError> {
+        let address = contact(email);
+        let contacts = Vec::from_iter(address.as_deref());
+        Ok(self.account().await?.update_contacts(&contacts).await?)
     }
 
     fn explain(&self, error: &Error) -> (FailureCause, String) {
@@ -183,12 +282,7 @@ impl AcmeSession {
         };
         let later = FailureCause::Unavailable(head.retry_after);
         let is_busy = head.status == StatusCode::TOO_MANY_REQUESTS || head.status.is_server_error();
-        let Error::Api(
-            problem @ Problem {
-                r#type: Some(kind), ..
-            },
-        ) = error
-        else {
+        let Error::Api(problem @ Problem { r#type: Some(_), .. }) = error else {
             let (status, content) = (head.status, head.content_type);
             let advice = "check the URL, and any proxy on the way";
             return (
@@ -196,14 +290,14 @@ impl AcmeSession {
                 format!("{authority} answered {status} with {content}, which is not ACME: {advice}"),
             );
         };
-        let cause = match kind.rsplit(':').next() {
+        let cause = match kind(problem) {
             Some("accountDoesNotExist") => FailureCause::UnknownAccount,
             // An earlier leader may finalize the same order at this moment.
             Some("badNonce" | "orderNotReady") => later,
             _ if is_busy => later,
             _ => FailureCause::Refused,
         };
-        (cause, format!("{authority} refused: {}", described(problem)))
+        (cause, format!("{authority} refused: {}", advised(problem)))
     }
 
     async fn account(&self) -> Result<Account, CallError> {
@@ -213,7 +307,7 @@ impl AcmeSession {
                 "the ACME account cannot be read".into(),
             )
         };
-        let stored = self.issuers.account.as_ref().ok_or_else(unknown)?;
+        let stored = self.stored_account().ok_or_else(unknown)?;
         let key = BASE64_URL_SAFE_NO_PAD
             .decode(&stored.key.0)
             .map_err(|_| unknown())?;
@@ -227,21 +321,16 @@ impl AcmeSession {
     async fn register(&self) -> Result<AcmeAccount, CallError> {
         let settings = &self.issuers.acme;
         let (directory, email) = (settings.directory.clone(), settings.email.clone());
-        let address = format!("mailto:{email}");
-        let contact = Vec::from_iter((!email.is_empty()).then_some(address.as_str()));
-        if let Some(old) = self
-            .issuers
-            .account
-            .as_ref()
-            .filter(|old| old.directory == directory)
-        {
-            self.account().await?.update_contacts(&contact).await?;
+        if let Some(old) = self.stored_account() {
+            self.set_address(&email).await?;
             return Ok(AcmeAccount { email, ..old.clone() });
         }
         let key = eab_key(&settings.eab_key.0).map_err(refused)?;
         let external = (!key.is_empty()).then(|| ExternalAccountKey::new(settings.eab_kid.clone(), &key));
+        let address = contact(&email);
+        let contacts = Vec::from_iter(address.as_deref());
         let wanted = NewAccount {
-            contact: &contact,
+            contact: &contacts,
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
@@ -253,6 +342,7 @@ impl AcmeSession {
         Ok(AcmeAccount {
             directory,
             email,
+            eab_kid: settings.eab_kid.clone(),
             url: bounded(account.id())?,
             key: Confidential(BASE64_URL_SAFE_NO_PAD.encode(credentials.private_key().secret_pkcs8_der())),
         })
@@ -261,11 +351,7 @@ impl AcmeSession {
     /// Makes an order that replaces the present certificate (RFC 9773), or else a plain one.
     async fn new_order(&self, account: &Account, certificate: &Certificate) -> Result<Order, Error> {
         let names = [Identifier::Dns(certificate.name.clone())];
-        let directory = Some(&self.issuers.acme.directory);
-        let old = certificate
-            .issued
-            .as_ref()
-            .filter(|old| old.directory.as_ref() == directory);
+        let old = certificate.signed_by(&self.issuers.acme.directory);
         if let Some(old) = old.and_then(|old| certificate_pem::renewal_id(&old.chain)) {
             let made = account.new_order(&NewOrder::new(&names).replaces(old)).await;
             let is_down =
@@ -334,11 +420,17 @@ impl AcmeSession {
         Ok((stored, self.account().await?.order(stored.url.clone()).await?))
     }
 
-    /// Waits until the order has left a status, and returns the next one.
-    async fn wait_while(&self, order: &mut Order, status: OrderStatus) -> Result<OrderStatus, Error> {
-        let (mut pause, mut asked) = (POLL_FIRST, None);
-        while order.state().status == status {
-            tokio::time::sleep(pause.max(asked.unwrap_or_default())).await;
+    /// Waits until the order has left a status or the time has passed, and returns its status.
+    async fn wait_while(
+        &self,
+        order: &mut Order,
+        status: OrderStatus,
+        time: Duration,
+    ) -> Result<OrderStatus, Error> {
+        let (mut pause, mut asked, began) = (POLL_FIRST, None, Instant::now());
+        while order.state().status == status && began.elapsed() < time {
+            let left = time.saturating_sub(began.elapsed());
+            tokio::time::sleep(pause.max(asked.unwrap_or_default()).min(left)).await;
             order.refresh().await?;
             asked = self.transport.last().and_then(|head| head.retry_after);
             pause = (pause * 2).min(POLL_MAX);
@@ -366,66 +458,91 @@ impl AcmeSession {
             }
         }
         crash::point("acme.during_validation");
-        if self.wait_while(&mut order, OrderStatus::Pending).await? != OrderStatus::Invalid {
-            return Ok(CertificateOutcome::Validated);
+        for (look, seconds) in CHALLENGE_LOOKS.into_iter().enumerate() {
+            let status = self
+                .wait_while(&mut order, OrderStatus::Pending, Duration::from_secs(seconds))
+                .await?;
+            if status == OrderStatus::Invalid {
+                let problem = challenge_error(&mut order, |_| true).await?;
+                let problem = problem.as_ref().or(order.state().error.as_ref());
+                return Err(not_validated(method, problem, "the order has expired"));
+            }
+            if status != OrderStatus::Pending {
+                return Ok(CertificateOutcome::Validated);
+            }
+            // A failed challenge can leave the order pending. While it is processing, the authority tries again (RFC 8555, section 8.2).
+            let counts = |challenge: &Challenge| {
+                let may_succeed = challenge.status == ChallengeStatus::Valid
+                    || (look == 0 && challenge.status == ChallengeStatus::Processing);
+                challenge.r#type == challenge_type(method) && !may_succeed
+            };
+            if let Some(problem) = challenge_error(&mut order, counts).await? {
+                return Err(not_validated(method, Some(&problem), ""));
+            }
         }
-        let mut problem = order.state().error.clone();
-        if let Some(mut authorization) = order.authorizations().next().await.transpose()? {
-            let challenges = &authorization.refresh().await?.challenges;
-            problem = challenges
-                .iter()
-                .find_map(|challenge| challenge.error.clone())
-                .or(problem);
+        if stored.since + VALIDATION_AGE_MAX <= wall_clock() {
+            return Err(not_validated(method, None, "the authority came to no result"));
         }
-        let advice = match method {
-            ChallengeMethod::Http => "check that the name leads to port 80 of the nodes",
-            ChallengeMethod::TlsAlpn => "check that the name leads to port 443 of the nodes",
-            ChallengeMethod::Dns => "check that the job ends only when the name servers have the record",
-        };
-        let why = problem
-            .as_ref()
-            .map_or_else(|| "the order has expired".into(), described);
-        Err(refused(format!("{} failed ({why}): {advice}", method.as_str())))
+        Err(unavailable(format!(
+            "the ACME authority has not finished {} yet",
+            method.as_str()
+        )))
     }
 
     async fn finalize(&self, certificate: &Certificate) -> Result<CertificateOutcome, CallError> {
         crash::point("acme.before_finalize");
         let (stored, mut order) = self.open(certificate).await?;
-        if self.wait_while(&mut order, OrderStatus::Pending).await? == OrderStatus::Ready {
+        if self
+            .wait_while(&mut order, OrderStatus::Pending, CALL_LIMIT)
+            .await?
+            == OrderStatus::Ready
+        {
             let request = certificate_pem::request(&certificate.name, &stored.key).map_err(refused)?;
             order.finalize_csr(&request).await?;
             crash::point("acme.after_finalize");
         }
-        if self.wait_while(&mut order, OrderStatus::Processing).await? == OrderStatus::Invalid {
+        if self
+            .wait_while(&mut order, OrderStatus::Processing, CALL_LIMIT)
+            .await?
+            == OrderStatus::Invalid
+        {
             let why = order
                 .state()
                 .error
                 .as_ref()
-                .map_or_else(|| "it has expired".into(), described);
+                .map_or_else(|| "it has expired".into(), advised);
             return Err(refused(format!("the ACME authority gave up the order: {why}")));
         }
         let chain = order.certificate().await?.unwrap_or_default();
         crash::point("acme.after_download");
-        let directory = Some(self.issuers.acme.directory.clone());
-        certificate_pem::issued(&certificate.name, chain, stored.key.clone(), directory)
-            .map_err(|why| unavailable(format!("the ACME authority sent no usable certificate: {why}")))
+        let directory = &self.issuers.acme.directory;
+        certificate_pem::issued(
+            &certificate.name,
+            chain,
+            stored.key.clone(),
+            directory,
+            wall_clock(),
+        )
+        .map_err(|why| unavailable(format!("the ACME authority sent no usable certificate: {why}")))
     }
 
     async fn ask_renewal(&self, certificate: &Certificate) -> Result<CertificateOutcome, CallError> {
         let id = certificate
-            .issued
-            .as_ref()
+            .signed_by(&self.issuers.acme.directory)
             .and_then(|issued| certificate_pem::renewal_id(&issued.chain));
         let id =
             id.ok_or_else(|| refused("the certificate does not name the key of its authority".into()))?;
         let (info, ask_after) = self.account().await?.renewal_info(&id).await?;
-        let at =
-            |date: time::OffsetDateTime| -> Timestamp { certificate_pem::timestamp(date.unix_timestamp()) };
+        let at = |date: time::OffsetDateTime| -> Timestamp { timestamp(date.unix_timestamp()) };
         Ok(CertificateOutcome::RenewalWindow {
             window: Some((at(info.suggested_window.start), at(info.suggested_window.end))),
             ask_after: Some(ask_after),
         })
     }
+}
+
+fn contact(email: &str) -> Option<String> {
+    (!email.is_empty()).then(|| format!("mailto:{email}"))
 }
 
 /// A token or a URL of the authority, for the log.

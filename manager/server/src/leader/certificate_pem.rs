@@ -1,31 +1,26 @@
 //! Makes and reads the keys and certificates of routes. The authority for routes is not that of the nodes: browsers trust it, and
 //! it gives no access to the cluster.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use causes::chain as why;
 use instant_acme::CertificateIdentifier;
 use manager_core::certificates::CertificateOutcome;
-use model::object::{Authority, Confidential, SignedChain};
+use model::object::{Authority, Confidential, Secret, SignedChain};
 use model::{ClusterId, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, PublicKeyData,
+    KeyUsagePurpose,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, Der};
-use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::extensions::ParsedExtension;
 
 use crate::ca;
+use crate::chain_report::{ChainReport, ChainTrust, host_roots, timestamp};
 
 /// Lifetime of a certificate that the cluster signs.
 const LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
-
-/// The time of a number of seconds since 1970.
-pub(super) fn timestamp(seconds: i64) -> Timestamp {
-    Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
-}
 
 /// Creates a key for a certificate (ECDSA with P-256).
 pub(super) fn new_key() -> Result<Confidential, String> {
@@ -64,7 +59,15 @@ pub(super) fn sign(authority: &Authority, name: &str, now: Timestamp) -> Result<
     let signed = params
         .signed_by(&key, &ca::issuer(authority).map_err(why)?)
         .map_err(why)?;
-    issued(name, signed.pem(), Confidential(key.serialize_pem()), None)
+    Ok(CertificateOutcome::Issued {
+        valid_from: timestamp(params.not_before.unix_timestamp()),
+        signed: SignedChain {
+            chain: signed.pem(),
+            key: Confidential(key.serialize_pem()),
+            expires_at: timestamp(params.not_after.unix_timestamp()),
+            ..SignedChain::default()
+        },
+    })
 }
 
 /// The request for a certificate (PKCS#10), in DER format.
@@ -73,40 +76,47 @@ pub(super) fn request(name: &str, key: &Confidential) -> Result<Vec<u8>, String>
     Ok(params(name)?.serialize_request(&key).map_err(why)?.der().to_vec())
 }
 
-/// Checks that a chain can be served for a name with a key, and reads its dates.
+/// Checks that a chain is good for a name with a key. Returns it without a source, and the beginning of its validity.
+fn accepted(
+    name: &str,
+    chain: String,
+    key: Confidential,
+    now: Timestamp,
+) -> Result<(SignedChain, Timestamp), String> {
+    let report = ChainReport::of(format!("{}\n{chain}", key.0).as_bytes(), host_roots(), now)?;
+    report.flaw(name).map_or(Ok(()), Err)?;
+    let (from, end) = (report.valid_from, report.expires_at);
+    let signed = SignedChain {
+        chain,
+        key,
+        is_trusted: report.trust == ChainTrust::Trusted,
+        expires_at: end,
+        renew_at: end - end.since(from).min(LIFETIME) / 3,
+        ..SignedChain::default()
+    };
+    Ok((signed, from))
+}
+
+/// Checks the chain that an ACME directory has issued for a name.
 pub(super) fn issued(
     name: &str,
     chain: String,
     key: Confidential,
-    directory: Option<String>,
+    directory: &str,
+    now: Timestamp,
 ) -> Result<CertificateOutcome, String> {
-    let all = CertificateDer::pem_slice_iter(chain.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(why)?;
-    let first = all.first().ok_or("the answer is not in PEM format")?;
-    let (_, x509) = x509_parser::parse_x509_certificate(first).map_err(why)?;
-    if x509.public_key().raw != KeyPair::from_pem(&key.0).map_err(why)?.subject_public_key_info() {
-        return Err("it is for another key".into());
-    }
-    let is_meant = |other: &GeneralName<'_>| match other {
-        GeneralName::DNSName(other) => other.eq_ignore_ascii_case(name),
-        GeneralName::IPAddress(_) => name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok(),
-        _ => false,
-    };
-    let names = x509.subject_alternative_name().map_err(why)?;
-    if !names.is_some_and(|names| names.value.general_names.iter().any(is_meant)) {
-        return Err("it is for another name".into());
-    }
-    let expires_at = timestamp(x509.validity().not_after.timestamp());
-    Ok(CertificateOutcome::Issued {
-        valid_from: timestamp(x509.validity().not_before.timestamp()),
-        signed: SignedChain {
-            chain,
-            key,
-            directory,
-            expires_at,
-            renew_at: expires_at,
-        },
+    let (mut signed, valid_from) = accepted(name, chain, key, now)?;
+    signed.directory = Some(directory.to_owned());
+    Ok(CertificateOutcome::Issued { signed, valid_from })
+}
+
+/// The certificate in a secret, if it is good for a host.
+pub(super) fn given(secret: &Secret, host: &str, now: Timestamp) -> Option<SignedChain> {
+    let pem = ingress_core::split_pem(&String::from_utf8_lossy(&secret.spec.data));
+    let (signed, _) = accepted(host, pem.chain, Confidential(pem.key), now).ok()?;
+    Some(SignedChain {
+        is_from_secret: true,
+        ..signed
     })
 }
 

@@ -60,7 +60,7 @@ async fn lead(writer: &WriteQueue, assignments: &Assignments) {
     let mut subscription = log.subscribe();
     let mut planner = CertificatePlanner::new(&log.read(), wall_clock());
     let (mut calls, mut results) = (Calls::new(), Vec::new());
-    let mut has_new_routes = false;
+    let mut has_new_routes = true;
     loop {
         for result in join_all(results.drain(..).map(|result| write(writer, result))).await {
             match result {
@@ -75,6 +75,9 @@ async fn lead(writer: &WriteQueue, assignments: &Assignments) {
         let (began, state) = (Instant::now(), log.read());
         if std::mem::take(&mut has_new_routes) {
             planner.read_routes(&state);
+            planner.read_secrets(&state, |secret, host| {
+                certificate_pem::given(secret, host, wall_clock())
+            });
         }
         let clocks = LeaderClocks {
             wall: wall_clock(),
@@ -191,7 +194,7 @@ async fn write(writer: &WriteQueue, result: StepResult) -> StepResult {
     result
 }
 
-/// Whether other names may need a certificate after an event.
+/// Whether names may need other certificates after an event.
 fn changes_routes(event: &LogEvent) -> bool {
     let LogEvent::Applied(changes) = event else {
         return true;
@@ -206,6 +209,7 @@ fn changes_routes(event: &LogEvent) -> bool {
             (Some(Object::Service(only)), None) | (None, Some(Object::Service(only))) => {
                 only.spec.has_routes()
             }
+            (_, Some(Object::Secret(_))) => true,
             _ => [Key::Cluster, Key::Access(manager_core::state::API_ID)].contains(&change.key),
         })
 }

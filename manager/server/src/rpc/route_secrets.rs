@@ -1,26 +1,24 @@
-//! Refuses a request that would give a route a certificate or users that no proxy can read.
-
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+//! Refuses a request that would give a route a certificate or users that no proxy can read, or a worse certificate.
 
 use manager_core::State;
 use manager_core::admit::{
     Admitted, Refusal, SecretOfRoute, new_default_certificate, new_secrets_of_logins, new_secrets_of_routes,
 };
-use rustls::server::ParsedCertificate;
-use rustls::sign::CertifiedKey;
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 
-/// Checks the content of the secrets that routes get by a request. A certificate for another host gives a warning, because a
-/// load balancer in front of the nodes may accept it.
+use crate::route_certificates::RouteCertificates;
+
+/// Checks the content of the secrets that routes get by a request.
 pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
+    let mut certificates = RouteCertificates::new(state);
     if let Some(secret) = new_default_certificate(state, &admitted.txn)? {
-        let name = &secret.spec.name;
-        first_certificate(&secret.spec.data)
-            .map_err(|why| Refusal::invalid(format!("default certificate: secret {name}: {why}")))?;
+        let about = |why| format!("default certificate: secret {}: {why}", secret.spec.name);
+        let warning = certificates
+            .admit(secret, "*")
+            .map_err(|why| Refusal::invalid(about(why)))?;
+        admitted.warnings.extend(warning.map(about));
     }
-    let mut certificates = BTreeMap::new();
     for SecretOfRoute {
         service,
         route,
@@ -37,17 +35,10 @@ pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted,
             check_users(&secret.spec.data).map_err(refused)?;
         }
         if route.tls_secret() == Some(name) {
-            let certificate = match certificates.entry(secret.id) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(first_certificate(&secret.spec.data).map_err(refused)?),
-            };
-            if !is_for(certificate, &route.host) {
-                let warning = format!(
-                    "{what}: the certificate is not for {}, so browsers will refuse it",
-                    route.host
-                );
-                admitted.warnings.push(warning);
-            }
+            let warning = certificates.admit(secret, &route.host).map_err(refused)?;
+            admitted
+                .warnings
+                .extend(warning.map(|why| format!("{what}: {why}")));
         }
     }
     for (login, secret) in new_secrets_of_logins(state, &admitted.txn) {
@@ -72,36 +63,6 @@ fn check_authorities(pem: &[u8]) -> Result<(), String> {
         );
     }
     Ok(())
-}
-
-/// The first certificate of a text with a chain and the key for it.
-fn first_certificate(pem: &[u8]) -> Result<CertificateDer<'static>, String> {
-    let advice = "put the certificate, its issuers and then its key without a password into one PEM file";
-    let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-    let chain = chain.unwrap_or_default();
-    let first =
-        (chain.first().cloned()).ok_or_else(|| format!("it has no readable certificate: {advice}"))?;
-    let key = PrivateKeyDer::from_pem_slice(pem)
-        .map_err(|_| format!("it has no readable private key: {advice}"))?;
-    match CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()) {
-        Ok(_) => Ok(first),
-        Err(rustls::Error::InconsistentKeys(_)) => Err(format!(
-            "its private key does not belong to its first certificate: {advice}"
-        )),
-        Err(error) => Err(format!("its certificate or key cannot be used: {error}")),
-    }
-}
-
-fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    // Only a certificate for the wildcard is for an arbitrary name below it.
-    let name = host.replace('*', "any-name-at-all").replace(['[', ']'], "");
-    match (
-        ParsedCertificate::try_from(certificate),
-        ServerName::try_from(name),
-    ) {
-        (Ok(parsed), Ok(name)) => rustls::client::verify_server_name(&parsed, &name).is_ok(),
-        _ => false,
-    }
 }
 
 #[cfg(test)]
@@ -152,9 +113,9 @@ mod tests {
             ..Route::default()
         };
         for (route, data, wanted) in [
-            (tls("a.test"), certificate.clone() + &key, ""),
-            (tls("a.test"), key.clone() + &certificate, ""),
-            (tls("*.a.test"), wild.cert.pem() + &wild_key, ""),
+            (tls("a.test"), certificate.clone() + &key, "self-signed"),
+            (tls("a.test"), key.clone() + &certificate, "self-signed"),
+            (tls("*.a.test"), wild.cert.pem() + &wild_key, "self-signed"),
             (
                 tls("*.a.test"),
                 certificate.clone() + &key,

@@ -85,6 +85,7 @@ async fn outcome(
         directory: directory.clone(),
         url: format!("{base}/me"),
         email: String::new(),
+        eab_kid: String::new(),
         key: Confidential(BASE64_URL_SAFE_NO_PAD.encode(key)),
     };
     let certificate = Certificate {
@@ -100,6 +101,7 @@ async fn outcome(
             key: old.key.clone(),
             ..AcmeOrder::default()
         }),
+        spares: Vec::new(),
         dns_value: None,
         method: ChallengeMethod::Http,
         failure: None,
@@ -177,8 +179,20 @@ async fn each_bad_answer_has_its_cause() {
             FailureCause::UnknownAccount,
             "because",
         ),
-        ("/chain", "200 OK", html.into(), later(None), "not in PEM format"),
-        ("/chain", "200 OK", signed(NAME).chain, later(None), "another key"),
+        (
+            "/chain",
+            "200 OK",
+            html.into(),
+            later(None),
+            "no readable certificate",
+        ),
+        (
+            "/chain",
+            "200 OK",
+            signed(NAME).chain,
+            later(None),
+            "does not belong",
+        ),
     ] {
         let script = vec![(path, status, body), ("/order", "200 OK", VALID.into())];
         let (CertificateOutcome::Failed(failure), _) = outcome(script, &old, AcmeCall::Finalize).await else {
@@ -209,11 +223,68 @@ async fn only_an_order_without_a_certificate_is_finalized() {
             requests
         );
     }
-    let other = signed("*.example.com");
-    assert_eq!(
-        certificate_pem::issued(NAME, other.chain, other.key, None),
-        Err("it is for another name".into())
-    );
+    let other = signed("example.com");
+    let wrong = certificate_pem::issued(NAME, other.chain, other.key, "", wall_clock());
+    assert!(wrong.unwrap_err().contains("is not for shop.example.com"));
+}
+
+#[tokio::test]
+async fn a_failed_challenge_has_its_advice_also_if_the_order_stays_pending() {
+    for (status, kind, advice) in [
+        ("pending", "connection", "port 80"),
+        ("invalid", "caa", "CAA records"),
+        ("invalid", "dns", "name servers"),
+    ] {
+        let order =
+            format!(r#"{{"status":"{status}","authorizations":["BASE/authz"],"finalize":"BASE/finalize"}}"#);
+        let challenge = format!(
+            r#"{{"type":"http-01","url":"BASE/try","token":"t","status":"{status}","error":{}}}"#,
+            problem(kind)
+        );
+        let authorization = format!(
+            r#"{{"identifier":{{"type":"dns","value":"{NAME}"}},"status":"{status}","challenges":[{challenge}]}}"#
+        );
+        let rows = [
+            ("/order", "200 OK", order),
+            ("/authz", "200 OK", authorization),
+            ("/try", "200 OK", challenge),
+        ];
+        let script = rows.into_iter().cycle().take(30).collect();
+        let (outcome, _) = outcome(script, &signed(NAME), AcmeCall::Validate).await;
+        let is_told = |f: &AttemptFailure| {
+            f.cause == FailureCause::Refused && f.message.contains("(because)") && f.message.contains(advice)
+        };
+        assert!(
+            matches!(&outcome, CertificateOutcome::Failed(failure) if is_told(failure)),
+            "{outcome:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_account_is_closed_only_if_its_own_url_is_unauthorized() {
+    for (status, body, cause) in [
+        (
+            "403 Forbidden",
+            problem("unauthorized"),
+            FailureCause::UnknownAccount,
+        ),
+        (
+            "200 OK",
+            r#"{"status":"valid"}"#.to_owned(),
+            FailureCause::Refused,
+        ),
+    ] {
+        let script = vec![
+            ("/order", "403 Forbidden", problem("unauthorized")),
+            ("/me", status, body),
+        ];
+        let (outcome, _) = outcome(script, &signed(NAME), AcmeCall::Finalize).await;
+        assert!(
+            matches!(&outcome, CertificateOutcome::Failed(failure) if failure.cause == cause),
+            "{outcome:?}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -278,7 +349,7 @@ async fn the_window_of_a_renewal_is_read_and_a_bad_one_is_no_failure() {
 
 #[test]
 fn the_cluster_signs_addresses_and_bad_roots_and_keys_are_refused() {
-    for name in ["localhost", "192.0.2.1", "[2001:db8::1]"] {
+    for name in ["*", "localhost", "192.0.2.1", "[2001:db8::1]"] {
         assert!(signed(name).expires_at > wall_clock());
     }
     assert!(given_roots("hello").unwrap_err().contains("no certificate"));

@@ -1,0 +1,110 @@
+//! Knows where the routes want their certificates from: a signer, a secret, or the wildcard above them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::object::{Secret, SignedChain};
+use model::spec::RouteTls;
+use model::{Level, SecretId, Timestamp};
+
+use super::choice::{ChainChoice, keeps_spares, wildcard_above};
+use super::outcome::current;
+use crate::routes::secret_named;
+use crate::state::State;
+
+/// Number of failures of a wildcard from which the names below it do not rely on it. They take six minutes.
+const WILDCARD_FAILURES_MAX: u32 = 3;
+/// Maximum size of a certificate with its key that is copied from a secret, in bytes. Each host has a copy in the log.
+pub(super) const COPY_MAX: usize = 16 * 1024;
+
+/// The names whose certificates the cluster gets and renews.
+pub(super) fn automatic_names(state: &State) -> BTreeSet<String> {
+    let mut names = BTreeSet::from_iter(state.api().map(|api| api.host.clone()));
+    for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
+        let routes = service.spec.effective_routes();
+        let automatic = routes.iter().filter(|route| route.tls == RouteTls::Auto);
+        names.extend(automatic.map(|route| route.host.clone()));
+    }
+    names
+}
+
+/// The names that have a certificate.
+#[derive(Debug, Default)]
+pub(super) struct CertificateSources {
+    /// The result of [`automatic_names`].
+    pub(super) automatic: BTreeSet<String>,
+    /// The hosts whose secrets have a good certificate for them.
+    given: BTreeMap<String, (SecretId, Arc<SignedChain>)>,
+}
+
+impl CertificateSources {
+    pub(super) fn read_secrets(
+        &mut self,
+        state: &State,
+        read: impl Fn(&Secret, &str) -> Option<SignedChain>,
+    ) {
+        let mut known = std::mem::take(&mut self.given);
+        let services = state.services().filter(|_| keeps_spares(state));
+        let secrets: BTreeMap<&String, &Arc<Secret>> = (services.flat_map(|service| &service.spec.routes))
+            .filter(|route| !route.is_for_any_host())
+            .filter_map(|route| Some((&route.host, secret_named(state, route.tls_secret()?)?)))
+            .collect();
+        for (host, secret) in secrets {
+            let entry = known.remove(host).filter(|(id, _)| *id == secret.id).or_else(|| {
+                let signed = read(secret, host)
+                    .filter(|signed| signed.chain.len() + signed.key.0.len() <= COPY_MAX)?;
+                Some((secret.id, Arc::new(signed)))
+            });
+            self.given.extend(entry.map(|entry| (host.clone(), entry)));
+        }
+    }
+
+    pub(super) fn names(&self) -> BTreeSet<&str> {
+        self.automatic
+            .iter()
+            .chain(self.given.keys())
+            .map(String::as_str)
+            .collect()
+    }
+
+    fn given(&self, name: &str) -> Option<&Arc<SignedChain>> {
+        self.given.get(name).map(|(_, signed)| signed)
+    }
+
+    /// The certificate of its secret or its wildcard of which a name takes a copy.
+    pub(super) fn offer(&self, state: &State, name: &str, now: Timestamp) -> Option<Arc<SignedChain>> {
+        let choice = ChainChoice::new(state, name, now);
+        if choice.is_api {
+            return None;
+        }
+        if !self.automatic.contains(name) {
+            return self.given(name).cloned();
+        }
+        let wildcard = wildcard_above(name)?;
+        let offer = self
+            .given(&wildcard)
+            .or_else(|| state.certificate(&wildcard)?.issued.as_ref())?;
+        choice
+            .borrows(state.certificate(name).map(|own| &**own), offer)
+            .then(|| offer.clone())
+    }
+
+    /// The time until which a name orders nothing, because its wildcard has a certificate or will soon get one.
+    pub(super) fn covered_until(&self, state: &State, name: &str) -> Option<Timestamp> {
+        let wildcard = wildcard_above(name).filter(|_| state.api().is_none_or(|api| api.host != name))?;
+        if let Some(given) = self.given(&wildcard) {
+            return given.is_trusted.then_some(given.renew_at);
+        }
+        let acme = state
+            .acme()
+            .filter(|acme| self.automatic.contains(&wildcard) && acme.signs(&wildcard))?;
+        let certificate = state.certificate(&wildcard);
+        let failure = certificate.and_then(|certificate| current(state, certificate.failure.as_ref()));
+        if state.can_issue(&wildcard) && failure.is_none_or(|failure| failure.count < WILDCARD_FAILURES_MAX) {
+            return Some(Timestamp(u64::MAX));
+        }
+        // The wildcard gets the first half of the time for its renewal, and the names below it the second.
+        let signed = certificate?.signed_by(&acme.directory)?;
+        Some(signed.renew_at + signed.expires_at.since(signed.renew_at) / 2)
+    }
+}

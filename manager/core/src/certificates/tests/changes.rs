@@ -1,0 +1,321 @@
+//! Changes of directories, accounts, secrets and wildcards, none of which may cost a good certificate.
+
+use model::object::{Meta, Object, Secret};
+use model::spec::{RouteProtocol, RouteTls, SecretSpec};
+
+use super::super::accounts::SPARE_ACCOUNTS_MAX;
+use super::super::choice::{HANDOVER, SPARES_MAX};
+use super::super::outcome::HOURLY_REFUSALS_MAX;
+use super::super::sources::COPY_MAX;
+use super::*;
+
+const PUBLIC: &str = AcmeSettings::LETS_ENCRYPT;
+const STAGING: &str = AcmeSettings::LETS_ENCRYPT_STAGING;
+
+impl World {
+    fn served(&self, name: &str) -> String {
+        self.sim.state.served_certificates()[name].chain.clone()
+    }
+
+    fn account(&self) -> String {
+        self.sim.state.issuers().unwrap().account.clone().unwrap().url
+    }
+
+    /// Changes the directory, and returns the calls that follow.
+    fn move_to(&mut self, directory: &str) -> String {
+        self.use_directory(directory);
+        self.now()
+    }
+
+    fn finish_jobs(&mut self) {
+        for _ in 0..4 {
+            self.now();
+            self.sim.run(5);
+        }
+    }
+
+    /// Gives the first route a secret with a certificate for 90 days.
+    fn give_secret(&mut self, chain: &str, is_trusted: bool) {
+        let secret = Secret {
+            id: model::SecretId(7000),
+            meta: Meta::default(),
+            owner: None,
+            is_earlier: false,
+            spec: SecretSpec {
+                name: "pem".into(),
+                ..SecretSpec::default()
+            }
+            .into(),
+        };
+        let mut scratch = crate::state::Scratch::new(&self.sim.state);
+        scratch.put(Object::Secret(secret.into()));
+        self.sim.commit(scratch.into_txn());
+        self.sim
+            .update(|spec| spec.routes[0].tls = RouteTls::Secret("pem".into()));
+        let signed = SignedChain {
+            chain: chain.into(),
+            is_from_secret: true,
+            is_trusted,
+            expires_at: self.wall + 90 * DAY,
+            renew_at: self.wall + 60 * DAY,
+            ..SignedChain::default()
+        };
+        self.planner.read_routes(&self.sim.state);
+        self.planner
+            .read_secrets(&self.sim.state, |_, _| Some(signed.clone()));
+    }
+
+    fn route_without_secrets(&mut self, names: &[&str]) {
+        self.route(names);
+        self.planner.read_secrets(&self.sim.state, |_, _| None);
+    }
+
+    fn with_wildcard(level: Level) -> Self {
+        let mut world = Self::new(&[WILDCARD, SHOP]);
+        world.sim.write_at(level);
+        world.use_dns_job("exit");
+        world.use_directory(DIRECTORY);
+        world.finish_jobs();
+        world
+    }
+}
+
+#[test]
+fn a_trial_of_staging_costs_no_certificate_and_no_account() {
+    for (level, issues) in [(Level::OURS, 2), (Level::ROUTES, 1)] {
+        let mut world = World::with_acme(&[SHOP]);
+        world.sim.write_at(level);
+        world.now();
+        let (good, account) = (world.served(SHOP), world.account());
+        for directory in [STAGING, DIRECTORY, "", STAGING, DIRECTORY] {
+            world.move_to(directory);
+            assert_eq!(world.served(SHOP), good);
+            assert_eq!(world.status(SHOP).note.is_empty(), directory == DIRECTORY);
+        }
+        assert_eq!(world.issues(SHOP), issues);
+        assert_eq!(world.account() == account, level == Level::OURS);
+    }
+}
+
+#[test]
+fn a_worse_signer_takes_over_at_the_end_or_on_request_but_staging_not_on_request() {
+    for (directory, is_requested, issuer) in [
+        (DIRECTORY, false, DIRECTORY),
+        (DIRECTORY, true, DIRECTORY),
+        ("", false, "cluster"),
+        ("", true, "cluster"),
+        (STAGING, false, STAGING),
+        (STAGING, true, PUBLIC),
+    ] {
+        let mut world = World::new(&[SHOP]);
+        world.move_to(PUBLIC);
+        world.move_to(directory);
+        world.after(90 * DAY - HANDOVER - MINUTE);
+        assert_eq!(world.status(SHOP).issuer, PUBLIC);
+        assert_eq!(world.plan().wake, Some(world.wall + MINUTE));
+        if is_requested {
+            world.sim.admit(renew(&world.sim.state, SHOP));
+        }
+        world.after(MINUTE * u32::from(!is_requested));
+        assert_eq!(world.status(SHOP).issuer, issuer, "{directory} {is_requested}");
+    }
+}
+
+#[test]
+fn spare_certificates_and_accounts_have_bounds() {
+    let mut world = World::new(&[SHOP]);
+    for number in 0..SPARE_ACCOUNTS_MAX + 2 {
+        assert_eq!(world.move_to(&format!("{DIRECTORY}{number}")), ISSUE);
+    }
+    assert_eq!(world.move_to(STAGING), ISSUE);
+    assert_eq!(world.certificate(SHOP).spares.len(), SPARES_MAX);
+    assert_eq!(
+        world.sim.state.issuers().unwrap().spare_accounts.len(),
+        SPARE_ACCOUNTS_MAX
+    );
+}
+
+#[test]
+fn each_external_account_has_its_account() {
+    let rows = [
+        // The directory, the key id of the request, and the row that has registered the account.
+        (PUBLIC, None, 0),
+        (DIRECTORY, Some("old"), 1),
+        (DIRECTORY, Some("new"), 2),
+        (PUBLIC, None, 0),
+        (DIRECTORY, None, 2),
+        (DIRECTORY, Some("old"), 1),
+        (DIRECTORY, Some(""), 1),
+    ];
+    for (level, rows) in [(Level::OURS, &rows[..]), (Level::ROUTES, &rows[..3])] {
+        let (mut world, mut accounts) = (World::new(&[]), Vec::new());
+        world.sim.write_at(level);
+        for &(directory, kid, first) in rows {
+            world.set(&AcmeChanges {
+                directory: Some(directory.into()),
+                eab_kid: kid.map(String::from),
+                eab_key: kid.map(|kid| Confidential(kid.into())),
+                ..AcmeChanges::default()
+            });
+            world.now();
+            accounts.push(world.account());
+            assert_eq!(
+                accounts.iter().position(|url| *url == world.account()),
+                Some(first),
+                "{accounts:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_late_registration_does_not_replace_the_account() {
+    let mut world = World::with_acme(&[]);
+    world.now();
+    let late = AcmeAccount {
+        directory: STAGING.into(),
+        url: "late".into(),
+        ..AcmeAccount::default()
+    };
+    world.write_issuer(&IssuerOutcome::Registered(late));
+    assert_ne!(world.account(), "late");
+    world.move_to(STAGING);
+    assert_eq!(world.account(), "late");
+}
+
+#[test]
+fn a_wildcard_serves_the_names_below_it_also_after_its_route_is_gone() {
+    for level in [Level::OURS, Level::ROUTES] {
+        let (mut world, review) = (World::with_wildcard(level), "pr-7.example.com");
+        world.route(&[WILDCARD, SHOP, review]);
+        world.step();
+        assert_eq!(
+            world.served(review),
+            world.served(WILDCARD),
+            "no stand-in comes first"
+        );
+        world.route(&[WILDCARD, SHOP]);
+        world.after(60 * DAY);
+        world.finish_jobs();
+        assert!(world.sim.state.certificate(review).is_none());
+        assert_eq!((world.orders.len(), world.issues(WILDCARD)), (2, 2));
+        let renewed = world.served(WILDCARD);
+        world.route(&[SHOP]);
+        world.now();
+        assert_eq!(world.served(SHOP), renewed);
+        assert_eq!(world.after(60 * DAY), ISSUE);
+    }
+}
+
+#[test]
+fn a_name_orders_its_own_certificate_before_that_of_a_failing_wildcard_ends() {
+    let mut world = World::with_wildcard(Level::OURS);
+    world.failing = Some(("Order { methods: [Dns]", FailureCause::Refused));
+    for (days, issues) in [(60_u32, 0), (1, 0), (1, 0), (12, 0), (1, 1)] {
+        world.after(DAY * days);
+        assert_eq!(world.issues(SHOP), issues);
+    }
+    assert_ne!(world.served(SHOP), world.served(WILDCARD));
+}
+
+#[test]
+fn the_port_for_users_never_gets_the_key_of_a_wildcard() {
+    let mut world = World::with_wildcard(Level::OURS);
+    world.route(&[]);
+    world
+        .sim
+        .admit(crate::access::update_api(&world.sim.state, Some(SHOP), None));
+    world.planner.read_routes(&world.sim.state);
+    assert_eq!(world.now(), ISSUE);
+}
+
+#[test]
+fn only_a_trusted_secret_of_a_wildcard_saves_the_orders_below_it() {
+    for (is_trusted, calls) in [(true, ""), (false, ISSUE)] {
+        let mut world = World::new(&[WILDCARD, SHOP]);
+        world.give_secret("bought", is_trusted);
+        assert_eq!(world.move_to(PUBLIC), calls);
+        assert_eq!(world.served(SHOP) == "bought", is_trusted);
+        assert_eq!(world.after(60 * DAY), ISSUE);
+        assert_eq!(world.status(SHOP).issuer, PUBLIC);
+    }
+}
+
+#[test]
+fn the_certificate_of_a_secret_serves_until_the_signer_has_one_as_good() {
+    for (directory, is_trusted, issuer) in [
+        (PUBLIC, true, PUBLIC),
+        (DIRECTORY, false, DIRECTORY),
+        (STAGING, false, "secret"),
+        ("", true, "secret"),
+        ("", false, "cluster"),
+    ] {
+        let mut world = World::new(&[SHOP]);
+        world.give_secret("bought", is_trusted);
+        assert_eq!(world.move_to(directory), "");
+        assert!(renew(&world.sim.state, SHOP).is_err());
+        world.route_without_secrets(&[SHOP]);
+        assert_eq!(world.served(SHOP), "bought", "the nodes have it already");
+        world.now();
+        assert_eq!(world.status(SHOP).issuer, issuer);
+        world.route(&[]);
+        world.now();
+        assert!(
+            world
+                .sim
+                .state
+                .certificates()
+                .flat_map(|c| c.chains())
+                .all(|signed| !signed.is_from_secret)
+        );
+    }
+}
+
+#[test]
+fn an_issued_certificate_outlasts_a_secret_and_a_huge_secret_is_not_copied() {
+    let mut world = World::with_acme(&[SHOP]);
+    world.now();
+    let issued = world.served(SHOP);
+    world.give_secret("bought", false);
+    assert_eq!(world.now() + &world.after(40 * DAY), "");
+    world.route_without_secrets(&[SHOP]);
+    world.now();
+    assert_eq!(world.served(SHOP), issued);
+
+    let mut world = World::new(&[SHOP]);
+    world.give_secret(&"x".repeat(COPY_MAX + 1), true);
+    world.now();
+    assert!(world.sim.state.certificate(SHOP).is_none());
+}
+
+#[test]
+fn the_cluster_signs_for_any_host_and_nobody_for_a_passthrough() {
+    let mut world = World::with_acme(&[SHOP, "*"]);
+    world.sim.update(|spec| {
+        for route in spec.routes.iter_mut().filter(|route| route.host == SHOP) {
+            (route.protocol, route.tls) = (RouteProtocol::Tcp, RouteTls::Passthrough);
+        }
+    });
+    world.planner.read_routes(&world.sim.state);
+    assert_eq!(world.now(), "");
+    assert_eq!(
+        Vec::from_iter(world.sim.state.served_certificates().into_keys()),
+        ["*"]
+    );
+}
+
+#[test]
+fn only_many_refusals_slow_a_name_down_to_one_attempt_a_day() {
+    let mut world = World::with_acme(&[SHOP]);
+    for (cause, attempts, wait) in [
+        (FailureCause::Unresolved, HOURLY_REFUSALS_MAX, 5 * MINUTE),
+        (FailureCause::Refused, HOURLY_REFUSALS_MAX - 1, 60 * MINUTE),
+        (FailureCause::Refused, 1, DAY),
+    ] {
+        world.failing = Some(("Order", cause));
+        for _ in 0..attempts {
+            assert_eq!(world.after(60 * MINUTE), "Order");
+        }
+        assert_eq!(world.status(SHOP).retry_at, Some(world.wall + wait));
+    }
+}
