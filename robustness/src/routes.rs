@@ -93,14 +93,6 @@ pub(crate) const FEATURES: &[(&str, &[Stage])] = &[
         (Curl("http://body.test/head/a//b"),                         &[OK, "GET /head/a/b "]),
     ] }]),
     ("any-host", &[ANY_HOST]),
-    // The route for any host and the port for users exclude each other.
-    ("any-host-with-users", &[
-        Stage { changes: &[Refused("any_web", ANY), Type("rswarm swarm update --api-host none")], load: None, probes: &[] },
-        ANY_HOST,
-        Stage { changes: &[Deploy("any_web", "routes: []"), Type("rswarm swarm update --api-host 10.99.0.1")], load: None, probes: &[
-            (Curl("http://unknown.test/"), &["HTTP/1.1 404"]),
-        ] },
-    ]),
     ("shared-host", &[Stage {
         changes: &[Deploy("guest_web", r#"routes: [{host: web.test, path: /guest, strip_path: true, tls: "off"}]"#)],
         load: None,

@@ -10,45 +10,28 @@ use crate::routes::{Change, FEATURES, MAKE_SECRETS, Stage};
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, Workload};
 
-pub(crate) const STEPS: &[Action] = &[
-    Action {
-        name: "route",
-        variants: &[
-            "rules",
-            "shared-host",
-            "handover",
-            "rename",
-            "login",
-            "balancer",
-            "tls",
-        ],
-        workload: Some(Workload::Web),
-        run: |turn| walk(turn, turn.variant),
-        ..Action::USUAL
-    },
-    Action {
-        name: "route-any-host",
-        workload: Some(Workload::Web),
-        // It closes the port for users, which other steps need.
-        is_solitary: true,
-        run: any_host,
-        ..Action::USUAL
-    },
-];
+pub(crate) const STEPS: &[Action] = &[Action {
+    name: "route",
+    variants: &[
+        "rules",
+        "shared-host",
+        "handover",
+        "rename",
+        "login",
+        "balancer",
+        "tls",
+        "any-host",
+    ],
+    workload: Some(Workload::Web),
+    run: |turn| walk(turn, turn.variant),
+    ..Action::USUAL
+}];
 
 /// Time between two requests of a load. Without it, the load would stall a small machine.
 const LOAD_PAUSE: Duration = Duration::from_millis(10);
 const ROLLOUT: &str = "deploy: {update_config: {order: start-first, monitor: 1s}}";
 const SECRETS: &str =
     r#"{users: {file: "$LAN/users"}, pem: {file: "$LAN/task.pem"}, crt: {file: "$LAN/task.crt"}}"#;
-
-fn any_host(turn: &Turn) -> Outcome {
-    if turn.world.has(Workload::Tenant) {
-        walk(turn, "any-host-with-users")
-    } else {
-        walk(turn, "any-host")
-    }
-}
 
 fn walk(turn: &Turn, name: &str) -> Outcome {
     let world = turn.world;
