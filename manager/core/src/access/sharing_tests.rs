@@ -260,6 +260,10 @@ fn nodes_get_the_present_definition_of_a_login_at_once() {
     };
     let second = defining("sso", forward.clone());
     assert!(sim.deploy_as("admin", &second).contains("defines it too"));
+    let early = sim.deploy_as("admin", &taking(second.clone()));
+    assert!(early.contains("sso_web has no ready task"), "{early}");
+    deploy(&mut sim, stack("sso"));
+    sim.run(5);
     deploy(&mut sim, taking(second));
     assert_eq!(told(&sim), (forward, false, true));
     let removed = sim.admit(admit::remove_stacks(&sim.state, &["sso".into()]));

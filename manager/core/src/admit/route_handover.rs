@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::spec::{ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteTls, ServiceSpec};
+use model::spec::{
+    ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteAuth, RouteTls, ServiceSpec,
+};
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Refusal, level, service};
 use crate::routes::sharing::by_host;
+use crate::routes::{logins, service_named};
 use crate::state::{Scratch, State};
 
 /// Maximum number of changes that one warning names.
@@ -46,6 +49,7 @@ pub(super) fn take(
             }
         }
     }
+    check_logins_answer(before, scratch, deployed)?;
     let mut warnings = Vec::new();
     for other in before.services().filter(|s| !deployed.contains(&s.id)) {
         let mut spec = (*other.spec).clone();
@@ -66,6 +70,33 @@ pub(super) fn take(
         service::change(scratch, other.id, spec, now, &mut Vec::new())?;
     }
     Ok(warnings)
+}
+
+/// Refuses to move a working login to a service that cannot answer yet, because all its routes follow at once.
+fn check_logins_answer(before: &State, after: &State, deployed: &[ServiceId]) -> Result<(), Refusal> {
+    for (name, old) in logins::needed(before) {
+        let is_taken = logins::definer(before, &name).is_some_and(|s| !deployed.contains(&s.id));
+        if is_taken
+            && unready_service(before, &old).is_none()
+            && let Some(new) = deployed
+                .iter()
+                .find_map(|id| after.service(*id)?.spec.logins.get(&name))
+            && let Some(service) = unready_service(before, new)
+        {
+            return Err(Refusal::invalid(format!(
+                "cannot take the login {name}: service {service} has no ready task, so its routes would admit nobody: deploy without this entry of `logins` first, then add it and use --take-routes again"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The name of the service of a forward login, if it can neither answer nor be woken.
+fn unready_service<'a>(state: &State, login: &'a RouteAuth) -> Option<&'a str> {
+    let name = login.address()?.service;
+    let answers = service_named(state, name)
+        .is_some_and(|s| s.is_asleep || state.tasks_of_service(s.id).any(|task| task.is_ready()));
+    (!answers).then_some(name)
 }
 
 impl TakenRoutes {
