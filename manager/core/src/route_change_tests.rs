@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
 use model::object::ContainerStatus;
-use model::spec::{Maintenance, Route, ServiceSpec, StackSpec};
+use model::spec::{Maintenance, Route, RouteAuth, ServiceSpec, StackSpec};
 use model::{Level, NodeId};
 
 use crate::orchestrate_tests::{Sim, image, spec};
@@ -128,6 +128,68 @@ fn a_handover_outlasts_the_deadline_and_keeps_no_task_that_is_private_or_in_the_
         assert_eq!(answering(&sim), wanted, "{name}");
         deploy(&mut sim, vec![routed("s_b", "unready", &[])]);
         assert!(sim.state.removed_services().is_empty(), "{name}");
+    }
+}
+
+#[test]
+fn neither_a_handover_nor_a_moved_port_lets_new_clients_reach_the_old_side() {
+    fn login(path: &str) -> RouteAuth {
+        RouteAuth::Forward {
+            url: format!("http://s_sso/{path}"),
+            headers: Vec::new(),
+        }
+    }
+    type Row = (&'static str, fn(&mut Vec<Route>), bool, bool);
+    let rows: [Row; 5] = [
+        ("the same guards", |_| {}, true, true),
+        (
+            "another login",
+            |all| all[0].auth = Some(login("guests")),
+            false,
+            false,
+        ),
+        (
+            "more clients",
+            |all| all[0].allow = vec!["8.0.0.0/5".parse().unwrap()],
+            false,
+            false,
+        ),
+        (
+            "no route for the closed path",
+            |all| all.truncate(1),
+            false,
+            false,
+        ),
+        (
+            "a new public route",
+            |all| all.extend(routed("", "a", &[81, 81]).routes.pop()),
+            true,
+            false,
+        ),
+    ];
+    for (name, edit, hands_over, moves_port) in rows {
+        let stack = |service: &str, image: &str, port: u16| {
+            let mut web = routed(service, image, &[port]);
+            web.routes[0].auth = Some(login("staff"));
+            web.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()];
+            let mut closed = web.routes[0].clone();
+            (closed.path, closed.auth) = ("/admin".into(), Some(login("admins")));
+            web.routes.push(closed);
+            if port != 80 {
+                edit(&mut web.routes);
+            }
+            vec![web, routed("s_sso", "a", &[])]
+        };
+        for (next, wanted) in [("s_b", hands_over), ("s_a", moves_port)] {
+            let mut sim = Sim::new(2);
+            deploy(&mut sim, stack("s_a", "a", 80));
+            deploy(&mut sim, stack(next, "unready", 81));
+            let service = sim.state.services().find(|s| s.spec.name == next).unwrap();
+            let access = assignments::endpoints(&sim.state, service).access;
+            let leads_back =
+                !access.moved_ports.is_empty() || access.handovers.iter().any(|h| h.route.path.is_empty());
+            assert_eq!(leads_back, wanted, "{name}, {next}");
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The handover of a route: the tasks of its earlier service answer until those of its new service are ready.
 
+use ipnet::IpNet;
+
 use crate::spec::{Route, RouteProtocol, RouteTls};
 use crate::{ServiceId, Timestamp};
 
@@ -41,6 +43,7 @@ impl Route {
         (self.port, self.protocol, self.strip_path) = (earlier.port, earlier.protocol, earlier.strip_path);
         self.task_tls.clone_from(&earlier.task_tls);
         self.rules.add_prefix.clone_from(&earlier.rules.add_prefix);
+        self.rules.raw_path = earlier.rules.raw_path;
         self
     }
 
@@ -55,14 +58,33 @@ impl Route {
         };
         let [ca, earlier_ca] =
             [self, earlier].map(|route| route.task_tls.as_ref().map_or("", |tls| tls.ca_secret.as_str()));
-        let admits_all =
-            |route: &Self| route.allow.is_empty() || route.allow.iter().any(|net| net.prefix_len() == 0);
         self.redirect_to.is_empty()
             && earlier.redirect_to.is_empty()
             && kind(self) == kind(earlier)
             && (earlier_ca.is_empty() || earlier_ca == ca)
-            && (earlier.auth.is_none() || self.auth.is_some())
-            && (admits_all(earlier) || !admits_all(self))
-            && (earlier.rules.maintenance.is_none() || self.rules.maintenance.is_some())
+            && self.keeps_guards_of(earlier)
+    }
+
+    /// Whether this route admits no client that `earlier` turned away.
+    pub fn keeps_guards_of(&self, earlier: &Self) -> bool {
+        let are_within = |inner: &[IpNet], outer: &[IpNet]| {
+            inner
+                .iter()
+                .all(|net| outer.iter().any(|wide| wide.contains(net)))
+        };
+        let was_public = earlier.allow.is_empty() || earlier.allow.iter().any(|net| net.prefix_len() == 0);
+        let [closed, was_closed] = [self, earlier].map(|route| route.rules.maintenance.as_ref());
+        (earlier.auth.is_none() || self.auth == earlier.auth)
+            && (was_public || (!self.allow.is_empty() && are_within(&self.allow, &earlier.allow)))
+            && was_closed.is_none_or(|was| closed.is_some_and(|now| are_within(&now.except, &was.except)))
+    }
+
+    /// Whether this route gets the requests of a `removed` one, without its guards.
+    pub fn uncovers(&self, removed: &Self) -> bool {
+        let rest = removed.path.strip_prefix(self.path.as_str());
+        self.host == removed.host
+            && !self.exact
+            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            && !self.keeps_guards_of(removed)
     }
 }

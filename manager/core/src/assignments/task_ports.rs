@@ -127,14 +127,36 @@ fn moved_ports(
 
 /// The ports that `routes` had `before`. Routes with one port share a pool, so a port moves only if they agree.
 fn earlier_ports(before: &[Route], routes: &[Route]) -> PortMap {
-    let before: BTreeMap<String, &Route> = before.iter().map(|route| (route.name(), route)).collect();
+    let mut removed: BTreeMap<String, &Route> = before.iter().map(|route| (route.name(), route)).collect();
+    let pairs = Vec::from_iter(routes.iter().map(|route| (route, removed.remove(&route.name()))));
+    let forwarding = || {
+        pairs
+            .iter()
+            .copied()
+            .filter(|(route, _)| route.redirect_to.is_empty())
+    };
     let mut ports = PortMap::new();
-    for route in routes.iter().filter(|route| route.redirect_to.is_empty()) {
-        if let Some(was) = before.get(&route.name()) {
-            let port = ports.entry(route.port).or_insert(was.port);
-            if *port != was.port || !route.may_lead_to(was) {
-                *port = route.port;
-            }
+    for (route, was) in forwarding() {
+        if let Some(was) = was {
+            ports.entry(route.port).or_insert(was.port);
+        }
+    }
+    for (route, was) in forwarding() {
+        let Some(port) = ports.get(&route.port).copied().filter(|port| *port != route.port) else {
+            continue;
+        };
+        let agrees = match was {
+            Some(was) => was.port == port && route.may_lead_to(was),
+            None => before
+                .iter()
+                .all(|old| old.port != port || route.keeps_guards_of(old)),
+        };
+        if !agrees
+            || removed
+                .values()
+                .any(|old| old.port == port && route.uncovers(old))
+        {
+            ports.insert(route.port, route.port);
         }
     }
     ports

@@ -1,13 +1,13 @@
 //! Finds the routes that a decision moves from one service to another, and begins their handovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::ServiceId;
-use model::object::{RouteHandover, Service};
+use model::object::{Key, RouteHandover, Service};
 use model::route_ports::{PortStanding, resolve_port};
 use model::spec::Route;
 
-use super::State;
+use super::{Kind, State};
 
 /// The new handovers of those `changed` services whose handovers differ after a decision.
 pub(super) fn handovers(
@@ -41,11 +41,29 @@ pub(super) fn handovers(
             earlier.insert(name, (route.clone(), handover));
         }
     }
+    let mut present = BTreeSet::new();
+    for service in changed.iter().filter_map(|id| after.service(*id)) {
+        present.extend(service.spec.effective_routes().iter().map(Route::name));
+    }
+    let removed = Vec::from_iter(
+        earlier
+            .iter()
+            .filter(|(name, _)| !present.contains(*name))
+            .map(|(_, old)| old),
+    );
     let mut all = Vec::new();
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let taken = |route: &Route| {
-            let (was, handover) = earlier.remove(&route.name())?;
-            (handover.from != service.id && route.may_lead_to(&was)).then_some(handover)
+            let (was, handover) = earlier.get(&route.name()).filter(|(_, h)| h.from != service.id)?;
+            // Each stack has its own name for the secret with the same users.
+            let mut route = route.clone();
+            if users(before, was).is_some_and(|old| users(after, &route) == Some(old)) {
+                route.auth.clone_from(&was.auth);
+            }
+            let uncovers = removed
+                .iter()
+                .any(|(old, way)| way.from == handover.from && route.uncovers(old));
+            (route.may_lead_to(was) && !uncovers).then(|| handover.clone())
         };
         let handovers: Vec<RouteHandover> =
             service.spec.effective_routes().iter().filter_map(taken).collect();
@@ -54,6 +72,14 @@ pub(super) fn handovers(
         }
     }
     all
+}
+
+/// The content of the secret of a basic login.
+fn users<'a>(state: &'a State, route: &Route) -> Option<&'a [u8]> {
+    let Key::Secret(id) = state.named(Kind::Secret, route.users_secret()?)? else {
+        return None;
+    };
+    Some(state.secret(id)?.spec.data.as_slice())
 }
 
 fn begin(state: &State, service: &Service, route: &Route) -> RouteHandover {
