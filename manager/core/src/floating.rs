@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::assignment::{FloatingAssignment, FloatingCandidate};
-use model::object::{Availability, Cluster, Node};
+use model::object::{Availability, Cluster, Node, NodeState};
 use sha2::{Digest, Sha256};
 
 use crate::routes::serves_routes;
@@ -51,7 +51,9 @@ pub(crate) fn assignment(
         node: node.id,
         hostname: node.description.hostname.clone(),
         address: node.description.address.clone(),
-        is_away: node.status.is_silent() && node.status.silent >= AWAY_AFTER,
+        // The recorded silence of a node that is down may never grow again.
+        is_away: node.status.state == NodeState::Down
+            || (node.status.is_silent() && node.status.silent >= AWAY_AFTER),
     });
     Some(Arc::new(FloatingAssignment {
         address,

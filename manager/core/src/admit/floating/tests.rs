@@ -96,6 +96,8 @@ fn the_candidates_follow_the_nodes_and_a_drill_has_none() {
     let told: Vec<_> = second.candidates.iter().map(|c| (c.node.0, c.is_away)).collect();
     assert_eq!(told, [(1, false), (2, true)]);
     assert!(second.version > first.version && second.key == first.key);
+    edit_node(&mut sim, 1, |node| node.status.state = NodeState::Down);
+    assert!(assignment(&sim.state, None).unwrap().candidates[0].is_away);
 
     edit_cluster(&mut sim, |cluster| cluster.is_drill = true);
     assert_eq!(assignment(&sim.state, Some(&second)), None);
