@@ -72,8 +72,8 @@ pub fn advice(state: &State) -> Option<String> {
             "this cluster was restored and the original may still run: if this is no drill, run `rswarm swarm update --successor`"
         }
         0 => "each node is drained or fails the ingress constraints: see `rswarm node ls`",
-        _ if !state.services().any(|service| service.spec.has_routes()) => {
-            "no proxy runs: give a service a route"
+        _ if !state.has_health_path() && !state.services().any(|service| service.spec.has_routes()) => {
+            "no proxy runs: give a service a route, or run `rswarm swarm update --health-path /healthz`"
         }
         1..=CANDIDATES_MAX => return None,
         _ => {

@@ -113,3 +113,14 @@ fn the_candidates_have_a_bound() {
         CANDIDATES_MAX
     );
 }
+
+#[test]
+fn a_health_path_is_enough_for_a_holder() {
+    let mut sim = Sim::new(1);
+    sim.admit(set(&sim, "192.0.2.10", ""));
+    assert!(advice(&sim.state).unwrap().contains("no proxy runs"));
+    edit_cluster(&mut sim, |cluster| {
+        cluster.ingress.balancer.health_path = Some("/up".into())
+    });
+    assert_eq!(advice(&sim.state), None);
+}
