@@ -253,6 +253,10 @@ impl FloatingElection {
     fn hear(&mut self, message: &FloatingMessage, facts: &FloatingFacts) -> Option<FloatingStatement> {
         use FloatingStatement::{Bid, Dismiss, Hold, Release};
         let (own, sender) = (self.electorate.own, message.sender);
+        // A host that has joined again shares its address with its old node, and so hears itself.
+        if sender == own {
+            return None;
+        }
         let is_same_address = message.address == self.electorate.address;
         let is_eligible = is_same_address && self.electorate.eligible.contains(&sender);
         // A holder without a successor is better than none.
@@ -262,7 +266,6 @@ impl FloatingElection {
             tenure.note_rival();
         }
         match (message.statement, &mut self.phase) {
-            _ if sender == own => {}
             (Dismiss { node }, _) if node == own && message.version > self.electorate.version => {
                 self.dismissed_by = self.dismissed_by.max(message.version);
                 self.release();

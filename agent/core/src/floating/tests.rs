@@ -248,3 +248,16 @@ fn failing_drivers_pass_the_address_on_but_cost_no_working_holder() {
         assert_eq!(lan.run(10), [2]);
     }
 }
+
+#[test]
+fn a_holder_that_hears_itself_has_no_rival() {
+    let [mut quiet, mut echoed] = [0; 2].map(|own| FloatingElection::new(electorate(own, 1, 0..2), true));
+    let facts = FloatingFacts {
+        has_address: true,
+        ..FloatingFacts::default()
+    };
+    for _ in 0..SILENCE_ROUNDS {
+        let plan = quiet.round(&facts, &[]);
+        assert_eq!(echoed.round(&facts, plan.to_all.as_slice()), plan);
+    }
+}
