@@ -195,6 +195,13 @@ fn the_default_certificate_replaces_the_signed_one_and_a_subnet_of_balancers_spa
     let settings = &mut ingress.balancer.settings;
     settings.default_certificate = Some("pem".into());
     settings.proxy_protocol = vec!["192.0.2.0/24".parse().unwrap(), "192.0.2.2/32".parse().unwrap()];
+    ingress.floating = Some(Arc::new(model::assignment::FloatingAssignment {
+        address: "192.0.2.10/24".parse().unwrap(),
+        driver: String::new(),
+        version: 1,
+        key: Vec::new(),
+        candidates: Vec::new(),
+    }));
     let mut set = set_of(web(), ingress);
     for number in [1, 2] {
         let peer = model::assignment::Peer {
@@ -208,7 +215,7 @@ fn the_default_certificate_replaces_the_signed_one_and_a_subnet_of_balancers_spa
     let table = wanted(&set).table;
     assert_eq!(Vec::from_iter(table.certificates.keys()), [""]);
     let sends = |last: u8| table.options.sends_proxy_header([192, 0, 2, last].into());
-    assert_eq!([1, 2, 3].map(sends), [false, true, true]);
+    assert_eq!([1, 2, 3, 10].map(sends), [false, true, true, false]);
 }
 
 #[test]

@@ -33,7 +33,13 @@ impl TableBuilder<'_> {
                 .peers
                 .values()
                 .filter_map(|peer| peer.address.parse::<SocketAddr>().ok());
-            options.direct_senders = nodes.map(|node| node.ip()).filter(is_only_in_subnet).collect();
+            // The holder's own connections to the floating address come from that address.
+            let floating = self.ingress.floating.as_ref().map(|told| told.address.addr());
+            options.direct_senders = nodes
+                .map(|node| node.ip())
+                .chain(floating)
+                .filter(is_only_in_subnet)
+                .collect();
         }
         options.health_path.clone_from(&settings.health_path);
         if balancer.drained.contains(&self.node.id) {
