@@ -50,23 +50,62 @@ impl<'a> RouteCertificates<'a> {
     /// # Errors
     /// A sentence for the operator.
     pub(crate) fn admit(&mut self, secret: &Secret, host: &str) -> Result<Option<String>, String> {
+        self.compare(secret, host, |all| all.present(host), "remove the route")
+    }
+
+    /// The same as [`Self::admit`] for the default certificate.
+    pub(crate) fn admit_default(&mut self, secret: &Secret) -> Result<Option<String>, String> {
+        let present = |all: &mut Self| {
+            let report = all.default_report()?;
+            report.flaw("*").is_none().then_some(report.trust)
+        };
+        self.compare(
+            secret,
+            "*",
+            present,
+            "run `rswarm swarm update --default-certificate ''`",
+        )
+    }
+
+    /// The findings about the default certificate, if the cluster has one.
+    pub(crate) fn default_report(&mut self) -> Option<ChainReport> {
+        let state = self.state;
+        self.report(routes::secret_named(state, state.default_certificate()?)?)
+            .ok()
+    }
+
+    /// A warning if browsers refuse the default certificate. No route shows its state.
+    pub(crate) fn default_warning(&mut self) -> Option<String> {
+        let flaw = self.default_report()?.flaw("*")?;
+        Some(format!(
+            "default certificate: {flaw}: name another secret with `rswarm swarm update --default-certificate`"
+        ))
+    }
+
+    fn compare(
+        &mut self,
+        secret: &Secret,
+        host: &str,
+        present: impl FnOnce(&mut Self) -> Option<ChainTrust>,
+        way_out: &str,
+    ) -> Result<Option<String>, String> {
         let advice =
             "put a valid certificate, its issuers and then its key without a password into one PEM file";
         let new = self.report(secret).map_err(|why| format!("{why}: {advice}"))?;
         let (why, is_worse) = match (new.flaw(host), new.distrust()) {
             (Some(flaw), _) => (
                 format!("{flaw}, so browsers will refuse it"),
-                self.present(host).is_some(),
+                present(self).is_some(),
             ),
             (None, Some(distrust)) => (
                 format!("{distrust}, so only clients that have installed its authority will accept it"),
-                new.trust != ChainTrust::Private && self.present(host) == Some(ChainTrust::Trusted),
+                new.trust != ChainTrust::Private && present(self) == Some(ChainTrust::Trusted),
             ),
             (None, None) => return Ok(None),
         };
         if is_worse {
             return Err(format!(
-                "{why}, and {host} has a better one now: {advice}, or remove the route first"
+                "{why}, and {host} has a better one now: {advice}, or {way_out} first"
             ));
         }
         Ok(Some(why))
@@ -143,12 +182,30 @@ fn issued(state: &State, host: &str) -> Option<RouteCertificate> {
 
 #[cfg(test)]
 mod tests {
-    use model::ServiceId;
+    use manager_core::{Action, admit};
     use model::object::{Meta, Object, Service};
     use model::spec::{SecretSpec, ServiceSpec};
+    use model::{NodeId, ServiceId};
 
     use super::*;
     use crate::chain_report::tests::TestAuthority;
+    use crate::random::RandomIds;
+
+    /// A state with this secret as its default certificate.
+    fn with_default(secret: Secret) -> State {
+        let request = admit::ClusterRequest::default();
+        let made = admit::init_cluster(&State::new(), &request, NodeId(1), wall_clock(), &mut RandomIds);
+        let mut objects = Vec::new();
+        for action in made.unwrap().txn.actions {
+            if let Action::Put(Object::Cluster(cluster)) = action {
+                let mut cluster = (*cluster).clone();
+                cluster.ingress.balancer.default_certificate = Some(secret.spec.name.clone());
+                objects.push(Object::Cluster(cluster.into()));
+            }
+        }
+        objects.push(Object::Secret(secret.into()));
+        State::from_objects(1, objects)
+    }
 
     #[test]
     fn a_secret_is_refused_only_if_it_replaces_a_better_one() {
@@ -180,6 +237,13 @@ mod tests {
             ..ServiceSpec::default()
         };
         let service = Object::Service(Service::new(ServiceId(1), Meta::default(), spec).into());
+        for (old, is_bad) in [(&good, false), (&expired, true)] {
+            let state = with_default(secret(2, old));
+            let mut all = RouteCertificates::new(&state);
+            assert_eq!(all.default_warning().is_some(), is_bad);
+            let answer = all.admit_default(&secret(3, &expired));
+            assert_eq!(answer.is_err_and(|why| why.contains("--default-cert")), !is_bad);
+        }
         let (refused, warned, accepted) = (None, Some(true), Some(false));
         let rows = [
             (&good, &expired, refused),

@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 use crate::route_certificates::RouteCertificates;
 
-/// Adds two numbers for each host of a route with TLS.
+/// Adds two numbers for each host of a route with TLS, and the end of the default certificate.
 pub(super) fn add(registry: &mut Registry, state: &State) {
     let [end, failures] = std::array::from_fn(|_| Family::<[(&str, String); 1], Gauge>::default());
     let mut certificates = RouteCertificates::new(state);
@@ -24,6 +24,11 @@ pub(super) fn add(registry: &mut Registry, state: &State) {
                 end.get_or_create(&labels).set(seconds);
             }
         }
+    }
+    if let Some(report) = certificates.default_report() {
+        let seconds = i64::try_from(report.expires_at.0 / 1000).unwrap_or(i64::MAX);
+        end.get_or_create(&[("host", "(default)".to_owned())])
+            .set(seconds);
     }
     let help = "End of the certificate of a host, in seconds since 1970";
     registry.register("rswarm_certificate_expiry_timestamp_seconds", help, end);

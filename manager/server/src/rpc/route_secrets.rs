@@ -15,7 +15,7 @@ pub(super) fn checked(state: &State, mut admitted: Admitted) -> Result<Admitted,
     if let Some(secret) = new_default_certificate(state, &admitted.txn)? {
         let about = |why| format!("default certificate: secret {}: {why}", secret.spec.name);
         let warning = certificates
-            .admit(secret, "*")
+            .admit_default(secret)
             .map_err(|why| Refusal::invalid(about(why)))?;
         admitted.warnings.extend(warning.map(about));
     }

@@ -24,6 +24,7 @@ use crate::node::init::{CreatedCluster, InitOptions};
 use crate::node::join::JoinOptions;
 use crate::raft::{UnlockKey, UnlockKeyError};
 use crate::random::{RandomIds, random_bytes};
+use crate::route_certificates::RouteCertificates;
 
 /// Maximum number of backup pieces that wait to be sent or read.
 const PIECES_QUEUED: usize = 4;
@@ -169,6 +170,8 @@ impl ControlRpc {
         info.warnings.extend(admit::level::advice(&state));
         info.warnings.extend(admit::network_advice(&state));
         info.warnings.extend(manager_core::floating::advice(&state));
+        info.warnings
+            .extend(RouteCertificates::new(&state).default_warning());
         info.warnings.extend(self.manager.user_port_warnings(&state));
         info.warnings.extend(cluster.dispatcher.duplicates.warnings());
         info.warnings.extend(cluster.log.calendar_offset().advice());
