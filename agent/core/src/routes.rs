@@ -1,7 +1,7 @@
 //! Computes the table of this node's ingress proxy from the assignments.
 
 mod balancer;
-mod rules;
+pub(crate) mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

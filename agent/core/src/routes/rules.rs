@@ -2,7 +2,7 @@
 
 use ingress_core::{BackendTls, ProxyCors, ProxyPage, ProxyRate, ProxyRules, TcpMode};
 use model::assignment::ServiceEndpoints;
-use model::spec::{Hsts, LoginAddress, PageSource, Route, RouteProtocol, RouteRules, RouteTls};
+use model::spec::{Hsts, LoginAddress, PageSource, Route, RouteProtocol, RouteRules, RouteTls, TaskTls};
 
 use super::{TableBuilder, pool_key, split_pem};
 
@@ -14,23 +14,29 @@ pub(super) fn tcp_mode(route: &Route) -> Option<TcpMode> {
     }
 }
 
+/// The check of the tasks of a route. `authorities` is the text of the secret that `tls` names.
+pub(crate) fn backend_tls(route: &Route, tls: &TaskTls, authorities: Option<&str>) -> BackendTls {
+    let name = match tls.server_name.as_str() {
+        "" if !route.host.contains('*') => route.host.as_str(),
+        name => name,
+    };
+    BackendTls {
+        server_name: name.trim_matches(['[', ']']).to_owned(),
+        authorities: authorities.map(|text| split_pem(text).chain),
+        skips_check: tls.insecure_skip_verify,
+    }
+}
+
 impl TableBuilder<'_> {
     /// Adds the pool that answers a route, and returns its key. Routes share a pool only if they check its tasks in the same way.
     pub(super) fn add_pool_of_route(&mut self, service: &ServiceEndpoints, route: &Route) -> String {
         let Some(tls) = &route.task_tls else {
             return self.add_pool(service, route.port, route.protocol);
         };
-        let name = match tls.server_name.as_str() {
-            "" if !route.host.contains('*') => route.host.as_str(),
-            name => name,
-        };
         // Without its secret, the pool trusts nobody.
         let text = (route.ca_secret()).map(|secret| self.secret(route, secret).unwrap_or_default());
-        let checks = BackendTls {
-            server_name: name.trim_matches(['[', ']']).to_owned(),
-            authorities: text.map(|text| split_pem(&text).chain),
-            skips_check: tls.insecure_skip_verify,
-        };
+        let checks = backend_tls(route, tls, text.as_deref());
+        let name = &checks.server_name;
         let plain = pool_key(service.id, route.port, route.protocol);
         let key = format!("{plain}:tls:{name}:{}:{}", tls.ca_secret, checks.skips_check);
         let key = self.add_pool_as(key, service, route.port, route.protocol);

@@ -14,8 +14,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::{Connect, TlsConnector};
 
 /// The TLS of one pool at one worker. The first connection reads the authorities.
 pub(crate) struct PoolTls {
@@ -39,6 +39,11 @@ impl PoolTls {
         socket: TcpStream,
         protocol: Option<&[u8]>,
     ) -> io::Result<TlsStream<TcpStream>> {
+        self.begin(socket, protocol)?.await
+    }
+
+    /// Returns the handshake as a future that any thread can run.
+    pub(crate) fn begin(&self, socket: TcpStream, protocol: Option<&[u8]>) -> io::Result<Connect<TcpStream>> {
         let connector = self
             .connector
             .get_or_init(|| self.prepare())
@@ -50,7 +55,7 @@ impl PoolTls {
             name => ServerName::try_from(name.to_owned()).map_err(io::Error::other)?,
         };
         let offered = Vec::from_iter(protocol.map(<[u8]>::to_vec));
-        connector.with_alpn(offered).connect(name, socket).await
+        Ok(connector.with_alpn(offered).connect(name, socket))
     }
 
     fn prepare(&self) -> Result<TlsConnector, String> {

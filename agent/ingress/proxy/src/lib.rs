@@ -28,6 +28,7 @@ mod passwords;
 mod pool;
 mod postgres;
 mod prepared_rules;
+mod probe;
 mod process;
 mod received;
 mod replay;
@@ -41,5 +42,6 @@ mod worker;
 
 pub use calls::{Listeners, ProxyHello, Unusable};
 pub use control::{Control, ControlError};
+pub use probe::probe_backend;
 pub use process::serve;
 pub use settings::{ProxyLimits, ProxySettings};

@@ -126,3 +126,24 @@ async fn uploads_websockets_and_http2_pass_through_tls() {
             .starts_with("GET https://a.test/ HTTP/2.0")
     );
 }
+
+#[tokio::test]
+async fn a_probe_passes_only_with_the_protocol_and_the_authority_of_the_backend() {
+    let plain1 = TestBackend::on("127.0.0.1:0", "a", false).await;
+    let plain2 = TestBackend::on("127.0.0.1:0", "a", true).await;
+    let (secure1, tls1) = tls_backend("http/1.1", false).await;
+    let (secure2, tls2) = tls_backend("h2", false).await;
+    for (backend, is_http2, tls, passes) in [
+        (&plain1.spec, true, None, false),
+        (&plain1.spec, false, Some(&tls1), false),
+        (&plain2.spec, true, None, true),
+        (&secure1, false, Some(&tls1), true),
+        (&secure1, false, Some(&tls2), false),
+        (&secure1, true, Some(&tls1), false),
+        (&secure2, true, Some(&tls2), true),
+    ] {
+        let socket = TcpStream::connect(backend.address).await.unwrap();
+        let result = ingress_proxy::probe_backend(socket, is_http2, tls.cloned(), Vec::new()).await;
+        assert_eq!(result.is_ok(), passes, "{is_http2}, {tls:?}: {result:?}");
+    }
+}

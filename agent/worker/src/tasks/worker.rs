@@ -738,7 +738,10 @@ impl Worker {
                     "task: its exit code is unknown, because its node was restarted or the shim of its container was killed".into()
                 }
             },
-            Seen::Nothing | Seen::Prepared | Seen::Running(_) => self.secrets.problem.clone().unwrap_or_default(),
+            Seen::Nothing | Seen::Prepared | Seen::Running(_) => {
+                let mismatch = self.ports.mismatch().filter(|_| self.local.served);
+                mismatch.or_else(|| self.secrets.problem.clone()).unwrap_or_default()
+            }
             Seen::Ended { .. } | Seen::Stopping => String::new(),
         };
         let unready = is_unready(&self.local, boottime());

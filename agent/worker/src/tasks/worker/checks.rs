@@ -131,7 +131,11 @@ impl Worker {
     /// Why a running container is not ready. `None` if it is ready, or if the reason is not known yet.
     pub(super) fn not_ready_yet(&self) -> Option<String> {
         let runs = matches!(self.local.seen, Seen::Running(_)) && !self.local.readiness.is_ready(boottime());
-        let of_port = self.ports.fault.map(|fault| format!("not ready: {fault}"));
+        let of_port = self
+            .ports
+            .fault
+            .as_ref()
+            .map(|fault| format!("not ready: {fault}"));
         of_port.or_else(|| self.not_ready.clone()).filter(|_| runs)
     }
 

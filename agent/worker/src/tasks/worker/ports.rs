@@ -1,4 +1,4 @@
-//! Probes the ports at which routes reach a task, until each has accepted a connection.
+//! Probes the ports at which routes reach a task, until each has accepted a connection and the handshakes of its routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent_core::Seen;
 use agent_core::health::Health;
-use agent_core::port_plan::PortPlan;
+use agent_core::port_plan::{PortPlan, RouteHandshake};
 use model::object::{ContainerStatus, Task};
 use model::route_ports::PortFault;
 use tokio::task::JoinSet;
@@ -21,15 +21,29 @@ const CLOSED_AFTER: Duration = Duration::from_secs(3);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between two probes.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Time for one handshake. A program may listen some seconds before it answers.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after a failed handshake, which the task may write to its log.
+const HANDSHAKE_PAUSE: Duration = Duration::from_secs(5);
+
+enum ProbeResult {
+    Open,
+    Closed,
+    /// The port accepts connections, but a handshake fails for this reason.
+    Mismatch(String),
+}
 
 /// The probes of one task, and their results.
 pub(super) struct PortProbes {
     found: BTreeMap<u16, bool>,
     /// The ports that have a probe in `running`.
     busy: BTreeSet<u16>,
-    running: JoinSet<(u16, bool)>,
+    running: JoinSet<(u16, ProbeResult)>,
+    /// The handshakes that the results and the running probes are about.
+    handshakes: BTreeMap<u16, Vec<RouteHandshake>>,
+    mismatches: BTreeMap<u16, String>,
     /// Why the task does not become ready.
-    pub(super) fault: Option<PortFault>,
+    pub(super) fault: Option<String>,
 }
 
 impl PortProbes {
@@ -40,21 +54,75 @@ impl PortProbes {
             found: reported.unwrap_or_default(),
             busy: BTreeSet::new(),
             running: JoinSet::new(),
+            handshakes: BTreeMap::new(),
+            mismatches: BTreeMap::new(),
             fault: None,
         }
     }
 
     /// Waits for the next result, and stores it. Waits for ever without a probe.
     pub(super) async fn take_result(&mut self) {
-        let Some(Ok((port, is_open))) = self.running.join_next().await else {
+        let Some(Ok((port, result))) = self.running.join_next().await else {
             return std::future::pending().await;
         };
         self.busy.remove(&port);
-        self.found.insert(port, is_open);
+        self.found.insert(port, matches!(result, ProbeResult::Open));
+        if let ProbeResult::Mismatch(reason) = result {
+            // A reason may contain the time, and each new one costs an entry of the log.
+            self.mismatches.entry(port).or_insert(reason);
+        } else {
+            self.mismatches.remove(&port);
+        }
+    }
+
+    /// Why a port that accepts connections does not serve its routes.
+    pub(super) fn mismatch(&self) -> Option<String> {
+        self.mismatches.values().next().cloned()
+    }
+
+    /// Forgets the results that say nothing about this plan.
+    fn follow(&mut self, plan: &PortPlan) {
+        self.found.retain(|port, _| {
+            plan.probed.contains(port) && self.handshakes.get(port) == plan.handshakes.get(port)
+        });
+        self.mismatches.retain(|port, _| self.found.contains_key(port));
+        if self.handshakes != plan.handshakes {
+            self.handshakes.clone_from(&plan.handshakes);
+            self.running = JoinSet::new();
+            self.busy.clear();
+        }
     }
 }
 
-async fn probe(context: Arc<TaskContext>, task: Arc<Task>, port: u16, mut pause: Duration) -> (u16, bool) {
+async fn try_handshake(
+    context: &TaskContext,
+    task: &Task,
+    address: SocketAddr,
+    handshake: RouteHandshake,
+) -> std::io::Result<()> {
+    let RouteHandshake { is_http2, tls } = handshake;
+    let public = if tls
+        .as_ref()
+        .is_some_and(|tls| tls.authorities.is_none() && !tls.skips_check)
+    {
+        tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs).await?
+    } else {
+        Vec::new()
+    };
+    let attempt = async {
+        let socket = context.network.dial(task.id, address).await?;
+        ingress_proxy::probe_backend(socket, is_http2, tls, public).await
+    };
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, attempt).await?
+}
+
+async fn probe(
+    context: Arc<TaskContext>,
+    task: Arc<Task>,
+    port: u16,
+    handshakes: Vec<RouteHandshake>,
+    mut pause: Duration,
+) -> ProbeResult {
     let ip = task.addresses.first().map(|(_, ip)| *ip);
     let address = SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), port);
     let connect = async {
@@ -63,7 +131,19 @@ async fn probe(context: Arc<TaskContext>, task: Arc<Task>, port: u16, mut pause:
             pause = (pause + pause / 8).min(PAUSE_MAX);
         }
     };
-    (port, tokio::time::timeout(CLOSED_AFTER, connect).await.is_ok())
+    if tokio::time::timeout(CLOSED_AFTER, connect).await.is_err() {
+        return ProbeResult::Closed;
+    }
+    for handshake in handshakes {
+        let kind = if handshake.tls.is_some() { "TLS" } else { "HTTP/2" };
+        if let Err(error) = try_handshake(&context, &task, address, handshake).await {
+            let cause = error.to_string().replace(char::is_control, " ");
+            return ProbeResult::Mismatch(format!(
+                "the {kind} handshake at port {port} of a route fails ({cause}): correct the route's protocol or task_tls"
+            ));
+        }
+    }
+    ProbeResult::Open
 }
 
 impl Worker {
@@ -85,7 +165,7 @@ impl Worker {
         }
         let plan = self.port_plan(self.container.as_ref().and_then(|c| c.exposed_port));
         let ports = &mut self.ports;
-        ports.found.retain(|port, _| plan.probed.contains(port));
+        ports.follow(&plan);
         for port in &plan.probed {
             let pause = match ports.found.get(port) {
                 Some(true) => continue,
@@ -93,17 +173,30 @@ impl Worker {
                 None => FIRST_PAUSE,
             };
             if ports.busy.insert(*port) {
-                ports
-                    .running
-                    .spawn(probe(self.context.clone(), self.task.clone(), *port, pause));
+                let (port, has_failed) = (*port, ports.mismatches.contains_key(port));
+                let handshakes = plan.handshakes.get(&port).cloned().unwrap_or_default();
+                let result = probe(self.context.clone(), self.task.clone(), port, handshakes, pause);
+                ports.running.spawn(async move {
+                    if has_failed {
+                        tokio::time::sleep(HANDSHAKE_PAUSE).await;
+                    }
+                    (port, result.await)
+                });
             }
         }
-        let fault = plan.fault(&ports.found).filter(|_| !self.local.served);
+        let mut passed = ports.found.clone();
+        if !plan.awaits_handshakes {
+            passed.extend(ports.mismatches.keys().map(|port| (*port, true)));
+        }
+        let fault = plan.fault(&passed).filter(|_| !self.local.served);
         self.local.readiness.await_port(fault.is_some());
         // Each reason costs an entry of the log, so a usual start has none.
-        ports.fault = fault.filter(|fault| match fault {
-            PortFault::Closed(port) => ports.found.contains_key(port),
-            PortFault::Unresolved => true,
+        ports.fault = fault.and_then(|fault| match fault {
+            PortFault::Closed(port) if ports.mismatches.contains_key(&port) => {
+                ports.mismatches.get(&port).cloned()
+            }
+            PortFault::Closed(port) => ports.found.contains_key(&port).then(|| fault.to_string()),
+            PortFault::Unresolved => Some(fault.to_string()),
         });
     }
 
