@@ -296,3 +296,28 @@ fn a_change_of_routes_succeeds_only_at_an_open_port() {
         assert_eq!(code, wanted, "port {port}");
     }
 }
+
+#[test]
+fn a_change_of_the_protocol_has_no_result_before_the_nodes_know_it() {
+    let mut service = services((Any, 0), None).remove(0);
+    service.previous_spec = Some(service.spec.clone());
+    Arc::make_mut(&mut service.spec).routes = vec![model::spec::Route {
+        protocol: model::spec::RouteProtocol::Http2,
+        ..Default::default()
+    }];
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let output = ProgressOutput::Quiet;
+    let mut waiting = Waiting::new([(service.id, &target)].into(), &output, OnCrashes::KeepWaiting);
+    let began = Instant::now();
+    let objects = vec![task(&service, 1, Running, 0), Object::Service(Arc::new(service))];
+    assert!(waiting.apply(true, objects, &[]).is_ok());
+    waiting.pass_time(began + NEW_HANDSHAKES_WAIT / 2);
+    assert_eq!(waiting.result(), None);
+    waiting.pass_time(Instant::now() + NEW_HANDSHAKES_WAIT);
+    assert_eq!(waiting.result().map(|waited| waited.code), Some(0));
+}
