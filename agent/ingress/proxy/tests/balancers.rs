@@ -64,7 +64,7 @@ async fn only_the_header_of_a_balancer_names_its_client() {
     assert!(lines.iter().any(|line| line.client == "192.0.2.2".parse().ok()));
     assert_eq!(after(&proxy, b"", CLAIM).await.rest().await, "");
     let mut stranger = proxy.connect_from("127.0.0.2").await;
-    stranger.send(&line("192.0.2.1")).await;
+    stranger.send(&(line("192.0.2.1") + &head("GET /", ""))).await;
     assert_eq!(stranger.answer().await.status, 400);
 }
 
