@@ -63,7 +63,7 @@ fn address_value(address: IpAddr) -> HeaderValue {
 }
 
 /// Returns the items of all fields with this name, which are lists with commas.
-pub(crate) fn items<'a>(
+pub fn items<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
 ) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -18,13 +18,11 @@ use crate::backend::{BackendLease, LiveBackend, SURELY_OPEN};
 use crate::backend_socket::BackendStream;
 use crate::clock::{self, Alarm};
 use crate::http2::SendFailure;
-use crate::link::{BackendLink, RequestBody, UploadProgress};
+use crate::link::BackendLink;
 use crate::pool::LivePool;
 use crate::received::{BodyError, ReceivedBody};
+use crate::upload::{RequestBody, UploadProgress};
 use crate::worker::ProxyWorker;
-
-/// The head of an answer.
-type Sent = Result<Response<ReceivedBody>, SendFailure<RequestBody>>;
 
 /// What all attempts of one request have in common.
 pub(crate) struct AttemptTerms {
@@ -47,6 +45,33 @@ impl AttemptTerms {
         }
     }
 
+    fn poll_end(
+        &self,
+        cx: &Context<'_>,
+        backend: &LiveBackend,
+        alarm: &Alarm,
+        latest: Duration,
+        default: Duration,
+    ) -> Poll<AttemptFailure> {
+        let latest = self
+            .upload
+            .as_ref()
+            .map_or(latest, |upload| latest.max(upload.latest.get()));
+        if backend.machine_state.get() == Some(MachineState::Down) {
+            Poll::Ready(AttemptFailure::MachineLost)
+        } else if !alarm.is_due(cx, latest.saturating_add(self.timeout.unwrap_or(default))) {
+            Poll::Pending
+        } else if self
+            .upload
+            .as_ref()
+            .is_some_and(|upload| upload.waits_for_client.get())
+        {
+            Poll::Ready(AttemptFailure::ClientTimeout)
+        } else {
+            Poll::Ready(AttemptFailure::BackendTimeout)
+        }
+    }
+
     fn is_upload_broken(&self) -> bool {
         self.upload.as_ref().is_some_and(|upload| upload.is_broken.get())
     }
@@ -64,6 +89,27 @@ impl AnswerWait<'_> {
     fn silent_since(&self) -> Duration {
         let upload = self.terms.upload.as_ref();
         upload.map_or(self.started, |upload| self.started.max(upload.latest.get()))
+    }
+
+    /// Waits for a reason to give up, or to ask another backend.
+    fn poll_end(&self, alarm: &Alarm, cx: &Context<'_>) -> Poll<AttemptFailure> {
+        let terms = self.terms;
+        let is_heard = |backend: &Rc<LiveBackend>| backend.machine_state.get().is_none();
+        if !is_heard(&self.backend)
+            && terms.is_repeatable
+            && terms.pool.backends.borrow().iter().any(is_heard)
+        {
+            return Poll::Ready(AttemptFailure::MachineLost);
+        }
+        let end = terms.poll_end(
+            cx,
+            &self.backend,
+            alarm,
+            self.started,
+            terms.worker.process.limits.answer,
+        );
+        self.watch(alarm, cx);
+        end
     }
 
     /// Counts a request that hangs. The alarm has one deadline, so this replaces only a later timeout.
@@ -125,10 +171,11 @@ impl BackendAttempt {
         }
     }
 
-    /// Sends the request and waits for the head of the answer. The request is put back if none of it was sent.
+    /// Sends the request and waits for the head of the answer. The request stays whole if none of it was sent.
+    /// After another failure, HTTP/1.1 leaves its head, and HTTP/2 leaves nothing.
     pub(crate) async fn send(
         &mut self,
-        request: &mut Option<Request<RequestBody>>,
+        request: &mut Request<RequestBody>,
         terms: &AttemptTerms,
         started: Duration,
     ) -> Result<Response<ReceivedBody>, AttemptFailure> {
@@ -138,75 +185,48 @@ impl BackendAttempt {
             started,
             is_open: Cell::new(true),
         };
-        let (was_idle, sent) = match (&mut self.link, request.take()) {
-            (Some(BackendLink::Http1(link)), Some(request)) => {
+        let lost = |was_idle| match (terms.is_upload_broken(), was_idle) {
+            (true, _) => AttemptFailure::ClientBody,
+            (false, true) => AttemptFailure::ClosedWhileIdle,
+            (false, false) => AttemptFailure::NoAnswer,
+        };
+        let result = match &mut self.link {
+            Some(BackendLink::Http1(link)) => {
                 let was_idle = link
                     .idle_since
                     .is_some_and(|since| since + SURELY_OPEN <= started);
-                let answer = link.sender.try_send_request(request);
-                let answer = pin!(async {
-                    match answer.await {
-                        Ok(answer) => Ok(answer.map(ReceivedBody::Http1)),
-                        Err(mut error) => Err(match error.take_message() {
-                            Some(unsent) => SendFailure::Unsent(Box::new(unsent)),
-                            None => SendFailure::Lost,
-                        }),
-                    }
-                });
-                (was_idle, poll_fn(self.head_poller(answer, &wait)).await)
-            }
-            (Some(BackendLink::Http2(link)), Some(request)) => {
-                // A second reference to the link would count as a second request.
-                let client = link.client.clone();
-                // The box keeps this large state out of the requests to other backends.
-                let mut answer = Box::pin(client.send(request));
-                let answer = answer.as_mut();
-                (false, poll_fn(self.head_poller(answer, &wait)).await)
-            }
-            _ => return Err(AttemptFailure::NoAnswer),
-        };
-        let result = sent.and_then(|sent| {
-            sent.map_err(|failure| match failure {
-                SendFailure::Unsent(unsent) => {
-                    *request = Some(*unsent);
-                    AttemptFailure::Unsent
+                if link.check() {
+                    link.begin(request);
+                    poll_fn(|cx| match link.poll_head(cx, request.headers_mut()) {
+                        Poll::Ready(Ok(head)) => Poll::Ready(Ok(head.map(|()| ReceivedBody::Empty))),
+                        Poll::Ready(Err(_)) => Poll::Ready(Err(lost(was_idle))),
+                        Poll::Pending => wait.poll_end(&self.alarm, cx).map(Err),
+                    })
+                    .await
+                } else {
+                    Err(AttemptFailure::Unsent)
                 }
-                SendFailure::Refused => AttemptFailure::Refused,
-                SendFailure::Lost if terms.is_upload_broken() => AttemptFailure::ClientBody,
-                SendFailure::Lost if was_idle => AttemptFailure::ClosedWhileIdle,
-                SendFailure::Lost => AttemptFailure::NoAnswer,
-            })
-        });
+            }
+            Some(BackendLink::Http2(link)) => {
+                // The box keeps this large state out of the requests to other backends.
+                let mut answer = Box::pin(link.client.send(std::mem::take(request)));
+                poll_fn(|cx| match answer.as_mut().poll(cx) {
+                    Poll::Ready(sent) => Poll::Ready(sent.map_err(|failure| match failure {
+                        SendFailure::Unsent(unsent) => {
+                            *request = *unsent;
+                            AttemptFailure::Unsent
+                        }
+                        SendFailure::Refused => AttemptFailure::Refused,
+                        SendFailure::Lost => lost(false),
+                    })),
+                    Poll::Pending => wait.poll_end(&self.alarm, cx).map(Err),
+                })
+                .await
+            }
+            Some(BackendLink::Tcp(_)) | None => return Err(AttemptFailure::NoAnswer),
+        };
         self.count_head(&result, &wait);
         result
-    }
-
-    fn head_poller<'a>(
-        &'a mut self,
-        mut answer: Pin<&'a mut impl Future<Output = Sent>>,
-        wait: &'a AnswerWait<'a>,
-    ) -> impl FnMut(&mut Context<'_>) -> Poll<Result<Sent, AttemptFailure>> {
-        let (terms, started) = (wait.terms, wait.started);
-        move |cx| {
-            self.drive(cx);
-            if let Poll::Ready(sent) = answer.as_mut().poll(cx) {
-                return Poll::Ready(Ok(sent));
-            }
-            let can_move = || {
-                terms
-                    .pool
-                    .backends
-                    .borrow()
-                    .iter()
-                    .any(|other| other.machine_state.get().is_none())
-            };
-            if self.backend.machine_state.get().is_some() && terms.is_repeatable && can_move() {
-                return Poll::Ready(Err(AttemptFailure::MachineLost));
-            }
-            let end = self.poll_end(cx, terms, started, terms.worker.process.limits.answer);
-            wait.watch(&self.alarm, cx);
-            end.map(Err)
-        }
     }
 
     fn count_head(&mut self, result: &Result<Response<ReceivedBody>, AttemptFailure>, wait: &AnswerWait<'_>) {
@@ -244,12 +264,6 @@ impl BackendAttempt {
         }
     }
 
-    fn drive(&mut self, cx: &mut Context<'_>) {
-        if let Some(link) = &mut self.link {
-            link.drive(cx);
-        }
-    }
-
     /// Waits for a reason to give up: the machine is down, or nothing has moved since `latest` for the timeout.
     pub(crate) fn poll_end(
         &self,
@@ -258,31 +272,13 @@ impl BackendAttempt {
         latest: Duration,
         default: Duration,
     ) -> Poll<AttemptFailure> {
-        let latest = terms
-            .upload
-            .as_ref()
-            .map_or(latest, |upload| latest.max(upload.latest.get()));
-        if self.backend.machine_state.get() == Some(MachineState::Down) {
-            Poll::Ready(AttemptFailure::MachineLost)
-        } else if !self
-            .alarm
-            .is_due(cx, latest.saturating_add(terms.timeout.unwrap_or(default)))
-        {
-            Poll::Pending
-        } else if terms
-            .upload
-            .as_ref()
-            .is_some_and(|upload| upload.waits_for_client.get())
-        {
-            Poll::Ready(AttemptFailure::ClientTimeout)
-        } else {
-            Poll::Ready(AttemptFailure::BackendTimeout)
-        }
+        terms.poll_end(cx, &self.backend, &self.alarm, latest, default)
     }
 }
 
 /// The body of a backend's answer.
 pub(crate) struct AnswerBody {
+    /// With HTTP/1.1 this is empty, and the data comes from the link.
     body: ReceivedBody,
     pub(crate) attempt: BackendAttempt,
     terms: AttemptTerms,
@@ -304,11 +300,10 @@ impl AnswerBody {
 
     /// Returns the socket and its unread bytes after an answer with the status 101.
     pub(crate) fn take_socket(&mut self) -> Option<(BackendStream, Bytes)> {
-        let BackendLink::Http1(mut link) = self.attempt.link.take()? else {
+        let BackendLink::Http1(link) = self.attempt.link.take()? else {
             return None;
         };
-        link.check();
-        link.remains
+        Some(link.into_socket())
     }
 
     /// Waits for a reason to end a stream whose last data moved at `latest`.
@@ -327,11 +322,10 @@ impl Body for AnswerBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        let mut polled = Pin::new(&mut this.body).poll_frame(cx);
-        if polled.is_pending() {
-            this.attempt.drive(cx);
-            polled = Pin::new(&mut this.body).poll_frame(cx);
-        }
+        let polled = match &mut this.attempt.link {
+            Some(BackendLink::Http1(link)) => link.poll_frame(cx),
+            _ => Pin::new(&mut this.body).poll_frame(cx),
+        };
         let (item, blames_backend) = match polled {
             Poll::Ready(None) => (None, false),
             Poll::Ready(Some(Ok(frame))) => {
@@ -357,11 +351,17 @@ impl Body for AnswerBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        match &self.attempt.link {
+            Some(BackendLink::Http1(link)) => link.remaining() == Some(0),
+            _ => self.body.is_end_stream(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        match &self.attempt.link {
+            Some(BackendLink::Http1(link)) => link.remaining().map(SizeHint::with_exact).unwrap_or_default(),
+            _ => self.body.size_hint(),
+        }
     }
 }
 

@@ -13,7 +13,8 @@ use tokio::net::TcpStream;
 
 use crate::backend_tls::PoolTls;
 use crate::clock;
-use crate::link::{BackendLink, Http1Link, Http2Link, LinkProtocol};
+use crate::http1::Http1Link;
+use crate::link::{BackendLink, Http2Link, LinkProtocol};
 
 /// Servers close idle connections after as little as 2 s. A request that cannot be repeated uses none older than this.
 pub(crate) const SURELY_OPEN: Duration = Duration::from_secs(1);
@@ -144,7 +145,7 @@ impl LiveBackend {
 
     /// Keeps a connection for the next request, if its last request is complete.
     pub(crate) fn give_back(&self, mut link: Box<Http1Link>) {
-        if !self.is_removed.get() && (link.sender.is_ready() || link.check()) {
+        if !self.is_removed.get() && link.check() {
             link.idle_since = Some(clock::now());
             let mut idle = self.idle.borrow_mut();
             if idle.len() >= MAX_IDLE_LINKS {

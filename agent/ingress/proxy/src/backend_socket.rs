@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -12,6 +12,23 @@ use tokio_rustls::client::TlsStream;
 pub(crate) enum BackendStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl BackendStream {
+    /// Whether neither data nor the end has arrived, as far as the runtime knows. After `false`, a byte may be lost.
+    pub(crate) fn is_quiet(&mut self) -> bool {
+        match self {
+            Self::Plain(socket) => socket
+                .try_read(&mut [0])
+                .is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
+            Self::Tls(socket) => Pin::new(socket)
+                .poll_read(
+                    &mut Context::from_waker(Waker::noop()),
+                    &mut ReadBuf::new(&mut [0]),
+                )
+                .is_pending(),
+        }
+    }
 }
 
 /// Takes a close without TLS's own last message for the end of the data. Many programs close in this way.
@@ -70,57 +87,5 @@ impl AsyncWrite for BackendStream {
 
     fn is_write_vectored(&self) -> bool {
         true
-    }
-}
-
-/// A socket for HTTP/1.1 whose writes wait after a reset, so that the next read decides. A backend may answer an upload with 413 and close: hyper
-/// would give up at the failed write, although the answer has arrived.
-pub(crate) struct BackendSocket(pub(crate) BackendStream);
-
-/// The reset also wakes the reader, which then gets the answer or the end of the connection.
-fn left_to_reader<T>(written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-    match &written {
-        Poll::Ready(Err(error))
-            if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
-        {
-            Poll::Pending
-        }
-        _ => written,
-    }
-}
-
-impl AsyncRead for BackendSocket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for BackendSocket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        left_to_reader(Pin::new(&mut self.0).poll_write(cx, data))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        data: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        left_to_reader(Pin::new(&mut self.0).poll_write_vectored(cx, data))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        left_to_reader(Pin::new(&mut self.0).poll_flush(cx))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

@@ -25,6 +25,8 @@ use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, RequestRecord};
 use crate::request::{self, SwitchedRequest};
 use crate::settings::{MAX_BUFFER, MAX_HEAD};
+use crate::short_writes::JoiningSocket;
+use crate::upload::RequestBody;
 use crate::worker::LiveRoute;
 use crate::{tcp, tls};
 
@@ -47,7 +49,7 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
             RequestRecord::begin(self.client.clone(), &request),
             self.switched.clone(),
         );
-        let request = request.map(ReceivedBody::Http1);
+        let request = Box::new(request.map(|body| RequestBody::new(ReceivedBody::Http1(body))));
         Box::pin(async { Ok(request::answer(request, record, switched).await) })
     }
 }
@@ -103,7 +105,7 @@ async fn open(
         socket.read_exact(&mut start).await?;
         client.is_http2.set(start == HTTP2_START);
         return Ok(OpenedConnection::Http(ClientSocket {
-            transport: Box::pin(socket),
+            transport: Box::pin(JoiningSocket(socket)),
             unread: Bytes::copy_from_slice(&start),
             client: client.clone(),
         }));
@@ -170,6 +172,7 @@ async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientSt
     };
     let answer = |request: Request<ReceivedBody>| {
         let record = RequestRecord::begin(requests.client.clone(), &request);
+        let request = Box::new(request.map(RequestBody::new));
         Box::pin(request::answer(request, record, requests.switched.clone()))
     };
     let (mut has_said_goodbye, mut last_chance) = (false, None);

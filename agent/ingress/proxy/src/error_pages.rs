@@ -11,11 +11,11 @@ use http_body::Body;
 use ingress_core::{ProxyPage, headers};
 
 use crate::forward::{Delivery, Destination};
-use crate::link::RequestBody;
 use crate::login::skip_arrived;
 use crate::prepared_rules::PreparedRules;
 use crate::reply::{ReplyContent, RequestRecord};
 use crate::settings::STREAM_WINDOW;
+use crate::upload::RequestBody;
 use crate::worker::ProxyWorker;
 
 /// The most bytes of a fetched page. A request may hold as much of any answer.
@@ -76,7 +76,7 @@ async fn fetch(
         .unwrap_or(path)
         .replace("{status}", status.as_str());
     let question = Request::get(format!("/{path}")).header(ACCEPT, "text/html");
-    let question = question.body(RequestBody::default()).ok()?;
+    let mut question = question.body(RequestBody::default()).ok()?;
     let to = Destination {
         pool,
         authority: authority.parse().ok()?,
@@ -84,7 +84,7 @@ async fn fetch(
         sticky: None,
     };
     let mut delivery = Delivery::default();
-    let (head, mut body) = delivery.send(worker, question, to).await.ok()?.into_parts();
+    let (head, mut body) = delivery.send(worker, &mut question, to).await.ok()?.into_parts();
     // Some servers send each page with the status that it describes.
     if ![StatusCode::OK, status].contains(&head.status) || head.headers.contains_key(CONTENT_ENCODING) {
         return None;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::header::{HOST, UPGRADE};
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
 use ingress_core::sticky::StickyCookie;
@@ -20,9 +20,10 @@ use rustix::io::Errno;
 use crate::attempt::{AnswerBody, AttemptTerms, BackendAttempt};
 use crate::backend::{BackendLease, LiveBackend};
 use crate::clock;
-use crate::link::{BackendLink, LinkProtocol, RequestBody};
+use crate::link::{BackendLink, LinkProtocol};
 use crate::pool::PoolRequest;
 use crate::received::ReceivedBody;
+use crate::upload::RequestBody;
 use crate::worker::{ProcessState, ProxyWorker};
 
 /// After this time without a connection, a backend on another machine is tried as well.
@@ -58,7 +59,7 @@ impl Delivery {
     pub(crate) async fn send(
         &mut self,
         worker: &Rc<ProxyWorker>,
-        mut request: Request<RequestBody>,
+        request: &mut Request<RequestBody>,
         to: Destination<'_>,
     ) -> Result<Response<AnswerBody>, StatusCode> {
         let (pool, mut now) = (
@@ -72,14 +73,8 @@ impl Delivery {
         }
         let is_http2 = pool.is_http2.get() && !request.headers().contains_key(UPGRADE);
         let upload = request.body().progress();
-        address_request(
-            &mut request,
-            to.authority,
-            is_http2,
-            pool.tls.borrow().is_some(),
-            upload.is_some(),
-        )
-        .ok_or(StatusCode::BAD_REQUEST)?;
+        address_request(request, to.authority, is_http2, pool.tls.borrow().is_some())
+            .ok_or(StatusCode::BAD_REQUEST)?;
         let terms = AttemptTerms {
             worker: worker.clone(),
             pool,
@@ -92,7 +87,6 @@ impl Delivery {
         if let Some(upload) = &kept {
             upload.kept.begin();
         }
-        let mut request = Some(request);
         loop {
             let backend = self
                 .choose(&terms, to.sticky, &[], now)
@@ -108,11 +102,8 @@ impl Delivery {
                     attempt
                 }
             };
-            let copy = request
-                .as_ref()
-                .filter(|_| terms.is_repeatable || is_http2)
-                .map(copy_head);
-            let failure = match attempt.send(&mut request, &terms, now).await {
+            let copy = is_http2.then(|| Box::new(copy_head(request)));
+            let failure = match attempt.send(request, &terms, now).await {
                 Ok(answer) => {
                     if let Some(upload) = &kept {
                         upload.kept.forget();
@@ -131,12 +122,17 @@ impl Delivery {
                 _ => self.tried.push(attempt.backend.clone()),
             }
             let is_refused = failure == AttemptFailure::Refused && !terms.is_repeatable;
-            let copy = copy.filter(|_| terms.is_repeatable || is_refused);
-            let copy = copy.and_then(|head| with_kept_body(head, &terms));
+            let mut can_repeat = terms.is_repeatable;
+            if failure != AttemptFailure::Unsent
+                && (can_repeat || is_refused)
+                && let Some(copy) = copy.and_then(|head| with_kept_body(*head, &terms))
+            {
+                (*request, can_repeat) = (copy, true);
+            }
             now = clock::now();
             let budget = &mut *terms.pool.budget.borrow_mut();
-            match after_failure(failure, copy.is_some(), self.attempts as usize, budget, now) {
-                AfterFailure::Retry => request = request.or(copy),
+            match after_failure(failure, can_repeat, self.attempts as usize, budget, now) {
+                AfterFailure::Retry => {}
                 AfterFailure::Answer(status) => {
                     self.is_refused = is_refused;
                     return Err(status);
@@ -298,13 +294,12 @@ async fn first_result(connecting: &mut Vec<Connecting>) -> Option<(BackendLease,
     .await
 }
 
-/// Puts the host and the framing where the protocol of the backend expects them.
+/// Puts the host where the protocol of the backend expects it.
 fn address_request(
     request: &mut Request<RequestBody>,
     authority: HeaderValue,
     is_http2: bool,
     is_tls: bool,
-    has_body: bool,
 ) -> Option<()> {
     *request.version_mut() = if is_http2 {
         Version::HTTP_2
@@ -322,12 +317,6 @@ fn address_request(
         return Some(());
     }
     request.headers_mut().insert(HOST, authority);
-    // Without this header, hyper would drop the body of a GET whose length is unknown.
-    if has_body && !request.headers().contains_key(CONTENT_LENGTH) {
-        request
-            .headers_mut()
-            .insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-    }
     Some(())
 }
 

@@ -14,6 +14,7 @@ use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
 
 use crate::postgres;
 use crate::settings::MAX_HEAD;
+use crate::short_writes::JoiningSocket;
 
 /// A connection whose ClientHello has been read, and not yet answered.
 pub(crate) struct TlsHello {
@@ -71,8 +72,8 @@ impl TlsHello {
     }
 
     /// Makes the rest of the handshake.
-    pub(crate) fn answer(self, config: Arc<ServerConfig>) -> Accept<TcpStream> {
-        StartHandshake::from_parts(self.accepted, self.socket).into_stream(config)
+    pub(crate) fn answer(self, config: Arc<ServerConfig>) -> Accept<JoiningSocket> {
+        StartHandshake::from_parts(self.accepted, JoiningSocket(self.socket)).into_stream(config)
     }
 }
 

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 use crate::backend_socket::BackendStream;
+use crate::batch::BatchedSocket;
 use crate::clock::TICK;
 use crate::received::{Arrivals, BodyError, ReceivedBody, SocketInTurns, StreamData, UploadTask};
 use crate::settings::{MAX_BUFFER, MAX_CLIENT_STREAMS, MAX_HEAD, MAX_STREAMS, STREAM_WINDOW};
@@ -30,7 +31,8 @@ const UPLOAD_GRACE: Duration = Duration::from_secs(1);
 
 /// The connection of a client.
 pub(crate) struct Http2Server<S> {
-    connection: h2::server::Connection<SocketInTurns<S>, Bytes>,
+    connection: h2::server::Connection<SocketInTurns<BatchedSocket<S>>, Bytes>,
+    batch: BatchedSocket<S>,
     arrivals: Rc<Arrivals>,
     stall: Rc<Notify>,
 }
@@ -38,6 +40,7 @@ pub(crate) struct Http2Server<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
     pub(crate) async fn handshake(socket: S) -> Result<Self, h2::Error> {
         let arrivals = Rc::new(Arrivals::default());
+        let (socket, batch) = BatchedSocket::pair(socket);
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(MAX_CLIENT_STREAMS)
             .max_header_list_size(MAX_HEAD)
@@ -49,6 +52,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
         let connection = handshake.await?;
         Ok(Self {
             connection,
+            batch,
             arrivals,
             stall: Rc::new(Notify::new()),
         })
@@ -65,7 +69,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
         B: Body<Data = Bytes, Error = BodyError> + Unpin + 'static,
     {
         self.arrivals.next_turn();
-        while let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) {
+        self.batch.open();
+        let has_ended = loop {
+            let (request, respond) = match self.connection.poll_accept(cx) {
+                Poll::Ready(Some(Ok(accepted))) => accepted,
+                polled => break polled.is_ready(),
+            };
             let wants_body = request.method() != Method::HEAD;
             let request = request.map(|stream| self.arrivals.body(stream, UploadTask::default()));
             let upload = match request.body() {
@@ -84,8 +93,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
                 is_held,
                 stall,
             ));
+        };
+        let has_failed = matches!(self.batch.poll_send(cx), Poll::Ready(Err(_)));
+        if has_ended || has_failed {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
-        Poll::Ready(())
     }
 
     /// Resets the streams whose answers wait for room.

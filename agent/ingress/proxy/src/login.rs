@@ -13,8 +13,8 @@ use ingress_core::headers::{self, X_FORWARDED_HOST, X_FORWARDED_METHOD, X_FORWAR
 use crate::attempt::AnswerBody;
 use crate::client::ClientState;
 use crate::forward::{Delivery, Destination};
-use crate::link::RequestBody;
 use crate::reply::{ReplyContent, status_page};
+use crate::upload::RequestBody;
 use crate::worker::{LoginServer, PreparedLogin, ProxyWorker};
 
 /// The most pieces of an unwanted body that are read, only to keep its connection.
@@ -94,7 +94,7 @@ async fn ask_server(
         timeout: None,
         sticky: None,
     };
-    let mut answer = Delivery::default().send(worker, question, to).await?;
+    let mut answer = Delivery::default().send(worker, &mut question, to).await?;
     headers::prepare_response(answer.headers_mut());
     if answer.status().is_informational() {
         return Err(StatusCode::BAD_GATEWAY);

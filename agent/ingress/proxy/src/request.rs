@@ -16,12 +16,11 @@ use ingress_core::{
 use crate::attempt::AnswerBody;
 use crate::clock;
 use crate::forward::Destination;
-use crate::link::RequestBody;
 use crate::login::{self, LoginResult};
 use crate::prepared_rules::PreparedRules;
-use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, ReplyContent, RequestRecord, plain_text, status_page};
 use crate::rules::RuledRequest;
+use crate::upload::RequestBody;
 use crate::worker::{PreparedRoute, ProxyWorker};
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
@@ -38,15 +37,14 @@ struct RoutedRequest<'a> {
     upgrade: Option<&'a HeaderValue>,
 }
 
-/// Answers one request.
+/// Answers one request. All steps borrow it from its box, because each future that owns a request has a copy of it.
 pub(crate) async fn answer(
-    request: Request<ReceivedBody>,
+    mut request: Box<Request<RequestBody>>,
     mut record: Box<RequestRecord>,
     switched: SwitchedRequest,
 ) -> Response<ReplyBody> {
-    let request = request.map(RequestBody::new);
     let upload = request.body().progress();
-    let response = route(request, &mut record).await.unwrap_or_else(status_page);
+    let response = route(&mut request, &mut record).await.unwrap_or_else(status_page);
     let (mut head, content) = response.into_parts();
     (head.version, record.status) = (Version::HTTP_11, Some(head.status));
     if record.delivery.is_refused {
@@ -75,7 +73,7 @@ pub(crate) async fn answer(
 
 /// Returns the answer, or the status of the error page.
 async fn route(
-    mut request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
     record: &mut RequestRecord,
 ) -> Result<Response<ReplyContent>, StatusCode> {
     let (client, target) = (record.client.clone(), std::mem::take(request.uri_mut()));
@@ -148,7 +146,7 @@ async fn route(
 
 /// Answers a request whose route has rules. A login server is asked about the normal path, also if the backend gets `sent_path`.
 async fn follow_rules(
-    mut request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
     record: &mut RequestRecord,
     routed: &RoutedRequest<'_>,
     rules: &PreparedRules,
@@ -157,7 +155,7 @@ async fn follow_rules(
     let (route, is_raw) = (&routed.route.spec, rules.spec.raw_path);
     let path = if is_raw { sent_path } else { routed.facts.path };
     let facts = RequestFacts { path, ..routed.facts };
-    let mut ruled = RuledRequest::begin(rules, &mut request, record);
+    let mut ruled = RuledRequest::begin(rules, request, record);
     let own_answer = if is_raw && !route.takes_raw(path) {
         Some(status_page(StatusCode::BAD_REQUEST))
     } else {
@@ -197,41 +195,36 @@ fn turn_away(
 
 /// Checks the login, and sends an admitted request to the pool of its route. `edit` makes the last changes, and may name another host.
 async fn pass_on(
-    mut request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
     record: &mut RequestRecord,
     routed: &RoutedRequest<'_>,
     edit: impl FnOnce(&mut Request<RequestBody>) -> Result<Option<HeaderValue>, StatusCode>,
 ) -> Result<Response<ReplyContent>, StatusCode> {
     let cookies = match &routed.route.login {
         None => Vec::new(),
-        Some(login) => match Box::pin(login::check(
-            login,
-            &record.client,
-            &mut request,
-            routed.authority,
-        ))
-        .await?
-        {
-            LoginResult::Admitted(cookies) => cookies,
-            LoginResult::Refused(answer) => return Ok(*answer),
-        },
+        Some(login) => {
+            match Box::pin(login::check(login, &record.client, request, routed.authority)).await? {
+                LoginResult::Admitted(cookies) => cookies,
+                LoginResult::Refused(answer) => return Ok(*answer),
+            }
+        }
     };
     if let Some(protocol) = routed.upgrade {
         headers::set_upgrade(request.headers_mut(), protocol.clone());
     }
     let (worker, route) = (&record.client.worker, &routed.route.spec);
     if route.strip_path {
-        strip_path(&mut request, route, &routed.facts)?;
+        strip_path(request, route, &routed.facts)?;
     }
     let is_upgrade = request.headers().contains_key(UPGRADE);
     let sticky = route
         .sticky
-        .then(|| sticky_cookie(worker, route, &request))
+        .then(|| sticky_cookie(worker, route, request))
         .flatten();
     let cookie = sticky.as_ref().map(|(_, cookie)| *cookie);
     let to = Destination {
         pool: &route.pool,
-        authority: edit(&mut request)?.unwrap_or_else(|| routed.authority.clone()),
+        authority: edit(request)?.unwrap_or_else(|| routed.authority.clone()),
         timeout: route.timeout,
         sticky: cookie,
     };

@@ -10,9 +10,9 @@ use http_body::Body;
 use ingress_core::{CompressionOffer, CorsGrant, headers};
 
 use crate::compressed::{BodyCompressor, CompressedBody};
-use crate::link::{RequestBody, UploadProgress};
 use crate::prepared_rules::PreparedRules;
 use crate::reply::{ReplyContent, RequestRecord, plain_text, status_page};
+use crate::upload::{RequestBody, UploadProgress};
 use crate::{clock, error_pages};
 
 /// The properties of a request that the rules still need when its answer comes.

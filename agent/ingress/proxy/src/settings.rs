@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 const MAX_WORKERS: usize = 8;
 /// The most bytes in the head of a message. Login cookies often exceed 16 KiB.
 pub(crate) const MAX_HEAD: u32 = 64 * 1024;
-/// The most fields in an answer of HTTP/1.1. Browsers keep 180 cookies of a site. hyper reserves 64 bytes for each possible field.
+/// The most fields in an answer of HTTP/1.1. Browsers keep 180 cookies of a site.
 pub(crate) const MAX_ANSWER_FIELDS: usize = 400;
 /// The most bytes of a body that wait in one buffer. The proxy never holds a whole body.
 pub(crate) const MAX_BUFFER: usize = 128 * 1024;

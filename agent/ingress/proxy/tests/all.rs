@@ -9,6 +9,7 @@ mod compression;
 mod control;
 mod counters;
 mod error_pages;
+mod framing;
 mod logins;
 mod paths;
 mod protocols;
