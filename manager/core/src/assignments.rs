@@ -443,10 +443,23 @@ type SeenPorts<'a> = (Option<u16>, Option<&'a BTreeMap<u16, bool>>);
 /// The part of a task that matters for other nodes: its addresses, whether it accepts connections, and where. `None` if the
 /// task is not on a node.
 fn seen(task: &Task) -> Option<(Backend, bool, SeenPorts<'_>)> {
+    is_placed(task).then(|| (backend(task), serves(task), seen_ports(task)))
+}
+
+fn seen_ports(task: &Task) -> SeenPorts<'_> {
     let container = task.status.container.as_ref();
-    let exposed = container.and_then(|c| c.exposed_port);
-    let found = container.and_then(|c| c.route_ports.as_ref());
-    is_placed(task).then(|| (backend(task), serves(task), (exposed, found)))
+    (
+        container.and_then(|c| c.exposed_port),
+        container.and_then(|c| c.route_ports.as_ref()),
+    )
+}
+
+/// The part of a task that matters for routes also while it is not on a node: whether it waits, and the ports with which it has run.
+fn seen_by_routes(object: Option<&Object>) -> (bool, Option<SeenPorts<'_>>) {
+    let Some(Object::Task(task)) = object else {
+        return (false, None);
+    };
+    (ingress::waits(task), task.running_at.map(|_| seen_ports(task)))
 }
 
 fn backend(task: &Task) -> Backend {
@@ -566,6 +579,10 @@ pub fn affected(changes: &Changes) -> Affected {
                 Object::Access(record) => affected.everyone |= record.id == API_ID,
                 Object::Certificate(_) | Object::Issuers(_) => {}
             }
+        }
+        if let (Some(Object::Task(_)), _) | (_, Some(Object::Task(_))) = (&change.before, &change.after) {
+            affected.everyone |=
+                seen_by_routes(change.before.as_ref()) != seen_by_routes(change.after.as_ref());
         }
         affected.everyone |= match (&change.before, &change.after) {
             (Some(Object::Task(before)), Some(Object::Task(after))) => seen(before) != seen(after),

@@ -119,7 +119,7 @@ fn a_handover_outlasts_the_deadline_and_keeps_no_task_that_is_private_or_in_the_
         ("an older level", |sim, _| sim.write_at(Level::ROUTES), "s_b 0"),
     ];
     for (name, edit, wanted) in rows {
-        let (mut sim, mut old) = (Sim::new(2), routed("s_a", "a", &[80]));
+        let (mut sim, mut old) = (Sim::new(2), routed("s_a", "a", &[8080]));
         edit(&mut sim, &mut old);
         deploy(&mut sim, vec![old]);
         deploy(&mut sim, vec![routed("s_b", "unready", &[80])]);
@@ -285,7 +285,7 @@ fn the_only_task_of_a_route_outlives_a_bad_successor_if_two_may_run() {
         ("no route", |s| s.routes.clear(), 0),
     ];
     for (name, edit, wanted) in rows {
-        let (mut sim, mut web) = (Sim::new(1), routed("web", "a", &[80]));
+        let (mut sim, mut web) = (Sim::new(1), routed("web", "a", &[8080]));
         web.mode = model::spec::ServiceMode::Replicated { replicas: 1 };
         edit(&mut web);
         sim.create(web);

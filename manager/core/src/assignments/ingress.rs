@@ -145,7 +145,6 @@ impl Routing {
                 auth.clone_from(defined);
             }
         }
-        let waits = |task: &Arc<Task>| task.is_live() && task.desired == DesiredState::Ready;
         let mut access = ServiceAccess {
             routes,
             allow_from: service.spec.allow_from.as_ref().map(ids),
@@ -155,12 +154,17 @@ impl Routing {
             is_login_service: self.serves_others(service.id),
             handovers: service.open_handovers().cloned().collect(),
             has_waiting_successor: self.is_behind_proxy(service)
-                && state.tasks_of_service(service.id).any(waits),
+                && state.tasks_of_service(service.id).any(|task| waits(task)),
             ..ServiceAccess::default()
         };
         task_ports::add(&mut access, state, service, &placed);
         access
     }
+}
+
+/// Whether a task may be waiting for the end of an old one.
+pub(super) fn waits(task: &Task) -> bool {
+    task.is_live() && task.desired == DesiredState::Ready
 }
 
 fn is_drained(node: &Node) -> bool {
