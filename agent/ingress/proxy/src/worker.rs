@@ -98,6 +98,8 @@ impl PreparedRoute {
 
 fn prepare_login(login: &ProxyLogin) -> Result<PreparedLogin, String> {
     Ok(match login {
+        // The daemon sends no users for a login that is missing, and reports that itself.
+        ProxyLogin::Basic { users } if users.is_empty() => PreparedLogin::Basic(Passwords::new([].into())),
         ProxyLogin::Basic { users } => {
             PreparedLogin::Basic(Passwords::new(parse_users(users).map_err(|e| e.to_string())?))
         }

@@ -209,6 +209,7 @@ fn put_field(out: &mut Vec<u8>, name: &HeaderName, value: &[u8]) {
 
 /// Returns the announced trailers, without the fields that a server needs before the body.
 fn allowed_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
+    const MAX_NAMES: usize = 100;
     let names = items(headers, &TRAILER).filter_map(|item| HeaderName::from_bytes(item).ok());
     let belongs_in_head = |name: &str| {
         matches!(
@@ -227,5 +228,19 @@ fn allowed_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
                 | "transfer-encoding"
         )
     };
-    names.filter(|name| !belongs_in_head(name.as_str())).collect()
+    names
+        .filter(|name| !belongs_in_head(name.as_str()))
+        .take(MAX_NAMES)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_of_trailers_have_a_bound() {
+        let headers = HeaderMap::from_iter([(TRAILER, "a,".repeat(1000).parse().unwrap())]);
+        assert_eq!(allowed_trailers(&headers).len(), 100);
+    }
 }
