@@ -184,7 +184,7 @@ mod tests {
             "a.test:port",
             "a b",
             "https://me:word@a.test",
-            "a.test/%zz",
+            "a.test/a/..%2Fb",
         ] {
             assert_eq!(
                 parse(text).unwrap_err().code(),
