@@ -55,9 +55,9 @@ pub(crate) struct ComposeService {
     /// Each is `SERVICE[:ALIAS]`.
     pub links: Vec<Positioned<String>>,
     pub ports: Vec<Positioned<PortSpec>>,
-    /// They name secrets and services by their keys.
     /// For each of `routes`, the files with its pages.
     pub page_files: Vec<PageFiles>,
+    /// They name secrets and services by their keys.
     pub routes: Vec<Positioned<Route>>,
     pub logins: Vec<Positioned<(String, RouteAuth)>>,
     pub allow_from: Option<Vec<Positioned<String>>>,
