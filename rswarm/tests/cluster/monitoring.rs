@@ -146,6 +146,7 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
         "service create -q --name db --update-monitor 0s \
          --mount src=data,dst=/www,volume-standby.copies=1,volume-backup.to={folder},volume-backup.secret=restic web:v1"
     ))?;
+    bed.ok(1, "service update -q --force db")?;
     bed.ok(1, "volume backup data")?;
     bed.ok(1, "volume verify data --backup")?;
     bed.ok(
@@ -180,7 +181,7 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
         (r#"rswarm_service_tasks_wanted{service="web"}"#, "2"),
         (r#"rswarm_service_tasks_running{service="web"}"#, "2"),
         (
-            r#"rswarm_service_rollout_state{service="web",state="completed"}"#,
+            r#"rswarm_service_rollout_state{service="db",state="completed"}"#,
             "1",
         ),
         (r#"rswarm_service_restarts_total{service="web"}"#, "0"),
