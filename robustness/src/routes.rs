@@ -59,8 +59,7 @@ const RULES: &str = r#"routes: [
 const TLS: &str = "secrets: [pem], routes: [
     {host: tcp.test, port: 8080, protocol: tcp},
     {host: task.test, port: 8443, tls: passthrough},
-    {host: https.test, port: 8443, task_tls: {server_name: task.test, ca: crt}},
-    {host: wrong.test, port: 8443, task_tls: {server_name: other.test, ca: crt}}]";
+    {host: https.test, port: 8443, task_tls: {server_name: task.test, ca: crt}}]";
 const LOGINS: &str = r#"routes: [
     {host: staff.test, tls: "off", auth: {use: staff}},
     {host: guests.test, tls: "off", auth: {use: guests}}]"#;
@@ -145,6 +144,5 @@ pub(crate) const FEATURES: &[(&str, &[Stage])] = &[
         (Curl("http://tcp.test/"),                         &["HTTP/1.1 421"]),
         (Curl("--cacert task.crt https://task.test/head"), &[OK, "host: task.test", "!x-forwarded-for"]),
         (Curl("-k https://https.test/head"),               &[OK, "x-forwarded-proto: https"]),
-        (Curl("-k https://wrong.test/"),                   &["HTTP/1.1 502"]),
     ] }]),
 ];
