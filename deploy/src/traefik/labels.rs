@@ -145,6 +145,20 @@ fn why_ignored(
     Ok(None)
 }
 
+/// Whether the labels of a service's containers have settings of Traefik, or are needed to meet a constraint.
+fn needs_container_labels(service: &YamlNode, proxy: &TraefikProxy<'_>) -> bool {
+    let mut without = service.clone();
+    without.take("labels");
+    service
+        .entries_of("labels")
+        .iter()
+        .any(|label| own_key(&label.key).is_some())
+        || proxy
+            .constraints
+            .iter()
+            .any(|one| matches!(admits(one, &without), Ok(false)))
+}
+
 impl<'a> TraefikLabels<'a> {
     /// Adds the labels of a service. `is_own` says whether its stack is the one that is converted.
     pub(super) fn add_service(
@@ -170,6 +184,10 @@ impl<'a> TraefikLabels<'a> {
             }
             Ok(Some(_)) => return,
             Err(remark) => return remark.refuse(report),
+        }
+        if is_own && proxy.ignores_containers && needs_container_labels(&service.node, proxy) {
+            let why = "count for the routes, though Traefik reads only deploy.labels in a swarm: check that this service should be public";
+            report.warn(first.at, &format!("{path}.labels"), why);
         }
         let owner = if is_own {
             GroupOwner::Own(service)

@@ -63,11 +63,23 @@ pub(super) struct TraefikProxy<'a> {
     /// Empty: they are unknown.
     entry_points: BTreeMap<String, TraefikEntryPoint<'a>>,
     reads_labels: bool,
+    /// Whether Traefik reads only `deploy.labels`.
+    pub ignores_containers: bool,
 }
 
 impl<'a> TraefikProxy<'a> {
     pub(super) fn judge(configuration: &'a TraefikConfiguration<'a>, report: &mut Report) -> Self {
+        let has = |key: &str| {
+            configuration
+                .statics
+                .iter()
+                .any(|one| one.key == key && one.value != "false")
+        };
+        let names = |start: &str| configuration.statics.iter().any(|one| one.key.starts_with(start));
         let mut proxy = Self {
+            ignores_containers: (names("providers.swarm") && !names("providers.docker"))
+                || has("providers.docker.swarmmode")
+                || has("docker.swarmmode"),
             doubts: configuration.unseen.clone(),
             ..Self::default()
         };

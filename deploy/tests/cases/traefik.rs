@@ -283,6 +283,16 @@ fn each_static_setting_is_followed_or_refused() {
 }
 
 #[test]
+fn labels_that_a_swarm_ignores_get_a_warning() {
+    check(
+        "",
+        &traefik_with("").replace("docker", "swarm"),
+        &[],
+        "{} # only deploy.labels",
+    );
+}
+
+#[test]
 fn mounted_and_named_files_are_read() {
     let flags = traefik_with("--providers.file.filename=/d.yml");
     let (near, far) = (
