@@ -179,7 +179,7 @@ fn compare<'a>(inner: &RouterRoute<'a>, outer: &RouterRoute<'a>, report: &mut Re
             "also protects paths such as {path}.php, and a route matches whole segments: if only {path} and the paths below it need protection, write {path}/"
         );
         inner.rule.remark(why).refuse(report);
-    } else if own.exact && is_weaker && !path.is_empty() {
+    } else if !has_open_end && is_weaker && !path.is_empty() {
         let why = format!("its route serves both {path} and {path}/ without the protection of {other}");
         inner.rule.remark(why).warn(report);
     } else if own.host.starts_with("*.")
