@@ -168,7 +168,8 @@ fn compare<'a>(inner: &RouterRoute<'a>, outer: &RouterRoute<'a>, report: &mut Re
     let is_weaker = outer.is_stricter_than(inner);
     // Traefik also matches a longer last segment.
     let has_open_end = !own.exact && !path.is_empty() && path == inner.matched.prefix;
-    let is_fallback = own.service == theirs.service && own.host.eq_ignore_ascii_case(&theirs.host);
+    let is_fallback =
+        (is_excluded || own.service == theirs.service) && own.host.eq_ignore_ascii_case(&theirs.host);
     if !is_excluded && (inner.priority < outer.priority || (inner.priority == outer.priority && is_weaker)) {
         let why = format!(
             "Traefik prefers {other}, and among routes the more exact one wins: give this router a higher priority, or remove it"

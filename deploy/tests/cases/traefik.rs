@@ -295,6 +295,20 @@ fn labels_that_a_swarm_ignores_get_a_warning() {
 }
 
 #[test]
+fn a_prefix_left_to_another_service_keeps_its_protection() {
+    let labels = json!({
+        "traefik.http.routers.q.rule": "Host(`a.test`) && PathPrefix(`/admin`) && ClientIP(`10.0.0.0/8`)"
+    });
+    let two_services = format!("{}}}\n  admin: {{image: x, labels: {labels}", traefik_with(""));
+    check(
+        "r.rule=Host(`a.test`) && !PathPrefix(`/admin`)",
+        &two_services,
+        &[],
+        "refused: /admin.php",
+    );
+}
+
+#[test]
 fn mounted_and_named_files_are_read() {
     let flags = traefik_with("--providers.file.filename=/d.yml");
     let (near, far) = (
