@@ -142,7 +142,12 @@ pub(super) fn redirected_paths(host: &str, regex: &str, replacement: &str) -> Op
         .map_or(target.as_str(), |(_, rest)| rest)
         .split_once('/')?;
     let is_fixed = !path.is_empty() && !target.contains('$');
-    (is_fixed && paths.iter().all(is_single)).then_some((paths, target))
+    // Such a start also matches below any folder. Discovery and an added slash protect nothing there.
+    let spans_folders = matches!(start, "(.*)" | "(.+)" | "");
+    let is_harmless =
+        |path: &String| path.starts_with("/.well-known/") || target.ends_with(&format!("{host}{path}/"));
+    let is_whole = !spans_folders || paths.iter().all(is_harmless);
+    (is_fixed && is_whole && paths.iter().all(is_single)).then_some((paths, target))
 }
 
 /// The beginning of a path that `replacepathregex` replaces, and its replacement, both without a final slash.

@@ -210,6 +210,10 @@ fn a_protection_in_labels_is_never_dropped() {
             refused: can only redirect
         m.ipallowlist.sourcerange=10.0.0.0/8; q.rule=Host(`a.test`) && PathPrefix(`/pub/`)
             {path: /pub}, {allow: [10.0.0.0/8]} # both /pub and /pub/
+        m.redirectregex.regex=^https://(.*)/admin$; m.redirectregex.replacement=https://a.test/no
+            refused: can only redirect
+        m.redirectregex.regex=/secret.txt$; m.redirectregex.replacement=https://a.test/no
+            refused: can only redirect
         m.headers.allowedHosts=b.test
             refused: keeps clients from a.test
         m.basicauth.users=a:b; m.basicauth.headerField=X-User
