@@ -13,6 +13,8 @@ pub(super) fn join<'a>(
     report: &mut Report,
 ) -> Vec<RouterRoute<'a>> {
     let mut by_host: BTreeMap<String, Vec<RouterRoute<'a>>> = BTreeMap::new();
+    // These add no route, but their priorities and prefixes count.
+    let mut twins: Vec<RouterRoute<'a>> = Vec::new();
     // A router for HTTPS comes before its twin for plain HTTP.
     all.sort_by_key(|new| new.schemes);
     for mut new in all {
@@ -26,7 +28,13 @@ pub(super) fn join<'a>(
         let kept = by_host.entry(new.route.host.to_ascii_lowercase()).or_default();
         match is_needed(&new, kept, report) {
             Ok(true) => kept.push(new),
-            Ok(false) => {}
+            Ok(false) if new.wants_https && new.schemes != Schemes::Https => {}
+            Ok(false) => {
+                if let Some(old) = kept.iter().find(|old| old.route == new.route) {
+                    new.priority = new.priority.max(old.priority);
+                    twins.push(new);
+                }
+            }
             Err(remark) => remark.refuse(report),
         }
     }
@@ -40,10 +48,16 @@ pub(super) fn join<'a>(
                 .iter()
                 .any(|one| one.matched.prefix == prefix && !one.route.exact)
         };
-        for inner in routes {
+        let twins_here = twins
+            .iter()
+            .filter(|twin| covers(&twin.route.host.to_ascii_lowercase(), host));
+        let (own_twins, wider_twins): (Vec<&RouterRoute<'a>>, Vec<&RouterRoute<'a>>) =
+            twins_here.partition(|twin| twin.route.host.eq_ignore_ascii_case(host));
+        let routers = routes.iter().chain(own_twins.iter().copied());
+        for inner in routers.clone() {
             let rank = |one: &RouterRoute<'_>| (one.route.path.len(), one.route.exact);
-            let outer = routes.iter().filter(|outer| rank(outer) < rank(inner));
-            for outer in outer.chain(wider.iter().copied()) {
+            let outer = routers.clone().filter(|outer| rank(outer) < rank(inner));
+            for outer in outer.chain(wider.iter().chain(&wider_twins).copied()) {
                 compare(inner, outer, report);
             }
             for path in &inner.matched.excluded {
