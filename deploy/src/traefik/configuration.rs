@@ -128,6 +128,13 @@ impl<'a> TraefikConfiguration<'a> {
                 self.statics
                     .retain(|old| old.key != "serverstransport.insecureskipverify");
             }
+            // Only later versions have providers. A source that they ignore must open no entry point.
+            if settings.iter().any(|new| new.section() == "providers") {
+                self.statics.retain(|old| {
+                    old.section() != "entrypoints"
+                        || !matches!(old.key.split('.').nth(2), Some("address" | "asdefault"))
+                });
+            }
             self.statics.extend(settings);
         }
     }

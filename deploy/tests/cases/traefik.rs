@@ -315,6 +315,12 @@ fn a_prefix_left_to_another_service_keeps_its_protection() {
 }
 
 #[test]
+fn an_ignored_source_opens_no_entry_point() {
+    let traefik = traefik_with("") + ", environment: ['TRAEFIK_ENTRYPOINTS_OLD_ADDRESS=:443']";
+    check("r.entrypoints=old", &traefik, &[], "{maintenance: true}");
+}
+
+#[test]
 fn mounted_and_named_files_are_read() {
     let flags = traefik_with("--providers.file.filename=/d.yml");
     let (near, far) = (
