@@ -126,7 +126,9 @@ fn matcher(name: &str, value: &str) -> Matches {
         "host" | "hostheader" | "hostsni" => Ok(vec![host(value.to_owned())]),
         "path" | "pathprefix" | "pathprefixstrip" => Ok(vec![path(value.to_owned())]),
         "pathregexp" => {
-            let paths = pattern::literals(value.trim_end_matches(".*")).filter(|_| value.starts_with('^'));
+            let regex = value.trim_end_matches(".*");
+            let has_wildcard = regex.replace(r"\.", "").contains('.');
+            let paths = pattern::literals(regex).filter(|_| value.starts_with('^') && !has_wildcard);
             Ok(paths.ok_or_else(is_pattern)?.into_iter().map(path).collect())
         }
         "clientip" => Ok(vec![RuleMatch {

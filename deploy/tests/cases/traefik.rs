@@ -216,6 +216,8 @@ fn a_protection_in_labels_is_never_dropped() {
             refused: can only redirect
         q.rule=Host(`a.test`); r.priority=100; http.routers.x.rule=Host(`a.test`) && PathPrefix(`/x`)
             refused: Traefik prefers
+        r.rule=PathRegexp(`^/admin./`)
+            refused: is a pattern
         m.headers.allowedHosts=b.test
             refused: keeps clients from a.test
         m.basicauth.users=a:b; m.basicauth.headerField=X-User
