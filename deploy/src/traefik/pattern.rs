@@ -79,6 +79,7 @@ pub(super) fn redirected_host(host: &str, regex: &str, replacement: &str) -> Opt
     let (regex, replacement) = (bare(regex), plain_groups(replacement));
     let from = after_scheme(&regex)?;
     let from = from.strip_suffix("(.*)").or(from.strip_suffix("(.+)"))?;
+    let has_open_end = !from.ends_with('/');
     let group = if from.starts_with("(www.)?") { "$2" } else { "$1" };
     let to = replacement.strip_prefix("https://")?.strip_suffix(group)?;
     let (from, to) = from
@@ -98,6 +99,8 @@ pub(super) fn redirected_host(host: &str, regex: &str, replacement: &str) -> Opt
     let is_name = |text: &str| text.contains('.') && !text.contains('/') && is_literal(text);
     let target = if from.eq_ignore_ascii_case(compared) {
         to
+    } else if has_open_end && compared.to_ascii_lowercase().starts_with(from) {
+        return None;
     } else {
         host
     };
