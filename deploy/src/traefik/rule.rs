@@ -123,6 +123,9 @@ fn matcher(name: &str, value: &str) -> Matches {
             .collect()),
         // Traefik 1 and 2 have patterns in braces. `${` begins a variable that is not filled in.
         _ if value.replace("${", "").contains('{') => Err(is_pattern()),
+        "host" | "hostheader" if value == "*" => Err(format!(
+            "{name}(`*`) may match nothing in Traefik: name the hosts, or write PathPrefix(`/`) for all"
+        )),
         "host" | "hostheader" | "hostsni" => Ok(vec![host(value.to_owned())]),
         "path" | "pathprefix" | "pathprefixstrip" => Ok(vec![path(value.to_owned())]),
         "pathregexp" => {

@@ -220,6 +220,8 @@ fn a_protection_in_labels_is_never_dropped() {
             refused: is a pattern
         m.redirectregex.regex=^https://a\.te(.*); m.redirectregex.replacement=https://b.te$1
             refused: can only redirect
+        r.rule=Host(`*`)
+            refused: may match nothing
         m.headers.allowedHosts=b.test
             refused: keeps clients from a.test
         m.basicauth.users=a:b; m.basicauth.headerField=X-User
