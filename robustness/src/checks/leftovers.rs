@@ -16,6 +16,10 @@ pub(crate) fn no_panic(world: &World) -> Outcome {
 
 /// Removes all services, and waits until the kernel has nothing of them.
 pub(crate) fn after_removal(world: &World) -> Outcome {
+    // A health path keeps the proxies running without any route.
+    if world.expected.lock().routes.contains_key("balancer") {
+        world.insist(world.manager(), "rswarm swarm update --health-path=")?;
+    }
     world.insist(
         world.manager(),
         "rswarm service ls -q | xargs -r rswarm service rm",
