@@ -13,6 +13,11 @@ fn parse_route(text: &str) -> Result<Route, String> {
     grammar::parse_route_with_files(text, Some(&Disk))
 }
 
+/// The names that a text can mean: the text itself, as lists show it, and then that of the route which it describes.
+fn parse_route_names(text: &str) -> Result<[String; 2], String> {
+    Ok([text.to_owned(), grammar::parse_route(text)?.name()])
+}
+
 /// Options of `service create`.
 #[derive(clap::Args)]
 #[command(next_display_order = None)]
@@ -51,8 +56,8 @@ pub(super) struct AccessChanges {
     #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = parse_route)]
     route_add: Vec<Route>,
     /// Remove a route (repeatable)
-    #[arg(long, value_name = "HOST[/PATH]", value_parser = grammar::parse_route)]
-    route_rm: Vec<Route>,
+    #[arg(long, value_name = "HOST[/PATH]", value_parser = parse_route_names)]
+    route_rm: Vec<[String; 2]>,
     /// Define a login, as --login of `rswarm service create`; it replaces a login with the same name (repeatable)
     #[arg(long, value_name = "NAME,FIELD", value_parser = grammar::parse_login)]
     login_add: Vec<(String, RouteAuth)>,
@@ -73,18 +78,17 @@ pub(super) struct AccessChanges {
 impl AccessChanges {
     /// A removal that finds nothing is an error: the user believes that a way in is closed.
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Fail> {
-        let place = |routes: &[Route], of: &Route| routes.iter().position(|route| route.name() == of.name());
-        for gone in &self.route_rm {
-            let Some(found) = place(&spec.routes, gone) else {
+        let place = |routes: &[Route], name: &str| routes.iter().position(|route| route.name() == name);
+        for [written, gone] in &self.route_rm {
+            let Some(found) = place(&spec.routes, written).or_else(|| place(&spec.routes, gone)) else {
                 return Err(Fail::new(format!(
-                    "--route-rm {}: the service has no such route: `rswarm route ls` shows the routes",
-                    gone.name()
+                    "--route-rm {written}: the service has no such route: `rswarm route ls` shows the routes"
                 )));
             };
             spec.routes.remove(found);
         }
         for new in &self.route_add {
-            match place(&spec.routes, new) {
+            match place(&spec.routes, &new.name()) {
                 Some(found) => spec.routes[found] = new.clone(),
                 None => spec.routes.push(new.clone()),
             }
@@ -139,6 +143,12 @@ mod tests {
             ("--login-add a,basic_auth=b", Some(" None")),
             ("--login-rm a", Some(" None")),
             ("--login-rm a", None),
+            (
+                "--route-add a/x$ --route-add a/x,exact",
+                Some("a/x$/:0 a/x$:0 None"),
+            ),
+            ("--route-rm a/x$", Some("a/x$/:0 None")),
+            ("--route-rm a/x$", Some(" None")),
             (
                 "--route-add a.test --route-add a.test/x",
                 Some("a.test:0 a.test/x:0 None"),

@@ -58,7 +58,13 @@ impl Route {
 
     /// The [`Route::name`] of a route with these fields.
     pub fn name_of(host: &str, path: &str, exact: bool) -> String {
-        [host, path, if exact { "$" } else { "" }].concat()
+        let end = match (exact, path.ends_with('$')) {
+            (true, _) => "$",
+            // No path ends with a slash, so the prefix `/x$` differs from the exact path `/x`.
+            (false, true) => "/",
+            (false, false) => "",
+        };
+        [host, path, end].concat()
     }
 
     /// Whether the route is for every host without a route of its own.
