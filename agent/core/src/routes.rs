@@ -91,6 +91,7 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
             }
         }
     }
+    builder.remove_hsts_of_guests();
     builder.reserve_api_host();
     let options = &mut builder.wanted.table.options;
     options.trusted_proxies.clone_from(&ingress.trusted_proxies);

@@ -429,3 +429,26 @@ fn certificates_come_from_secrets_and_from_the_cluster() {
     );
     assert!(table.alpn_challenges.keys().eq(["b.test"]));
 }
+
+#[test]
+fn the_tasks_of_a_guest_cannot_send_hsts() {
+    for (stack, hsts, rule) in [
+        ("", None, None),
+        ("guest", None, Some("")),
+        ("guest", Some(Hsts::default()), Some("max-age=31536000")),
+    ] {
+        let (mut set, mut other) = (set_of(web(), IngressAssignment::default()), web());
+        (other.id, other.stack) = (ServiceId(2), stack.into());
+        other.access.routes[0].path = "/x".into();
+        other.access.routes[0].rules.hsts = hsts;
+        set.services.insert(other.id, other.into());
+        let table = wanted(&set).table;
+        let found = table.hosts["a.test"].iter().map(|route| {
+            route
+                .rules
+                .as_ref()
+                .map(|rules| rules.response_headers[Hsts::HEADER].as_str())
+        });
+        assert_eq!(Vec::from_iter(found), [None, rule]);
+    }
+}

@@ -72,6 +72,11 @@ impl Route {
         self.host == "*"
     }
 
+    /// Whether the route gets every path of its host that no other route has.
+    pub fn has_all_paths(&self) -> bool {
+        self.path.is_empty() && !self.exact
+    }
+
     /// Name of the secret with the authorities that sign the certificates of the tasks.
     pub fn ca_secret(&self) -> Option<&str> {
         Some(self.task_tls.as_ref()?.ca_secret.as_str()).filter(|name| !name.is_empty())

@@ -42,6 +42,17 @@ pub struct RouteRules {
 }
 
 impl RouteRules {
+    /// The value of `Strict-Transport-Security` that the rules set, by either key.
+    pub fn hsts_value(&self) -> Option<String> {
+        let written = self
+            .response_headers
+            .get(Hsts::HEADER)
+            .filter(|value| !value.is_empty());
+        self.hsts
+            .map(|hsts| hsts.header_value())
+            .or_else(|| written.cloned())
+    }
+
     /// Whether the rules do nothing.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -1,5 +1,7 @@
 //! Puts the rules of a route and its TLS to the tasks into the table.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ingress_core::{BackendTls, ProxyCors, ProxyPage, ProxyRate, ProxyRules, TcpMode};
 use model::assignment::ServiceEndpoints;
 use model::spec::{Hsts, LoginAddress, PageSource, Route, RouteProtocol, RouteRules, RouteTls, TaskTls};
@@ -91,6 +93,28 @@ impl TableBuilder<'_> {
             raw_path,
             add_prefix,
         }))
+    }
+
+    /// Browsers apply HSTS to a whole host. So on a shared host, only the tasks of the stack with the route for all paths may send it.
+    /// A rule for the header stays, because the managers have admitted it.
+    pub(super) fn remove_hsts_of_guests(&mut self) {
+        let set = self.set;
+        let mut hosts: BTreeMap<&str, BTreeMap<&str, Vec<&Route>>> = BTreeMap::new();
+        for service in set.services.values().filter(|service| !service.gone) {
+            for route in &service.access.routes {
+                let stacks = hosts.entry(route.host.as_str()).or_default();
+                stacks.entry(service.stack.as_str()).or_default().push(route);
+            }
+        }
+        for (host, mut stacks) in hosts.into_iter().filter(|(_, stacks)| stacks.len() > 1) {
+            stacks.retain(|_, routes| !routes.iter().any(|route| route.has_all_paths()));
+            let guests: BTreeSet<String> = stacks.into_values().flatten().map(Route::name).collect();
+            let entries = self.wanted.table.hosts.get_mut(host).into_iter().flatten();
+            for entry in entries.filter(|entry| guests.contains(&entry.id)) {
+                let headers = &mut entry.rules.get_or_insert_default().response_headers;
+                headers.entry(Hsts::HEADER.to_owned()).or_default();
+            }
+        }
     }
 
     /// An error page; `None` if its service is missing.

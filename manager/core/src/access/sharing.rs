@@ -39,10 +39,19 @@ pub(super) fn judge(
                 return Err(Refusal::new(RefusalKind::Policy, message));
             }
         }
-        let routes = service.spec.effective_routes();
-        let entered = routes.iter().filter_map(|route| shares.entered(route));
-        let refused = entered.filter(|place| !allows(before, after.stack, S::SharedRoute, place));
-        verdict.add(&what, refused.map(|place| (S::SharedRoute, place)));
+        for route in service.spec.effective_routes().iter() {
+            let refused = shares
+                .entered(route)
+                .filter(|place| !allows(before, after.stack, S::SharedRoute, place));
+            let hsts = route
+                .rules
+                .hsts_value()
+                .map_or("", |_| ", whose HSTS applies to the whole host");
+            verdict.add(
+                &format!("{what}{hsts}"),
+                refused.map(|place| (S::SharedRoute, place)),
+            );
+        }
     }
     Ok(())
 }

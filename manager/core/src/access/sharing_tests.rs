@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::access::Role;
 use model::policy::PolicySetting as S;
-use model::spec::{Autoscale, ROUTE_HOST_LABEL, Route, RouteAuth, RouteTls, ServiceSpec, StackSpec};
+use model::spec::{Autoscale, Hsts, ROUTE_HOST_LABEL, Route, RouteAuth, RouteTls, ServiceSpec, StackSpec};
 use model::{Level, NodeId};
 
 use super::check_write_tests::{pairs, stack};
@@ -320,5 +320,26 @@ fn older_clusters_and_clients_lose_no_login() {
         older_client::complete_update(&sim.state, Some(older), &whole.name, &mut sent).unwrap();
         assert_eq!(sent, whole);
         assert!(older_client::complete_deploy(&sim.state, Some(older), &mut stack(name)).is_err());
+    }
+}
+
+#[test]
+fn hsts_needs_the_right_to_the_whole_host() {
+    for (foreign, own, exception, wanted) in [
+        ("a.test", "a.test/x", S::SharedRoute.with("a.test/x"), "HSTS"),
+        ("a.test", "a.test/x", S::Route.with("a.test"), "HSTS"),
+        ("", "a.test/x", S::SharedRoute.with("a.test/x"), "--route a.test"),
+        ("a.test", "a.test/x", S::SharedRoute.with("a.test"), ""),
+        ("a.test/x", "a.test/y a.test", S::Route.with("a.test"), ""),
+    ] {
+        let (mut sim, mut shop) = (Sim::new(1), routed("shop", own));
+        deploy(&mut sim, routed("blog", foreign));
+        deploy(&mut sim, shop.clone());
+        sim.allow("shop", vec![exception]);
+        let rules = &mut shop.services[0].routes[0].rules;
+        rules
+            .response_headers
+            .insert(Hsts::HEADER.into(), "max-age=0".into());
+        shop_gets(&mut sim, &shop, wanted);
     }
 }

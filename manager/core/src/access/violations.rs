@@ -316,7 +316,12 @@ impl<'a> Inspection<'a> {
             let is_foreign = !ca_secret.is_empty() && !self.around.has_named(Kind::Secret, ca_secret);
             self.need_if(is_foreign, S::Secret, ca_secret);
         }
-        let place = format!("{host}{path}");
+        // Browsers apply HSTS to the whole host.
+        let place = if route.rules.hsts_value().is_some() {
+            host.clone()
+        } else {
+            format!("{host}{path}")
+        };
         if route.is_for_any_host() {
             self.need(S::SharedRoute, &place);
         } else if !allows(self.around.state, self.around.stack, S::SharedRoute, &place) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::spec::Route;
+use model::spec::{Hsts, Route, RouteRules};
 
 use crate::state::{State, stack_of_service};
 
@@ -17,7 +17,7 @@ pub(crate) fn fallbacks(host: &str) -> impl Iterator<Item = String> {
     wildcard.into_iter().chain(["*".to_owned()])
 }
 
-/// The routes of the chosen stacks, by their hosts. They have only the fields that choose a route and its certificate.
+/// The routes of the chosen stacks, by their hosts. They have only the fields that choose a route and its certificate, and HSTS.
 pub(crate) fn by_host(
     state: &State,
     is_chosen: impl Fn(Option<&str>) -> bool,
@@ -25,10 +25,18 @@ pub(crate) fn by_host(
     let mut hosts: BTreeMap<String, Vec<Route>> = BTreeMap::new();
     for service in state.services().filter(|s| is_chosen(stack_of_service(s))) {
         for route in service.spec.effective_routes().iter() {
+            let hsts = route
+                .rules
+                .hsts_value()
+                .map(|value| (Hsts::HEADER.to_owned(), value));
             hosts.entry(route.host.clone()).or_default().push(Route {
                 path: route.path.clone(),
                 exact: route.exact,
                 tls: route.tls.clone(),
+                rules: RouteRules {
+                    response_headers: hsts.into_iter().collect(),
+                    ..RouteRules::default()
+                },
                 ..Route::default()
             });
         }
@@ -67,6 +75,13 @@ impl HostShares {
             && !own.iter().chain(foreign).any(|known| known.tls == route.tls)
             && (self.foreign.keys()).any(|other| fallbacks(other).any(|name| name == *host));
         if certifies_others || (own.is_empty() && foreign.is_empty() && hides_wildcard()) {
+            return Some(host.clone());
+        }
+        // Browsers apply HSTS to the whole host, so a new value counts as a route for all paths.
+        let hsts = route.rules.hsts_value();
+        let is_new_hsts = hsts.is_some() && own.iter().all(|known| known.rules.hsts_value() != hsts);
+        let has_root = own.iter().any(Route::has_all_paths);
+        if is_new_hsts && !has_root && !foreign.is_empty() {
             return Some(host.clone());
         }
         let closest = |routes: &[Route]| {
