@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use http::header::{HOST, STRICT_TRANSPORT_SECURITY};
+use http::header::{HOST, SET_COOKIE, STRICT_TRANSPORT_SECURITY};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::headers::{reads_as, remove_where};
@@ -56,10 +56,21 @@ impl HeaderEdits {
         }
     }
 
-    /// Changes the headers for a client. RFC 6797 forbids `Strict-Transport-Security` over plain HTTP.
+    /// Removes the cookies of a backend if a rule replaces them. Call this before the proxy adds those of `sticky` and of a login.
+    pub fn remove_replaced_cookies(&self, headers: &mut HeaderMap) {
+        if self.response.contains_key(SET_COOKIE) {
+            headers.remove(SET_COOKIE);
+        }
+    }
+
+    /// Changes the headers for a client, and keeps their cookies. RFC 6797 forbids `Strict-Transport-Security` over plain HTTP.
     pub fn edit_response(&self, headers: &mut HeaderMap, is_https: bool) {
         for (name, value) in &self.response {
-            if value.is_empty() || (*name == STRICT_TRANSPORT_SECURITY && !is_https) {
+            if *name == SET_COOKIE {
+                if !value.is_empty() {
+                    headers.append(name, value.clone());
+                }
+            } else if value.is_empty() || (*name == STRICT_TRANSPORT_SECURITY && !is_https) {
                 headers.remove(name);
             } else {
                 headers.insert(name, value.clone());
@@ -80,4 +91,33 @@ fn parse(rules: &BTreeMap<String, String>) -> Result<HeaderMap, HeaderRuleError>
         parsed.try_insert(name, value).map_err(|_| error())?;
     }
     Ok(parsed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_replaces_only_the_cookies_of_the_backend() {
+        for (name, value, wanted) in [
+            ("x-a", "b", "task login"),
+            ("set-cookie", "", "login"),
+            ("set-cookie", "rule", "login rule"),
+        ] {
+            let rules = ProxyRules {
+                response_headers: [(name.to_owned(), value.to_owned())].into(),
+                ..ProxyRules::default()
+            };
+            let (edits, mut headers) = (HeaderEdits::new(&rules).unwrap(), HeaderMap::new());
+            headers.append(SET_COOKIE, HeaderValue::from_static("task"));
+            edits.remove_replaced_cookies(&mut headers);
+            headers.append(SET_COOKIE, HeaderValue::from_static("login"));
+            edits.edit_response(&mut headers, true);
+            let cookies = headers
+                .get_all(SET_COOKIE)
+                .iter()
+                .map(|cookie| cookie.to_str().unwrap());
+            assert_eq!(Vec::from_iter(cookies).join(" "), wanted);
+        }
+    }
 }

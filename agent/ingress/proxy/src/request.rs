@@ -230,6 +230,9 @@ async fn pass_on(
     };
     let sent = record.delivery.send(worker, request, to).await;
     let answer = sent.and_then(|mut response| {
+        if let Some(Ok(rules)) = &routed.route.rules {
+            rules.headers.remove_replaced_cookies(response.headers_mut());
+        }
         prepare_answer(&mut response, is_upgrade, sticky, routed.facts.is_https)?;
         Ok(response.map(ReplyContent::Backend))
     });

@@ -127,3 +127,15 @@ async fn a_rate_limit_counts_failed_logins_on_all_workers_and_outlives_a_change(
     proxy.edit_rules(|rules| rules.rate_limit = rate(9)).await;
     assert_eq!(proxy.get("/", BOB).await.status, 200);
 }
+
+#[tokio::test]
+async fn a_sticky_cookie_outlives_a_rule_for_cookies() {
+    let mut proxy = proxy_with_login().await;
+    proxy.edit_route(|route| route.sticky = true).await;
+    for (value, count) in [("", 1), ("a=b", 2)] {
+        let edits = named(&[("set-cookie", value)]);
+        proxy.edit_rules(|rules| rules.response_headers = edits).await;
+        let head = proxy.get("/", BOB).await.head.to_ascii_lowercase();
+        assert_eq!(head.matches("set-cookie:").count(), count, "{head}");
+    }
+}
