@@ -116,6 +116,7 @@ async fn a_rate_limit_counts_failed_logins_on_all_workers_and_outlives_a_change(
     proxy.edit_rules(|rules| rules.compress = true).await;
     for client in &mut clients {
         let answer = client.ask("GET /", BOB).await;
+        assert!(answer.body.contains("reached the rate limit"), "{answer:?}");
         let seconds: u32 = field(&answer.head, "retry-after").unwrap().parse().unwrap();
         assert!(
             answer.status == 429 && (500..=600).contains(&seconds),
