@@ -120,6 +120,14 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
         warnings.push(format!("the certificates of {0} serve until they end, and nothing renews them: to go back, run rswarm swarm update --acme {0}", old.directory));
     }
     let mut scratch = Scratch::new(state);
+    // An open request was meant for the old signer. It would let a worse one replace a good certificate at once.
+    if acme.directory != old.directory {
+        for requested in state.certificates().filter(|c| c.is_renewal_requested) {
+            let mut certificate = (**requested).clone();
+            certificate.is_renewal_requested = false;
+            scratch.put(certificate.into_object());
+        }
+    }
     edit_issuers(&mut scratch, |issuers| {
         accounts::switch(state, issuers, &acme, names_kid);
         // The same settings again are a way to repeat a failed registration.

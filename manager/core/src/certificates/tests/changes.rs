@@ -319,3 +319,17 @@ fn only_many_refusals_slow_a_name_down_to_one_attempt_a_day() {
         assert_eq!(world.status(SHOP).retry_at, Some(world.wall + wait));
     }
 }
+
+#[test]
+fn a_failed_request_for_a_renewal_does_not_pass_to_a_worse_signer() {
+    for directory in ["", DIRECTORY] {
+        let mut world = World::new(&[SHOP]);
+        world.move_to(PUBLIC);
+        world.failing = Some(("Order", FailureCause::Refused));
+        world.sim.admit(renew(&world.sim.state, SHOP));
+        assert_eq!(world.now(), "Order");
+        world.failing = None;
+        world.move_to(directory);
+        assert_eq!(world.status(SHOP).issuer, PUBLIC);
+    }
+}
