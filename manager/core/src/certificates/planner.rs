@@ -113,7 +113,7 @@ impl CertificatePlanner {
                 is_used: missing.remove(name),
                 is_wanted: self.sources.automatic.contains(name),
                 offer: offer.as_ref(),
-                covered_until: self.sources.covered_until(state, name),
+                covered_until: self.sources.covered_until(state, name, clocks.wall),
                 is_confirmed: certificate.challenge().is_some_and(|c| is_confirmed(&c.token)),
                 leads_since: self.since,
                 ask_at: self.ask_at.get(&certificate.name).copied().unwrap_or_default(),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::object::{Secret, SignedChain};
 use model::spec::RouteTls;
@@ -14,6 +15,8 @@ use crate::state::State;
 
 /// Number of failures of a wildcard from which the names below it do not rely on it. They take six minutes.
 const WILDCARD_FAILURES_MAX: u32 = 3;
+/// Longest wait of a wildcard for its next attempt that the names below it share. A rate limit can ask for days.
+const WILDCARD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// Maximum size of a certificate with its key that is copied from a secret, in bytes. Each host has a copy in the log.
 pub(super) const COPY_MAX: usize = 16 * 1024;
 
@@ -90,7 +93,7 @@ impl CertificateSources {
     }
 
     /// The time until which a name orders nothing, because its wildcard has a certificate or will soon get one.
-    pub(super) fn covered_until(&self, state: &State, name: &str) -> Option<Timestamp> {
+    pub(super) fn covered_until(&self, state: &State, name: &str, now: Timestamp) -> Option<Timestamp> {
         let wildcard = wildcard_above(name).filter(|_| state.api().is_none_or(|api| api.host != name))?;
         if let Some(given) = self.given(&wildcard) {
             return given.is_trusted.then_some(given.renew_at);
@@ -100,7 +103,10 @@ impl CertificateSources {
             .filter(|acme| self.automatic.contains(&wildcard) && acme.signs(&wildcard))?;
         let certificate = state.certificate(&wildcard);
         let failure = certificate.and_then(|certificate| current(state, certificate.failure.as_ref()));
-        if state.can_issue(&wildcard) && failure.is_none_or(|failure| failure.count < WILDCARD_FAILURES_MAX) {
+        let is_expected = failure.is_none_or(|failure| {
+            failure.count < WILDCARD_FAILURES_MAX && failure.retry_at <= now + WILDCARD_WAIT_MAX
+        });
+        if state.can_issue(&wildcard) && is_expected {
             return Some(Timestamp(u64::MAX));
         }
         // The wildcard gets the first half of the time for its renewal, and the names below it the second.

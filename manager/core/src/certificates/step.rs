@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::Timestamp;
 use model::object::{AcmeAccount, AcmeOrder, AcmeSettings, Certificate, ChallengeMethod, SignedChain};
 
-use super::choice::ChainChoice;
+use super::choice::{ChainChoice, lender};
 use super::dns_job::{self, DnsAction, JOB_TIME_MAX, JobProgress};
 use super::outcome::{AttemptFailure, CertificateOutcome, FailureCause, current, generation, methods};
 use crate::state::State;
@@ -155,7 +155,11 @@ fn renewal(
         return AcmeStep::Sign;
     };
     let is_requested = certificate.is_renewal_requested;
-    let covered_until = facts.covered_until.filter(|until| now < *until && !is_requested);
+    // The wildcard renews only its present certificate, and would not learn that the authority revokes another one.
+    let is_own = choice.is_of_signer(issued) && lender(state, &certificate.name, issued).is_none();
+    let covered_until = facts
+        .covered_until
+        .filter(|until| now < *until && !is_requested && !is_own);
     match (
         state.acme().filter(|acme| acme.signs(&certificate.name)),
         covered_until,

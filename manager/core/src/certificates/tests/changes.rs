@@ -333,3 +333,22 @@ fn a_failed_request_for_a_renewal_does_not_pass_to_a_worse_signer() {
         assert_eq!(world.status(SHOP).issuer, PUBLIC);
     }
 }
+
+#[test]
+fn a_name_does_not_wait_for_the_rate_limit_of_its_wildcard() {
+    let mut world = World::new(&[WILDCARD, SHOP]);
+    world.use_dns_job("exit");
+    world.failing = Some(("Order { methods: [Dns]", FailureCause::Unavailable(Some(DAY))));
+    assert_eq!(world.move_to(DIRECTORY), "Order");
+    assert_eq!(world.after(5 * MINUTE), ISSUE);
+}
+
+#[test]
+fn a_name_below_a_wildcard_renews_its_own_certificate_while_that_serves() {
+    let mut world = World::new(&[WILDCARD, SHOP]);
+    world.move_to(PUBLIC);
+    world.after(50 * DAY);
+    world.give_secret("bought", true);
+    assert_eq!(world.after(DAY), "AskRenewal");
+    assert_eq!(world.after(10 * DAY), ISSUE);
+}
