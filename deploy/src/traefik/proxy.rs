@@ -46,6 +46,7 @@ pub(super) struct TraefikEntryPoint<'a> {
     pub is_default: bool,
     pub has_tls: bool,
     pub redirects: bool,
+    pub keeps_path: bool,
     pub middlewares: Vec<&'a TraefikSetting>,
     pub tls_options: Option<&'a TraefikSetting>,
 }
@@ -180,6 +181,7 @@ impl<'a> TraefikEntryPoint<'a> {
             [word, ..] if is_among(word, HARMLESS_OF_ENTRY_POINT) => {}
             ["http"] if setting.value.is_empty() => {}
             ["http", "encodedcharacters", _] if setting.is_true()? => {}
+            ["http", "sanitizepath"] => self.keeps_path = !setting.is_true()?,
             ["address"] => self.reach = reach(&setting.value, service),
             ["asdefault"] => self.is_default = setting.is_true()?,
             ["http", "middlewares"] => self.middlewares.push(setting),

@@ -9,7 +9,7 @@ use super::proxy::{EntryReach, TraefikEntryPoint, TraefikProxy};
 use super::rule::RuleMatch;
 use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting, is_among};
 use super::{backend, rule};
-use crate::node::YamlNode;
+use crate::node::{YamlNode, YamlValue};
 use crate::problem::Report;
 
 /// Most routes that the labels of one project make. They are compared with each other.
@@ -184,6 +184,8 @@ impl<'a> RouterContext<'a> {
         }
         if self.is_tcp {
             found.route.keys.insert("protocol", text("tcp"));
+        } else if entries.iter().all(|entry| entry.keeps_path) {
+            found.route.tasks.keys.insert("raw_path", YamlValue::Bool(true));
         }
         if router.is_true("tls.passthrough")? {
             found.route.keys.insert("tls", text("passthrough"));

@@ -243,6 +243,8 @@ fn each_static_setting_is_followed_or_refused() {
     for (labels, flags, wanted) in [
         ("", "--log.level=INFO --api", "{}"),
         ("", "--entrypoints.e.new=1", "refused: may protect"),
+        ("", "--entrypoints.e.http.sanitizePath=true", "{}"),
+        ("", "--entrypoints.e.http.sanitizePath=false", "{raw_path: true}"),
         ("", "--providers.redis", "refused: may protect"),
         (
             "",
