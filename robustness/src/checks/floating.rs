@@ -28,7 +28,7 @@ pub(crate) fn visit(world: &World, is_running: &AtomicBool) {
     }
 }
 
-/// Waits until one kernel has the address and none has a former one, and until clients reach a proxy there. The host `lost` does not count.
+/// Waits until one kernel has the address and none has a former one, and until clients are served there. The host `lost` does not count.
 pub(crate) fn settles(world: &World, lost: Option<u8>) -> Outcome {
     world.patience.until(|| {
         let wanted = world.expected.lock().floating;
@@ -49,9 +49,20 @@ pub(crate) fn settles(world: &World, lost: Option<u8>) -> Outcome {
                 return Err(Check::OneHolder.broken("wrong-holders", STEP, detail));
             }
         }
-        match wanted.map(|address| clients::open(address, clients::Door::Port(80), "/")) {
-            Some(Err(error)) => Err(Check::OneHolder.broken("address-is-dead", STEP, error.to_string())),
-            Some(Ok(_)) | None => Ok(()),
+        let Some((address, service)) = wanted.zip(Workload::Web.services().next()) else {
+            return Ok(());
+        };
+        let door = clients::Door::of(service);
+        let dead = |detail: String| Check::OneHolder.broken("address-is-dead", STEP, detail);
+        // The lost host may have had all tasks.
+        if lost.is_some() {
+            return clients::open(address, door, "/")
+                .map(drop)
+                .map_err(|error| dead(error.to_string()));
+        }
+        match clients::get(address, door, "/") {
+            Answer::Body(_) => Ok(()),
+            answer => Err(dead(format!("{answer:?}"))),
         }
     })
 }

@@ -329,6 +329,11 @@ fn drill(turn: &Turn) -> Outcome {
             ));
         }
         if world.knows("swarm update --successor")? {
+            // The spare host is in the subnet of the cluster, and would take its address during a failover.
+            let release = "swarm update --floating-address none";
+            if world.knows(release)? {
+                world.insist(spare, &format!("rswarm {release}"))?;
+            }
             world.insist(spare, "rswarm swarm update --successor")?;
             // An ID is a time in seconds, and no two lives may get the same one.
             let line = format!("{backup} && sleep 1 && {backup} && sleep 1");
