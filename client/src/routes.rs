@@ -1,6 +1,7 @@
 //! The routes of the cluster as operators see them: their list, their requests, and the check of a URL.
 
 pub mod check;
+pub mod floating;
 pub mod logs;
 mod request;
 pub mod steps;

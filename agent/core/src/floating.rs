@@ -2,6 +2,7 @@
 //!
 //! A candidate counts rounds and not seconds, so its own pause makes no holder silent. `docs/design/floating-address.md` has the rules.
 
+mod contacts;
 mod tenure;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use contacts::Contacts;
 use tenure::Tenure;
 
 /// Time between two rounds.
@@ -34,6 +36,8 @@ pub struct Electorate {
     pub version: u64,
     /// The candidates whose daemons are not away.
     pub eligible: BTreeSet<u128>,
+    /// With a driver, the oldest of them. It decides while the candidates cannot reach each other.
+    pub arbiter: Option<u128>,
 }
 
 /// A message between candidates. Different releases exchange it, so fields can only be added.
@@ -59,6 +63,12 @@ enum FloatingStatement {
     /// By the newer assignments of the sender, this node must not hold its address.
     Dismiss {
         node: u128,
+    },
+    /// Asks for a `Welcome`, which proves that messages pass in both directions.
+    Greeting,
+    /// The sender hears this holder.
+    Welcome {
+        holder: Option<u128>,
     },
 }
 
@@ -123,6 +133,8 @@ pub struct FloatingPlan {
     pub starts_driver: bool,
     /// The message to all other candidates.
     pub to_all: Option<FloatingMessage>,
+    /// A further message to all other candidates.
+    pub greeting: Option<FloatingMessage>,
     /// Replies, each with the position of the message that it answers.
     pub replies: Vec<(usize, FloatingMessage)>,
 }
@@ -151,6 +163,9 @@ pub struct FloatingElection {
     /// The newest version by which this node was dismissed.
     dismissed_by: u64,
     releases_left: u32,
+    contacts: Contacts,
+    /// Whether this node has heard or been a holder. Until then, silence may only mean a firewall.
+    has_known_holder: bool,
 }
 
 impl FloatingElection {
@@ -167,6 +182,8 @@ impl FloatingElection {
             setbacks: 0,
             dismissed_by: 0,
             releases_left: 0,
+            contacts: Contacts::default(),
+            has_known_holder: has_address,
         }
     }
 
@@ -182,6 +199,19 @@ impl FloatingElection {
             ElectionPhase::Bidding { .. } => None,
             ElectionPhase::Holding(_) => Some(self.electorate.own),
         }
+    }
+
+    /// The candidates that must answer this one, and do not. `None` while their first answers may still come.
+    pub fn unreached(&self) -> Option<Vec<u128>> {
+        let Electorate {
+            own,
+            eligible,
+            arbiter,
+            ..
+        } = &self.electorate;
+        let is_missed = |node: &u128| arbiter.is_some() && node != own && !self.contacts.has_answered(*node);
+        let nodes: Vec<u128> = eligible.iter().copied().filter(is_missed).collect();
+        (nodes.is_empty() || !self.contacts.is_new()).then_some(nodes)
     }
 
     /// The last plan of a node that stops being a candidate.
@@ -202,13 +232,18 @@ impl FloatingElection {
             self.setbacks = self.setbacks.saturating_add(1);
             self.release();
         }
-        let mut plan = FloatingPlan::default();
+        let greets = self.contacts.advance() && self.electorate.arbiter.is_some();
+        let mut plan = FloatingPlan {
+            greeting: greets.then(|| self.message(FloatingStatement::Greeting)),
+            ..FloatingPlan::default()
+        };
         for (at, message) in heard.iter().enumerate() {
             if let Some(reply) = self.hear(message, facts) {
                 plan.replies.push((at, self.message(reply)));
             }
         }
         self.advance(facts);
+        self.has_known_holder |= self.holder().is_some();
         let statement = match &mut self.phase {
             ElectionPhase::Following { .. } => (self.releases_left > 0).then_some(FloatingStatement::Release),
             ElectionPhase::Bidding { .. } => {
@@ -218,7 +253,7 @@ impl FloatingElection {
                 })
             }
             ElectionPhase::Holding(tenure) => {
-                tenure.plan(facts, &mut plan);
+                tenure.plan(facts, self.contacts.has_consent(&self.electorate), &mut plan);
                 Some(FloatingStatement::Hold { term: self.term })
             }
         };
@@ -237,7 +272,9 @@ impl FloatingElection {
     }
 
     fn may_bid(&self, facts: &FloatingFacts) -> bool {
-        facts.fitness == Fitness::Fit && self.dismissed_by <= self.electorate.version
+        facts.fitness == Fitness::Fit
+            && self.dismissed_by <= self.electorate.version
+            && (self.has_known_holder || self.contacts.has_consent(&self.electorate))
     }
 
     fn release(&mut self) {
@@ -251,7 +288,7 @@ impl FloatingElection {
 
     /// Takes one message, and returns the reply.
     fn hear(&mut self, message: &FloatingMessage, facts: &FloatingFacts) -> Option<FloatingStatement> {
-        use FloatingStatement::{Bid, Dismiss, Hold, Release};
+        use FloatingStatement::{Bid, Dismiss, Greeting, Hold, Release, Welcome};
         let (own, sender) = (self.electorate.own, message.sender);
         // A host that has joined again shares its address with its old node, and so hears itself.
         if sender == own {
@@ -272,6 +309,12 @@ impl FloatingElection {
             }
             (Bid { .. } | Hold { .. }, _) if dismisses => return Some(Dismiss { node: sender }),
             _ if !is_same_address => {}
+            (Greeting, _) => {
+                return Some(Welcome {
+                    holder: self.holder(),
+                });
+            }
+            (Welcome { holder }, _) => self.hear_welcome(sender, holder),
             // A holder with old assignments may not know the sender, and reaches it only by these replies.
             (Bid { .. }, ElectionPhase::Holding(_)) => return Some(Hold { term: self.term }),
             (Hold { term }, ElectionPhase::Holding(_)) if (term, sender) < (self.term, own) => {
@@ -297,6 +340,14 @@ impl FloatingElection {
             (Bid { .. } | Release | Dismiss { .. }, _) => {}
         }
         None
+    }
+
+    fn hear_welcome(&mut self, sender: u128, holder: Option<u128>) {
+        self.contacts.note(sender, holder);
+        // If the operator has configured the address on each host, the kernel cannot tell a new process that it is the holder.
+        if holder == Some(self.electorate.own) && !self.has_known_holder && self.holder().is_none() {
+            self.phase = ElectionPhase::Holding(Tenure::inherited());
+        }
     }
 
     fn advance(&mut self, facts: &FloatingFacts) {

@@ -187,6 +187,7 @@ impl FloatingAddress {
             holder,
             is_holder,
             problem,
+            settled,
         } = self.report.lock().clone();
         let name = |id: NodeId| {
             let known = told.candidates.iter().find(|candidate| candidate.node == id);
@@ -194,6 +195,9 @@ impl FloatingAddress {
         };
         Some(FloatingStatus {
             address: told.address.addr().to_string(),
+            driver: told.driver.clone(),
+            is_settled: settled
+                .is_some_and(|(address, driver)| address == told.address && driver == told.driver),
             holder: holder.map(NodeId).map(name).unwrap_or_default(),
             is_holder,
             problem,

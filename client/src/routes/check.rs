@@ -115,7 +115,7 @@ fn find<'a>(routes: &'a [RouteStatus], host: &str, path: &str) -> Option<&'a Rou
 }
 
 /// Asks the proxy of each node about a route.
-async fn inspect<E: CallError>(
+pub(super) async fn inspect<E: CallError>(
     client: &Client<E>,
     nodes: &[ServingNode],
     route: &str,

@@ -36,6 +36,8 @@ pub(super) struct Tenure {
     rival_answers: u32,
     driver_due_in: u32,
     driver_failures: u32,
+    /// Whether the next run of the driver only repeats a success.
+    is_repetition: bool,
     /// Whether clients have been led here. An outage of a cloud's API must not cost such a holder the address.
     is_confirmed: bool,
 }
@@ -58,6 +60,7 @@ impl Tenure {
             DriverProgress::Idle | DriverProgress::Running => {}
             DriverProgress::Succeeded => (self.is_confirmed, self.driver_failures) = (true, 0),
             DriverProgress::Failed => {
+                self.is_repetition = false;
                 let pause = DRIVER_PAUSE.saturating_mul(2u32.saturating_pow(self.driver_failures));
                 self.driver_due_in = self.driver_due_in.min(pause);
                 self.driver_failures = self.driver_failures.saturating_add(1);
@@ -87,18 +90,23 @@ impl Tenure {
             && (self.is_confirmed || self.driver_failures < DRIVER_FAILURES_MAX)
     }
 
-    pub(super) fn plan(&mut self, facts: &FloatingFacts, plan: &mut FloatingPlan) {
+    /// `may_repeat` keeps holders that cannot hear each other from taking the address in turns.
+    pub(super) fn plan(&mut self, facts: &FloatingFacts, may_repeat: bool, plan: &mut FloatingPlan) {
         if self.rival_left == 1 {
             // The rival has led the clients to itself.
             (self.age, self.rival_answers, self.driver_due_in) = (0, 0, 0);
+            self.is_repetition = false;
         }
         self.rival_left = self.rival_left.saturating_sub(1);
         plan.holds = true;
         plan.announces = self.age < FIRST_ANNOUNCEMENTS || self.age.is_multiple_of(ANNOUNCE_EVERY);
         plan.probes = plan.announces || self.rival_left > 0;
-        plan.starts_driver = self.driver_due_in == 0 && facts.driver != DriverProgress::Running;
+        plan.starts_driver = self.driver_due_in == 0
+            && facts.driver != DriverProgress::Running
+            && (may_repeat || !self.is_repetition);
         if plan.starts_driver {
             self.driver_due_in = DRIVER_EVERY;
+            self.is_repetition = true;
         }
         self.driver_due_in = self.driver_due_in.saturating_sub(1);
         self.age = self.age.wrapping_add(1);

@@ -37,6 +37,7 @@ fn electorate(own: usize, version: u64, eligible: std::ops::Range<u128>) -> Elec
         address: [192, 0, 2, 10].into(),
         version,
         eligible: eligible.collect(),
+        arbiter: None,
     }
 }
 
@@ -99,9 +100,12 @@ impl Lan {
                     .replies
                     .iter()
                     .filter(|(at, _)| heard[*at].sender == other as u128);
-                self.machines[other]
-                    .inbox
-                    .extend(replies.map(|(_, reply)| *reply).chain(plan.to_all));
+                self.machines[other].inbox.extend(
+                    replies
+                        .map(|(_, reply)| *reply)
+                        .chain(plan.to_all)
+                        .chain(plan.greeting),
+                );
             }
             if plan.probes && !is_cloud && self.machines[other].facts.has_address {
                 let owner = if other < own {
@@ -260,4 +264,56 @@ fn a_holder_that_hears_itself_has_no_rival() {
         let plan = quiet.round(&facts, &[]);
         assert_eq!(echoed.round(&facts, plan.to_all.as_slice()), plan);
     }
+}
+
+/// Three machines with a driver. The last one is the arbiter.
+fn with_arbiter(sides: [usize; 3]) -> Lan {
+    let mut lan = Lan::new(3, Medium::Cloud);
+    for (own, machine) in lan.machines.iter_mut().enumerate() {
+        machine.side = sides[own];
+        machine.election.set_electorate(Electorate {
+            arbiter: Some(2),
+            ..electorate(own, 1, 0..3)
+        });
+    }
+    lan
+}
+
+#[test]
+fn behind_a_firewall_only_the_arbiter_runs_the_driver() {
+    for (sides, unreached) in [([0, 1, 2], vec![1, 2]), ([0, 0, 1], vec![2])] {
+        let mut lan = with_arbiter(sides);
+        assert_eq!((lan.run(700), lan.target), (vec![2], Some(2)));
+        assert_eq!(lan.machines[0].election.unreached(), Some(unreached));
+        for machine in &mut lan.machines {
+            machine.side = 0;
+        }
+        assert_eq!(lan.run(20), [2]);
+        assert_eq!(lan.machines[0].election.unreached(), Some(Vec::new()));
+        lan.stop(2);
+        assert_eq!((lan.run(25), lan.target), (vec![0], Some(0)));
+    }
+}
+
+#[test]
+fn a_firewall_that_closes_later_causes_no_lasting_fight() {
+    let mut lan = with_arbiter([0; 3]);
+    assert_eq!(lan.run(30), [0]);
+    (lan.machines[1].side, lan.machines[2].side) = (1, 2);
+    lan.run(700);
+    for _ in 0..700 {
+        lan.run(1);
+        assert_eq!(lan.target, Some(2));
+    }
+}
+
+#[test]
+fn a_new_process_learns_from_the_others_that_it_is_the_holder() {
+    let mut lan = with_arbiter([0; 3]);
+    lan.machines[0].facts.fitness = Fitness::Unfit;
+    lan.machines[2].facts.fitness = Fitness::Unfit;
+    assert_eq!(lan.run(40), [1]);
+    lan.machines[0].facts.fitness = Fitness::Fit;
+    lan.machines[1] = with_arbiter([0; 3]).machines.remove(1);
+    assert_eq!(lan.run(50), [1]);
 }

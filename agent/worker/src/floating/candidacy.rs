@@ -107,13 +107,18 @@ impl Candidacy {
             .filter(|(at, _)| holder.is_none() && at.elapsed() < OWNER_SHOWN_FOR);
         let is_needed =
             holder.is_none() || self.has_driver() || self.obstacle != Some(LinkObstacle::OtherSubnet);
+        let unreached = self.election.unreached();
+        let awaits_driver = plan.holds && self.has_driver() && !self.driver.has_succeeded;
+        let is_settled = unreached.as_ref().is_some_and(Vec::is_empty) && !awaits_driver;
         let problem = (trouble.filter(|_| is_needed).map(|(_, text)| text))
             .or_else(|| self.other_owner.map(|(_, mac)| taken_by(mac)))
             .or_else(|| self.driver.problem());
+        let silence = unreached.and_then(|nodes| no_answer(&self.order, &nodes));
         KeeperReport {
             holder,
             is_holder: plan.holds,
-            problem: problem.unwrap_or_default(),
+            problem: Vec::from_iter(problem.into_iter().chain(silence)).join("; "),
+            settled: is_settled.then(|| (self.order.address, self.order.driver.clone())),
         }
     }
 
@@ -168,6 +173,14 @@ impl Candidacy {
         }
         Ok(())
     }
+}
+
+/// Names the oldest of the candidates that do not answer.
+fn no_answer(order: &KeeperOrder, nodes: &[u128]) -> Option<String> {
+    let (_, name) = order.eligible.iter().find(|(node, _)| nodes.contains(node))?;
+    Some(format!(
+        "node {name} does not answer in the election: if it runs, let all nodes reach each other at 2377/udp"
+    ))
 }
 
 fn taken_by(mac: [u8; 6]) -> String {

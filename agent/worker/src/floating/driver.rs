@@ -23,6 +23,8 @@ pub(super) struct FloatingDriver {
     /// At most one. Dropping the set ends it.
     runs: JoinSet<Result<(), String>>,
     failure: Option<(Instant, String)>,
+    /// Whether the last run since [`Self::stop`] has succeeded.
+    pub(super) has_succeeded: bool,
 }
 
 impl FloatingDriver {
@@ -32,6 +34,7 @@ impl FloatingDriver {
 
     pub(super) fn stop(&mut self) {
         self.runs = JoinSet::new();
+        self.has_succeeded = false;
     }
 
     /// What has happened since the last call.
@@ -42,10 +45,12 @@ impl FloatingDriver {
             None => DriverProgress::Running,
             Some(Ok(())) => {
                 self.failure = None;
+                self.has_succeeded = true;
                 DriverProgress::Succeeded
             }
             Some(Err(why)) => {
                 self.failure = Some((Instant::now(), why));
+                self.has_succeeded = false;
                 DriverProgress::Failed
             }
         }

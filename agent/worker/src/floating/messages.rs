@@ -66,7 +66,8 @@ impl ElectionPort {
             .replies
             .iter()
             .map(|(at, reply)| (std::slice::from_ref(&self.senders[*at]), *reply));
-        for (receivers, message) in replies.chain(plan.to_all.map(|message| (&order.others[..], message))) {
+        let to_all = plan.to_all.into_iter().chain(plan.greeting);
+        for (receivers, message) in replies.chain(to_all.map(|message| (&order.others[..], message))) {
             let datagram = encode(&key(&order.key), &message);
             for receiver in receivers {
                 // The election copes with lost messages.

@@ -34,7 +34,8 @@ pub(super) struct KeeperOrder {
     pub(super) own_address: Option<SocketAddr>,
     pub(super) others: Vec<SocketAddr>,
     pub(super) version: u64,
-    pub(super) eligible: Vec<u128>,
+    /// The IDs and host names of the candidates that are not away, the oldest first.
+    pub(super) eligible: Vec<(u128, String)>,
 }
 
 impl KeeperOrder {
@@ -54,7 +55,10 @@ impl KeeperOrder {
                 .filter_map(|c| c.address.parse().ok())
                 .collect(),
             version: told.version,
-            eligible: all().filter(|c| !c.is_away).map(|c| c.node.0).collect(),
+            eligible: all()
+                .filter(|c| !c.is_away)
+                .map(|c| (c.node.0, c.hostname.clone()))
+                .collect(),
         }
     }
 
@@ -63,7 +67,12 @@ impl KeeperOrder {
             own: self.own,
             address: self.address.addr(),
             version: self.version,
-            eligible: self.eligible.iter().copied().collect(),
+            eligible: self.eligible.iter().map(|(node, _)| *node).collect(),
+            arbiter: self
+                .eligible
+                .first()
+                .filter(|_| !self.driver.is_empty())
+                .map(|(node, _)| *node),
         }
     }
 }
@@ -75,6 +84,8 @@ pub(super) struct KeeperReport {
     pub(super) is_holder: bool,
     /// Empty if there is none.
     pub(super) problem: String,
+    /// The address and the driver, once the other candidates answer and the driver of a holder has succeeded.
+    pub(super) settled: Option<(IpNet, String)>,
 }
 
 pub(super) async fn write_line(to: &mut OwnedWriteHalf, value: &impl Serialize) -> io::Result<()> {

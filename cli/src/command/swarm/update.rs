@@ -165,14 +165,26 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     // A new unlock key is valid even if the rest has failed.
     unlock_line(&reply.unlock_key);
     applied?;
-    let Some(wanted) = level else { return Ok(()) };
-    if reply.level == 0 || reply.level < wanted {
+    if let Some(wanted) = level {
+        report_level(client, wanted, reply.level).await?;
+    }
+    if sets_floating {
+        // The leader warns if no node can hold the address yet.
+        for problem in client::routes::floating::wait(client, reply.warnings.is_empty()).await? {
+            render::warn(&format!("floating address: {problem}"));
+        }
+    }
+    Ok(())
+}
+
+async fn report_level(client: &Client, wanted: u32, level: u32) -> Result<(), Fail> {
+    if level == 0 || level < wanted {
         return Err(Fail::new(
             "the level was not raised: the manager that leads knows no levels; install a newer rswarm there",
         ));
     }
-    render::line(format!("Its log and messages are of level {} now.", reply.level));
-    if reply.level >= Level::HOMES.number() {
+    render::line(format!("Its log and messages are of level {level} now."));
+    if level >= Level::HOMES.number() {
         let volumes = volume::cluster::list(client, &[]).await?;
         if !volumes.is_empty() {
             volume::cluster::print(&volumes, &render::ListArgs::default())?;

@@ -89,6 +89,7 @@ fn floats(facts: &mut CheckFacts, holders: [&str; 2], problem: &str) {
             holder: holder.into(),
             is_holder: node.hostname == holder,
             problem: if holder.is_empty() { problem } else { "" }.into(),
+            ..Default::default()
         });
     }
 }
