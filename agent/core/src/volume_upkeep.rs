@@ -89,7 +89,8 @@ fn urgent_step(choice: &Choice) -> Result<Option<VolumeStep>, String> {
     if let Some(why) = changing.iter().find_map(|member| member.disk_in_the_way()) {
         return Err(why);
     }
-    folders::repair(choice).map_or_else(|| folders::take(choice.group), |step| Ok(Some(step)))
+    let take = || folders::take(group).map(|step| verification::late_proof(group).or(step));
+    folders::repair(choice).map_or_else(take, |step| Ok(Some(step)))
 }
 
 /// The number of a work that cannot end while the folders of this node are out of order. A restore does not need the old home.

@@ -15,8 +15,6 @@ use crate::replica::{Replica, now_ms};
 use crate::scan::uncache;
 use crate::state::mark_damaged;
 
-/// The tasks wait for a promotion, and a full read of a large copy takes hours. Two days cover the daily check and its duration.
-const PROMOTION_PROOF_LASTS_MS: u64 = 48 * 60 * 60 * 1000;
 /// Bytes of one read past the cache. A sync of a task waits behind at most one of them.
 const DIRECT_READ: usize = 256 << 10;
 
@@ -60,22 +58,6 @@ impl Replica {
             Ok(false) | Err(_) => {}
         }
         compared
-    }
-
-    /// [`Self::verify_part`] for a promotion. A large copy that was proven within two days gets only [`Self::check`].
-    ///
-    /// # Errors
-    /// Those of [`Self::check`].
-    pub fn prove_part(
-        &mut self,
-        cursor: &mut ProofCursor,
-        time: Duration,
-        progress: &CopyProgress,
-    ) -> Result<bool> {
-        if self.is_proven(PROMOTION_PROOF_LASTS_MS) {
-            return self.check(progress).map(|_| true);
-        }
-        self.verify_part(cursor, time, progress)
     }
 
     fn compare_from(

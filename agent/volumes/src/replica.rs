@@ -30,12 +30,8 @@ use crate::walk::FolderUse;
 const FILES: &str = "files";
 /// Before a move, a proof of many small files counts for an hour. Reading a million of them takes minutes.
 const PROOF_LASTS_MS: u64 = 60 * 60 * 1000;
-/// A copy with at most so many bytes and files is read within seconds, so it is read before each use.
-const SMALL_COPY: (u64, u64) = if cfg!(test) {
-    (10_000, 10)
-} else {
-    (256 << 20, 5_000)
-};
+/// A copy with at most so many files is read in full before each move.
+const FEW_FILES: u64 = if cfg!(test) { 10 } else { 5_000 };
 
 /// A folder of plain files with their manifest. Only one value may exist for a folder at a time.
 ///
@@ -158,7 +154,10 @@ impl Replica {
     /// [`CopyError::Damaged`] if the replica was whole until now; [`CopyError::Io`].
     pub fn take_stock(&mut self, progress: &CopyProgress) -> Result<()> {
         self.finish_applying(progress)?;
-        let proven = if self.state.status.totals.files > SMALL_COPY.1 && self.is_proven(PROOF_LASTS_MS) {
+        // A time in the future comes from a wrong clock, and proves nothing.
+        let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
+        let is_recent = age.is_some_and(|age| age < PROOF_LASTS_MS);
+        let proven = if self.state.status.totals.files > FEW_FILES && is_recent {
             self.check_whole(Reread::LargeFiles, progress)
         } else {
             self.verify(progress)
@@ -182,13 +181,6 @@ impl Replica {
     /// Like [`Self::look_ahead`], for a caller whose pull has just looked at all files.
     pub fn skip_next_look(&mut self) {
         self.surveyed = self.state.read_manifest(&self.folder);
-    }
-
-    /// A time in the future comes from a wrong clock, and proves nothing.
-    pub(crate) fn is_proven(&self, within_ms: u64) -> bool {
-        let age = self.status().proven_at_ms.and_then(|at| now_ms().checked_sub(at));
-        let (totals, (bytes, files)) = (self.state.status.totals, SMALL_COPY);
-        (totals.used > bytes || totals.files > files) && age.is_some_and(|age| age < within_ms)
     }
 
     fn check_whole(&mut self, reread: Reread, progress: &CopyProgress) -> Result<WholeCopy> {

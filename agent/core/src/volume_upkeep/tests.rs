@@ -742,13 +742,10 @@ fn a_copy_is_proven_as_soon_as_its_home_is_away() {
         node
     };
     let part = |node: Node, is_proven| node.ends(Ok(StepSuccess { is_proven, ..StepSuccess::default() }));
-    let read_at = |ms| part(away(), true).disk(|l| l.copy.proven_at = Some(Timestamp(ms)));
     for (name, node, pattern, wanted) in [
         ("the home is there", standby().copy(2, 80), "Pull", (true, true)),
         ("it is away", away(), "Prove([a, b]", (true, true)),
         ("once", part(away(), true), "Pull", (false, true)),
-        ("an old proof is renewed, and no promotion waits", read_at(70_000), "Verify", (false, true)),
-        ("a new one is not", read_at(90_000), "Pull", (false, true)),
         ("for each moment", part(away(), true).copy(2, 90), "Prove", (true, true)),
         ("a last round gets its turn", part(away(), false), "Pull", (true, true)),
         ("a pull that fails does not hold it up", part(away(), false).fails(true), "Prove", (true, true)),

@@ -26,10 +26,7 @@ pub(super) fn order<'a>(group: &VolumeGroup<'a>) -> Option<OpenOrder<'a>> {
 fn due(group: &VolumeGroup, member: GroupMember) -> Option<Timestamp> {
     let (volume, copy) = (member.volume(), &member.local.copy);
     let period = volume.upkeep.protection.standby?.verify_period();
-    let last_round = member.copy_time().filter(|_| is_home_away(group));
     match (copy.proven_at, group.memory.damages.get(&volume.name)) {
-        // A promotion may rely on an old proof. Until it comes, a new check costs no downtime.
-        (Some(at), _) if Some(at) < last_round => last_round,
         (Some(at), _) => Some(at + period),
         (None, Some(damage)) => Some(damage.at + period.min(RECHECK_AFTER)),
         (None, None) => Some(copy.made_at? + period),
@@ -96,8 +93,7 @@ impl VolumeGroup<'_> {
         let is_recent =
             |member: &GroupMember| member.copy_time().is_some_and(|at| now < at + self.interval());
         let is_checking = wanted(&mut Choice::new(self, now)).is_some();
-        let expects_no_round = self.members.iter().all(is_recent) || is_home_away(self);
-        (is_checking && expects_no_round || due_proof(self).is_some()).then_some(PEEK)
+        (is_checking && self.members.iter().all(is_recent) || due_proof(self).is_some()).then_some(PEEK)
     }
 }
 
@@ -112,6 +108,19 @@ pub(super) fn proof(group: &VolumeGroup) -> Option<VolumeStep> {
 /// The proof, if it is needed now.
 pub(super) fn due_proof(group: &VolumeGroup) -> Option<VolumeStep> {
     proof(group).filter(|_| is_home_away(group))
+}
+
+/// The proof that a promoted node still needs before it takes its copies. No duty has asked for one if the old home is up.
+pub(super) fn late_proof(group: &VolumeGroup) -> Option<VolumeStep> {
+    use WorkKind::{Drain, Failover, Move, Promotion, Restore};
+    let copies = group.those(|member| {
+        let mut kinds = member.volume().upkeep.outcomes.iter().map(|outcome| outcome.kind);
+        let arrival = kinds.rfind(|kind| matches!(kind, Move | Drain | Restore | Promotion | Failover));
+        member.origin(group.me).is_some() && matches!(arrival, Some(Promotion | Failover))
+    });
+    let at = copies.first()?.local.copy_moment()?.at;
+    let is_proven = matches!(&group.memory.proven, Some(VolumeStep::Prove(_, own)) if *own == at);
+    (!is_proven).then(|| VolumeStep::Prove(names(&copies), at))
 }
 
 fn is_home_away(group: &VolumeGroup) -> bool {

@@ -20,7 +20,6 @@ fn a_proof_goes_on_after_a_pull_and_finds_damage_ahead_of_it() {
     let ends = [(); 3].map(|()| copy.verify_part(&mut cursor, Duration::ZERO, &idle()).unwrap());
     assert_eq!(ends, [false, false, true]);
     assert!(copy.status().proven_at_ms.is_some());
-    assert!(!copy.is_proven(u64::MAX), "a small copy is read again");
 
     assert!(!copy.verify_part(&mut cursor, Duration::ZERO, &idle()).unwrap());
     fs::write(copy.files().join("c"), "x").unwrap();

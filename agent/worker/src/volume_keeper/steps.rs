@@ -84,6 +84,9 @@ fn stored(bytes: Bytes) -> StepSuccess {
 impl RunningStep {
     /// Does a step. It must not be dropped before its end, because a thread may be working on the folders.
     pub(super) async fn run(self: Arc<Self>, step: VolumeStep) -> StepResult {
+        if matches!(step, VolumeStep::Pull(_) | VolumeStep::Take { .. }) {
+            self.forget_proofs();
+        }
         let result = match &step {
             VolumeStep::FetchImages { images, number } => {
                 return self.unless_cancelled(self.fetch(images, *number == 0)).await?;

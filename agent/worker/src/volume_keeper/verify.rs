@@ -14,15 +14,16 @@ use crate::blocking::blocking;
 const PART: Duration = Duration::from_secs(3);
 /// Bytes per second that the scheduled checks of a node read. That is a small part of any disk, and 2.7 TB in a day.
 pub(super) const SCHEDULED_RATE: u64 = 32_000_000;
+/// The number of the check for a promotion while it reads. No order has such a number.
+const PROVING: u64 = u64::MAX - 1;
+/// Its number after the last byte. Pulls hash what they write, so a later round needs no second pass.
+const PROVEN: u64 = u64::MAX;
 
 impl RunningStep {
     pub(super) async fn verify(self: Arc<Self>, name: String, number: u64) -> StepResult {
         let keeper = self.keeper.clone();
         let _turn = if number == 0 {
-            // Without the home, a promotion may end the check at any time.
-            if !self.view.duties.iter().any(|duty| duty.is_home_away) {
-                self.progress.limit_rate(SCHEDULED_RATE);
-            }
+            self.progress.limit_rate(SCHEDULED_RATE);
             let turn = tokio::time::timeout(PART, keeper.checks.acquire());
             let Ok(turn) = self.unless_cancelled(turn).await? else {
                 return Ok(StepSuccess::default());
@@ -36,21 +37,40 @@ impl RunningStep {
             .map_err(lasting)?
     }
 
-    /// Does one part of the proof for a promotion, at full speed. It goes on where another check has paused. Blocks.
+    /// Does one part of the proof for a promotion, at full speed. No other check counts for it. Blocks.
     pub(super) fn prove(&self, volumes: &[String]) -> StepResult {
         self.begin("checking the copy");
         for name in volumes {
             let volume = self.group.volume(name).map_err(lasting)?;
             let mut proof = volume.proof.lock();
-            let part = volume.with_copy(|copy| copy.prove_part(&mut proof.1, PART, &self.progress));
+            if proof.0 < PROVING {
+                *proof = (PROVING, ProofCursor::default());
+            }
+            let part = volume.with_copy(|copy| match proof.0 {
+                PROVEN => copy.check(&self.progress).map(|_| true),
+                _ => copy.verify_part(&mut proof.1, PART, &self.progress),
+            });
             if !part.map_err(copy_failure)? {
                 return Ok(StepSuccess::default());
             }
+            proof.0 = PROVEN;
         }
         Ok(StepSuccess {
             is_proven: true,
             ..StepSuccess::default()
         })
+    }
+
+    /// Forgets the proof for a promotion when the volume has a home again.
+    pub(super) fn forget_proofs(&self) {
+        for duty in self.view.duties.iter().filter(|duty| !duty.is_home_away) {
+            if let Ok(volume) = self.group.volume(&duty.volume.name) {
+                let mut proof = volume.proof.lock();
+                if proof.0 >= PROVING {
+                    *proof = (0, ProofCursor::default());
+                }
+            }
+        }
     }
 
     fn verify_part(&self, name: &str, number: u64) -> StepResult {

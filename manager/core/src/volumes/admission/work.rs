@@ -171,8 +171,11 @@ pub fn promote_volume(
             copy.at.rfc3339()
         )));
     }
-    (group.check_proven(&copy))
-        .map_err(|why| Refusal::not_now(format!("volume {name}: {why}: try again in a moment")))?;
+    (group.check_proven(&copy)).map_err(|why| {
+        Refusal::not_now(format!(
+            "volume {name}: {why}: try again when it has read all of them"
+        ))
+    })?;
     let number = group.promote(&copy, WorkKind::Promotion);
     Ok(begun(group, name, work(number, String::new(), Some(copy.node))))
 }
