@@ -302,7 +302,7 @@ classify! {
     host::InspectImageReply { json: image }
     host::DiskUseReply { images, containers, volumes, builds, container_bytes, volume_bytes }
     host::DiskShare { total, active, bytes, reclaimable_bytes }
-    host::Volume { name, driver, options: options, labels, mountpoint, created_at_ms, anonymous, users, is_home, is_reported }
+    host::Volume { name, driver, options: options, labels, mountpoint, created_at_ms, anonymous, users, is_home, is_reported, is_unmanaged }
     host::ListVolumesReply { volumes, warnings }
     host::ListContainersReply { containers }
     host::Container {

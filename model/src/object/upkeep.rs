@@ -82,7 +82,7 @@ pub struct Upkeep {
     pub is_late: bool,
     /// Only in the record of a removed volume: the nodes that have not confirmed the deletion of their files.
     pub deleting: Vec<NodeId>,
-    /// Only in such a record: the home. On other nodes, a folder without an epoch only has the same name.
+    /// Only in such a record: the home, if it has used or adopted its folder. On other nodes, a folder without an epoch only has the same name.
     pub last_home: Option<NodeId>,
 }
 

@@ -6,14 +6,14 @@ use model::policy::VOLUME_OWNER_LABEL;
 use super::VolumeRecord;
 
 /// Checks that a mount which names an owner may use the volume that this host has under its name. The managers do not know an
-/// empty or new folder, and a template can give any name. `is_stray` tells whether they have never made the folder a home.
+/// empty or new folder, and a template can give any name.
 ///
 /// # Errors
 /// One sentence with the exception that permits the mount.
 pub(super) fn check(
     wanted: &VolumeRecord,
     stored: Option<&VolumeRecord>,
-    is_stray: impl FnOnce() -> bool,
+    is_unmanaged: impl FnOnce(&VolumeRecord) -> bool,
 ) -> Result<(), String> {
     let (Some(stack), Some(stored)) = (wanted.labels.get(VOLUME_OWNER_LABEL), stored) else {
         return Ok(());
@@ -21,7 +21,7 @@ pub(super) fn check(
     let is_own = match VolumeOwner::of_labels(&stored.labels) {
         Some(owner) => owner.stack() == Some(stack.as_str()),
         // The managers know the owner of each folder that a task has made, or that they have adopted.
-        None => !(stored.is_made_by_hand && is_stray()),
+        None => !is_unmanaged(stored),
     };
     // A mount without a driver and options would get those of the volume, which no policy has seen.
     let is_plain = |record: &VolumeRecord| record.driver.is_empty() && record.options.is_empty();
@@ -49,10 +49,10 @@ mod tests {
         };
         let confined = |driver| volume(VOLUME_OWNER_LABEL, "shop", driver);
         let by_hand = |label| VolumeRecord {
-            is_made_by_hand: true,
+            is_made_by_hand: Some(true),
             ..volume(label, "shop", "")
         };
-        assert_eq!(check(&confined(""), Some(&by_hand("adopted")), || false), Ok(()));
+        assert_eq!(check(&confined(""), Some(&by_hand("adopted")), |_| false), Ok(()));
         for (wanted, stored, is_allowed) in [
             (confined(""), Some(by_hand("other")), false),
             (confined(""), Some(by_hand(STACK_LABEL)), true),
@@ -75,7 +75,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check(&wanted, stored.as_ref(), || true).is_ok(),
+                check(&wanted, stored.as_ref(), |own| own.is_made_by_hand == Some(true)).is_ok(),
                 is_allowed,
                 "{wanted:?} {stored:?}"
             );

@@ -13,6 +13,7 @@ use crate::descriptions::DescriptionChanges;
 use crate::orchestrate_tests::Sim;
 use crate::routes::service_named;
 use crate::state::Kind;
+use crate::state::volumes::owner::of_folder;
 use crate::volumes::replication::VolumeReports;
 
 /// The mount of a volume that the file of a stack declares.
@@ -210,6 +211,7 @@ fn a_folder_without_labels_that_is_reported_after_the_deploy_needs_an_administra
     sim.reports(1, name, VolumeContent::Files);
     sim.run(10);
     assert!(sim.waits("shop_web").contains("belong to no stack"));
+    assert_eq!(of_folder(&sim.state, name, &pairs(&[]), true).stack(), None);
     sim.rehome(name, Some("n1"));
     assert_eq!(sim.host_of("shop_web"), 1);
 }

@@ -21,9 +21,17 @@ pub fn of<'a>(state: &'a State, name: &'a str) -> VolumeOwner<&'a str> {
     (find(state, name, None).or_else(removed)).unwrap_or_else(|| by_name(state, name))
 }
 
-/// As [`of`], for a folder of a node with these labels. Nobody owns a folder whose labels contradict the managers.
-pub fn of_folder<'a>(state: &'a State, name: &'a str, labels: &'a Labels) -> VolumeOwner<&'a str> {
-    let labelled = VolumeOwner::of_labels(labels).filter(|_| !is_reassigned(state, name));
+/// As [`of`], for a folder of a node with these labels. Nobody owns a folder whose labels contradict the managers, or an
+/// unmanaged one without labels: a deploy can claim its name before the managers know it.
+pub fn of_folder<'a>(
+    state: &'a State,
+    name: &'a str,
+    labels: &'a Labels,
+    is_unmanaged: bool,
+) -> VolumeOwner<&'a str> {
+    let labelled = VolumeOwner::of_labels(labels)
+        .or(is_unmanaged.then_some(VolumeOwner::Nobody))
+        .filter(|_| !is_reassigned(state, name));
     match (find(state, name, None), labelled) {
         (Some(known), Some(labelled)) if known.stack() != labelled.stack() => VolumeOwner::Nobody,
         (known, _) => known.or(labelled).unwrap_or(VolumeOwner::Nobody),

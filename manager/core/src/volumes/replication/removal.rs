@@ -50,7 +50,10 @@ pub(crate) fn record_of_removal(state: &State, reports: &VolumeReports, volume: 
     (record.home, record.may_have_data, record.size) = (None, false, Bytes(0));
     record.upkeep = Upkeep {
         deleting: nodes.into_iter().collect(),
-        last_home: volume.home,
+        // A new volume has only a folder to which a task has given its epoch.
+        last_home: volume
+            .home
+            .filter(|_| !matches!(volume.role, VolumeRole::Create | VolumeRole::Reset)),
         ..Upkeep::default()
     };
     Some(record)

@@ -285,7 +285,7 @@ impl HostCall<'_> {
             let stack = folder
                 .map_or_else(
                     || owner::of(state, name),
-                    |folder| owner::of_folder(state, name, &folder.labels),
+                    |folder| owner::of_folder(state, name, &folder.labels, folder.is_unmanaged),
                 )
                 .stack();
             if !self.sight.sees_stack(stack) && !self.sight.borrows_volume(name) {

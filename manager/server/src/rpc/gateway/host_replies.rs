@@ -84,7 +84,8 @@ fn role_for_task(sight: Sight<'_>, id: &str) -> Option<Role> {
 }
 
 fn shown_volume(sight: Sight<'_>, volume: w::Volume) -> Option<w::Volume> {
-    let role = (sight.rights).role_in(owner::of_folder(sight.state, &volume.name, &volume.labels).stack());
+    let owner = owner::of_folder(sight.state, &volume.name, &volume.labels, volume.is_unmanaged);
+    let role = sight.rights.role_in(owner.stack());
     if role >= Some(Role::Deploy) {
         return Some(volume);
     }

@@ -1,13 +1,13 @@
 //! Tests of the removal of volumes whose nodes are away.
 
-use model::object::{Moment, VolumeContent};
+use model::object::{Moment, VolumeContent, VolumeRole};
 use model::volume_duty::FolderState;
 use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
 use crate::admit;
 use crate::volumes::replication::promotion::may_have_missed;
-use crate::volumes::replication::{Group, assignments, describe};
+use crate::volumes::replication::{Group, assignments, describe, record_of_removal};
 use crate::volumes::tests::{on, service};
 
 /// The volume `data` is removed while its standby on node 2 is down.
@@ -62,6 +62,15 @@ fn a_listed_folder_holds_up_a_removal_unless_its_node_has_spared_it() {
     hosts.fault = |_, report| report.folder = FolderState::Stray;
     hosts.steps(5);
     assert_eq!(hosts.state.removed_volumes().count(), 0);
+}
+
+#[test]
+fn a_home_that_has_run_no_task_spares_a_folder_without_an_epoch() {
+    let hosts = Hosts::with(2, service("web", 1, &["data"]));
+    let mut volume = hosts.data().clone();
+    volume.role = VolumeRole::Create;
+    let record = record_of_removal(&hosts.state, &hosts.reports, &volume).unwrap();
+    assert_eq!(record.upkeep.last_home, None);
 }
 
 #[test]
