@@ -27,6 +27,9 @@ pub fn stack_of<'a>(state: &'a State, object: &'a Object) -> Option<&'a str> {
     match object {
         Object::Service(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_) => object.stack(),
         Object::Task(task) => stack_of_task(state, task),
+        Object::Volume(record) if record.is_removed() && record.owner.is_some() => {
+            record.owner.as_ref()?.borrowed().stack()
+        }
         Object::Volume(volume) => owner::of(state, &volume.name).stack(),
         Object::Stack(stack) => Some(&stack.name),
         Object::Cluster(_)

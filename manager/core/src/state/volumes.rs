@@ -34,7 +34,7 @@ pub(crate) fn next_epoch(state: &State, volume: &Volume) -> u64 {
 /// The record of a new volume, without an owner and a home. Its epoch follows those of the removed volumes with its name whose files
 /// still exist. So managers that have missed a removal recognize the new folder as the later one.
 pub(crate) fn blank(state: &State, name: String) -> Volume {
-    let removed = state.removed_volumes().filter(|old| old.name == name);
+    let removed = state.removal_records().filter(|old| old.name == name);
     let epoch = removed.map(|old| old.epoch).max().unwrap_or(0).saturating_add(1);
     Volume {
         id: volume_id(&name),

@@ -59,7 +59,11 @@ pub fn list<'a>(state: &'a State, held: impl IntoIterator<Item = (&'a String, No
         holders.entry(name).or_default().insert(node);
     }
     for record in state.removed_volumes() {
-        let nodes = record.upkeep.deleting.iter().copied();
+        let nodes = record
+            .upkeep
+            .deleting
+            .iter()
+            .filter(|id| state.node(**id).is_some());
         holders.entry(&record.name).or_default().extend(nodes);
     }
     let reported = (state.nodes().flat_map(|n| &n.description.volumes))

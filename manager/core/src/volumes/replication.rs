@@ -74,11 +74,11 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Repli
     }
     reports.observe(state);
     let mut open = candidates(state, reports);
-    if open.is_empty() && state.removed_volumes().next().is_none() {
+    if open.is_empty() && state.removal_records().next().is_none() {
         return ReplicationPlan::default();
     }
     let (users, mut scratch, mut wake) = (Users::of(state), Scratch::new(state), None);
-    for record in state.removed_volumes() {
+    for record in state.removal_records() {
         if scratch.touched() < CHANGES_MAX {
             removal::confirm(&mut scratch, reports, record);
         }

@@ -108,13 +108,20 @@ impl State {
 
     /// The records of removed volumes whose files some nodes still have.
     pub(crate) fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
+        self.removal_records()
+            .filter(|v| v.upkeep.deleting.iter().any(|id| self.node(*id).is_some()))
+    }
+
+    /// The same, and the records that only keep the epoch of a home which has left the cluster with its files.
+    pub(crate) fn removal_records(&self) -> impl Iterator<Item = &Arc<Volume>> {
         (self.replication.removed.iter()).filter_map(|id| self.volumes.get(id))
     }
 
     /// The nodes that must still delete the files of a removed volume with this name. A node may come more than once.
     pub(crate) fn nodes_deleting<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> + 'a {
         let records = self.removed_volumes().filter(move |volume| volume.name == name);
-        records.flat_map(|volume| volume.upkeep.deleting.iter().copied())
+        let nodes = records.flat_map(|volume| volume.upkeep.deleting.iter().copied());
+        nodes.filter(|id| self.node(*id).is_some())
     }
 
     /// Whether the files that a node has under a name are those of a removed volume.

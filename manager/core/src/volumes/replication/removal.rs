@@ -15,6 +15,9 @@ use super::reports::VolumeReports;
 use crate::state::volumes::host_name;
 use crate::state::{Scratch, State, volume_id};
 
+/// A record that only keeps an epoch goes when so many newer ones exist. Each new volume looks at all records.
+const NEWER_RECORDS_MAX: usize = 100;
+
 /// A node that has not deleted the files of a removed volume yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingRemoval {
@@ -38,7 +41,7 @@ pub(crate) fn record_of_removal(state: &State, reports: &VolumeReports, volume: 
         .filter(|(own, node)| *own == name && has_no_folder(*node));
     let nodes: BTreeSet<NodeId> = (volume.nodes())
         .chain(has_only_copies.map(|(_, node)| node))
-        .filter(|node| state.node(*node).is_some())
+        .filter(|node| state.node(*node).is_some() || Some(*node) == volume.home)
         .collect();
     if nodes.is_empty() {
         return None;
@@ -59,10 +62,16 @@ pub(crate) fn record_of_removal(state: &State, reports: &VolumeReports, volume: 
     Some(record)
 }
 
-/// Takes the nodes that have confirmed or left the cluster out of a record, and deletes the record after the last one.
+/// Takes the nodes that have confirmed or left the cluster out of a record, and deletes the record after the last one. A home that has
+/// left stays in it, because it can return to managers that have missed both removals.
 pub(super) fn confirm(scratch: &mut Scratch, reports: &VolumeReports, record: &Volume) {
     let mut rest = record.clone();
     rest.upkeep.deleting.retain(|id| {
+        if scratch.node(*id).is_none() && record.upkeep.last_home == Some(*id) {
+            let rank = |v: &Volume| (v.meta.created_at, v.id);
+            let mut newer = scratch.removal_records().filter(|v| rank(v) > rank(record));
+            return newer.nth(NEWER_RECORDS_MAX - 1).is_none();
+        }
         let report = reports.get(*id, &record.name);
         let is_done = report.is_some_and(|r| r.version == record.meta.version && r.problem.is_empty());
         let is_spared = report.is_some_and(|r| r.folder == FolderState::Stray);

@@ -97,14 +97,22 @@ fn a_restore_avoids_the_nodes_that_must_still_delete_its_name() {
 
 #[test]
 fn managers_that_have_missed_a_removal_take_the_next_volume_of_that_name_for_the_later_one() {
-    let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
-    let known = hosts.data().clone();
-    hosts.remove_web();
-    hosts.down(1, 60);
-    let removed = admit::remove_volumes(&hosts.state, &hosts.reports, &["data".into()]);
-    hosts.admit(removed);
-    hosts.add(service("web", 1, &["data"]));
-    assert_eq!(hosts.host_of("web"), 2);
-    let (epoch, at) = (hosts.data().epoch, hosts.now);
-    assert!(may_have_missed(&known, Moment { epoch, at }));
+    for is_home_removed in [false, true] {
+        let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
+        let known = hosts.data().clone();
+        hosts.remove_web();
+        hosts.down(1, 60);
+        if is_home_removed {
+            let gone = admit::remove_nodes(&hosts.state, &["n1".into()], true).unwrap();
+            hosts.commit(gone.txn);
+        }
+        let removed = admit::remove_volumes(&hosts.state, &hosts.reports, &["data".into()]);
+        hosts.admit(removed);
+        hosts.settle();
+        assert_eq!(hosts.state.removed_volumes().next().is_none(), is_home_removed);
+        hosts.add(service("web", 1, &["data"]));
+        assert_eq!(hosts.host_of("web"), 2);
+        let (epoch, at) = (hosts.data().epoch, hosts.now);
+        assert!(may_have_missed(&known, Moment { epoch, at }));
+    }
 }
