@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::object::{
     Handover, HandoverPhase, Leftover, Meta, Moment, Origin, RestoreSource, Upkeep, Volume, VolumeOrder,
-    VolumeRole, WorkKind,
+    VolumeRole, WorkKind, WorkOutcome,
 };
 use model::spec::{Protection, VolumeScope};
 use model::volume_duty::{Contents, FolderState, VolumeDuty};
@@ -348,7 +348,15 @@ fn an_old_duty_does_no_harm() {
 fn a_new_home_takes_only_the_contents_that_the_managers_chose() {
     let copied = || node(ME).take(Origin::Copy(moment(1, 50)));
     let restored = || node(ME).take(Origin::Restored(WORK));
+    let outcome = |kind| WorkOutcome {
+        number: WORK, kind, at: NOW, error: String::new(), id: String::new(), node: Some(ME), bytes: Bytes(0), time: Duration::ZERO,
+    };
+    let promoted = || copied().copy(1, 50).duty(|v| v.upkeep.record(outcome(WorkKind::Failover)));
     check([
+        ("a promoted copy is read first", promoted(), "Prove([a, b]"),
+        ("to its end", promoted().does(0), "Prove"),
+        ("and then taken", promoted().ends(Ok(StepSuccess { is_proven: true, ..StepSuccess::default() })), "Take"),
+        ("a move has read it before the stop", promoted().duty(|v| v.upkeep.record(outcome(WorkKind::Move))), "Take"),
         ("a copy", copied().copy(1, 50), "Take { volume: a, epoch: 2, origin: Copy"),
         ("a copy that has advanced", copied().copy(1, 60), "Take"),
         ("an earlier copy", copied().copy(1, 40), REST),
