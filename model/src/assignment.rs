@@ -179,7 +179,7 @@ pub struct ServiceAccess {
     /// Whether a new task may be waiting for the end of an old one.
     pub has_waiting_successor: bool,
     /// Whether the route of another service needs this one, as a forward login, an error page and a handover do.
-    pub is_login_service: bool,
+    pub serves_other_routes: bool,
 }
 
 /// The ports of routes at which a new task must accept connections before it is ready.
@@ -205,7 +205,7 @@ pub enum NeededPorts {
 impl ServiceAccess {
     /// Whether the proxies of the nodes connect to the tasks of the service.
     pub fn is_behind_proxy(&self) -> bool {
-        !self.routes.is_empty() || self.is_login_service
+        !self.routes.is_empty() || self.serves_other_routes
     }
 }
 

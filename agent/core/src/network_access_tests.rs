@@ -115,7 +115,7 @@ fn proxies_reach_the_tasks_behind_routes_and_logins() {
     assert!(plain.routed.is_empty() && plain.proxy_hosts.is_empty() && plain.routed_paths.is_empty());
     assert!(!plain.remote.contains_key(&ip("10.0.1.5")));
     let mut set = assignments();
-    edit(&mut set, DB).access.is_login_service = true;
+    edit(&mut set, DB).access.serves_other_routes = true;
     edit(&mut set, APART).access.routes = vec![Route::default()];
     assert!(network(&set).routed_paths.is_empty(), "this node has no proxy");
     set.ingress = Some(Arc::default());

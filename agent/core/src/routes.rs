@@ -65,7 +65,7 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
         return WantedRoutes::default();
     };
     let services = || set.services.values().filter(|service| !service.gone);
-    let logins = services().filter(|service| service.access.is_login_service);
+    let logins = services().filter(|service| service.access.serves_other_routes);
     let mut builder = TableBuilder {
         set,
         node,

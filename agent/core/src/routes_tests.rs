@@ -332,7 +332,7 @@ fn each_way_to_check_the_tasks_has_its_pool_and_a_missing_authority_trusts_nobod
 #[test]
 fn only_a_route_with_rules_has_them_in_the_table() {
     let mut service = web();
-    service.access.is_login_service = true;
+    service.access.serves_other_routes = true;
     let rules = &mut service.access.routes[0].rules;
     rules.hsts = Some(Hsts::default());
     rules.rate_limit = Some(RateLimit {
@@ -378,7 +378,7 @@ fn a_login_without_its_secret_or_service_admits_nobody() {
         (RouteAuth::Named { name: "users".into() }, ""),
     ] {
         let mut service = web();
-        (service.access.routes[0].auth, service.access.is_login_service) = (Some(auth), true);
+        (service.access.routes[0].auth, service.access.serves_other_routes) = (Some(auth), true);
         let WantedRoutes { table, problems } = wanted(&set_of(service, with_secret("users", "ann:hash")));
         let got = match table.hosts["a.test"][0].login.clone().unwrap() {
             ProxyLogin::Basic { users } => users,

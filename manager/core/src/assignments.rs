@@ -147,7 +147,7 @@ fn leaving(state: &State, id: ServiceId, routing: &Routing) -> Option<ServiceEnd
     let placed: Vec<&Arc<Task>> = state.tasks_of_service(id).filter(|t| is_placed(t)).collect();
     let mut access = ServiceAccess::default();
     if routing.handing_over.contains(&id) {
-        access.is_login_service = true;
+        access.serves_other_routes = true;
         access.exposed_ports = task_ports::exposed(&placed);
         access.has_waiting_successor = RouteTakers::of(state, id).is_some();
     }

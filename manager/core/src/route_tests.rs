@@ -476,7 +476,7 @@ fn only_serving_nodes_get_keys_and_the_node_of_a_task_gets_its_policy() {
         names.sort_unstable();
         assert_eq!((set.ingress.is_some(), &*names.join(" ")), (has_keys, wanted));
     }
-    assert!(access(&told(&sim, 1), "auth").unwrap().is_login_service);
+    assert!(access(&told(&sim, 1), "auth").unwrap().serves_other_routes);
     let allowed = |sim: &Sim| {
         access(&told(sim, 2), "db")
             .unwrap()

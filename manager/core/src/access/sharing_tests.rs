@@ -235,7 +235,7 @@ fn nodes_get_the_present_definition_of_a_login_at_once() {
         (
             route.unwrap().auth.clone().unwrap(),
             set.ingress.as_ref().unwrap().secrets.contains_key("blog_key"),
-            set.services.values().any(|s| s.access.is_login_service),
+            set.services.values().any(|s| s.access.serves_other_routes),
         )
     };
     assert!(

@@ -151,7 +151,7 @@ impl Routing {
             is_asleep: service.is_asleep,
             canary_weight: service.canary_split().and_then(|split| split.weight),
             canaries: canaries.collect(),
-            is_login_service: self.serves_others(service.id),
+            serves_other_routes: self.serves_others(service.id),
             handovers: service.open_handovers().cloned().collect(),
             has_waiting_successor: self.is_behind_proxy(service)
                 && state.tasks_of_service(service.id).any(|task| waits(task)),

@@ -16,7 +16,7 @@ type PortMap = BTreeMap<u16, u16>;
 
 /// Adds the ports of the `placed` tasks to an access that has its routes.
 pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, placed: &[&Arc<Task>]) {
-    if access.is_login_service || access.routes.iter().any(|route| route.port == 0) {
+    if access.serves_other_routes || access.routes.iter().any(|route| route.port == 0) {
         access.exposed_ports = exposed(placed);
     }
     if access.routes.is_empty() {
