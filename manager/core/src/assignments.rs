@@ -565,8 +565,10 @@ fn silence(node: &Node) -> Option<Duration> {
     node.status.is_silent().then_some(node.status.silent)
 }
 
-/// Finds the nodes whose assignments may have changed with a log entry.
-pub fn affected(changes: &Changes) -> Affected {
+/// Finds the nodes whose assignments may have changed with a log entry. `state` may be newer than the entry, because a
+/// later change of routes or of their settings affects all nodes.
+pub fn affected(state: &State, changes: &Changes) -> Affected {
+    let mut changed_for_routes = BTreeSet::new();
     let mut affected = Affected::default();
     for change in &changes.items {
         for object in change.before.iter().chain(change.after.iter()) {
@@ -574,15 +576,16 @@ pub fn affected(changes: &Changes) -> Affected {
                 Object::Service(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_) => {
                     affected.everyone = true;
                 }
-                Object::Task(t) => affected.nodes.extend(t.node),
+                Object::Task(t) => {
+                    affected.nodes.extend(t.node);
+                    if seen_by_routes(change.before.as_ref()) != seen_by_routes(change.after.as_ref()) {
+                        changed_for_routes.insert(t.service);
+                    }
+                }
                 Object::Cluster(_) | Object::Node(_) | Object::Volume(_) | Object::Stack(_) => {}
                 Object::Access(record) => affected.everyone |= record.id == API_ID,
                 Object::Certificate(_) | Object::Issuers(_) => {}
             }
-        }
-        if let (Some(Object::Task(_)), _) | (_, Some(Object::Task(_))) = (&change.before, &change.after) {
-            affected.everyone |=
-                seen_by_routes(change.before.as_ref()) != seen_by_routes(change.after.as_ref());
         }
         affected.everyone |= match (&change.before, &change.after) {
             (Some(Object::Task(before)), Some(Object::Task(after))) => seen(before) != seen(after),
@@ -591,8 +594,7 @@ pub fn affected(changes: &Changes) -> Affected {
                 if (&before.spec, &before.description) != (&after.spec, &after.description) {
                     affected.nodes.insert(after.id);
                 }
-                // The spec also decides whether it is drained, and a candidate for the floating address.
-                before.spec != after.spec
+                ingress::seen_by_proxies(state, before) != ingress::seen_by_proxies(state, after)
                     || (peer(before, None), silence(before)) != (peer(after, None), silence(after))
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
@@ -609,12 +611,15 @@ pub fn affected(changes: &Changes) -> Affected {
             _ => false,
         };
     }
+    if !affected.everyone && !changed_for_routes.is_empty() {
+        affected.everyone = ingress::is_any_behind_proxy(state, &changed_for_routes);
+    }
     affected
 }
 
 /// The ids of the nodes whose assignments may have changed with a log entry.
 pub fn nodes_affected(state: &State, changes: &Changes) -> BTreeSet<NodeId> {
-    let affected = affected(changes);
+    let affected = affected(state, changes);
     if affected.everyone {
         return state.nodes().map(|n| n.id).collect();
     }
@@ -761,7 +766,7 @@ mod tests {
                 false,
             ),
         ] {
-            let affected = affected(&changes(before, after));
+            let affected = affected(&State::default(), &changes(before, after));
             assert_eq!(affected.everyone, everyone, "{name}");
             assert_eq!(affected.nodes, [NodeId(3)].into(), "{name}");
         }

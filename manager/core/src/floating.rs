@@ -16,8 +16,12 @@ pub(crate) const CANDIDATES_MAX: usize = 64;
 const AWAY_AFTER: Duration = Duration::from_secs(20);
 
 fn suitable_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
-    (state.nodes())
-        .filter(move |node| node.spec.availability != Availability::Drain && serves_routes(state, node))
+    state.nodes().filter(move |node| is_suitable(state, node))
+}
+
+/// Whether a node may be a candidate.
+pub(crate) fn is_suitable(state: &State, node: &Node) -> bool {
+    node.spec.availability != Availability::Drain && serves_routes(state, node)
 }
 
 /// The key for the messages of the candidates; `None` if no node may hold an address. A new authority and a restore change it.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
-use model::object::ContainerStatus;
+use model::object::{ContainerStatus, Object, Task};
 use model::spec::{Maintenance, Route, RouteAuth, ServiceSpec, StackSpec};
+use model::task_state::DesiredState;
 use model::{Level, NodeId};
 
 use crate::orchestrate_tests::{Sim, image, spec};
-use crate::txn::{Action, Txn};
+use crate::txn::{Action, Change, Changes, Txn};
 use crate::{admit, assignments};
 
 /// A service with two replicas, and a route for each port.
@@ -292,5 +293,31 @@ fn the_only_task_of_a_route_outlives_a_bad_successor_if_two_may_run() {
         sim.update(image("unready"));
         sim.run(30);
         assert_eq!(sim.running().len(), wanted, "{name}");
+    }
+}
+
+#[test]
+fn only_a_change_that_proxies_see_wakes_all_nodes() {
+    for ports in [&[80][..], &[]] {
+        let mut sim = Sim::new(1);
+        sim.create(routed("web", "a", ports));
+        let wakes_all = |after: Object| {
+            let key = after.key();
+            let items = vec![Change {
+                key,
+                before: sim.state.object(key),
+                after: Some(after),
+            }];
+            assignments::affected(&sim.state, &Changes { index: 1, items }).everyone
+        };
+        let waiting = Task {
+            service: sim.web().id,
+            desired: DesiredState::Ready,
+            ..Task::default()
+        };
+        assert_eq!(wakes_all(Object::Task(waiting.into())), !ports.is_empty());
+        let mut node = (**sim.state.node(NodeId(1)).unwrap()).clone();
+        node.spec.labels.insert("rack".into(), "1".into());
+        assert!(!wakes_all(Object::Node(node.into())));
     }
 }

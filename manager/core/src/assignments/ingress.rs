@@ -36,20 +36,14 @@ pub struct Routing {
 impl Routing {
     /// Computes it from a newer state. Unchanged parts stay the same objects in memory.
     pub(super) fn renewed(&self, state: &State) -> Self {
-        let routed = || state.services().filter(|s| s.spec.has_routes());
-        let is_needed = routed().next().is_some() || state.has_api_challenge() || state.has_health_path();
+        let is_needed = state.services().any(|s| s.spec.has_routes())
+            || state.has_api_challenge()
+            || state.has_health_path();
         let Some(cluster) = state.cluster().filter(|_| is_needed) else {
             return Self::default();
         };
         let named = Arc::new(crate::routes::logins::needed(state));
-        // Routes from labels have no secret and no login.
-        let routes = || routed().flat_map(|s| &s.spec.routes);
-        let addresses = named.values().filter_map(RouteAuth::address);
-        let logins = (routes().filter_map(Route::login).chain(addresses))
-            .filter_map(|login| service_named(state, login.service));
-        let pages = routes().flat_map(Route::page_addresses);
-        let logins = logins.chain(pages.filter_map(|page| service_named(state, page.service)));
-        let names: BTreeSet<&str> = routes()
+        let names: BTreeSet<&str> = written_routes(state)
             .flat_map(Route::secrets)
             .chain(named.values().filter_map(RouteAuth::secret))
             .collect();
@@ -99,14 +93,9 @@ impl Routing {
             })
         });
         Self {
-            handing_over: Arc::new(
-                routed()
-                    .flat_map(|s| &s.route_handovers)
-                    .map(|h| h.from)
-                    .collect(),
-            ),
+            handing_over: Arc::new(handing_over(state).collect()),
             ingress: Some(ingress),
-            logins: Arc::new(logins.map(|service| service.id).collect()),
+            logins: Arc::new(logins_and_pages(state, &named)),
             named_logins: named.clone(),
             certificates_of,
         }
@@ -160,6 +149,45 @@ impl Routing {
         task_ports::add(&mut access, state, service, &placed);
         access
     }
+}
+
+/// The routes that may name secrets and services. Routes from labels name none.
+fn written_routes(state: &State) -> impl Iterator<Item = &Route> {
+    state.services().flat_map(|s| &s.spec.routes)
+}
+
+/// The services that forward logins and error pages name. `named` has the definitions of the named logins.
+fn logins_and_pages(state: &State, named: &BTreeMap<String, RouteAuth>) -> BTreeSet<ServiceId> {
+    let addresses = named.values().filter_map(RouteAuth::address);
+    let logins = (written_routes(state).filter_map(Route::login).chain(addresses))
+        .filter_map(|login| service_named(state, login.service));
+    let pages = written_routes(state).flat_map(Route::page_addresses);
+    let all = logins.chain(pages.filter_map(|page| service_named(state, page.service)));
+    all.map(|service| service.id).collect()
+}
+
+fn handing_over(state: &State) -> impl Iterator<Item = ServiceId> {
+    state.services().flat_map(|s| &s.route_handovers).map(|h| h.from)
+}
+
+/// Whether the proxies connect to the tasks of one of these services.
+pub(super) fn is_any_behind_proxy(state: &State, ids: &BTreeSet<ServiceId>) -> bool {
+    ids.iter()
+        .filter_map(|id| state.service(*id))
+        .any(|s| s.spec.has_routes())
+        || handing_over(state).any(|id| ids.contains(&id))
+        || !logins_and_pages(state, &crate::routes::logins::needed(state)).is_disjoint(ids)
+}
+
+/// The part of a node that the proxies of other nodes know: whether it fails the health path, and may hold the floating address.
+pub(super) fn seen_by_proxies(state: &State, node: &Node) -> (bool, bool) {
+    let has_address = state
+        .cluster()
+        .is_some_and(|c| c.ingress.floating_address.is_some());
+    (
+        state.has_health_path() && is_drained(node),
+        has_address && floating::is_suitable(state, node),
+    )
 }
 
 /// Whether a task may be waiting for the end of an old one.

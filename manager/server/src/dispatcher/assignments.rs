@@ -285,7 +285,7 @@ impl Assignments {
                     rounds.change(self.sessions.uptime());
                 }
                 Some(LogEvent::Applied(changes)) => {
-                    let affected = assignments::affected(&changes);
+                    let affected = assignments::affected(&self.log.read(), &changes);
                     let mut concerned = affected.nodes;
                     let draining = {
                         let mut drains = self.drains.lock();
