@@ -293,6 +293,13 @@ fn the_only_task_of_a_route_outlives_a_bad_successor_if_two_may_run() {
         sim.update(image("unready"));
         sim.run(30);
         assert_eq!(sim.running().len(), wanted, "{name}");
+        let message = &sim.web().update.as_ref().unwrap().message;
+        let is_down = wanted == 0 && sim.web().spec.has_routes();
+        assert_eq!(
+            message.contains("rswarm service rollback web"),
+            is_down,
+            "{name}: {message}"
+        );
     }
 }
 

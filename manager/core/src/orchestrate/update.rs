@@ -411,10 +411,11 @@ fn act_on_failure(
             } else {
                 (UpdateState::Paused, "update")
             };
+            let outage = outage(scratch, service, back).unwrap_or_default();
             scratch.edit_service(service.id, |s| {
                 if let Some(u) = &mut s.update {
                     u.state = state;
-                    u.message = format!("{what} paused {why}");
+                    u.message = format!("{what} paused {why}{outage}");
                     u.timed_out = late.is_some();
                 }
             });
@@ -422,6 +423,31 @@ fn act_on_failure(
             true
         }
     }
+}
+
+/// The end of the message of a pause that leaves a route without a task. Only the user knows whether the earlier version can still
+/// read the data, so the rollout does not go back by itself.
+fn outage(state: &State, service: &Service, is_rollback: bool) -> Option<String> {
+    if state
+        .tasks_of_service(service.id)
+        .any(|t| t.is_live() && t.is_ready())
+    {
+        return None;
+    }
+    let routes = service.spec.effective_routes();
+    let route = routes.iter().find(|route| {
+        route.redirect_to.is_empty() && service.open_handovers().all(|h| h.route.name() != route.name())
+    })?;
+    let name = &service.spec.name;
+    let way_out = if is_rollback || service.previous_spec.is_none() {
+        format!("correct the service with `rswarm service update {name}`")
+    } else {
+        format!("if the earlier version can still use the data, run `rswarm service rollback {name}`")
+    };
+    Some(format!(
+        "; the site {} went down, because no task was ready: {way_out}",
+        route.name()
+    ))
 }
 
 /// The text about a task that missed its deadline; `None` if the failure has another cause.
