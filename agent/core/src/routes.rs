@@ -10,6 +10,7 @@ use ingress_core::{
     PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, split_pem,
 };
 use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment, ServiceEndpoints};
+use model::object::RouteHandover;
 use model::route_ports::resolve_port;
 use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
 use model::{NodeId, ServiceId, TaskId};
@@ -79,13 +80,18 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
         let handed_over = handed_over(set, service);
         for route in &service.access.routes {
             match handed_over.get(&route.name()) {
-                Some((earlier, way)) => {
+                Some((earlier, handover)) => {
+                    let login = if handover.route.auth.is_some() {
+                        ", with the earlier login,"
+                    } else {
+                        ""
+                    };
                     let name = &service.name;
                     let problem = format!(
-                        "the earlier service of the route answers until all tasks of {name} are ready: see rswarm service ps {name}"
+                        "the earlier service of the route answers{login} until all tasks of {name} are ready: see rswarm service ps {name}"
                     );
                     builder.wanted.problems.insert(route.name(), problem);
-                    builder.add_route(earlier, &route.clone().reaching_tasks_as(way));
+                    builder.add_route(earlier, &handover.applied_to(route));
                 }
                 None => builder.add_route(service, route),
             }
@@ -282,13 +288,13 @@ fn port_of(service: &ServiceEndpoints, task: &Backend, port: u16) -> Option<u16>
 fn handed_over<'a>(
     set: &'a AssignmentSet,
     service: &'a ServiceEndpoints,
-) -> BTreeMap<String, (&'a ServiceEndpoints, &'a Route)> {
+) -> BTreeMap<String, (&'a ServiceEndpoints, &'a RouteHandover)> {
     let served = service.access.handovers.iter().filter_map(|handover| {
         let earlier = set
             .services
             .get(&handover.from)
             .filter(|s| !s.backends.is_empty())?;
-        Some((handover.route.name(), (&**earlier, &handover.route)))
+        Some((handover.route.name(), (&**earlier, handover)))
     });
     served.collect()
 }

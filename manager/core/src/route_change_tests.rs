@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
 use model::object::{ContainerStatus, Object, Task};
-use model::spec::{Maintenance, Route, RouteAuth, ServiceSpec, StackSpec};
+use model::spec::{Maintenance, Route, RouteAuth, SecretSpec, ServiceSpec, StackSpec};
 use model::task_state::DesiredState;
 use model::{Level, NodeId};
 
@@ -146,7 +146,7 @@ fn neither_a_handover_nor_a_moved_port_lets_new_clients_reach_the_old_side() {
         (
             "another login",
             |all| all[0].auth = Some(login("guests")),
-            false,
+            true,
             false,
         ),
         (
@@ -190,6 +190,13 @@ fn neither_a_handover_nor_a_moved_port_lets_new_clients_reach_the_old_side() {
             let leads_back =
                 !access.moved_ports.is_empty() || access.handovers.iter().any(|h| h.route.path.is_empty());
             assert_eq!(leads_back, wanted, "{name}, {next}");
+            for handover in access.handovers.iter().filter(|h| h.route.path.is_empty()) {
+                assert_eq!(
+                    handover.applied_to(&access.routes[0]).auth,
+                    Some(login("staff")),
+                    "{name}"
+                );
+            }
         }
     }
 }
@@ -327,4 +334,39 @@ fn only_a_change_that_proxies_see_wakes_all_nodes() {
         node.spec.labels.insert("rack".into(), "1".into());
         assert!(!wakes_all(Object::Node(node.into())));
     }
+}
+
+#[test]
+fn the_old_tasks_keep_their_login_and_its_pruned_secret_until_the_switch() {
+    let mut sim = Sim::new(2);
+    for (name, image, wanted) in [
+        ("s_a", "a", "s_a"),
+        ("s_b", "unready", "s_a"),
+        ("s_c", "unready", "s_a"),
+        ("s_d", "a", "s_d"),
+    ] {
+        let mut web = routed(name, image, &[80]);
+        web.routes[0].auth = Some(RouteAuth::Basic { secret: name.into() });
+        let users = SecretSpec {
+            name: name.into(),
+            data: format!("{name}:$2y$05${}", ".".repeat(53)).into_bytes(),
+            ..SecretSpec::default()
+        };
+        let stack = StackSpec {
+            namespace: "s".into(),
+            services: vec![web],
+            secrets: vec![users],
+            ..StackSpec::default()
+        };
+        let decision = admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+        sim.admit(decision);
+        sim.run(5);
+        assert_eq!(answering(&sim), format!("{wanted} 2"));
+        let owner = sim.state.services().next().unwrap();
+        let login = owner.earlier_logins().next().and_then(RouteAuth::secret);
+        assert_eq!(login.unwrap_or(name), wanted);
+        let ingress = assignments::for_node(&sim.state, NodeId(1)).ingress.unwrap();
+        assert!(ingress.secrets.contains_key(wanted), "{name}");
+    }
+    assert!(crate::routes::secret_named(&sim.state, "s_a").is_none());
 }

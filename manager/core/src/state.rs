@@ -43,7 +43,7 @@ pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
 pub use stack_names::stack_by_name;
 pub(crate) use stack_names::stack_of_service;
-pub(crate) use users::{references, refers_to, user_of, user_of_object};
+pub(crate) use users::{is_used_by_handover, references, refers_to, user_of, user_of_object};
 pub use volumes::index::has_replication;
 pub(crate) use volumes::index::{has_work, is_closed, is_stranded, says_stranded};
 

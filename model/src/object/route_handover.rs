@@ -10,7 +10,8 @@ use crate::{ServiceId, Timestamp};
 pub struct RouteHandover {
     /// The earlier service of the route. It may have been removed.
     pub from: ServiceId,
-    /// The name of the route, and the way in which it reached the tasks of that service. It has no guards.
+    /// The name of the route, and the way in which it reached the tasks of that service. Its only guard is the earlier login,
+    /// if the new route has another one or none.
     pub route: Route,
     /// Whether the new service has the requests. The proxies still reach the earlier one, so that its requests can end.
     pub is_switched: bool,
@@ -34,12 +35,20 @@ impl RouteHandover {
             until: None,
         }
     }
+
+    /// The new `route` as the proxies serve it until the switch.
+    pub fn applied_to(&self, route: &Route) -> Route {
+        let mut route = route.clone().reaching_tasks_as(&self.route);
+        if self.route.auth.is_some() {
+            route.auth.clone_from(&self.route.auth);
+        }
+        route
+    }
 }
 
 impl Route {
     /// This route with the port, the protocol and the paths that the tasks behind `earlier` expect.
-    #[must_use]
-    pub fn reaching_tasks_as(mut self, earlier: &Self) -> Self {
+    fn reaching_tasks_as(mut self, earlier: &Self) -> Self {
         (self.port, self.protocol, self.strip_path) = (earlier.port, earlier.protocol, earlier.strip_path);
         self.task_tls.clone_from(&earlier.task_tls);
         self.rules.add_prefix.clone_from(&earlier.rules.add_prefix);

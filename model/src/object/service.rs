@@ -138,6 +138,12 @@ impl Service {
         self.history.drain(..self.history.len() - fit);
     }
 
+    /// The logins that routes keep until their handovers switch.
+    pub fn earlier_logins(&self) -> impl Iterator<Item = &crate::spec::RouteAuth> {
+        self.open_handovers()
+            .filter_map(|handover| handover.route.auth.as_ref())
+    }
+
     /// The handovers whose requests still go to the earlier service.
     pub fn open_handovers(&self) -> impl Iterator<Item = &RouteHandover> {
         self.route_handovers

@@ -16,7 +16,7 @@ use super::{
     Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service,
 };
 use crate::orchestrate::shortfall::has_failed_for_good;
-use crate::state::{Kind, Scratch, State, references, refers_to, user_of_object};
+use crate::state::{Kind, Scratch, State, is_used_by_handover, references, refers_to, user_of_object};
 use crate::txn::{Action, StackChange, StackVerdict};
 use crate::volumes::admission::{mounts, protection};
 use crate::{allocate, stacks};
@@ -411,6 +411,8 @@ impl<'a> StackUpdate<'a> {
         let mut record = self.scratch.stack_or_new(namespace);
         let waiting = std::mem::take(&mut record.pruned);
         let given: BTreeSet<Key> = self.changes.iter().map(|c| c.key).collect();
+        // The handovers of this deploy may need objects that the file no longer has.
+        self.scratch.record_moved_routes();
         for object in self.scratch.stack_objects(namespace).collect::<Vec<_>>() {
             let key = object.key();
             let is_kept = matches!(key, Key::Service(_))
@@ -436,7 +438,8 @@ impl<'a> StackUpdate<'a> {
                 continue;
             }
             // Tasks and rollbacks can use an earlier version of a file, but a network has no versions.
-            let waits = matches!(key, Key::Network(_)) && user_of_object(&self.scratch, key).is_some();
+            let waits = (matches!(key, Key::Network(_)) && user_of_object(&self.scratch, key).is_some())
+                || is_used_by_handover(&self.scratch, &object);
             if waits {
                 record.pruned.push(key);
             } else {

@@ -129,7 +129,13 @@ impl Routing {
             let allowed = names.iter().filter_map(|name| service_named(state, name));
             allowed.map(|service| service.id).collect()
         };
-        for auth in routes.iter_mut().filter_map(|route| route.auth.as_mut()) {
+        let mut handovers: Vec<_> = service.open_handovers().cloned().collect();
+        let earlier = handovers.iter_mut().map(|handover| &mut handover.route);
+        for auth in routes
+            .iter_mut()
+            .chain(earlier)
+            .filter_map(|route| route.auth.as_mut())
+        {
             if let Some(defined) = auth.name().and_then(|name| self.named_logins.get(name)) {
                 auth.clone_from(defined);
             }
@@ -141,7 +147,7 @@ impl Routing {
             canary_weight: service.canary_split().and_then(|split| split.weight),
             canaries: canaries.collect(),
             serves_other_routes: self.serves_others(service.id),
-            handovers: service.open_handovers().cloned().collect(),
+            handovers,
             has_waiting_successor: self.is_behind_proxy(service)
                 && state.tasks_of_service(service.id).any(|task| waits(task)),
             ..ServiceAccess::default()
@@ -153,7 +159,11 @@ impl Routing {
 
 /// The routes that may name secrets and services. Routes from labels name none.
 fn written_routes(state: &State) -> impl Iterator<Item = &Route> {
-    state.services().flat_map(|s| &s.spec.routes)
+    let earlier = state
+        .services()
+        .flat_map(|s| s.open_handovers())
+        .map(|h| &h.route);
+    state.services().flat_map(|s| &s.spec.routes).chain(earlier)
 }
 
 /// The services that forward logins and error pages name. `named` has the definitions of the named logins.

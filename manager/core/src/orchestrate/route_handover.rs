@@ -28,6 +28,7 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
     handovers.retain_mut(|handover| {
         if !handover.is_switched && is_ready {
             (handover.is_switched, handover.until) = (true, Some(now + LINGER));
+            handover.route.auth = None;
         }
         handover.until.is_none_or(|until| until > now)
     });

@@ -14,7 +14,15 @@ pub(crate) fn definer<'a>(state: &'a State, name: &str) -> Option<&'a Service> {
 
 /// The names that routes use, with or without a definition.
 pub(crate) fn used(state: &State) -> BTreeSet<&str> {
-    state.services().flat_map(|s| s.spec.used_logins()).collect()
+    let earlier = state
+        .services()
+        .flat_map(|s| s.earlier_logins())
+        .filter_map(RouteAuth::name);
+    state
+        .services()
+        .flat_map(|s| s.spec.used_logins())
+        .chain(earlier)
+        .collect()
 }
 
 /// The definitions that routes use.
@@ -40,7 +48,9 @@ pub(crate) fn adopted<'a>(
         }
         for service in state.services().filter(|s| stack_of_service(s) != stack) {
             let mut specs = [&service.spec].into_iter().chain(&service.previous_spec);
-            if specs.any(|spec| spec.used_logins().any(|used| used == name)) {
+            if specs.any(|spec| spec.used_logins().any(|used| used == name))
+                || service.earlier_logins().any(|login| login.name() == Some(name))
+            {
                 all.push((name, &**service));
             }
         }

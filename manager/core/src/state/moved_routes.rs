@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::ServiceId;
 use model::object::{Key, RouteHandover, Service};
 use model::route_ports::{PortStanding, resolve_port};
-use model::spec::Route;
+use model::spec::{Route, RouteAuth};
 
 use super::{Kind, State};
 
@@ -38,7 +38,11 @@ pub(super) fn handovers(
                 Some(known) if !known.is_switched || stays(&name) => known.clone(),
                 Some(_) | None => begin(before, service, route),
             };
-            earlier.insert(name, (route.clone(), handover));
+            let mut was = route.clone();
+            if handover.route.auth.is_some() {
+                was.auth.clone_from(&handover.route.auth);
+            }
+            earlier.insert(name, (was, handover));
         }
     }
     let mut present = BTreeSet::new();
@@ -55,15 +59,21 @@ pub(super) fn handovers(
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let taken = |route: &Route| {
             let (was, handover) = earlier.get(&route.name()).filter(|(_, h)| h.from != service.id)?;
-            // Each stack has its own name for the secret with the same users.
-            let mut route = route.clone();
-            if users(before, was).is_some_and(|old| users(after, &route) == Some(old)) {
-                route.auth.clone_from(&was.auth);
+            let (mut route, mut handover) = (route.clone(), handover.clone());
+            handover.route.auth = None;
+            if let Some(login) = &was.auth {
+                // Each stack has its own name for the secret with the same users.
+                let is_same = route.auth == was.auth
+                    || users(before, was).is_some_and(|old| users(after, &route) == Some(old));
+                if !is_same && !handover.is_switched {
+                    handover.route.auth = Some(kept_login(before, after, login)?);
+                }
+                route.auth = Some(login.clone());
             }
             let uncovers = removed
                 .iter()
                 .any(|(old, way)| way.from == handover.from && route.uncovers(old));
-            (route.may_lead_to(was) && !uncovers).then(|| handover.clone())
+            (route.may_lead_to(was) && !uncovers).then_some(handover)
         };
         let handovers: Vec<RouteHandover> =
             service.spec.effective_routes().iter().filter_map(taken).collect();
@@ -72,6 +82,22 @@ pub(super) fn handovers(
         }
     }
     all
+}
+
+/// The login that protects the earlier tasks until the switch; `None` if it cannot work after the decision.
+fn kept_login(before: &State, after: &State, login: &RouteAuth) -> Option<RouteAuth> {
+    let defined = |state: &State, name: &str| state.services().find_map(|s| s.spec.logins.get(name).cloned());
+    let login = match login.name() {
+        Some(name) if defined(after, name).is_none() => defined(before, name)?,
+        Some(_) | None => login.clone(),
+    };
+    let works = login
+        .address()
+        .is_none_or(|at| after.named(Kind::Service, at.service).is_some())
+        && login
+            .secret()
+            .is_none_or(|name| after.named(Kind::Secret, name).is_some());
+    works.then_some(login)
 }
 
 /// The content of the secret of a basic login.

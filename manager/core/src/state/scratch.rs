@@ -149,8 +149,8 @@ impl Scratch {
         }
     }
 
-    /// Begins a handover for each route that the decision has given to another service.
-    fn record_moved_routes(&mut self) {
+    /// Begins a handover for each route that the decision has given to another service. A later call replaces the result.
+    pub(crate) fn record_moved_routes(&mut self) {
         if self.origin.level() < Level::READY_ROUTES {
             return;
         }

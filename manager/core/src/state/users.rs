@@ -51,5 +51,19 @@ pub(crate) fn user_of(state: &State, object: &Object) -> Option<String> {
 
 /// The name of a service or task that needs the object with this key.
 pub(crate) fn user_of_object(state: &State, key: Key) -> Option<String> {
-    user_of(state, &state.object(key)?)
+    let object = state.object(key)?;
+    user_of(state, &object)
+        .or_else(|| is_used_by_handover(state, &object).then(|| "the handover of a route".to_owned()))
+}
+
+/// Whether the earlier side of a route needs an object: the secret of its login, or a network of its tasks.
+pub(crate) fn is_used_by_handover(state: &State, object: &Object) -> bool {
+    let mut handovers = state.services().flat_map(|s| s.open_handovers());
+    if let Object::Secret(secret) = object {
+        return !secret.is_earlier && handovers.any(|h| h.route.users_secret() == Some(object.name()));
+    }
+    matches!(object, Object::Network(_))
+        && handovers
+            .flat_map(|h| state.tasks_of_service(h.from))
+            .any(|task| references(&task.spec).any(|used| used == object.key()))
 }
