@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
-use model::spec::{ServiceMode, TaskSpec};
+use model::spec::{ServiceMode, ServiceSpec, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
@@ -34,7 +34,7 @@ pub(crate) use route_handover::RouteTakers;
 pub(crate) use update::drop_prepared;
 
 use crate::state::volumes;
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, references};
 
 /// The tasks of one slot of a service, oldest first.
 pub(crate) type SlotTasks = Vec<Arc<Task>>;
@@ -50,8 +50,7 @@ pub(crate) fn reconcile(
     sleep::enforce(scratch, id, now);
     lost::review_service(scratch, id);
     let Some(service) = scratch.service(id).cloned() else {
-        remove_all(scratch, id);
-        return None;
+        return remove_all(scratch, id, now, ids);
     };
     let mut wake = Wake::default();
     let is_shut_out = leave::for_handover(scratch, &service, now, ids);
@@ -99,8 +98,10 @@ pub(crate) fn reconcile(
     }
     // Tasks of removed services may have waited for this one.
     for earlier in BTreeSet::from_iter(service.open_handovers().map(|handover| handover.from)) {
-        if scratch.service(earlier).is_none() {
-            remove_all(scratch, earlier);
+        if scratch.service(earlier).is_none()
+            && let Some(at) = remove_all(scratch, earlier, now, ids)
+        {
+            wake.at(at);
         }
     }
     sleep::wake_dependencies(scratch, &service, now);
@@ -369,19 +370,85 @@ fn finish_unplaced(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
     }
 }
 
-fn remove_all(scratch: &mut Scratch, id: ServiceId) {
-    let tasks: Vec<Arc<Task>> = scratch.tasks_of_service(id).cloned().collect();
+/// Ends the tasks of a removed service, unless routes or other services still need them. Returns the time of the next restart.
+fn remove_all(
+    scratch: &mut Scratch,
+    id: ServiceId,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Option<Timestamp> {
     let needed = dependencies::is_needed(scratch, id);
     let takers = RouteTakers::of(scratch, id);
-    for task in tasks {
-        // Only a running task is useful for dependent services that must stop first. A task that must leave its node
-        // gets no successor.
-        let serves = task.desired == DesiredState::Running && task.status.state == TaskState::Running;
-        let has_routes = takers.as_ref().is_some_and(|takers| takers.keep(&task));
-        let stays = (needed || has_routes) && serves && !leave::must_leave(scratch, &task);
-        if task.desired != DesiredState::Remove && !stays && scratch.has_room(id) {
-            scratch.edit_task(task.id, |t| t.desired = DesiredState::Remove);
+    let mut wake = Wake::default();
+    for tasks in by_slot(scratch, id).into_values() {
+        let kept = takers
+            .as_ref()
+            .map(|takers| takers.kept(&tasks))
+            .unwrap_or_default();
+        for task in tasks.iter().filter(|task| kept.iter().all(|t| t.id != task.id)) {
+            // Only a running task is useful for dependent services that must stop first. A task that must leave its node
+            // gets no successor.
+            let serves = task.desired == DesiredState::Running && task.status.state == TaskState::Running;
+            let stays = needed && serves && !leave::must_leave(scratch, task);
+            if !stays && scratch.has_room(id) {
+                scratch.edit_task(task.id, |t| t.desired = DesiredState::Remove);
+            }
+        }
+        if !kept.is_empty() && scratch.has_room(id) {
+            refill_for_routes(scratch, &kept, now, ids, &mut wake);
         }
     }
-    reap::removed(scratch, id);
+    finish_unplaced(scratch, id, now);
+    reap::history(scratch, id);
+    wake.at
+}
+
+/// Replaces the task in a slot of a removed service that still answers routes, as its restart policy says.
+fn refill_for_routes(
+    scratch: &mut Scratch,
+    tasks: &[Arc<Task>],
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+    wake: &mut Wake,
+) {
+    retire_ended(scratch, tasks);
+    for task in tasks.iter().filter(|t| t.is_live()) {
+        if task.node.is_some() && leave::must_leave(scratch, task) {
+            scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+        }
+    }
+    let is_filled = tasks
+        .iter()
+        .any(|t| scratch.task(t.id).is_some_and(|t| t.is_live()));
+    let Some(last) = tasks.last().filter(|_| !is_filled) else {
+        return;
+    };
+    let has_lost_its_node = matches!(last.slot, SlotKey::Node(_)) && leave::must_leave(scratch, last);
+    // The removal of a whole stack takes the networks and files with it.
+    if has_lost_its_node || references(&last.spec).any(|key| scratch.object(key).is_none()) {
+        return;
+    }
+    let spec = ServiceSpec {
+        name: last.service_name.clone(),
+        labels: (*last.service_labels).clone(),
+        ..ServiceSpec::default()
+    };
+    let service = Service::new(last.service, Meta::default(), spec);
+    match restart_after(&service, tasks) {
+        Restart::Never => {}
+        Restart::At(at) | Restart::NotBefore(at) if at > now => wake.at(at),
+        Restart::Now | Restart::At(_) | Restart::NotBefore(_) => {
+            let (place, spec) = ((last.slot, 0), (last.spec.clone(), last.spec_version));
+            make_task(
+                scratch,
+                &service,
+                place,
+                spec,
+                DesiredState::Running,
+                now,
+                now,
+                ids,
+            );
+        }
+    }
 }

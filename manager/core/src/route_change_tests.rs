@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
-use model::object::{ContainerStatus, Object, Task};
-use model::spec::{Maintenance, Route, RouteAuth, SecretSpec, ServiceSpec, StackSpec};
-use model::task_state::DesiredState;
+use model::object::{Availability, ContainerStatus, Object, Task};
+use model::spec::{Maintenance, RestartCondition, Route, RouteAuth, SecretSpec, ServiceSpec, StackSpec};
+use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId};
 
 use crate::orchestrate_tests::{Sim, image, spec};
@@ -369,4 +369,31 @@ fn the_old_tasks_keep_their_login_and_its_pruned_secret_until_the_switch() {
         assert!(ingress.secrets.contains_key(wanted), "{name}");
     }
     assert!(crate::routes::secret_named(&sim.state, "s_a").is_none());
+}
+
+#[test]
+fn a_pruned_service_replaces_its_tasks_while_it_answers_a_route() {
+    for (condition, wanted) in [
+        (RestartCondition::Any, "s_a 2"),
+        (RestartCondition::None, "s_a 1"),
+    ] {
+        let (mut sim, mut old) = (Sim::new(2), routed("s_a", "a", &[80]));
+        old.task.restart.condition = condition;
+        deploy(&mut sim, vec![old]);
+        deploy(&mut sim, vec![routed("s_b", "unready", &[80])]);
+        sim.node_spec(1, |spec| spec.availability = Availability::Drain);
+        sim.run(5);
+        assert_eq!(answering(&sim), "s_a 2");
+        let task = sim.state.tasks().find(|task| task.is_ready()).unwrap();
+        let (node, task, mut status) = (task.node.unwrap(), task.id, task.status.clone());
+        (status.state, status.at) = (TaskState::Failed, sim.now);
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::TaskStatus { node, task, status }],
+        });
+        sim.run(10);
+        assert_eq!(answering(&sim), wanted);
+        deploy(&mut sim, vec![routed("s_c", "a", &[80])]);
+        assert!(sim.state.removed_services().is_empty());
+    }
 }

@@ -1,5 +1,6 @@
 //! Drives the handovers of routes: switches to the new service when it is ready, and keeps the old tasks until then.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Service, Task};
@@ -71,8 +72,20 @@ impl RouteTakers {
         Some(Self { lacks_room })
     }
 
+    /// The tasks that stay in a slot of a removed service: those of the revision that serves, or has run last. The ended ones count
+    /// for the restart policy.
+    pub(super) fn kept(&self, slot: &[Arc<Task>]) -> Vec<Arc<Task>> {
+        let begun = || slot.iter().filter(|t| t.desired != DesiredState::Ready);
+        let best = begun().max_by_key(|t| (t.is_live() && t.is_ready(), t.running_at));
+        let revision = best.filter(|t| self.keep(t)).map(|t| t.spec_version);
+        begun()
+            .filter(|t| Some(t.spec_version) == revision && self.keep(t))
+            .cloned()
+            .collect()
+    }
+
     /// Whether a task of a removed service runs on for them. It must hold nothing that its successors may need.
-    pub(crate) fn keep(&self, task: &Task) -> bool {
+    fn keep(&self, task: &Task) -> bool {
         let holds_room = self.lacks_room && task.spec.resources.reservations != Reservations::default();
         !holds_room && task.host_ports.is_empty() && may_run_twice(&task.spec)
     }
