@@ -264,6 +264,7 @@ impl TableBuilder<'_> {
             tls: None,
             canary_share: (access.canary_weight).map(|percent| percent.min(100) * (SHARE_SCALE / 100)),
             asleep: access.is_asleep || is_between_tasks,
+            ends_streams: access.has_waiting_successor && ready().next().is_none(),
         };
         self.wanted.table.pools.insert(key.clone(), pool);
         key

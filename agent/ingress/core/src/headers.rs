@@ -283,6 +283,13 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     has_type(headers, "application/grpc")
 }
 
+/// Whether an answer may never end by itself: a WebSocket, an event stream, or gRPC.
+pub fn is_stream(status: http::StatusCode, headers: &HeaderMap) -> bool {
+    status == http::StatusCode::SWITCHING_PROTOCOLS
+        || has_type(headers, "text/event-stream")
+        || has_type(headers, "application/grpc")
+}
+
 /// Whether headers or trailers have a `grpc-status` that blames the server.
 pub fn has_grpc_error(headers: &HeaderMap) -> bool {
     // Unknown, deadline exceeded, unimplemented, internal, unavailable, data loss.

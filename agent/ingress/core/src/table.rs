@@ -201,6 +201,8 @@ pub struct Pool {
     pub canary_share: Option<u32>,
     /// Whether requests wait for a backend while the pool has none.
     pub asleep: bool,
+    /// Whether the next backend starts only after the end of the removed ones, which may wait for their streams.
+    pub ends_streams: bool,
 }
 
 /// One server of a pool.

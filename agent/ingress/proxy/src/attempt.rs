@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use ingress_core::headers::has_grpc_error;
+use ingress_core::headers::{has_grpc_error, is_stream};
 use ingress_core::{AttemptFailure, MachineState};
 
 use crate::backend::{BackendLease, LiveBackend, SURELY_OPEN};
@@ -283,19 +283,29 @@ pub(crate) struct AnswerBody {
     pub(crate) attempt: BackendAttempt,
     terms: AttemptTerms,
     silent_since: Option<Duration>,
+    is_stream: bool,
+    /// The end of a stream that delays the next backend of its pool.
+    ends_at: Cell<Option<Duration>>,
     /// Whether the body ended early because its machine is down.
     pub(crate) is_broken: bool,
 }
 
 impl AnswerBody {
-    pub(crate) fn new(body: ReceivedBody, attempt: BackendAttempt, terms: AttemptTerms) -> Self {
-        Self {
+    pub(crate) fn attach(
+        answer: Response<ReceivedBody>,
+        attempt: BackendAttempt,
+        terms: AttemptTerms,
+    ) -> Response<Self> {
+        let is_stream = is_stream(answer.status(), answer.headers());
+        answer.map(|body| Self {
             body,
             attempt,
             terms,
             silent_since: None,
+            is_stream,
+            ends_at: Cell::new(None),
             is_broken: false,
-        }
+        })
     }
 
     /// Returns the socket and its unread bytes after an answer with the status 101.
@@ -308,8 +318,17 @@ impl AnswerBody {
 
     /// Waits for a reason to end a stream whose last data moved at `latest`.
     pub(crate) fn poll_end(&self, cx: &Context<'_>, latest: Duration) -> Poll<AttemptFailure> {
-        self.attempt
-            .poll_end(cx, &self.terms, latest, self.terms.worker.process.limits.stream)
+        let (limits, known) = (&self.terms.worker.process.limits, self.ends_at.take());
+        let end = self.attempt.poll_end(cx, &self.terms, latest, limits.stream);
+        if end.is_pending() && self.is_stream && self.terms.pool.ends_streams.get() {
+            let at = known.unwrap_or_else(|| clock::now() + limits.blocking_stream);
+            self.ends_at.set(Some(at));
+            if self.attempt.alarm.is_due(cx, at) {
+                // The time of the client is over, and the backend has made no error.
+                return Poll::Ready(AttemptFailure::ClientTimeout);
+            }
+        }
+        end
     }
 }
 

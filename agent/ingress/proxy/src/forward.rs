@@ -108,7 +108,7 @@ impl Delivery {
                     if let Some(upload) = &kept {
                         upload.kept.forget();
                     }
-                    return Ok(answer.map(|body| AnswerBody::new(body, attempt, terms)));
+                    return Ok(AnswerBody::attach(answer, attempt, terms));
                 }
                 Err(failure) => failure,
             };

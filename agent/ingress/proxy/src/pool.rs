@@ -35,6 +35,7 @@ pub(crate) struct LivePool {
     pub(crate) changed: Notify,
     /// Requests that come before this time wait for a backend.
     pub(crate) holds_until: Cell<Duration>,
+    pub(crate) ends_streams: Cell<bool>,
     pub(crate) is_removed: Cell<bool>,
     counters: RefCell<PoolCounters>,
     /// The time up to which `busy_micros` is complete.
@@ -76,6 +77,9 @@ impl LivePool {
         });
         self.backends.replace(backends.collect());
         old.values().for_each(|backend| backend.remove());
+        if self.ends_streams.replace(spec.ends_streams) != spec.ends_streams {
+            clock::wake_all();
+        }
         self.is_http2.set(spec.http2);
         self.canary_share.set(spec.canary_share);
         self.holds_until

@@ -346,3 +346,28 @@ async fn only_an_admitted_call_is_asked_for_its_body() {
         assert_eq!(status, wanted, "{url}");
     }
 }
+
+#[tokio::test]
+async fn a_stream_that_delays_the_next_backend_ends_and_a_download_goes_on() {
+    let backend = RawBackend::start("old").await;
+    let limits = ProxyLimits {
+        blocking_stream: SHORT,
+        ..Default::default()
+    };
+    let mut proxy = TestProxy::with(1, limits, std::slice::from_ref(&backend.1)).await;
+    let mut open = Vec::new();
+    for kind in ["text/event-stream", "text/csv"] {
+        let mut client = proxy.begin("GET /", "").await;
+        let (mut server, _) = backend.next().await;
+        let start = format!("HTTP/1.1 200 OK\r\ncontent-type: {kind}\r\ntransfer-encoding: chunked\r\n\r\n");
+        server.send(&format!("{start}5\r\nfirst\r\n")).await;
+        client.read_until("first").await;
+        open.push((client, server));
+    }
+    proxy
+        .edit_pool(|pool| (pool.backends, pool.ends_streams) = (Vec::new(), true))
+        .await;
+    assert_eq!(open[0].1.rest().await, "");
+    open[1].1.send("4\r\nlast\r\n0\r\n\r\n").await;
+    open[1].0.read_until("last").await;
+}
