@@ -95,6 +95,7 @@ pub fn rate(rate: f64) -> String {
 pub fn tasks(status: &RouteStatus) -> String {
     match (status.ready_tasks, status.wanted_tasks) {
         _ if is_in_maintenance(status) => "maintenance".into(),
+        (ready, wanted) if status.is_in_handover => format!("{ready}/{wanted}, handover"),
         (0, _) if status.is_asleep => "asleep".into(),
         (ready, wanted) if ready == wanted => ready.to_string(),
         (ready, wanted) => format!("{ready}/{wanted}"),
@@ -159,6 +160,16 @@ mod tests {
             };
             assert_eq!(certificate(&shown, Timestamp(now)), wanted);
         }
+    }
+
+    #[test]
+    fn the_tasks_of_a_route_show_its_handover() {
+        let status = RouteStatus {
+            wanted_tasks: 2,
+            is_in_handover: true,
+            ..RouteStatus::default()
+        };
+        assert_eq!(tasks(&status), "0/2, handover");
     }
 
     #[test]

@@ -289,7 +289,7 @@ classify! {
     control::WatchEvent { index, snapshot, changed, removed }
     control::ListRoutesReply { routes, nodes, authority }
     control::ServingNode { id, hostname, address, is_down }
-    control::RouteStatus { route, service, stack, ready_tasks, wanted_tasks, is_asleep, ports, load, certificate }
+    control::RouteStatus { route, service, stack, ready_tasks, wanted_tasks, is_asleep, ports, load, certificate, is_in_handover }
     control::RouteLoad { requests_per_second, error_share, p95_micros }
     control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms, flaw, is_untrusted, note }
     control::ProxyStatus { is_serving, problems, has_route, requests, unnamed, floating }

@@ -85,7 +85,13 @@ fn with_tasks(state: &State, service: &Service, route: &Route) -> RouteStatus {
             port => port,
         })
         .collect();
+    let is_in_handover = service
+        .open_handovers()
+        .filter(|handover| handover.route.name() == route.name())
+        .flat_map(|handover| state.tasks_of_service(handover.from))
+        .any(|task| task.is_live() && task.is_ready());
     RouteStatus {
+        is_in_handover,
         route: Some((&summary(route)).into()),
         service: service.spec.name.clone(),
         stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
