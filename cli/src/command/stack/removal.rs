@@ -18,12 +18,11 @@ pub(crate) struct PurgeArgs {
 
 /// Removes the objects of stacks. Their tasks stop in the background.
 pub(super) async fn remove(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<(), Fail> {
-    let notes = remove_objects(client, stacks, args).await?;
-    notes.iter().for_each(|text| render::progress(text));
+    remove_objects(client, stacks, args).await?;
     Ok(())
 }
 
-/// Removes the objects of stacks, and returns the sentences about the way back and about backups that end.
+/// Removes the objects of stacks. Prints and returns the warnings, such as those about kept secrets and backups that end.
 async fn remove_objects(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<Vec<String>, Fail> {
     let request = RemoveStacksRequest {
         namespaces: stacks.to_vec(),
@@ -31,6 +30,9 @@ async fn remove_objects(client: &Client, stacks: &[String], args: &PurgeArgs) ->
     };
     let reply = client.control().remove_stacks(request).await?.into_inner();
     reply.changes.iter().for_each(print_change);
+    for warning in &reply.warnings {
+        render::progress(&format!("Warning: {warning}"));
+    }
     Ok(reply.warnings)
 }
 
@@ -50,7 +52,6 @@ pub(crate) async fn down(
         }
         removed => removed?,
     };
-    notes.iter().for_each(|text| render::progress(text));
     if volumes.is_some() && !args.purge && !notes.is_empty() {
         render::progress("A rollback does not bring back the data of removed volumes");
     }
