@@ -60,7 +60,7 @@ async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<Str
     let note = match draft.file.as_str() {
         "" => "The cluster keeps no file for this stack. Paste or upload yours.",
         _ => {
-            "This file was made from the running services. It lacks most settings that only rswarm has, such as allow_from: the plan shows what would be lost. If you have the original file, use that."
+            "This file was made from the running services. It lacks most settings that only rswarm has, such as autoscale: the plan shows what would be lost. If you have the original file, use that."
         }
     };
     Ok(page(

@@ -29,6 +29,7 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
         .with("ports", spec.endpoint.ports.iter().map(port).collect::<Vec<_>>())
         .with("routes", routes::routes(&spec.routes, declarations))
         .with("logins", routes::logins(spec, declarations))
+        .maybe("allow_from", spec.allow_from.clone())
         .maybe("networks", networks(&spec.task, key, declarations))
         .with("hostname", container.hostname.as_str())
         .with("extra_hosts", hosts.collect::<Vec<_>>())

@@ -158,3 +158,16 @@ fn rules_have_bounds() {
             .contains("of the cluster")
     );
 }
+
+#[test]
+fn an_exported_file_admits_the_same_services() {
+    let case = Case::all_in(&root().join("keys")).remove(0);
+    for names in ["[]", "[b, other_c]"] {
+        let file = "services: {a: {image: x, allow_from: NAMES}, b: {image: x}}";
+        let read = stack(&case, &file.replace("NAMES", names));
+        let again = stack(&case, &deploy::export::stack_file(&read));
+        for (was, is) in read.services.iter().zip(&again.services) {
+            assert_eq!(was.allow_from, is.allow_from, "{names}");
+        }
+    }
+}
