@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use crate::object::{Config, Network, RouteHandover, Secret, Task, TunnelKey};
-use crate::spec::{BalancerSettings, EndpointMode, PortSpec, Protocol, Route};
+use crate::spec::{BalancerSettings, EndpointMode, PortSpec, Protocol, Route, TaskPort};
 use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 
 /// All assignments of one node: its tasks, and the objects that these tasks need.
@@ -169,9 +169,11 @@ pub struct ServiceAccess {
     /// [`crate::Level::READY_ROUTES`], it also stands in for [`ServiceAccess::moved_ports`].
     pub exposed_ports: BTreeMap<TaskId, u16>,
     /// For each task that still listens as an earlier revision said: its own port, by the port that the routes have now.
-    pub moved_ports: BTreeMap<TaskId, BTreeMap<u16, u16>>,
+    pub moved_ports: BTreeMap<TaskId, BTreeMap<TaskPort, TaskPort>>,
     /// Earlier ports of the routes. Nodes probe them too, while a task has no open port for a route.
-    pub fallback_ports: BTreeSet<u16>,
+    pub fallback_ports: BTreeSet<TaskPort>,
+    /// The certificates of the authorities for present and earlier ports, as PEM, by the name of their secret. Keys are left out.
+    pub authorities: BTreeMap<String, String>,
     /// How nodes check the ports of the routes; absent: they do not.
     pub port_check: Option<PortCheck>,
     /// The routes whose requests still go to another service.

@@ -1,23 +1,37 @@
 //! The ports at which routes reach a task, and whether the task accepts connections there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::object::{Service, Task};
-use crate::spec::{PortSpec, Protocol, PublishMode, Route};
+use crate::spec::{PortSpec, Protocol, PublishMode, Route, TaskPort};
 
 /// Maximum number of different ports that are checked for one service. The status of each task has the results.
 pub const CHECKED_PORTS_MAX: usize = 32;
 
-/// The ports at which tasks must listen for these routes. 0 stands for the default port of each task.
-pub fn checked_ports(routes: &[Route]) -> BTreeSet<u16> {
+impl TaskPort {
+    /// This port with the number from [`resolve_port`].
+    pub fn resolved(&self, exposed: Option<u16>, published: &[PortSpec]) -> Option<Self> {
+        resolve_port(self.number, exposed, published).map(|number| self.at(number))
+    }
+}
+
+/// The ports at which tasks must listen for these routes.
+pub fn checked_ports(routes: &[Route]) -> BTreeSet<TaskPort> {
     let needs_tasks = |route: &&Route| route.redirect_to.is_empty() && route.rules.maintenance.is_none();
-    let all: BTreeSet<u16> = routes
-        .iter()
-        .filter(needs_tasks)
-        .map(|route| route.port)
-        .collect();
-    all.into_iter().take(CHECKED_PORTS_MAX).collect()
+    let all: BTreeSet<TaskPort> = routes.iter().filter(needs_tasks).map(Route::task_port).collect();
+    // The numbers take turns, so that many server names at one of them leave room for the others.
+    let mut counts: BTreeMap<u16, usize> = BTreeMap::new();
+    let turns = BTreeSet::from_iter(all.into_iter().map(|port| {
+        let turn = counts.entry(port.number).or_default();
+        *turn += 1;
+        (*turn, port)
+    }));
+    turns
+        .into_iter()
+        .take(CHECKED_PORTS_MAX)
+        .map(|(_, port)| port)
+        .collect()
 }
 
 /// The port of a task for a route with `port`. The default is the only exposed port of its image, or else the only published TCP port.
@@ -57,7 +71,7 @@ impl fmt::Display for PortFault {
 /// What the node of a task has found at the port of a route, from the best result to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PortStanding {
-    /// The task has accepted a connection.
+    /// The task has accepted a connection and its handshake.
     Open,
     /// The node reports no ports for the task.
     Unreported,
@@ -69,13 +83,17 @@ pub enum PortStanding {
 
 impl Service {
     /// The port of one of the tasks for a route with `port`.
-    pub fn port_of(&self, task: &Task, port: u16) -> Option<u16> {
+    pub fn port_of(&self, task: &Task, port: &TaskPort) -> Option<TaskPort> {
         let exposed = task.status.container.as_ref().and_then(|c| c.exposed_port);
-        resolve_port(port, exposed, &self.endpoint.ports)
+        port.resolved(exposed, &self.endpoint.ports)
     }
 
     /// The worst result of one of the tasks at these ports of routes.
-    pub fn port_standing<'a>(&self, task: &Task, ports: impl IntoIterator<Item = &'a u16>) -> PortStanding {
+    pub fn port_standing<'a>(
+        &self,
+        task: &Task,
+        ports: impl IntoIterator<Item = &'a TaskPort>,
+    ) -> PortStanding {
         let Some(found) = task
             .status
             .container
@@ -84,7 +102,10 @@ impl Service {
         else {
             return PortStanding::Unreported;
         };
-        let standing = |port: &u16| match self.port_of(task, *port).map(|port| (port, found.get(&port))) {
+        let standing = |port: &TaskPort| match self
+            .port_of(task, port)
+            .map(|port| (port.number, found.get(&port)))
+        {
             Some((_, Some(true))) => PortStanding::Open,
             Some((_, None)) => PortStanding::Pending,
             Some((port, Some(false))) => PortStanding::Faulty(PortFault::Closed(port)),
@@ -101,7 +122,7 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::Maintenance;
+    use crate::spec::{Maintenance, TaskTls};
 
     #[test]
     fn redirects_and_maintenance_need_no_port_and_the_others_have_a_bound() {
@@ -116,6 +137,14 @@ mod tests {
             except: Vec::new(),
         });
         let ports = checked_ports(&routes);
-        assert_eq!((ports.first(), ports.len()), (Some(&3), CHECKED_PORTS_MAX));
+        assert_eq!(
+            (ports.first(), ports.len()),
+            (Some(&TaskPort::plain(3)), CHECKED_PORTS_MAX)
+        );
+        for route in &mut routes[..90] {
+            route.host = format!("{}.test", route.port);
+            (route.port, route.task_tls) = (1, Some(TaskTls::default()));
+        }
+        assert_eq!(checked_ports(&routes).last(), Some(&TaskPort::plain(99)));
     }
 }

@@ -421,9 +421,10 @@ mod tests {
             (|access| access.exposed_ports.extend([(TaskId(1), 8080)]), false),
             (
                 |access| {
-                    access
-                        .moved_ports
-                        .extend([(TaskId(1), BTreeMap::from([(81, 80)]))])
+                    access.moved_ports.extend([(
+                        TaskId(1),
+                        BTreeMap::from([(model::spec::TaskPort::plain(81), Default::default())]),
+                    )])
                 },
                 false,
             ),

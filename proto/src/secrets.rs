@@ -239,6 +239,7 @@ classify! {
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports }
     types::RoutePorts { open, closed }
+    types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }

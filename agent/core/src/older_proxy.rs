@@ -10,7 +10,7 @@ pub fn without_rules(table: &Table) -> Table {
         let has_tls = table
             .pools
             .get(&route.pool)
-            .is_some_and(|pool| pool.tls.is_some());
+            .is_some_and(|pool| pool.tls.is_some() || pool.others.iter().any(|other| other.tls.is_some()));
         has_tls || route.exact || route.tcp.is_some() || route.rules.is_some()
     };
     let mut older = table.clone();

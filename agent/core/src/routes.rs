@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ingress_core::{
-    PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, split_pem,
+    OtherHandshake, PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, split_pem,
 };
 use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment, ServiceEndpoints};
 use model::object::RouteHandover;
-use model::route_ports::resolve_port;
-use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
+use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls, TaskPort};
 use model::{NodeId, ServiceId, TaskId};
 
 use crate::network_access::routed_address;
@@ -153,7 +152,7 @@ impl TableBuilder<'_> {
             Some(_) => String::new(),
             None => self.add_pool_of_route(service, route),
         };
-        let lacks_port = |task| port_of(service, task, 0).is_none();
+        let lacks_port = |task| port_of(service, task, &route.task_port()).is_none();
         if !pool.is_empty() && route.port == 0 && service.backends.iter().any(lacks_port) {
             let name = &service.name;
             let problem = format!(
@@ -208,7 +207,7 @@ impl TableBuilder<'_> {
             RouteAuth::Forward { url, headers } => {
                 let found = (route.login()).and_then(|at| Some((*self.logins.get(at.service)?, at)));
                 let (pool, authority, path) = if let Some((service, at)) = found {
-                    let pool = self.add_pool(service, at.port, RouteProtocol::Http1);
+                    let pool = self.add_pool(service, &TaskPort::plain(at.port));
                     (pool, format!("{}:{}", at.service, at.port), at.path)
                 } else {
                     let problem =
@@ -227,27 +226,28 @@ impl TableBuilder<'_> {
     }
 
     /// Adds the pool for a port of a service, unless another route has done so. Returns its key.
-    fn add_pool(&mut self, service: &ServiceEndpoints, port: u16, protocol: RouteProtocol) -> String {
-        self.add_pool_as(pool_key(service.id, port, protocol), service, port, protocol)
-    }
-
-    fn add_pool_as(
-        &mut self,
-        key: String,
-        service: &ServiceEndpoints,
-        port: u16,
-        protocol: RouteProtocol,
-    ) -> String {
+    fn add_pool(&mut self, service: &ServiceEndpoints, port: &TaskPort) -> String {
+        let mut key = pool_key(service.id, port.number, port.protocol);
+        if let Some(tls) = &port.tls {
+            key = format!(
+                "{key}:tls:{}:{}:{}",
+                tls.server_name, tls.ca_secret, tls.insecure_skip_verify
+            );
+        }
         if self.wanted.table.pools.contains_key(&key) {
             return key;
         }
         let (access, node) = (&service.access, self.node);
+        let mut others: BTreeMap<TaskPort, BTreeSet<String>> = BTreeMap::new();
         let backend = |task: &Backend| {
             let ip = routed_address(self.set, node.id, task.node, &task.addresses, node.host_address)?;
-            let port = port_of(service, task, port)?;
+            let own = port_of(service, task, port)?;
+            if (own.protocol, &own.tls) != (port.protocol, &port.tls) {
+                others.entry(own.at(0)).or_default().insert(task.task.to_string());
+            }
             Some(PoolBackend {
                 id: task.task.to_string(),
-                address: SocketAddr::new(ip, port),
+                address: SocketAddr::new(ip, own.number),
                 machine: task.node.map(|id| id.to_string()).unwrap_or_default(),
                 is_canary: access.canaries.contains(&task.task),
             })
@@ -258,10 +258,17 @@ impl TableBuilder<'_> {
         let expects_task =
             (service.is_single && service.tasks().next().is_some()) || !access.handovers.is_empty();
         let is_between_tasks = expects_task && ready().next().is_none();
+        let backends = ready().filter_map(backend).collect();
+        let others = others.into_iter().map(|(own, backends)| OtherHandshake {
+            backends,
+            http2: own.protocol == RouteProtocol::Http2,
+            tls: rules::backend_tls(&own, self.set, access),
+        });
         let pool = Pool {
-            backends: ready().filter_map(backend).collect(),
-            http2: protocol == RouteProtocol::Http2,
-            tls: None,
+            backends,
+            http2: port.protocol == RouteProtocol::Http2,
+            tls: rules::backend_tls(port, self.set, access),
+            others: others.collect(),
             canary_share: (access.canary_weight).map(|percent| percent.min(100) * (SHARE_SCALE / 100)),
             asleep: access.is_asleep || is_between_tasks,
             ends_streams: access.has_waiting_successor && ready().next().is_none(),
@@ -272,17 +279,15 @@ impl TableBuilder<'_> {
 }
 
 /// The port of a task for the routes with `port`.
-fn port_of(service: &ServiceEndpoints, task: &Backend, port: u16) -> Option<u16> {
+fn port_of(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> Option<TaskPort> {
     let access = &service.access;
     let moved = access
         .moved_ports
         .get(&task.task)
-        .and_then(|moved| moved.get(&port));
-    resolve_port(
-        *moved.unwrap_or(&port),
-        access.exposed_ports.get(&task.task).copied(),
-        &service.ports,
-    )
+        .and_then(|moved| moved.get(port));
+    moved
+        .unwrap_or(port)
+        .resolved(access.exposed_ports.get(&task.task).copied(), &service.ports)
 }
 
 /// The routes of a service that the tasks of other services still answer, by name, each with the way to those tasks.

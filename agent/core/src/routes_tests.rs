@@ -126,7 +126,10 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
         ),
         (
             "a moved port",
-            |s| s.access.moved_ports = [(TaskId(1), [(0, 79)].into())].into(),
+            |s| {
+                s.access.moved_ports =
+                    [(TaskId(1), [(TaskPort::plain(0), TaskPort::plain(79))].into())].into()
+            },
             "10.0.0.1:79",
         ),
         ("two published ports", |s| unexposed(s, &[82, 83]), "problem"),
@@ -327,6 +330,19 @@ fn each_way_to_check_the_tasks_has_its_pool_and_a_missing_authority_trusts_nobod
         [None, Some(None), Some(Some(pem)), Some(Some(""))]
     );
     assert!(problems.keys().eq(["a.test/xmissing"]));
+}
+
+#[test]
+fn a_task_with_an_earlier_protocol_stays_in_the_pool() {
+    let mut service = web();
+    service.access.routes[0].protocol = RouteProtocol::Http2;
+    let moved = (service.access.routes[0].task_port(), TaskPort::plain(80));
+    service.access.moved_ports = [(TaskId(1), [moved].into())].into();
+    let WantedRoutes { table, problems } = wanted(&set_of(service, IngressAssignment::default()));
+    let pool = &table.pools[&table.hosts["a.test"][0].pool];
+    assert!(pool.http2 && !pool.others[0].http2);
+    assert!(pool.others[0].backends.contains(&pool.backends[0].id));
+    assert!(problems.contains_key("a.test"));
 }
 
 #[test]

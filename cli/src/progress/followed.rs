@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::object::{Activity, Service, SlotKey, Task, UpdateState};
 use model::route_ports::{PortStanding, checked_ports};
-use model::spec::{RestartCondition, Route, RouteProtocol, ServiceSpec};
+use model::spec::RestartCondition;
 use model::task_state::TaskState;
 use model::{NodeId, TaskId, Timestamp};
 
@@ -33,18 +33,6 @@ pub(crate) struct Target<'a> {
 /// Returns the start time of the last rollout of a service.
 pub(crate) fn last_rollout(service: &Service) -> Option<Timestamp> {
     service.update.as_ref().map(|u| u.started_at)
-}
-
-fn routes_with_handshake(spec: &ServiceSpec) -> Vec<Route> {
-    let mut routes = spec.effective_routes().into_owned();
-    routes.retain(|route| route.protocol == RouteProtocol::Http2 || route.task_tls.is_some());
-    routes
-}
-
-/// Whether the results at the ports of the tasks may be about the handshakes of the previous spec.
-pub(super) fn has_new_handshakes(service: &Service) -> bool {
-    let previous = service.previous_spec.as_ref();
-    previous.is_some_and(|spec| routes_with_handshake(spec) != routes_with_handshake(&service.spec))
 }
 
 /// How far a service is.
@@ -273,7 +261,7 @@ impl Followed {
             PortStanding::Faulty(_) if self.was_rolled_back() => None,
             PortStanding::Faulty(fault) => Some(Standing::Ended(Outcome {
                 // The error of a running task says why a handshake fails.
-                text: if error.is_empty() || routes_with_handshake(&service.spec).is_empty() {
+                text: if error.is_empty() {
                     format!("service {}: {fault}", self.name())
                 } else {
                     format!("service {}: {}", self.name(), crate::render::one_line(error))

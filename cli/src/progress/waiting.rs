@@ -11,12 +11,9 @@ use model::{NodeId, ServiceId, TaskId};
 
 use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
 use super::exit_code::{FAILED, ROLLED_BACK};
-use super::followed::{Followed, Standing, Target, has_new_handshakes};
+use super::followed::{Followed, Standing, Target};
 use super::job::Outcome;
 use crate::client::Fail;
-
-/// Time for the nodes to withdraw their results at a port whose `protocol` or `task_tls` has changed.
-const NEW_HANDSHAKES_WAIT: Duration = Duration::from_secs(2);
 
 /// Whether a command waits for a service whose tasks fail again and again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,8 +47,6 @@ struct Entry<'a> {
     display: Display<'a>,
     /// The end of the monitoring period, while all tasks run.
     stable_at: Option<Instant>,
-    /// The service has no result before this time: see [`NEW_HANDSHAKES_WAIT`].
-    held_until: Option<Instant>,
     /// The exit code, once the service has a result.
     code: Option<u8>,
 }
@@ -155,7 +150,6 @@ impl<'a> Waiting<'a> {
                     followed: Followed::new((*service).clone(), target),
                     display: Display::new(self.output, target.label, is_brief),
                     stable_at: None,
-                    held_until: has_new_handshakes(&service).then(|| Instant::now() + NEW_HANDSHAKES_WAIT),
                     code: None,
                 });
                 entry.followed.put_service((*service).clone(), target);
@@ -183,11 +177,7 @@ impl<'a> Waiting<'a> {
             entry.code = None;
         }
         let followed = &entry.followed;
-        let standing = if entry.held_until.is_some() {
-            Standing::Busy
-        } else {
-            followed.standing()
-        };
+        let standing = followed.standing();
         if let Some(code) = entry.code {
             // A service that runs once counts as converged while it runs, and may still fail.
             if let (0, Standing::Ended(end @ Outcome { code: FAILED, .. })) = (code, standing) {
@@ -278,22 +268,11 @@ impl<'a> Waiting<'a> {
 
     /// The next end of a monitoring period.
     pub(super) fn next_stable_at(&self) -> Option<Instant> {
-        self.entries
-            .values()
-            .filter_map(|e| e.held_until.or(e.stable_at))
-            .min()
+        self.entries.values().filter_map(|e| e.stable_at).min()
     }
 
     /// Ends the wait for the services whose monitoring period is over.
     pub(super) fn pass_time(&mut self, now: Instant) {
-        let released: Vec<ServiceId> = self
-            .entries
-            .iter_mut()
-            .filter_map(|(id, e)| e.held_until.take_if(|until| *until <= now).map(|_| *id))
-            .collect();
-        for id in released {
-            self.review(id);
-        }
         let stable = self
             .entries
             .iter()

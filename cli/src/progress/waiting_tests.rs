@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{Activity, ContainerStatus, Meta, Service, Task};
-use model::spec::{Dependency, RestartCondition, ServiceSpec};
+use model::spec::{Dependency, RestartCondition, ServiceSpec, TaskPort};
 use model::task_state::{DesiredState, TaskState};
 
 use super::*;
@@ -268,16 +268,24 @@ fn a_task_that_must_stop_holds_the_wait_only_while_its_node_is_disconnected() {
 
 #[test]
 fn a_change_of_routes_succeeds_only_at_an_open_port() {
-    for (port, wanted) in [(80, Some(0)), (81, Some(FAILED)), (0, Some(FAILED)), (82, None)] {
+    use model::spec::RouteProtocol::{Http1, Http2};
+    for (port, protocol, wanted) in [
+        (80, Http1, Some(0)),
+        (81, Http1, Some(FAILED)),
+        (0, Http1, Some(FAILED)),
+        (82, Http1, None),
+        (80, Http2, None),
+    ] {
         let mut service = services((Any, 0), None).remove(0);
         Arc::make_mut(&mut service.spec).routes = vec![model::spec::Route {
             port,
+            protocol,
             ..Default::default()
         }];
         let mut task = Task::default();
         task.status.state = Running;
         task.status.container = Some(ContainerStatus {
-            route_ports: Some([(80, true), (81, false)].into()),
+            route_ports: Some([(TaskPort::plain(80), true), (TaskPort::plain(81), false)].into()),
             ..ContainerStatus::default()
         });
         let target = Target {
@@ -295,29 +303,4 @@ fn a_change_of_routes_succeeds_only_at_an_open_port() {
         };
         assert_eq!(code, wanted, "port {port}");
     }
-}
-
-#[test]
-fn a_change_of_the_protocol_has_no_result_before_the_nodes_know_it() {
-    let mut service = services((Any, 0), None).remove(0);
-    service.previous_spec = Some(service.spec.clone());
-    Arc::make_mut(&mut service.spec).routes = vec![model::spec::Route {
-        protocol: model::spec::RouteProtocol::Http2,
-        ..Default::default()
-    }];
-    let target = Target {
-        service: "db",
-        label: "",
-        known: None,
-        by_hand: false,
-    };
-    let output = ProgressOutput::Quiet;
-    let mut waiting = Waiting::new([(service.id, &target)].into(), &output, OnCrashes::KeepWaiting);
-    let began = Instant::now();
-    let objects = vec![task(&service, 1, Running, 0), Object::Service(Arc::new(service))];
-    assert!(waiting.apply(true, objects, &[]).is_ok());
-    waiting.pass_time(began + NEW_HANDSHAKES_WAIT / 2);
-    assert_eq!(waiting.result(), None);
-    waiting.pass_time(Instant::now() + NEW_HANDSHAKES_WAIT);
-    assert_eq!(waiting.result().map(|waited| waited.code), Some(0));
 }

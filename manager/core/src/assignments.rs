@@ -13,7 +13,7 @@ use model::assignment::{
     ServiceNetwork,
 };
 use model::object::{Key, Node, NodeState, Object, Service, Task};
-use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode};
+use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, TaskPort};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
@@ -438,7 +438,7 @@ fn is_placed(task: &Task) -> bool {
 }
 
 /// The exposed port of a task, and the results at the ports of its routes.
-type SeenPorts<'a> = (Option<u16>, Option<&'a BTreeMap<u16, bool>>);
+type SeenPorts<'a> = (Option<u16>, Option<&'a BTreeMap<TaskPort, bool>>);
 
 /// The part of a task that matters for other nodes: its addresses, whether it accepts connections, and where. `None` if the
 /// task is not on a node.

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
 use model::object::{Availability, ContainerStatus, Object, Task};
-use model::spec::{Maintenance, RestartCondition, Route, RouteAuth, SecretSpec, ServiceSpec, StackSpec};
+use model::spec::{
+    Maintenance, RestartCondition, Route, RouteAuth, RouteProtocol, SecretSpec, ServiceSpec, StackSpec,
+    TaskPort, TaskTls,
+};
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId};
 
@@ -52,16 +55,31 @@ fn access(sim: &Sim) -> ServiceAccess {
 }
 
 fn moved(sim: &Sim) -> Vec<(u16, u16)> {
-    access(sim).moved_ports.into_values().flatten().collect()
+    access(sim)
+        .moved_ports
+        .into_values()
+        .flatten()
+        .map(|(now, own)| (now.number, own.number))
+        .collect()
 }
 
 /// Lets all running tasks report these ports.
 fn report(sim: &mut Sim, found: &[(u16, bool)]) {
+    let found = Vec::from_iter(
+        found
+            .iter()
+            .map(|(port, is_open)| (TaskPort::plain(*port), *is_open)),
+    );
+    report_handshakes(sim, &found, usize::MAX);
+}
+
+/// Lets the first `count` running tasks report these results.
+fn report_handshakes(sim: &mut Sim, found: &[(TaskPort, bool)], count: usize) {
     let mut txn = Txn::default();
-    for task in sim.state.tasks().filter(|task| task.is_ready()) {
+    for task in sim.state.tasks().filter(|task| task.is_ready()).take(count) {
         let mut status = task.status.clone();
         status.container = Some(ContainerStatus {
-            route_ports: Some(BTreeMap::from_iter(found.iter().copied())),
+            route_ports: Some(BTreeMap::from_iter(found.iter().cloned())),
             ..ContainerStatus::default()
         });
         txn.actions.push(Action::TaskStatus {
@@ -245,6 +263,41 @@ fn a_task_keeps_its_port_until_the_new_one_is_open_and_a_broken_route_blocks_no_
 }
 
 #[test]
+fn a_task_keeps_its_protocol_until_the_new_one_works_and_then_never_loses_tls() {
+    let mut sim = Sim::new(2);
+    sim.create(routed("web", "a", &[80]));
+    report(&mut sim, &[(80, true)]);
+    sim.update(|s| s.routes[0].task_tls = Some(TaskTls::default()));
+    let (plain, secure) = (TaskPort::plain(80), access(&sim).routes[0].task_port());
+    assert_eq!(moved(&sim).len(), 2, "no result yet");
+    for (name, works, count, wanted) in [
+        ("a wrong change", false, 2, 2),
+        ("a right change", true, 2, 0),
+        ("one certificate has expired", false, 1, 0),
+    ] {
+        report_handshakes(&mut sim, &[(plain.clone(), true), (secure.clone(), works)], count);
+        let moved = Vec::from_iter(access(&sim).moved_ports.into_values().flatten());
+        assert_eq!(moved, vec![(secure.clone(), plain.clone()); wanted], "{name}");
+    }
+}
+
+#[test]
+fn old_tasks_keep_their_protocol_during_a_rollout() {
+    let mut sim = Sim::new(2);
+    sim.create(routed("web", "a", &[80]));
+    sim.update(|s| {
+        image("b")(s);
+        (s.update.canary, s.routes[0].protocol) = (1, RouteProtocol::Http2);
+    });
+    sim.run(15);
+    let own = access(&sim)
+        .moved_ports
+        .into_values()
+        .flat_map(BTreeMap::into_values);
+    assert_eq!(Vec::from_iter(own), [TaskPort::plain(80)]);
+}
+
+#[test]
 fn at_an_older_level_only_a_rollout_checks_ports() {
     let mut sim = Sim::new(1);
     sim.write_at(Level::ROUTES);
@@ -262,7 +315,10 @@ fn a_new_task_and_a_handover_find_the_port_from_before_a_wrong_change() {
     }
     let only = |sim: &Sim| assignments::endpoints(&sim.state, sim.state.services().next().unwrap()).access;
     report(&mut sim, &[(82, false)]);
-    assert_eq!(Vec::from_iter(only(&sim).fallback_ports), [80, 81]);
+    assert_eq!(
+        Vec::from_iter(only(&sim).fallback_ports),
+        [80, 81].map(TaskPort::plain)
+    );
     report(&mut sim, &[(80, true), (82, false)]);
     assert_eq!(
         (only(&sim).moved_ports.len(), only(&sim).fallback_ports.len()),

@@ -59,19 +59,22 @@ impl Route {
     /// Whether the requests of this route may go where those of `earlier` went. A private program must not become public by that,
     /// and nodes have only the secrets of present routes.
     pub fn may_lead_to(&self, earlier: &Self) -> bool {
+        self.has_kind_of(earlier)
+            && earlier
+                .ca_secret()
+                .is_none_or(|name| self.ca_secret() == Some(name))
+            && self.keeps_guards_of(earlier)
+    }
+
+    /// Whether both routes pass on the same thing: requests, decrypted bytes or encrypted bytes.
+    pub fn has_kind_of(&self, other: &Self) -> bool {
         let kind = |route: &Self| {
             (
                 route.protocol == RouteProtocol::Tcp,
                 route.tls == RouteTls::Passthrough,
             )
         };
-        let [ca, earlier_ca] =
-            [self, earlier].map(|route| route.task_tls.as_ref().map_or("", |tls| tls.ca_secret.as_str()));
-        self.redirect_to.is_empty()
-            && earlier.redirect_to.is_empty()
-            && kind(self) == kind(earlier)
-            && (earlier_ca.is_empty() || earlier_ca == ca)
-            && self.keeps_guards_of(earlier)
+        self.redirect_to.is_empty() && other.redirect_to.is_empty() && kind(self) == kind(other)
     }
 
     /// Whether this route admits no client that `earlier` turned away.

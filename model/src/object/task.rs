@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Meta, VolumeClaim};
-use crate::spec::{Labels, Names, PortSpec, TaskSpec};
+use crate::spec::{Labels, Names, PortSpec, TaskPort, TaskSpec};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
@@ -265,9 +265,9 @@ pub struct ContainerStatus {
     pub oom_killed: bool,
     /// The only TCP port that the image exposes; absent: it exposes none, or several.
     pub exposed_port: Option<u16>,
-    /// Whether each port of the routes has accepted a connection. Absent until the task runs, and below
+    /// Whether each port of the routes has accepted a connection and its handshake. Absent until the task runs, and below
     /// [`crate::Level::READY_ROUTES`].
-    pub route_ports: Option<BTreeMap<u16, bool>>,
+    pub route_ports: Option<BTreeMap<TaskPort, bool>>,
 }
 
 #[cfg(test)]

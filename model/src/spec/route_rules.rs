@@ -170,7 +170,7 @@ pub struct RateLimit {
 }
 
 /// How the proxy checks the certificate of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct TaskTls {
     /// The name that the certificate must have; empty: the host of the route.
     pub server_name: String,

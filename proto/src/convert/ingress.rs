@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::assignment as m;
+use model::spec::TaskPort;
 
 use super::table::{self, Field};
 use super::{WireError, need, parse, small};
@@ -15,14 +16,16 @@ checked_messages! {
     }
     write {
         moved_ports: a.moved_ports.keys().flat_map(|task| w::MovedPort::of(a, *task)).collect(),
-        fallback_ports: a.fallback_ports.iter().copied().map(u32::from).collect(),
+        fallback_ports: a.fallback_ports.iter().map(Into::into).collect(),
+        authorities: a.authorities.clone(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
         exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
     }
     read {
         moved_ports: moved_ports(a.moved_ports)?,
-        fallback_ports: a.fallback_ports.into_iter().map(|port| small(port, "services.access.fallback_ports")).collect::<Result<_, _>>()?,
+        fallback_ports: a.fallback_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
+        authorities: a.authorities,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
         exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
@@ -57,19 +60,24 @@ impl w::MovedPort {
         let moved = access.moved_ports.get(&task).into_iter().flatten();
         let entries = moved.map(|(of_routes, of_task)| Self {
             task: task.to_string(),
-            of_routes: (*of_routes).into(),
-            of_task: (*of_task).into(),
+            of_routes: Some(of_routes.into()),
+            of_task: Some(of_task.into()),
         });
         entries.collect()
     }
 }
 
-fn moved_ports(all: Vec<w::MovedPort>) -> Result<BTreeMap<model::TaskId, BTreeMap<u16, u16>>, WireError> {
+fn moved_ports(
+    all: Vec<w::MovedPort>,
+) -> Result<BTreeMap<model::TaskId, BTreeMap<TaskPort, TaskPort>>, WireError> {
     let field = "services.access.moved_ports";
-    let mut tasks: BTreeMap<model::TaskId, BTreeMap<u16, u16>> = BTreeMap::new();
+    let mut tasks: BTreeMap<model::TaskId, BTreeMap<TaskPort, TaskPort>> = BTreeMap::new();
     for moved in all {
         let ports = tasks.entry(parse(&moved.task, field)?).or_default();
-        ports.insert(small(moved.of_routes, field)?, small(moved.of_task, field)?);
+        ports.insert(
+            need(moved.of_routes, field)?.try_into()?,
+            need(moved.of_task, field)?.try_into()?,
+        );
     }
     Ok(tasks)
 }

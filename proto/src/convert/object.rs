@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::object as m;
+use model::spec::TaskPort;
 use model::task_state::{DesiredState, TaskState};
 use model::{NetworkId, ServiceId, Timestamp};
 
@@ -134,7 +135,7 @@ messages! {
     };
 }
 
-fn write_route_ports(found: &BTreeMap<u16, bool>) -> w::RoutePorts {
+fn write_route_ports(found: &BTreeMap<TaskPort, bool>) -> w::RoutePorts {
     let mut ports = w::RoutePorts::default();
     for (port, is_open) in found {
         let list = if *is_open {
@@ -142,15 +143,23 @@ fn write_route_ports(found: &BTreeMap<u16, bool>) -> w::RoutePorts {
         } else {
             &mut ports.closed
         };
-        list.push((*port).into());
+        list.push(port.into());
     }
     ports
 }
 
-fn read_route_ports(ports: w::RoutePorts) -> BTreeMap<u16, bool> {
+/// Room for a host name and the name of a secret, in bytes. The report of a node goes into the log.
+const TLS_NAMES_MAX: usize = 512;
+
+fn read_route_ports(ports: w::RoutePorts) -> BTreeMap<TaskPort, bool> {
     let open = ports.open.into_iter().map(|port| (port, true));
     let all = open.chain(ports.closed.into_iter().map(|port| (port, false)));
-    let valid = all.filter_map(|(port, is_open)| Some((u16::try_from(port).ok()?, is_open)));
+    let valid = all.filter_map(|(port, is_open)| Some((TaskPort::try_from(port).ok()?, is_open)));
+    let valid = valid.filter(|(port, _)| {
+        port.tls
+            .iter()
+            .all(|tls| tls.server_name.len() + tls.ca_secret.len() <= TLS_NAMES_MAX)
+    });
     // A node probes the ports of the routes, and both ends of as many moved ports.
     valid.take(4 * model::route_ports::CHECKED_PORTS_MAX).collect()
 }

@@ -35,7 +35,11 @@ checked_messages! {
         rules: (!r.rules.is_empty()).then(|| w::RouteRules::from(&r.rules)),
         tls_secret: if let m::RouteTls::Secret(name) = &r.tls { name.clone() } else { String::new() }
     }
-    read { auth: auth(&r), tls: tls(&r), protocol: protocol(&r), rules: r.rules.unwrap_or_default().try_into()? };
+    read { auth: auth(&r), tls: tls(&r), protocol: protocol(r.tcp, r.http2), rules: r.rules.unwrap_or_default().try_into()? };
+
+    p: m::TaskPort, w::TaskPort, in "route_ports" { number, tls }
+    write { http2: p.protocol == m::RouteProtocol::Http2, tcp: p.protocol == m::RouteProtocol::Tcp }
+    read { protocol: protocol(p.tcp, p.http2) };
 
     s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver }
     write { balancer: (s.balancer != m::BalancerSettings::default()).then(|| (&s.balancer).into()) }
@@ -95,8 +99,8 @@ fn tls(route: &w::Route) -> m::RouteTls {
     }
 }
 
-fn protocol(route: &w::Route) -> m::RouteProtocol {
-    match (route.tcp, route.http2) {
+fn protocol(is_tcp: bool, is_http2: bool) -> m::RouteProtocol {
+    match (is_tcp, is_http2) {
         (true, _) => m::RouteProtocol::Tcp,
         (false, true) => m::RouteProtocol::Http2,
         (false, false) => m::RouteProtocol::Http1,

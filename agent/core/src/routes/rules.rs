@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ingress_core::{BackendTls, ProxyCors, ProxyPage, ProxyRate, ProxyRules, TcpMode};
-use model::assignment::ServiceEndpoints;
-use model::spec::{Hsts, LoginAddress, PageSource, Route, RouteProtocol, RouteRules, RouteTls, TaskTls};
+use model::assignment::{AssignmentSet, ServiceAccess, ServiceEndpoints};
+use model::spec::{Hsts, LoginAddress, PageSource, Route, RouteProtocol, RouteRules, RouteTls, TaskPort};
 
-use super::{TableBuilder, pool_key, split_pem};
+use super::{TableBuilder, split_pem};
 
 pub(super) fn tcp_mode(route: &Route) -> Option<TcpMode> {
     match route.protocol {
@@ -16,34 +16,52 @@ pub(super) fn tcp_mode(route: &Route) -> Option<TcpMode> {
     }
 }
 
-/// The check of the tasks of a route. `authorities` is the text of the secret that `tls` names.
-pub(crate) fn backend_tls(route: &Route, tls: &TaskTls, authorities: Option<&str>) -> BackendTls {
-    let name = match tls.server_name.as_str() {
-        "" if !route.host.contains('*') => route.host.as_str(),
-        name => name,
-    };
-    BackendTls {
-        server_name: name.trim_matches(['[', ']']).to_owned(),
-        authorities: authorities.map(|text| split_pem(text).chain),
+/// The check of the tasks at a port with TLS. Without its authorities, it trusts nobody.
+pub(crate) fn backend_tls(
+    port: &TaskPort,
+    set: &AssignmentSet,
+    access: &ServiceAccess,
+) -> Option<BackendTls> {
+    let tls = port.tls.as_ref()?;
+    let authorities = port.ca_secret().map(|name| {
+        // The earlier service of a handover has no routes, and so no authorities.
+        let of_proxy = || {
+            let secret = set.ingress.as_ref()?.secrets.get(name)?;
+            Some(split_pem(&String::from_utf8_lossy(&secret.spec.data)).chain)
+        };
+        access
+            .authorities
+            .get(name)
+            .cloned()
+            .or_else(of_proxy)
+            .unwrap_or_default()
+    });
+    Some(BackendTls {
+        server_name: tls.server_name.trim_matches(['[', ']']).to_owned(),
+        authorities,
         skips_check: tls.insecure_skip_verify,
-    }
+    })
 }
 
 impl TableBuilder<'_> {
-    /// Adds the pool that answers a route, and returns its key. Routes share a pool only if they check its tasks in the same way.
+    /// Adds the pool that answers a route, and notes its problems. Returns its key.
     pub(super) fn add_pool_of_route(&mut self, service: &ServiceEndpoints, route: &Route) -> String {
-        let Some(tls) = &route.task_tls else {
-            return self.add_pool(service, route.port, route.protocol);
-        };
-        // Without its secret, the pool trusts nobody.
-        let text = (route.ca_secret()).map(|secret| self.secret(route, secret).unwrap_or_default());
-        let checks = backend_tls(route, tls, text.as_deref());
-        let name = &checks.server_name;
-        let plain = pool_key(service.id, route.port, route.protocol);
-        let key = format!("{plain}:tls:{name}:{}:{}", tls.ca_secret, checks.skips_check);
-        let key = self.add_pool_as(key, service, route.port, route.protocol);
-        if let Some(pool) = self.wanted.table.pools.get_mut(&key) {
-            pool.tls = Some(checks);
+        let key = self.add_pool(service, &route.task_port());
+        if self
+            .wanted
+            .table
+            .pools
+            .get(&key)
+            .is_some_and(|pool| !pool.others.is_empty())
+        {
+            let name = &service.name;
+            let problem = format!(
+                "some tasks get their requests with an earlier protocol or task_tls: see rswarm service ps {name}"
+            );
+            self.wanted.problems.entry(route.name()).or_insert(problem);
+        }
+        if let Some(name) = route.ca_secret() {
+            self.secret(route, name);
         }
         key
     }
@@ -131,7 +149,7 @@ impl TableBuilder<'_> {
             return None;
         };
         Some(ProxyPage::Fetched {
-            pool: self.add_pool(service, at.port, RouteProtocol::Http1),
+            pool: self.add_pool(service, &TaskPort::plain(at.port)),
             authority: format!("{}:{}", at.service, at.port),
             path: at.path.to_owned(),
         })

@@ -47,7 +47,7 @@ pub use rate::RateLimiter;
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
 pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};
 pub use table::{
-    BackendTls, PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE, Table, TableChange,
-    TableOptions, TcpMode, diff,
+    BackendTls, OtherHandshake, PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE,
+    Table, TableChange, TableOptions, TcpMode, diff,
 };
 pub use users::{PasswordHash, UsersError, check_users, parse_users};

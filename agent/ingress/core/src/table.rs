@@ -197,12 +197,27 @@ pub struct Pool {
     pub http2: bool,
     /// If present, the backends speak TLS.
     pub tls: Option<BackendTls>,
+    /// The backends for which `http2` and `tls` do not hold.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<OtherHandshake>,
     /// The canaries' share of the requests, out of [`SHARE_SCALE`]. Without it, all backends are equal.
     pub canary_share: Option<u32>,
     /// Whether requests wait for a backend while the pool has none.
     pub asleep: bool,
     /// Whether the next backend starts only after the end of the removed ones, which may wait for their streams.
     pub ends_streams: bool,
+}
+
+/// Backends that speak differently from their pool, as old tasks do during a rollout.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OtherHandshake {
+    /// The IDs of the backends.
+    pub backends: BTreeSet<String>,
+    /// Whether they speak HTTP/2.
+    pub http2: bool,
+    /// If present, they speak TLS.
+    pub tls: Option<BackendTls>,
 }
 
 /// One server of a pool.

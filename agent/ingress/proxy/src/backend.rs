@@ -31,6 +31,8 @@ pub(crate) struct LiveBackend {
     pub(crate) id: String,
     pub(crate) fingerprint: u64,
     pub(crate) address: SocketAddr,
+    pub(crate) is_http2: bool,
+    pub(crate) tls: Option<Rc<PoolTls>>,
     pub(crate) machine: String,
     pub(crate) added: Duration,
     pub(crate) is_canary: Cell<bool>,
@@ -51,11 +53,18 @@ pub(crate) struct LiveBackend {
 }
 
 impl LiveBackend {
-    pub(crate) fn new(spec: &PoolBackend, machine_state: Option<MachineState>) -> Self {
+    pub(crate) fn new(
+        spec: &PoolBackend,
+        is_http2: bool,
+        tls: Option<Rc<PoolTls>>,
+        machine_state: Option<MachineState>,
+    ) -> Self {
         Self {
             id: spec.id.clone(),
             fingerprint: sticky::fingerprint(&spec.id),
             address: spec.address,
+            is_http2,
+            tls,
             machine: spec.machine.clone(),
             added: clock::now(),
             is_canary: Cell::new(spec.is_canary),
@@ -85,11 +94,11 @@ impl LiveBackend {
     /// Returns an open connection that has room for a request.
     pub(crate) fn take_link(
         &self,
-        is_http2: bool,
+        allows_http2: bool,
         is_repeatable: bool,
         now: Duration,
     ) -> Option<BackendLink> {
-        if is_http2 {
+        if allows_http2 && self.is_http2 {
             let mut shared = self.shared.borrow_mut();
             shared.retain(|link| !link.client.is_closed());
             let link = shared
@@ -104,17 +113,16 @@ impl LiveBackend {
         self.idle.borrow_mut().pop_if(is_usable).map(BackendLink::Http1)
     }
 
-    /// Opens a new connection.
-    pub(crate) async fn connect(
-        self: Rc<Self>,
-        protocol: LinkProtocol,
-        tls: Option<Rc<PoolTls>>,
-    ) -> io::Result<BackendLink> {
+    /// Opens a new connection. It has HTTP/2 only if both `protocol` and the backend do.
+    pub(crate) async fn connect(self: Rc<Self>, mut protocol: LinkProtocol) -> io::Result<BackendLink> {
+        if let LinkProtocol::Http { is_http2 } = &mut protocol {
+            *is_http2 &= self.is_http2;
+        }
         let socket = TcpStream::connect(self.address).await?;
         socket.set_nodelay(true)?;
-        let secured = protocol.secure(socket, tls.as_deref()).await;
+        let secured = protocol.secure(socket, self.tls.as_deref()).await;
         // Without TLS in the pool, any client could cause a report by asking for the wrong protocol.
-        let error = secured.as_ref().err().filter(|_| tls.is_some());
+        let error = secured.as_ref().err().filter(|_| self.tls.is_some());
         self.tls_failure.replace(error.map(|error| {
             let cause: String = error
                 .to_string()

@@ -1,8 +1,7 @@
 //! TLS towards the backends of a pool, and the check of their certificates.
 
-use std::cell::OnceCell;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ingress_core::BackendTls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,14 +13,14 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::{Connect, TlsConnector};
 
 /// The TLS of one pool at one worker. The first connection reads the authorities.
 pub(crate) struct PoolTls {
     pub(crate) spec: BackendTls,
     public: Arc<RootCertStore>,
-    connector: OnceCell<Result<TlsConnector, String>>,
+    connector: OnceLock<Result<TlsConnector, String>>,
 }
 
 impl PoolTls {
@@ -29,7 +28,7 @@ impl PoolTls {
         Self {
             spec,
             public,
-            connector: OnceCell::new(),
+            connector: OnceLock::new(),
         }
     }
 
@@ -39,11 +38,6 @@ impl PoolTls {
         socket: TcpStream,
         protocol: Option<&[u8]>,
     ) -> io::Result<TlsStream<TcpStream>> {
-        self.begin(socket, protocol)?.await
-    }
-
-    /// Returns the handshake as a future that any thread can run.
-    pub(crate) fn begin(&self, socket: TcpStream, protocol: Option<&[u8]>) -> io::Result<Connect<TcpStream>> {
         let connector = self
             .connector
             .get_or_init(|| self.prepare())
@@ -55,7 +49,8 @@ impl PoolTls {
             name => ServerName::try_from(name.to_owned()).map_err(io::Error::other)?,
         };
         let offered = Vec::from_iter(protocol.map(<[u8]>::to_vec));
-        Ok(connector.with_alpn(offered).connect(name, socket))
+        let handshake = connector.with_alpn(offered).connect(name, socket);
+        handshake.await
     }
 
     fn prepare(&self) -> Result<TlsConnector, String> {

@@ -71,10 +71,8 @@ impl Delivery {
             Box::pin(wait_for_backend(&worker.process, load)).await?;
             now = clock::now();
         }
-        let is_http2 = pool.is_http2.get() && !request.headers().contains_key(UPGRADE);
+        let allows_http2 = pool.has_http2.get() && !request.headers().contains_key(UPGRADE);
         let upload = request.body().progress();
-        address_request(request, to.authority, is_http2, pool.tls.borrow().is_some())
-            .ok_or(StatusCode::BAD_REQUEST)?;
         let terms = AttemptTerms {
             worker: worker.clone(),
             pool,
@@ -83,25 +81,37 @@ impl Delivery {
             upload,
             sticky_client: to.sticky.map(|cookie| cookie.client),
         };
-        let kept = terms.upload.clone().filter(|_| is_http2);
-        if let Some(upload) = &kept {
-            upload.kept.begin();
-        }
+        let (mut authority, mut kept) = (Some(to.authority), None);
         loop {
             let backend = self
                 .choose(&terms, to.sticky, &[], now)
                 .ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-            let open_link = backend.take_link(is_http2, terms.is_repeatable, now);
+            let open_link = backend.take_link(allows_http2, terms.is_repeatable, now);
             let was_open = open_link.is_some();
             let mut attempt = match open_link {
                 Some(link) => BackendAttempt::new(backend, link),
                 None => {
-                    let attempt =
-                        Box::pin(self.connect(backend, &terms, LinkProtocol::Http { is_http2 })).await?;
+                    let attempt = Box::pin(self.connect(
+                        backend,
+                        &terms,
+                        LinkProtocol::Http {
+                            is_http2: allows_http2,
+                        },
+                    ))
+                    .await?;
                     now = clock::now();
                     attempt
                 }
             };
+            let is_http2 = allows_http2 && attempt.backend.is_http2;
+            authority
+                .take()
+                .or_else(|| take_authority(request))
+                .and_then(|host| address_request(request, host, is_http2, attempt.backend.tls.is_some()))
+                .ok_or(StatusCode::BAD_REQUEST)?;
+            if is_http2 && kept.is_none() {
+                kept = terms.upload.clone().inspect(|upload| upload.kept.begin());
+            }
             let copy = is_http2.then(|| Box::new(copy_head(request)));
             let failure = match attempt.send(request, &terms, now).await {
                 Ok(answer) => {
@@ -234,8 +244,7 @@ impl Delivery {
                 {
                     break (backend, link);
                 }
-                let link =
-                    LiveBackend::connect(backend.clone(), protocol.clone(), terms.pool.tls.borrow().clone());
+                let link = LiveBackend::connect(backend.clone(), protocol.clone());
                 let link = tokio::time::timeout(terms.worker.process.limits.connect, link);
                 connecting.push((backend, Box::pin(async { link.await? })));
             } else if connecting.is_empty() {
@@ -318,6 +327,16 @@ fn address_request(
     }
     request.headers_mut().insert(HOST, authority);
     Some(())
+}
+
+/// Undoes [`address_request`], because the next backend may speak another protocol.
+fn take_authority(request: &mut Request<RequestBody>) -> Option<HeaderValue> {
+    if request.version() != Version::HTTP_2 {
+        return request.headers().get(HOST).cloned();
+    }
+    let target = std::mem::take(request.uri_mut()).into_parts();
+    *request.uri_mut() = Uri::from(target.path_and_query?);
+    HeaderValue::from_str(target.authority?.as_str()).ok()
 }
 
 fn copy_head(request: &Request<RequestBody>) -> Request<RequestBody> {

@@ -43,26 +43,43 @@ impl LinkProtocol {
         mut socket: TcpStream,
         tls: Option<&PoolTls>,
     ) -> io::Result<BackendStream> {
-        let offered = match self {
-            Self::Http { is_http2: false } => Some(HTTP1_PROTOCOL),
-            Self::Http { is_http2: true } => Some(HTTP2_PROTOCOL),
-            Self::Tcp(opening) => {
-                if opening.is_postgres && (opening.is_passthrough || tls.is_some()) {
-                    postgres::ask_server(&mut socket).await?;
-                }
-                opening.protocol.as_deref()
-            }
+        let opening = match self {
+            Self::Http { is_http2 } => return secure_http(socket, *is_http2, tls).await,
+            Self::Tcp(opening) => opening,
         };
-        let Some(tls) = tls else {
-            return Ok(BackendStream::Plain(socket));
-        };
-        // The box keeps the state of the handshake out of plain connections.
-        let stream = Box::pin(tls.connect(socket, offered)).await?;
-        if matches!(self, Self::Http { is_http2: true }) && stream.get_ref().1.alpn_protocol() != offered {
-            return Err(io::Error::other("it does not offer HTTP/2"));
+        if opening.is_postgres && (opening.is_passthrough || tls.is_some()) {
+            postgres::ask_server(&mut socket).await?;
         }
-        Ok(BackendStream::Tls(Box::new(stream)))
+        begin_tls(socket, opening.protocol.as_deref(), tls).await
     }
+}
+
+/// Prepares a new connection for HTTP: for requests, and for the probe of a port.
+pub(crate) async fn secure_http(
+    socket: TcpStream,
+    is_http2: bool,
+    tls: Option<&PoolTls>,
+) -> io::Result<BackendStream> {
+    let offered = Some(if is_http2 { HTTP2_PROTOCOL } else { HTTP1_PROTOCOL });
+    match begin_tls(socket, offered, tls).await? {
+        BackendStream::Tls(stream) if is_http2 && stream.get_ref().1.alpn_protocol() != offered => {
+            Err(io::Error::other("it does not offer HTTP/2"))
+        }
+        stream => Ok(stream),
+    }
+}
+
+async fn begin_tls(
+    socket: TcpStream,
+    offered: Option<&[u8]>,
+    tls: Option<&PoolTls>,
+) -> io::Result<BackendStream> {
+    let Some(tls) = tls else {
+        return Ok(BackendStream::Plain(socket));
+    };
+    // The box keeps the state of the handshake out of plain connections.
+    let stream = Box::pin(tls.connect(socket, offered)).await?;
+    Ok(BackendStream::Tls(Box::new(stream)))
 }
 
 pub(crate) enum BackendLink {

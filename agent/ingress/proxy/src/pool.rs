@@ -27,8 +27,8 @@ pub(crate) struct LivePool {
     pub(crate) key: String,
     pub(crate) cookie_name: String,
     pub(crate) backends: RefCell<Vec<Rc<LiveBackend>>>,
-    pub(crate) is_http2: Cell<bool>,
-    pub(crate) tls: RefCell<Option<Rc<PoolTls>>>,
+    /// Whether any backend may speak HTTP/2.
+    pub(crate) has_http2: Cell<bool>,
     pub(crate) canary_share: Cell<Option<u32>>,
     pub(crate) budget: RefCell<RetryBudget>,
     /// Tells waiting requests that the pool has changed.
@@ -51,17 +51,29 @@ impl LivePool {
         }
     }
 
-    /// Takes over the settings for TLS, before [`Self::update`]. After a change, no connection and no session of the old ones is used again.
-    pub(crate) fn set_tls(&self, spec: Option<&BackendTls>, public: &Arc<RootCertStore>) {
-        let mut tls = self.tls.borrow_mut();
-        if tls.as_ref().map(|tls| &tls.spec) != spec {
-            *tls = spec.map(|spec| Rc::new(PoolTls::new(spec.clone(), public.clone())));
-            self.backends.take().iter().for_each(|backend| backend.remove());
-        }
-    }
-
-    /// Takes over a new description. Backends that stay keep their connections. `waking` is the time for a first backend.
-    pub(crate) fn update(&self, spec: &Pool, machines: &BTreeMap<String, MachineState>, waking: Duration) {
+    /// Takes over a new description. Backends that stay, with the same protocol and TLS, keep their connections.
+    /// `waking` is the time for a first backend.
+    pub(crate) fn update(
+        &self,
+        spec: &Pool,
+        public: &Arc<RootCertStore>,
+        machines: &BTreeMap<String, MachineState>,
+        waking: Duration,
+    ) {
+        let live_tls = |wanted: Option<&BackendTls>| {
+            let (wanted, backends) = (wanted?, self.backends.borrow());
+            let known = backends
+                .iter()
+                .filter_map(|backend| backend.tls.clone())
+                .find(|tls| tls.spec == *wanted);
+            Some(known.unwrap_or_else(|| Rc::new(PoolTls::new(wanted.clone(), public.clone()))))
+        };
+        let usual_tls = live_tls(spec.tls.as_ref());
+        let others = Vec::from_iter(
+            spec.others
+                .iter()
+                .map(|other| (other, live_tls(other.tls.as_ref()))),
+        );
         let old = self
             .backends
             .take()
@@ -69,9 +81,18 @@ impl LivePool {
             .map(|backend| ((backend.id.clone(), backend.address), backend));
         let mut old: HashMap<_, _> = old.collect();
         let backends = spec.backends.iter().map(|new| {
-            let kept = old.remove(&(new.id.clone(), new.address));
+            let other = others.iter().find(|(other, _)| other.backends.contains(&new.id));
+            let (is_http2, tls) = other.map_or((spec.http2, &usual_tls), |(other, tls)| (other.http2, tls));
+            let mut kept = old.remove(&(new.id.clone(), new.address));
+            if let Some(changed) = kept.take_if(|kept| {
+                kept.is_http2 != is_http2
+                    || kept.tls.as_ref().map(|tls| &tls.spec) != tls.as_ref().map(|tls| &tls.spec)
+            }) {
+                changed.remove();
+            }
+            let state = machines.get(&new.machine).copied();
             let backend =
-                kept.unwrap_or_else(|| Rc::new(LiveBackend::new(new, machines.get(&new.machine).copied())));
+                kept.unwrap_or_else(|| Rc::new(LiveBackend::new(new, is_http2, tls.clone(), state)));
             backend.is_canary.set(new.is_canary);
             backend
         });
@@ -80,7 +101,8 @@ impl LivePool {
         if self.ends_streams.replace(spec.ends_streams) != spec.ends_streams {
             clock::wake_all();
         }
-        self.is_http2.set(spec.http2);
+        self.has_http2
+            .set(spec.http2 || spec.others.iter().any(|other| other.http2));
         self.canary_share.set(spec.canary_share);
         self.holds_until
             .update(|until| match (spec.asleep, spec.backends.is_empty()) {
@@ -93,7 +115,12 @@ impl LivePool {
 
     pub(crate) fn remove(&self) {
         self.is_removed.set(true);
-        self.update(&Pool::default(), &BTreeMap::new(), Duration::ZERO);
+        self.update(
+            &Pool::default(),
+            &Arc::new(RootCertStore::empty()),
+            &BTreeMap::new(),
+            Duration::ZERO,
+        );
     }
 
     /// Changes the counters of the backend's side.

@@ -1,50 +1,89 @@
-//! Begins a connection to a backend as the proxy would, and sends no request.
+//! Begins a connection to a backend as the proxy would, to find out whether both speak the same protocol.
 
 use std::io;
+use std::time::Duration;
 
 use ingress_core::BackendTls;
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
+use crate::backend_socket::BackendStream;
 use crate::backend_tls::{PoolTls, root_store};
-use crate::tls::{HTTP1_PROTOCOL, HTTP2_PROTOCOL};
+use crate::link::secure_http;
 
 /// The preface of HTTP/2, with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// The type of the frame with which a server begins.
 const SETTINGS: u8 = 4;
+/// Plain HTTP/1.1 has no handshake, so a request without effects stands in.
+const REQUEST: &[u8] =
+    b"OPTIONS / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: rswarm-probe\r\nConnection: close\r\n\r\n";
+/// A server refuses a foreign protocol at once. After this time, it counts as a slow server of HTTP/1.1.
+const REFUSAL_TIME: Duration = Duration::from_secs(1);
+/// The most bytes of an answer that are read.
+const ANSWER_MAX: u64 = 1 << 20;
 
-/// Makes the handshakes of a pool for HTTP. `public` are the public authorities. The caller limits the time.
+/// Makes the handshakes of a pool for HTTP. `second` opens one more connection, if the first leaves a doubt.
+/// `public` are the public authorities. The caller limits the time.
 pub async fn probe_backend(
     socket: TcpStream,
+    second: impl Future<Output = Option<TcpStream>>,
     is_http2: bool,
     tls: Option<BackendTls>,
     public: Vec<CertificateDer<'static>>,
 ) -> io::Result<()> {
-    let Some(tls) = tls else {
-        return greet(socket, is_http2).await;
+    let tls = tls.map(|tls| PoolTls::new(tls, root_store(public)));
+    let mut stream = secure_http(socket, is_http2, tls.as_ref()).await?;
+    let fault = if is_http2 {
+        match ask::<9>(&mut stream, PREFACE).await {
+            Ok(head) if is_settings(&head) => None,
+            Ok(_) | Err(_) => Some("it does not answer in HTTP/2"),
+        }
+    } else if tls.is_none() {
+        other_protocol(&mut stream, second).await
+    } else {
+        None
     };
-    let offered = Some(if is_http2 { HTTP2_PROTOCOL } else { HTTP1_PROTOCOL });
-    let handshake = PoolTls::new(tls, root_store(public)).begin(socket, offered)?;
-    let stream = handshake.await?;
-    if is_http2 && stream.get_ref().1.alpn_protocol() != offered {
-        return Err(io::Error::other("it does not offer HTTP/2"));
-    }
-    greet(stream, is_http2).await
+    // The result is known. An orderly end only keeps a complaint out of the backend's log.
+    tokio::spawn(timeout(REFUSAL_TIME, async move {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream.take(ANSWER_MAX), &mut tokio::io::sink()).await
+    }));
+    fault.map_or(Ok(()), |fault| Err(io::Error::other(fault)))
 }
 
-async fn greet(mut stream: impl AsyncRead + AsyncWrite + Unpin, is_http2: bool) -> io::Result<()> {
-    if is_http2 {
-        stream.write_all(PREFACE).await?;
-        stream.flush().await?;
-        let mut head = [0_u8; 9];
-        if stream.read_exact(&mut head).await.is_err() || !matches!(head, [_, _, _, SETTINGS, _, 0, 0, 0, 0])
-        {
-            return Err(io::Error::other("it does not answer in HTTP/2"));
-        }
+/// Sends a message, and returns the first bytes of the answer.
+async fn ask<const N: usize>(stream: &mut BackendStream, message: &[u8]) -> io::Result<[u8; N]> {
+    stream.write_all(message).await?;
+    stream.flush().await?;
+    let mut head = [0_u8; N];
+    stream.read_exact(&mut head).await?;
+    Ok(head)
+}
+
+fn is_settings(head: &[u8]) -> bool {
+    matches!(head, [_, _, _, SETTINGS, _, 0, 0, 0, 0, ..])
+}
+
+/// Looks for proof that a backend speaks no plain HTTP/1.1. An error or silence alone is none.
+async fn other_protocol(
+    stream: &mut BackendStream,
+    second: impl Future<Output = Option<TcpStream>>,
+) -> Option<&'static str> {
+    match timeout(REFUSAL_TIME, ask::<12>(stream, REQUEST)).await.ok()? {
+        Ok(head) if is_settings(&head) => return Some("it speaks only HTTP/2"),
+        // At a port for TLS, nginx, Apache and Go answer 400 in plain text.
+        Ok(head) if head.starts_with(b"HTTP/") && !head.ends_with(b"400") => return None,
+        Ok(_) | Err(_) => {}
     }
-    // The result is known. An orderly end only keeps a complaint out of the backend's log.
-    let _ = stream.shutdown().await;
-    Ok(())
+    let unchecked = BackendTls {
+        skips_check: true,
+        ..BackendTls::default()
+    };
+    let tls = PoolTls::new(unchecked, root_store(Vec::new()));
+    let socket = second.await?;
+    let handshake = timeout(REFUSAL_TIME, tls.connect(socket, None)).await.ok()?;
+    handshake.is_ok().then_some("it speaks only TLS")
 }

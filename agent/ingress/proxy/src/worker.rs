@@ -277,8 +277,12 @@ impl ProxyWorker {
                 let pool = pools
                     .entry(key.clone())
                     .or_insert_with(|| Rc::new(LivePool::new(key)));
-                pool.set_tls(spec.tls.as_ref(), &self.process.public_authorities);
-                pool.update(spec, &self.machines.borrow(), self.process.limits.waiting);
+                pool.update(
+                    spec,
+                    &self.process.public_authorities,
+                    &self.machines.borrow(),
+                    self.process.limits.waiting,
+                );
             } else if let Some(pool) = pools.remove(key) {
                 pool.remove();
             }

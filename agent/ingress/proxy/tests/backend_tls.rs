@@ -134,6 +134,9 @@ async fn a_probe_passes_only_with_the_protocol_and_the_authority_of_the_backend(
     let (secure1, tls1) = tls_backend("http/1.1", false).await;
     let (secure2, tls2) = tls_backend("h2", false).await;
     for (backend, is_http2, tls, passes) in [
+        (&plain1.spec, false, None, true),
+        (&secure1, false, None, false),
+        (&secure2, false, None, false),
         (&plain1.spec, true, None, false),
         (&plain1.spec, false, Some(&tls1), false),
         (&plain2.spec, true, None, true),
@@ -143,7 +146,29 @@ async fn a_probe_passes_only_with_the_protocol_and_the_authority_of_the_backend(
         (&secure2, true, Some(&tls2), true),
     ] {
         let socket = TcpStream::connect(backend.address).await.unwrap();
-        let result = ingress_proxy::probe_backend(socket, is_http2, tls.cloned(), Vec::new()).await;
+        let second = async { TcpStream::connect(backend.address).await.ok() };
+        let result = ingress_proxy::probe_backend(socket, second, is_http2, tls.cloned(), Vec::new()).await;
         assert_eq!(result.is_ok(), passes, "{is_http2}, {tls:?}: {result:?}");
     }
+}
+
+#[tokio::test]
+async fn the_backends_of_one_pool_may_speak_different_protocols() {
+    let old = TestBackend::on("127.0.0.1:0", "old", false).await;
+    let (new, tls) = tls_backend("h2", false).await;
+    let other = ingress_core::OtherHandshake {
+        backends: [old.spec.id.clone()].into(),
+        ..Default::default()
+    };
+    let mut proxy = TestProxy::start(&[old.spec.clone(), new]).await;
+    proxy
+        .edit_pool(|pool| (pool.http2, pool.tls, pool.others) = (true, Some(tls), vec![other]))
+        .await;
+    let mut seen = [false; 2];
+    for _ in 0..40 {
+        let answer = proxy.get("/", "").await;
+        assert_eq!(answer.status, 200);
+        seen[usize::from(answer.body.starts_with("GET https://a.test/ HTTP/2.0"))] = true;
+    }
+    assert_eq!(seen, [true; 2]);
 }

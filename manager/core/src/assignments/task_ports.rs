@@ -1,4 +1,4 @@
-//! Decides at which ports the routes of a service reach each task, and which of them a new task needs.
+//! Decides at which ports and with which protocols the routes of a service reach each task, and which of them a new task needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,13 +6,17 @@ use std::sync::Arc;
 use model::assignment::{NeededPorts, PortCheck, ServiceAccess};
 use model::object::{Service, Task, UpdateState};
 use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
-use model::spec::Route;
+use model::spec::{Route, TaskPort};
 use model::{Level, TaskId};
 
+use crate::routes::secret_named;
 use crate::state::State;
 
+/// Maximum size of the authorities of one service, in bytes. The largest secret fits.
+const AUTHORITIES_MAX: usize = 512 * 1024;
+
 /// Other ports, by the port that routes have now.
-type PortMap = BTreeMap<u16, u16>;
+type PortMap = BTreeMap<TaskPort, TaskPort>;
 
 /// Adds the ports of the `placed` tasks to an access that has its routes.
 pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, placed: &[&Arc<Task>]) {
@@ -22,7 +26,7 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     if access.routes.is_empty() {
         return;
     }
-    let (moved, fallback) = moved_ports(service, &access.routes, placed);
+    let (moved, fallback) = moved_ports(state, service, &access.routes, placed);
     // The log has no results of probes at an older level, but a rollout needs none.
     if state.level() < Level::READY_ROUTES && !(rolls_forward(service) && moved.is_empty()) {
         move_as_default(access, &moved, placed);
@@ -32,6 +36,7 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     if state.level() >= Level::READY_ROUTES {
         access.fallback_ports = fallback.into_iter().take(CHECKED_PORTS_MAX).collect();
     }
+    access.authorities = authorities(state, access);
     access.port_check = Some(PortCheck {
         needed: needed_ports(state, service, access),
         first_revision: if service.is_between_specs() {
@@ -40,6 +45,42 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
             0
         },
     });
+}
+
+/// The authorities for all ports of an access. Only proxies get secrets, and only those of present routes.
+fn authorities(state: &State, access: &ServiceAccess) -> BTreeMap<String, String> {
+    let earlier = access
+        .moved_ports
+        .values()
+        .flat_map(PortMap::values)
+        .chain(&access.fallback_ports);
+    let present = access.routes.iter().filter_map(Route::ca_secret);
+    let (mut all, mut size) = (BTreeMap::<String, String>::new(), 0);
+    for name in present.chain(earlier.filter_map(TaskPort::ca_secret)) {
+        if let Some(secret) = secret_named(state, name).filter(|_| !all.contains_key(name)) {
+            let text = certificates_in(&String::from_utf8_lossy(&secret.spec.data));
+            size += text.len();
+            if size > AUTHORITIES_MAX {
+                break;
+            }
+            all.insert(name.to_owned(), text);
+        }
+    }
+    all
+}
+
+/// The certificates of a PEM file, without its keys and other text.
+fn certificates_in(pem: &str) -> String {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    let bodies = pem
+        .split(BEGIN)
+        .skip(1)
+        .filter_map(|rest| Some(rest.split_once(END)?.0));
+    bodies
+        .filter(|body| !body.contains('-'))
+        .flat_map(|body| [BEGIN, body, END, "\n"])
+        .collect()
 }
 
 pub(super) fn exposed(placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
@@ -82,14 +123,22 @@ fn needed_ports(state: &State, service: &Service, access: &ServiceAccess) -> Nee
 
 /// The moved ports of each task, and the earlier ports at which tasks without an open one may listen.
 fn moved_ports(
+    state: &State,
     service: &Service,
     routes: &[Route],
     placed: &[&Arc<Task>],
-) -> (BTreeMap<TaskId, PortMap>, BTreeSet<u16>) {
+) -> (BTreeMap<TaskId, PortMap>, BTreeSet<TaskPort>) {
     let mut fallback = BTreeSet::new();
     let checked = checked_ports(routes);
     let mut by_revision: BTreeMap<u64, Vec<PortMap>> = BTreeMap::new();
     let mut all: BTreeMap<TaskId, PortMap> = BTreeMap::new();
+    let is_open = |task: &Task, port: &TaskPort| service.port_standing(task, [port]) == PortStanding::Open;
+    let proven_tls = Vec::from_iter(checked.iter().filter(|port| {
+        port.tls.is_some()
+            && state
+                .tasks_of_service(service.id)
+                .any(|task| service.is_current(task) && is_open(task, port))
+    }));
     for task in placed {
         let is_old = service.is_between_specs() && !service.is_current(task);
         if !is_old && service.port_standing(task, &checked) == PortStanding::Open {
@@ -101,24 +150,31 @@ fn moved_ports(
                 .iter()
                 .rev()
                 .filter(|r| r.spec.task.runs_like(&task.spec));
-            own.map(|r| earlier_ports(&r.spec.effective_routes(), routes))
+            own.map(|r| earlier_ports(state, &r.spec.effective_routes(), routes))
                 .collect()
         });
         // The newest port that is open wins. Without one, the task has the newest port of its own spec.
         for now in earlier.first().into_iter().flat_map(PortMap::keys) {
-            let present = (!is_old).then_some(*now);
+            // A certificate that expires must not bring back a weaker check.
+            if !is_old
+                && proven_tls.contains(&now)
+                && service.port_standing(task, [now]) > PortStanding::Pending
+            {
+                continue;
+            }
+            let present = (!is_old).then_some(now);
             let choices = || {
                 present
                     .into_iter()
-                    .chain(earlier.iter().filter_map(|ports| ports.get(now).copied()))
+                    .chain(earlier.iter().filter_map(|ports| ports.get(now)))
             };
-            let open = choices().find(|port| service.port_standing(task, [port]) == PortStanding::Open);
+            let open = choices().find(|port| is_open(task, port));
             if open.is_none() {
-                fallback.extend(choices().filter(|port| port != now));
+                fallback.extend(choices().filter(|port| *port != now).cloned());
             }
-            let chosen = open.or_else(|| choices().next()).filter(|port| port != now);
+            let chosen = open.or_else(|| choices().next()).filter(|port| *port != now);
             if let Some(port) = chosen.and_then(|port| service.port_of(task, port)) {
-                all.entry(task.id).or_default().insert(*now, port);
+                all.entry(task.id).or_default().insert(now.clone(), port);
             }
         }
     }
@@ -126,7 +182,7 @@ fn moved_ports(
 }
 
 /// The ports that `routes` had `before`. Routes with one port share a pool, so a port moves only if they agree.
-fn earlier_ports(before: &[Route], routes: &[Route]) -> PortMap {
+fn earlier_ports(state: &State, before: &[Route], routes: &[Route]) -> PortMap {
     let mut removed: BTreeMap<String, &Route> = before.iter().map(|route| (route.name(), route)).collect();
     let pairs = Vec::from_iter(routes.iter().map(|route| (route, removed.remove(&route.name()))));
     let forwarding = || {
@@ -135,28 +191,46 @@ fn earlier_ports(before: &[Route], routes: &[Route]) -> PortMap {
             .copied()
             .filter(|(route, _)| route.redirect_to.is_empty())
     };
+    // Older nodes speak one protocol with all tasks, and a removed authority proves nothing.
+    let earlier = |route: &Route, was: &Route| {
+        if state.level() >= Level::READY_ROUTES
+            && was
+                .ca_secret()
+                .is_none_or(|name| secret_named(state, name).is_some())
+        {
+            was.task_port()
+        } else {
+            route.task_port().at(was.port)
+        }
+    };
     let mut ports = PortMap::new();
     for (route, was) in forwarding() {
         if let Some(was) = was {
-            ports.entry(route.port).or_insert(was.port);
+            ports
+                .entry(route.task_port())
+                .or_insert_with(|| earlier(route, was));
         }
     }
     for (route, was) in forwarding() {
-        let Some(port) = ports.get(&route.port).copied().filter(|port| *port != route.port) else {
+        let now = route.task_port();
+        let Some(port) = ports.get(&now).filter(|port| **port != now) else {
             continue;
         };
-        let agrees = match was {
-            Some(was) => was.port == port && route.may_lead_to(was),
+        // Routes that had different server names reached the same program, so one of these names serves them all.
+        let agrees = was.is_none_or(|was| {
+            was.port == port.number && route.has_kind_of(was) && earlier(route, was) != now
+        });
+        let keeps_guards = match was {
+            Some(was) => route.keeps_guards_of(was),
             None => before
                 .iter()
-                .all(|old| old.port != port || route.keeps_guards_of(old)),
+                .all(|old| old.port != port.number || route.keeps_guards_of(old)),
         };
-        if !agrees
-            || removed
-                .values()
-                .any(|old| old.port == port && route.uncovers(old))
-        {
-            ports.insert(route.port, route.port);
+        let uncovers = removed
+            .values()
+            .any(|old| old.port == port.number && route.uncovers(old));
+        if !agrees || !keeps_guards || uncovers {
+            ports.insert(now.clone(), now);
         }
     }
     ports
@@ -165,18 +239,47 @@ fn earlier_ports(before: &[Route], routes: &[Route]) -> PortMap {
 /// Older nodes know one port for each task, its default. So the routes of one moved port lose their number.
 fn move_as_default(access: &mut ServiceAccess, moved: &BTreeMap<TaskId, PortMap>, placed: &[&Arc<Task>]) {
     let has_default = access.routes.iter().any(|route| route.port == 0);
-    let mut ports = moved.values().flat_map(PortMap::keys).copied();
-    let Some(now) = ports.find(|now| *now == 0 || !has_default) else {
+    let mut ports = moved.values().flat_map(PortMap::keys);
+    let Some(now) = ports.find(|now| now.number == 0 || !has_default) else {
         return;
     };
-    (access.routes.iter_mut().filter(|route| route.port == now)).for_each(|route| route.port = 0);
+    let has_moved = |route: &Route| {
+        moved.values().any(|ports| {
+            ports
+                .get(&route.task_port())
+                .zip(ports.get(now))
+                .is_some_and(|(own, first)| own.number == first.number)
+        })
+    };
+    for route in &mut access.routes {
+        if route.port == now.number && has_moved(route) {
+            route.port = 0;
+        }
+    }
     for task in placed {
-        let port = *moved
+        let port = moved
             .get(&task.id)
-            .and_then(|ports| ports.get(&now))
-            .unwrap_or(&now);
+            .and_then(|ports| ports.get(now))
+            .unwrap_or(now)
+            .number;
         if port != 0 {
             access.exposed_ports.insert(task.id, port);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_authorities_for_all_nodes_contain_no_key() {
+        let block = |kind: &str| format!("-----BEGIN {kind}-----\nc\n-----END {kind}-----\n");
+        let (public, key) = (block("CERTIFICATE"), block("PRIVATE KEY"));
+        let nested = public.replace('c', &key);
+        assert_eq!(
+            certificates_in(&format!("{key}{public}text{nested}{public}")),
+            public.repeat(2)
+        );
     }
 }

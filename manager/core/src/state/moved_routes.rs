@@ -114,7 +114,7 @@ fn begin(state: &State, service: &Service, route: &Route) -> RouteHandover {
         return handover;
     };
     // After a change to a closed port, the tasks answer at an earlier one.
-    let standing = |route: &Route| service.port_standing(task, [&route.port]);
+    let standing = |route: &Route| service.port_standing(task, [&route.task_port()]);
     if standing(route) >= PortStanding::Pending {
         let works = |was: &&Route| {
             was.host == route.host
@@ -123,8 +123,10 @@ fn begin(state: &State, service: &Service, route: &Route) -> RouteHandover {
                 && standing(was) == PortStanding::Open
         };
         let mut revisions = service.history.iter().rev();
-        let open = revisions.find_map(|r| r.spec.effective_routes().iter().find(works).map(|was| was.port));
-        handover.route.port = open.unwrap_or(route.port);
+        if let Some(open) = revisions.find_map(|r| r.spec.effective_routes().iter().find(works).cloned()) {
+            let way = &mut handover.route;
+            (way.port, way.protocol, way.task_tls) = (open.port, open.protocol, open.task_tls);
+        }
     }
     // The published ports go with a removed service, so a default port that comes from them is written down.
     if handover.route.port == 0

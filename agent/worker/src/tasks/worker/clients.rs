@@ -69,7 +69,7 @@ impl Worker {
         routes
             .map(|route| route.port)
             .chain(exposed)
-            .chain(probed.into_keys())
+            .chain(probed.into_keys().map(|port| port.number))
             .collect()
     }
 

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use agent_core::Seen;
 use agent_core::health::Health;
-use agent_core::port_plan::{PortPlan, RouteHandshake};
+use agent_core::port_plan::PortPlan;
+use ingress_core::BackendTls;
 use model::object::{ContainerStatus, Task};
 use model::route_ports::PortFault;
+use model::spec::{RouteProtocol, TaskPort};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::Worker;
@@ -35,13 +38,13 @@ enum ProbeResult {
 
 /// The probes of one task, and their results.
 pub(super) struct PortProbes {
-    found: BTreeMap<u16, bool>,
+    found: BTreeMap<TaskPort, bool>,
     /// The ports that have a probe in `running`.
-    busy: BTreeSet<u16>,
-    running: JoinSet<(u16, ProbeResult)>,
-    /// The handshakes that the results and the running probes are about.
-    handshakes: BTreeMap<u16, Vec<RouteHandshake>>,
-    mismatches: BTreeMap<u16, String>,
+    busy: BTreeSet<TaskPort>,
+    running: JoinSet<(TaskPort, ProbeResult)>,
+    /// The plan that the results and the running probes are about.
+    plan: PortPlan,
+    mismatches: BTreeMap<TaskPort, String>,
     /// Why the task does not become ready.
     pub(super) fault: Option<String>,
 }
@@ -54,7 +57,7 @@ impl PortProbes {
             found: reported.unwrap_or_default(),
             busy: BTreeSet::new(),
             running: JoinSet::new(),
-            handshakes: BTreeMap::new(),
+            plan: PortPlan::default(),
             mismatches: BTreeMap::new(),
             fault: None,
         }
@@ -66,7 +69,8 @@ impl PortProbes {
             return std::future::pending().await;
         };
         self.busy.remove(&port);
-        self.found.insert(port, matches!(result, ProbeResult::Open));
+        self.found
+            .insert(port.clone(), matches!(result, ProbeResult::Open));
         if let ProbeResult::Mismatch(reason) = result {
             // A reason may contain the time, and each new one costs an entry of the log.
             self.mismatches.entry(port).or_insert(reason);
@@ -77,30 +81,41 @@ impl PortProbes {
 
     /// Why a port that accepts connections does not serve its routes.
     pub(super) fn mismatch(&self) -> Option<String> {
-        self.mismatches.values().next().cloned()
+        self.plan
+            .present
+            .iter()
+            .find_map(|port| self.mismatches.get(port))
+            .cloned()
     }
 
     /// Forgets the results that say nothing about this plan.
     fn follow(&mut self, plan: &PortPlan) {
-        self.found.retain(|port, _| {
-            plan.probed.contains(port) && self.handshakes.get(port) == plan.handshakes.get(port)
-        });
+        // A secret may get other authorities under the same name.
+        let is_outdated = |port: &TaskPort| {
+            self.plan
+                .probed
+                .get(port)
+                .is_some_and(|check| plan.probed.get(port) != Some(check))
+        };
+        self.found
+            .retain(|port, _| plan.probed.contains_key(port) && !is_outdated(port));
         self.mismatches.retain(|port, _| self.found.contains_key(port));
-        if self.handshakes != plan.handshakes {
-            self.handshakes.clone_from(&plan.handshakes);
+        if self.busy.iter().any(is_outdated) {
             self.running = JoinSet::new();
             self.busy.clear();
         }
+        self.plan.clone_from(plan);
     }
 }
 
 async fn try_handshake(
     context: &TaskContext,
     task: &Task,
+    socket: TcpStream,
     address: SocketAddr,
-    handshake: RouteHandshake,
+    is_http2: bool,
+    tls: Option<BackendTls>,
 ) -> std::io::Result<()> {
-    let RouteHandshake { is_http2, tls } = handshake;
     let public = if tls
         .as_ref()
         .is_some_and(|tls| tls.authorities.is_none() && !tls.skips_check)
@@ -109,41 +124,47 @@ async fn try_handshake(
     } else {
         Vec::new()
     };
-    let attempt = async {
-        let socket = context.network.dial(task.id, address).await?;
-        ingress_proxy::probe_backend(socket, is_http2, tls, public).await
-    };
+    let second = async { context.network.dial(task.id, address).await.ok() };
+    let attempt = ingress_proxy::probe_backend(socket, second, is_http2, tls, public);
     tokio::time::timeout(HANDSHAKE_TIMEOUT, attempt).await?
 }
 
 async fn probe(
     context: Arc<TaskContext>,
     task: Arc<Task>,
-    port: u16,
-    handshakes: Vec<RouteHandshake>,
+    port: TaskPort,
+    tls: Option<BackendTls>,
     mut pause: Duration,
 ) -> ProbeResult {
     let ip = task.addresses.first().map(|(_, ip)| *ip);
-    let address = SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), port);
+    let address = SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), port.number);
     let connect = async {
-        while context.network.dial(task.id, address).await.is_err() {
+        loop {
+            if let Ok(socket) = context.network.dial(task.id, address).await {
+                break socket;
+            }
             tokio::time::sleep(pause).await;
             pause = (pause + pause / 8).min(PAUSE_MAX);
         }
     };
-    if tokio::time::timeout(CLOSED_AFTER, connect).await.is_err() {
+    let Ok(socket) = tokio::time::timeout(CLOSED_AFTER, connect).await else {
         return ProbeResult::Closed;
-    }
-    for handshake in handshakes {
-        let kind = if handshake.tls.is_some() { "TLS" } else { "HTTP/2" };
-        if let Err(error) = try_handshake(&context, &task, address, handshake).await {
-            let cause = error.to_string().replace(char::is_control, " ");
-            return ProbeResult::Mismatch(format!(
-                "the {kind} handshake at port {port} of a route fails ({cause}): correct the route's protocol or task_tls"
-            ));
-        }
-    }
-    ProbeResult::Open
+    };
+    let kind = match port.protocol {
+        // The clients decide how a connection begins.
+        RouteProtocol::Tcp => return ProbeResult::Open,
+        RouteProtocol::Http1 | RouteProtocol::Http2 if tls.is_some() => "the TLS handshake",
+        RouteProtocol::Http1 => "plain HTTP/1.1",
+        RouteProtocol::Http2 => "the HTTP/2 handshake",
+    };
+    let is_http2 = port.protocol == RouteProtocol::Http2;
+    let Err(error) = try_handshake(&context, &task, socket, address, is_http2, tls).await else {
+        return ProbeResult::Open;
+    };
+    let (port, cause) = (port.number, error.to_string().replace(char::is_control, " "));
+    ProbeResult::Mismatch(format!(
+        "{kind} at port {port} of a route fails ({cause}): correct the route's protocol or task_tls"
+    ))
 }
 
 impl Worker {
@@ -166,16 +187,21 @@ impl Worker {
         let plan = self.port_plan(self.container.as_ref().and_then(|c| c.exposed_port));
         let ports = &mut self.ports;
         ports.follow(&plan);
-        for port in &plan.probed {
+        for (port, tls) in &plan.probed {
             let pause = match ports.found.get(port) {
                 Some(true) => continue,
                 Some(false) => PAUSE_MAX,
                 None => FIRST_PAUSE,
             };
-            if ports.busy.insert(*port) {
-                let (port, has_failed) = (*port, ports.mismatches.contains_key(port));
-                let handshakes = plan.handshakes.get(&port).cloned().unwrap_or_default();
-                let result = probe(self.context.clone(), self.task.clone(), port, handshakes, pause);
+            if ports.busy.insert(port.clone()) {
+                let (port, has_failed) = (port.clone(), ports.mismatches.contains_key(port));
+                let result = probe(
+                    self.context.clone(),
+                    self.task.clone(),
+                    port.clone(),
+                    tls.clone(),
+                    pause,
+                );
                 ports.running.spawn(async move {
                     if has_failed {
                         tokio::time::sleep(HANDSHAKE_PAUSE).await;
@@ -185,17 +211,22 @@ impl Worker {
             }
         }
         let mut passed = ports.found.clone();
-        if !plan.awaits_handshakes {
-            passed.extend(ports.mismatches.keys().map(|port| (*port, true)));
+        // An earlier protocol may work, and the first report must say so.
+        if !plan.awaits_handshakes && passed.len() == plan.probed.len() {
+            passed.extend(ports.mismatches.keys().map(|port| (port.clone(), true)));
         }
         let fault = plan.fault(&passed).filter(|_| !self.local.served);
         self.local.readiness.await_port(fault.is_some());
         // Each reason costs an entry of the log, so a usual start has none.
         ports.fault = fault.and_then(|fault| match fault {
-            PortFault::Closed(port) if ports.mismatches.contains_key(&port) => {
-                ports.mismatches.get(&port).cloned()
+            PortFault::Closed(number) => {
+                let has_failed = ports.found.iter().any(|(port, is_open)| {
+                    port.number == number
+                        && !is_open
+                        && (plan.present.contains(port) || !ports.mismatches.contains_key(port))
+                });
+                has_failed.then(|| ports.mismatch().unwrap_or_else(|| fault.to_string()))
             }
-            PortFault::Closed(port) => ports.found.contains_key(&port).then(|| fault.to_string()),
             PortFault::Unresolved => Some(fault.to_string()),
         });
     }
