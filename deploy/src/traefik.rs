@@ -6,6 +6,7 @@ mod advice;
 mod configuration;
 mod constraint;
 mod mounts;
+mod provider;
 mod proxy;
 mod setting;
 
@@ -38,8 +39,9 @@ use crate::schema::ROUTE;
 use candidate::{RouterRoute, Schemes};
 use configuration::{TraefikConfiguration, is_traefik};
 use draft::{DraftLogin, mapping, placed, text};
-use labels::{GroupOwner, TraefikLabels, own_key};
+use labels::{GroupOwner, TraefikLabels};
 pub(crate) use mounts::{StackTree, configuration_files};
+use provider::own_key;
 use proxy::TraefikProxy;
 use router::{ROUTES_MAX, RouterContext, RouterOutcome};
 
@@ -69,7 +71,8 @@ pub(crate) fn rewrite(sources: &TraefikSources<'_>, report: &mut Report) -> (Yam
             setting.value = setting.value.replace('$', "$$");
         }
     }
-    let proxy = TraefikProxy::judge(&configuration, report);
+    let services = Vec::from_iter(stacks.iter().flat_map(|stack| stack.tree.entries_of("services")));
+    let proxy = TraefikProxy::judge(&configuration, &services, report);
     advice::advise(
         &Vec::from_iter(configuration.statics.iter().chain(&configuration.dynamics)),
         report,
@@ -81,7 +84,7 @@ pub(crate) fn rewrite(sources: &TraefikSources<'_>, report: &mut Report) -> (Yam
         }
     }
     for setting in &configuration.dynamics {
-        if let Err(remark) = labels.add(GroupOwner::File, setting, report) {
+        if let Err(remark) = labels.add(GroupOwner::File(proxy.providers.named("file")), setting, report) {
             remark.refuse(report);
         }
     }

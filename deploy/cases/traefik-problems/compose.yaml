@@ -90,8 +90,3 @@ services:
       - traefik.http.routers.letters.rule=Host(`letters.test`)
       - traefik.http.routers.admin.rule=Host(`letters.test`) && PathPrefix(`/admin`)
       - traefik.http.routers.admin.middlewares=a
-  old:
-    image: x
-    labels:
-      - traefik.frontend.rule=Host:old.test
-      - traefik.frontend.auth.digest.users=a:b:c

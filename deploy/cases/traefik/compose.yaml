@@ -1,6 +1,6 @@
 services:
   proxy:
-    image: traefik:v3.1
+    image: traefik:v2.11
     command: [--providers.docker.exposedByDefault=false, "--entryPoints.tls.address=:443", "--entryPoints.web.address=:80"]
     ports: ["80:80", "443:443"]
     labels:
@@ -13,25 +13,25 @@ services:
     image: web
     depends_on: [proxy]
     deploy:
-      labels:
-        - other=stays
-        - traefik.enable=true
-        - traefik.docker.network=public
-        - traefik.http.routers.plain.rule=Host(`example.com`) || Host(`www.example.com`)
-        - traefik.http.routers.plain.entrypoints=web
-        - traefik.http.routers.plain.middlewares=to-https
-        - traefik.http.routers.web.rule=Host(`example.com`, `www.example.com`)
-        - Traefik.HTTP.Routers.web.entryPoints=tls
-        - traefik.http.routers.web.tls.certresolver=acme
-        - traefik.http.routers.web.middlewares=bare
-        - traefik.http.middlewares.bare.redirectregex.regex=^https?://www\.(.+)
-        - traefik.http.middlewares.bare.redirectregex.replacement=https://$${1}
-        - traefik.http.routers.admin.rule=Host(`example.com`) && PathPrefix(`/admin/`)
-        - traefik.http.routers.admin.middlewares=guard@docker
-        - traefik.http.middlewares.guard.chain.middlewares=office,admins
-        - traefik.http.middlewares.admins.basicauth.users=ann:$$2y$$05$$hash
-        - traefik.http.services.web.loadbalancer.server.port=8080
-        - traefik.http.services.web.loadbalancer.sticky.cookie.name=server
+      labels: [other=stays]
+    labels:
+      - traefik.enable=true
+      - traefik.docker.network=public
+      - traefik.http.routers.plain.rule=Host(`example.com`) || Host(`www.example.com`)
+      - traefik.http.routers.plain.entrypoints=web
+      - traefik.http.routers.plain.middlewares=to-https
+      - traefik.http.routers.web.rule=Host(`example.com`, `www.example.com`)
+      - Traefik.HTTP.Routers.web.entryPoints=tls
+      - traefik.http.routers.web.tls.certresolver=acme
+      - traefik.http.routers.web.middlewares=bare
+      - traefik.http.middlewares.bare.redirectregex.regex=^https?://www\.(.+)
+      - traefik.http.middlewares.bare.redirectregex.replacement=https://$${1}
+      - traefik.http.routers.admin.rule=Host(`example.com`) && PathPrefix(`/admin/`)
+      - traefik.http.routers.admin.middlewares=guard@docker
+      - traefik.http.middlewares.guard.chain.middlewares=office,admins
+      - traefik.http.middlewares.admins.basicauth.users=ann:$$2y$$05$$hash
+      - traefik.http.services.web.loadbalancer.server.port=8080
+      - traefik.http.services.web.loadbalancer.sticky.cookie.name=server
   api:
     image: api
     labels:
@@ -57,12 +57,3 @@ services:
     image: login
     networks: {default: {aliases: [gate]}}
     labels: ["traefik.http.routers.hidden.rule=Host(`hidden.example.com`)"]
-  old:
-    image: old
-    labels:
-      traefik.enable: "true"
-      traefik.port: 81
-      traefik.frontend.rule: "Host:old.example.com;PathPrefixStrip:/app"
-      traefik.frontend.entryPoints: web,tls
-      traefik.frontend.redirect.entryPoint: https
-      traefik.frontend.auth.basic.users: "ann:{SHA}hash"

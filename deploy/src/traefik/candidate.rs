@@ -38,6 +38,10 @@ impl RouterRoute<'_> {
     pub(super) fn is_stricter_than(&self, other: &Self) -> bool {
         let (own, theirs) = (&self.route, &other.route);
         (own.auth.is_some() && own.auth != theirs.auth)
+            || self
+                .users
+                .zip(other.users)
+                .is_some_and(|(a, b)| a.value != b.value)
             || (!own.allow.is_empty() && own.allow != theirs.allow)
             || (!self.doubts.is_empty() && other.doubts.is_empty())
     }

@@ -128,11 +128,14 @@ impl<'a> TraefikConfiguration<'a> {
                 self.statics
                     .retain(|old| old.key != "serverstransport.insecureskipverify");
             }
-            // Only later versions have providers. A source that they ignore must open no entry point.
+            // Only later versions have providers. A source that they ignore must open no entry point, and must choose no labels.
             if settings.iter().any(|new| new.section() == "providers") {
                 self.statics.retain(|old| {
-                    old.section() != "entrypoints"
-                        || !matches!(old.key.split('.').nth(2), Some("address" | "asdefault"))
+                    let words: Vec<&str> = old.key.split('.').collect();
+                    !matches!(
+                        words[..],
+                        ["entrypoints", _, "address" | "asdefault"] | ["providers", "docker" | "swarm", ..]
+                    )
                 });
             }
             self.statics.extend(settings);
@@ -187,7 +190,11 @@ fn static_file(
 
 fn variables(service: &YamlEntry) -> Vec<TraefikSetting> {
     let all = service.node.entries_of("environment").iter().filter_map(|entry| {
-        let key = entry.key.strip_prefix("TRAEFIK_")?.replace('_', ".");
+        let key = entry
+            .key
+            .strip_prefix("TRAEFIK_")?
+            .replace('_', ".")
+            .to_ascii_lowercase();
         let path = format!("services.{}.environment.{}", service.key, entry.key);
         // A variable without a value gets that of the shell, and must not pass for an empty one.
         let of_shell = format!("${}", entry.key);

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::configuration::is_traefik;
 use super::constraint::admits;
+use super::provider::{LabelPlace, TraefikProvider};
 use super::proxy::TraefikProxy;
-use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting};
-use crate::node::{YamlEntry, YamlNode};
+use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting, is_among};
+use crate::node::YamlEntry;
 use crate::problem::Report;
 
 /// The kinds of middlewares that a frontend of Traefik 1 can have, in the order in which Traefik applies them.
@@ -23,39 +24,41 @@ pub(super) const FRONTEND_KINDS: [&str; 6] = [
 #[derive(Clone, Copy)]
 pub(super) enum GroupOwner<'a> {
     /// A service of the stack that is converted.
-    Own(&'a YamlEntry),
+    Own(&'a YamlEntry, TraefikProvider),
     /// A service of another stack.
-    Foreign(&'a YamlEntry),
+    Foreign(&'a YamlEntry, TraefikProvider),
     /// A file of Traefik's dynamic configuration.
-    File,
+    File(TraefikProvider),
 }
 
 impl<'a> GroupOwner<'a> {
     pub(super) fn service(self) -> Option<&'a YamlEntry> {
         match self {
-            Self::Own(service) | Self::Foreign(service) => Some(service),
-            Self::File => None,
+            Self::Own(service, _) | Self::Foreign(service, _) => Some(service),
+            Self::File(_) => None,
         }
     }
 
     /// The service, if it can get routes.
     pub(super) fn converted(self) -> Option<&'a YamlEntry> {
         self.service()
-            .filter(|service| matches!(self, Self::Own(_)) && !is_traefik(service))
+            .filter(|service| matches!(self, Self::Own(..)) && !is_traefik(service))
     }
 
     pub(super) fn is(self, other: Self) -> bool {
         self.service().map(std::ptr::from_ref) == other.service().map(std::ptr::from_ref)
+            && self.provider() == other.provider()
     }
 
-    /// The name of the group that a reference from this place means. Only the groups of files keep their provider.
-    pub(super) fn resolve(self, reference: &str) -> String {
-        let name = reference.to_ascii_lowercase();
-        match (name.rsplit_once('@'), self) {
-            (Some((plain, "docker" | "swarm")), _) => plain.to_owned(),
-            (None, Self::File) => format!("{name}@file"),
-            _ => name.clone(),
+    fn provider(self) -> TraefikProvider {
+        match self {
+            Self::Own(_, provider) | Self::Foreign(_, provider) | Self::File(provider) => provider,
         }
+    }
+
+    /// The name of the group that a reference from this place means.
+    pub(super) fn resolve(self, reference: &str) -> String {
+        self.provider().resolve(reference)
     }
 }
 
@@ -83,7 +86,7 @@ impl LabelGroup<'_> {
     }
 }
 
-/// Groups by their names in lower case.
+/// Groups by their unique names.
 pub(super) type LabelGroups<'a> = BTreeMap<String, LabelGroup<'a>>;
 
 /// The groups for HTTP, or those for TCP.
@@ -104,59 +107,24 @@ pub(super) struct TraefikLabels<'a> {
     pub tls_options: LabelGroups<'a>,
 }
 
-/// The key of a label in lower case and without `traefik.`; `None` for the labels of others.
-pub(super) fn own_key(key: &str) -> Option<String> {
-    key.to_ascii_lowercase()
-        .strip_prefix("traefik.")
-        .map(str::to_owned)
-}
-
-fn labels_of(service: &YamlEntry) -> Vec<TraefikSetting> {
-    let places = [
-        ("labels", Some(&service.node)),
-        ("deploy.labels", service.node.get("deploy")),
-    ];
-    let mut all = Vec::new();
-    for (place, node) in places {
-        for entry in node.map_or(&[][..], |node| node.entries_of("labels")) {
-            let path = format!("services.{}.{place}.{}", service.key, entry.key);
-            let value = entry.node.scalar().unwrap_or_default();
-            all.extend(own_key(&entry.key).map(|key| TraefikSetting::new(&key, value, entry.at, path)));
-        }
-    }
-    all
-}
-
-/// Why Traefik ignores the labels of a service.
+/// Why a provider ignores a service. `entries` also has the labels that are not Traefik's.
 fn why_ignored(
-    service: &YamlNode,
+    entries: &[YamlEntry],
     labels: &[TraefikSetting],
+    provider: TraefikProvider,
     proxy: &TraefikProxy<'_>,
 ) -> Result<Option<&'static str>, Remark> {
     let switch = labels.iter().rfind(|label| label.key == "enable");
-    if !switch.map_or(Ok(!proxy.needs_enable), TraefikSetting::is_true)? {
+    let needs_enable = proxy.needs_enable.iter().any(|option| provider.has(option));
+    if !switch.map_or(Ok(!needs_enable), TraefikSetting::is_true)? {
         return Ok(Some("Traefik is not enabled for it"));
     }
     for constraint in &proxy.constraints {
-        if !admits(constraint, service)? {
+        if provider.has(constraint) && !admits(constraint, entries)? {
             return Ok(Some("the constraints of Traefik leave it out"));
         }
     }
     Ok(None)
-}
-
-/// Whether the labels of a service's containers have settings of Traefik, or are needed to meet a constraint.
-fn needs_container_labels(service: &YamlNode, proxy: &TraefikProxy<'_>) -> bool {
-    let mut without = service.clone();
-    without.take("labels");
-    service
-        .entries_of("labels")
-        .iter()
-        .any(|label| own_key(&label.key).is_some())
-        || proxy
-            .constraints
-            .iter()
-            .any(|one| matches!(admits(one, &without), Ok(false)))
 }
 
 impl<'a> TraefikLabels<'a> {
@@ -168,16 +136,57 @@ impl<'a> TraefikLabels<'a> {
         proxy: &TraefikProxy<'_>,
         report: &mut Report,
     ) {
-        let (labels, path) = (labels_of(service), format!("services.{}", service.key));
-        let Some(first) = labels.first() else {
-            return;
-        };
+        let path = format!("services.{}", service.key);
         if let Some(files) = service.node.get("label_file") {
             let why = "may have further labels of Traefik, such as a login: move its labels into this file";
             report.problem(files.at, &format!("{path}.label_file"), why);
         }
+        for place in LabelPlace::BOTH {
+            match proxy.providers.reader(place) {
+                Some(provider) if is_own => {
+                    self.add_place(service, place, GroupOwner::Own(service, provider), proxy, report)
+                }
+                Some(provider) => self.add_place(
+                    service,
+                    place,
+                    GroupOwner::Foreign(service, provider),
+                    proxy,
+                    report,
+                ),
+                None => {
+                    if is_own && let Some(first) = place.exclusive_settings(service).first() {
+                        let why = "are left out, because Traefik reads only deploy.labels for a swarm, and only labels for containers: move them if they should count";
+                        report.warn(first.at, &format!("{path}.{}", place.key()), why);
+                    }
+                }
+            }
+        }
+    }
+
+    fn add_place(
+        &mut self,
+        service: &YamlEntry,
+        place: LabelPlace,
+        owner: GroupOwner<'a>,
+        proxy: &TraefikProxy<'_>,
+        report: &mut Report,
+    ) {
+        let is_own = matches!(owner, GroupOwner::Own(..));
+        let path = format!("services.{}", service.key);
+        let (unread, labels): (Vec<_>, Vec<_>) = place
+            .settings(service)
+            .into_iter()
+            .partition(|label| is_among(label.section(), proxy.unread_sections));
+        for label in unread.iter().filter(|_| is_own) {
+            label
+                .remark("is left out, because this version of Traefik does not read it")
+                .warn(report);
+        }
+        let Some(first) = labels.first() else {
+            return;
+        };
         let has_rule = labels.iter().any(|label| label.key.ends_with(".rule"));
-        match why_ignored(&service.node, &labels, proxy) {
+        match why_ignored(place.entries(&service.node), &labels, owner.provider(), proxy) {
             Ok(None) => {}
             Ok(Some(why)) if is_own && has_rule => {
                 return report.warn(first.at, &path, format!("gets no route, because {why}"));
@@ -185,15 +194,6 @@ impl<'a> TraefikLabels<'a> {
             Ok(Some(_)) => return,
             Err(remark) => return remark.refuse(report),
         }
-        if is_own && proxy.ignores_containers && needs_container_labels(&service.node, proxy) {
-            let why = "count for the routes, though Traefik reads only deploy.labels in a swarm: check that this service should be public";
-            report.warn(first.at, &format!("{path}.labels"), why);
-        }
-        let owner = if is_own {
-            GroupOwner::Own(service)
-        } else {
-            GroupOwner::Foreign(service)
-        };
         for label in &labels {
             if let Err(remark) = self.add(owner, label, report)
                 && (is_own || label.key.contains(".middlewares."))
@@ -215,7 +215,7 @@ impl<'a> TraefikLabels<'a> {
     ) -> Result<(), Remark> {
         let parts: Vec<&str> = label.key.splitn(4, '.').collect();
         match parts[..] {
-            [protocol @ ("http" | "tcp"), kind, name, option] => {
+            [protocol @ ("http" | "tcp"), kind, _, option] => {
                 let all = if protocol == "tcp" {
                     &mut self.tcp
                 } else {
@@ -228,17 +228,17 @@ impl<'a> TraefikLabels<'a> {
                     "serverstransports" => &mut all.transports,
                     _ => return label.fail(NO_EQUIVALENT),
                 };
-                let name = owner.resolve(name);
+                let name = owner.provider().qualify(&label.name);
                 if kind != "middlewares" && groups.get(&name).is_some_and(|group| !group.owner.is(owner)) {
                     return label
                         .fail("another service has labels with this name, and a route leads to one service");
                 }
                 return put(groups, (&name, option), owner, label);
             }
-            ["tls", "options", name, option] => {
+            ["tls", "options", _, option] => {
                 return put(
                     &mut self.tls_options,
-                    (&owner.resolve(name), option),
+                    (&owner.provider().qualify(&label.name), option),
                     owner,
                     label,
                 );
@@ -270,7 +270,7 @@ impl<'a> TraefikLabels<'a> {
             return label.fail(NO_EQUIVALENT);
         };
         // No name of a later version has a dot.
-        let stack = if matches!(owner, GroupOwner::Own(_)) {
+        let stack = if matches!(owner, GroupOwner::Own(..)) {
             ""
         } else {
             "/"

@@ -31,9 +31,9 @@ pub(super) fn forward<'a>(
     // A service of this file may only happen to have the name that another stack uses.
     let services = tree.entries_of("services");
     let is_local = match group.owner {
-        GroupOwner::Own(_) => true,
-        GroupOwner::Foreign(_) => false,
-        GroupOwner::File => services.iter().any(is_traefik),
+        GroupOwner::Own(..) => true,
+        GroupOwner::Foreign(..) => false,
+        GroupOwner::File(_) => services.iter().any(is_traefik),
     };
     let own = services
         .iter()

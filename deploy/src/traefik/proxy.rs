@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::configuration::TraefikConfiguration;
+use super::provider::LabelProviders;
 use super::setting::{Remark, TraefikSetting, is_among};
-use crate::node::YamlNode;
+use crate::node::{YamlEntry, YamlNode};
 use crate::problem::Report;
 
 /// Sections that keep no client from a service, with all their settings. The second line is that of Traefik 1.
@@ -42,6 +43,8 @@ pub(super) enum EntryReach {
 /// An entry point, with the settings that apply to all its routers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TraefikEntryPoint<'a> {
+    /// The name as it is written beside the address.
+    name: Option<&'a str>,
     pub reach: EntryReach,
     pub is_default: bool,
     pub has_tls: bool,
@@ -54,8 +57,8 @@ pub(super) struct TraefikEntryPoint<'a> {
 /// The static settings that decide what labels mean. Without any, Traefik's defaults hold.
 #[derive(Default)]
 pub(super) struct TraefikProxy<'a> {
-    /// Whether services need `traefik.enable`.
-    pub needs_enable: bool,
+    /// The settings by which services need `traefik.enable`.
+    pub needs_enable: Vec<&'a TraefikSetting>,
     /// Whether Traefik accepts any certificate of a task.
     pub skips_verification: bool,
     pub constraints: Vec<&'a TraefikSetting>,
@@ -63,25 +66,31 @@ pub(super) struct TraefikProxy<'a> {
     pub doubts: Vec<Remark>,
     /// Empty: they are unknown.
     entry_points: BTreeMap<String, TraefikEntryPoint<'a>>,
-    reads_labels: bool,
-    /// Whether Traefik reads only `deploy.labels`.
-    pub ignores_containers: bool,
+    pub providers: LabelProviders,
+    /// The first words of the labels that only other versions of Traefik read.
+    pub unread_sections: &'static str,
 }
 
 impl<'a> TraefikProxy<'a> {
-    pub(super) fn judge(configuration: &'a TraefikConfiguration<'a>, report: &mut Report) -> Self {
-        let has = |key: &str| {
-            configuration
-                .statics
-                .iter()
-                .any(|one| one.key == key && one.value != "false")
+    pub(super) fn judge(
+        configuration: &'a TraefikConfiguration<'a>,
+        services: &[&YamlEntry],
+        report: &mut Report,
+    ) -> Self {
+        let configured = LabelProviders::configured(&configuration.statics);
+        let (providers, doubt) = match configured {
+            Some(providers) => (providers, None),
+            None => LabelProviders::guessed(services, &configuration.dynamics),
         };
-        let names = |start: &str| configuration.statics.iter().any(|one| one.key.starts_with(start));
+        let has = |section: &str| configuration.statics.iter().any(|one| one.section() == section);
         let mut proxy = Self {
-            ignores_containers: (names("providers.swarm") && !names("providers.docker"))
-                || has("providers.docker.swarmmode")
-                || has("docker.swarmmode"),
-            doubts: configuration.unseen.clone(),
+            providers,
+            unread_sections: match (has("providers"), has("docker")) {
+                (true, false) => "frontend",
+                (false, true) => "http tcp udp",
+                _ => "",
+            },
+            doubts: configuration.unseen.iter().cloned().chain(doubt).collect(),
             ..Self::default()
         };
         let node = configuration.service.map(|service| &service.node);
@@ -90,12 +99,12 @@ impl<'a> TraefikProxy<'a> {
                 remark.refuse(report);
             }
         }
-        if proxy.reads_labels && proxy.entry_points.is_empty() {
+        if configured.is_some() && proxy.entry_points.is_empty() {
             proxy.entry("http").reach = reach(":80", node);
         }
         if let Some(service) = configuration
             .service
-            .filter(|_| !proxy.reads_labels && proxy.doubts.is_empty())
+            .filter(|_| configured.is_none() && proxy.doubts.is_empty())
         {
             proxy.doubts.push(Remark {
                 at: service.at,
@@ -116,17 +125,17 @@ impl<'a> TraefikProxy<'a> {
             [section, ..] if is_among(section, HARMLESS_SECTIONS) => {}
             [section, part, ..] if is_among(&format!("{section}.{part}"), HARMLESS_PARTS) => {}
             ["providers", "file", "filename" | "directory" | "watch"] => {}
-            ["providers", "docker" | "swarm"] | ["docker"] => self.reads_labels |= setting.is_on()?,
-            ["providers", "docker" | "swarm", option, ..] | ["docker", option, ..] => {
-                self.reads_labels = true;
-                match *option {
-                    "exposedbydefault" => self.needs_enable |= !setting.is_true()?,
-                    "constraints" if setting.value.is_empty() => {}
-                    "constraints" => self.constraints.push(setting),
-                    _ if is_among(option, HARMLESS_OF_PROVIDER) => {}
-                    _ => return setting.fail(UNKNOWN),
-                }
+            ["providers", "docker" | "swarm"] | ["docker"] => {
+                setting.is_on()?;
             }
+            ["providers", "docker" | "swarm", option, ..] | ["docker", option, ..] => match *option {
+                "exposedbydefault" if setting.is_true()? => {}
+                "exposedbydefault" => self.needs_enable.push(setting),
+                "constraints" if setting.value.is_empty() => {}
+                "constraints" => self.constraints.push(setting),
+                _ if is_among(option, HARMLESS_OF_PROVIDER) => {}
+                _ => return setting.fail(UNKNOWN),
+            },
             ["constraints"] => self.constraints.push(setting),
             ["serverstransport", "insecureskipverify"] | ["insecureskipverify"] => {
                 self.skips_verification = setting.is_true()?
@@ -148,11 +157,15 @@ impl<'a> TraefikProxy<'a> {
     pub(super) fn entry_points(&self, names: &[String]) -> Vec<TraefikEntryPoint<'a>> {
         let known = &self.entry_points;
         let named = |name: &String| {
-            let name = name.to_ascii_lowercase();
+            let lower = name.to_ascii_lowercase();
             if known.is_empty() {
-                guessed(&name)
+                guessed(&lower)
             } else {
-                known.get(&name).cloned().unwrap_or_default()
+                known
+                    .get(&lower)
+                    .filter(|entry| entry.name.is_none_or(|own| own == name.as_str()))
+                    .cloned()
+                    .unwrap_or_default()
             }
         };
         if !names.is_empty() {
@@ -182,7 +195,10 @@ impl<'a> TraefikEntryPoint<'a> {
             ["http"] if setting.value.is_empty() => {}
             ["http", "encodedcharacters", _] if setting.is_true()? => {}
             ["http", "sanitizepath"] => self.keeps_path = !setting.is_true()?,
-            ["address"] => self.reach = reach(&setting.value, service),
+            ["address"] => {
+                self.name = Some(setting.name.as_str());
+                self.reach = reach(&setting.value, service);
+            }
             ["asdefault"] => self.is_default = setting.is_true()?,
             ["http", "middlewares"] => self.middlewares.push(setting),
             ["http", "redirections", "entrypoint", _] | ["redirect", "entrypoint" | "permanent"] => {

@@ -79,7 +79,7 @@ impl<'a> RouterContext<'a> {
             && (service_name(router).ends_with("@internal") || target.service().is_some_and(is_traefik));
         let Some(service) = target.converted().filter(|_| !is_dashboard) else {
             let has_traefik = self.tree.entries_of("services").iter().any(is_traefik);
-            if has_traefik || matches!(router.owner, GroupOwner::Own(_)) {
+            if has_traefik || matches!(router.owner, GroupOwner::Own(..)) {
                 router
                     .first
                     .remark("its router leads to no service of this stack, and is left out with Traefik")
@@ -192,10 +192,10 @@ impl<'a> RouterContext<'a> {
         } else if schemes != Schemes::Http {
             let own = router.options.get("tls.options");
             let shared = entries.iter().find_map(|entry| entry.tls_options);
-            self.check_tls(own.or(shared), &mut found)?;
+            self.check_tls(router.owner, own.or(shared), &mut found)?;
             // A router with any TLS setting of its own may not get those of its entry point.
             if own.is_none() && has_tls(router) {
-                self.check_tls(None, &mut found)?;
+                self.check_tls(router.owner, None, &mut found)?;
             }
         }
         Ok(found)
@@ -204,11 +204,12 @@ impl<'a> RouterContext<'a> {
     /// Checks the named options of TLS, or else the default ones.
     fn check_tls(
         &self,
+        owner: GroupOwner<'_>,
         reference: Option<&TraefikSetting>,
         found: &mut RouterRoute<'_>,
     ) -> Result<(), Remark> {
         let reference = reference.filter(|label| label.value != "default");
-        let name = GroupOwner::File.resolve(reference.map_or("default", |label| label.value.as_str()));
+        let name = owner.resolve(reference.map_or("default@file", |label| label.value.as_str()));
         let Some(group) = self.tls_options.get(&name) else {
             let why = "these options are unknown, and may ask for certificates of clients: name their file with --traefik-config";
             found.doubts.extend(reference.map(|label| label.remark(why)));
@@ -294,7 +295,7 @@ impl<'a> RouterContext<'a> {
             matches: rule::rule(&rule.value, name.ends_with('.')).ok(),
             schemes: if is_redirect { Schemes::Http } else { schemes },
             priority: priority(router, rule).unwrap_or(i64::MAX),
-            is_converted_elsewhere: matches!(target, GroupOwner::Foreign(service) if !is_traefik(service)),
+            is_converted_elsewhere: matches!(target, GroupOwner::Foreign(service, _) if !is_traefik(service)),
         })
     }
 }

@@ -18,6 +18,8 @@ pub(super) const NO_EQUIVALENT: &str =
 pub(super) struct TraefikSetting {
     /// In lower case, with dots, and without the `traefik.` of a label.
     pub key: String,
+    /// The name of its entry point, router, backend or middleware, as it is written. Traefik compares names with their case.
+    pub name: String,
     /// The items of a list are separated by commas.
     pub value: String,
     pub at: Position,
@@ -44,8 +46,11 @@ impl Remark {
 
 impl TraefikSetting {
     pub(super) fn new(key: &str, value: &str, at: Position, path: String) -> Self {
+        let lower = key.to_ascii_lowercase();
+        let depth = if lower.starts_with("entrypoints.") { 1 } else { 2 };
         Self {
-            key: key.to_ascii_lowercase(),
+            name: key.split('.').nth(depth).unwrap_or_default().to_owned(),
+            key: lower,
             value: value.trim().to_owned(),
             at,
             path,

@@ -36,10 +36,11 @@ impl Files for ListedFiles<'_> {
 }
 
 /// Converts a service `app` with the router `r` for `a.test`, beside the service `traefik` if that is not empty. Labels are separated
-/// by `; `, and `r.`, `m.` and `s.` abbreviate their keys. Returns the service and the warnings, or null and the problems.
+/// by `; `, and `r.`, `m.` and `s.` abbreviate their keys. The labels after `deploy` are `deploy.labels`.
+/// Returns the service and the warnings, or null and the problems.
 fn converted(labels: &str, traefik: &str, files: &[(&str, &str)]) -> (Value, String) {
     let mut all = Vec::new();
-    if !labels.starts_with("tcp") {
+    if !labels.starts_with("tcp") && !labels.starts_with("frontend") {
         all.push("traefik.http.routers.r.rule=Host(`a.test`)".to_owned());
     }
     if labels.starts_with("m.") {
@@ -53,7 +54,12 @@ fn converted(labels: &str, traefik: &str, files: &[(&str, &str)]) -> (Value, Str
             _ => format!("traefik.{label}"),
         });
     }
-    let mut text = format!("services:\n  app: {}\n", json!({"image": "x", "labels": all}));
+    let mut places = all.split(|label| label == "traefik.deploy");
+    let mut app = json!({"image": "x", "labels": places.next()});
+    if let Some(labels) = places.next() {
+        app["deploy"] = json!({"labels": labels});
+    }
+    let mut text = format!("services:\n  app: {app}\n");
     if !traefik.is_empty() {
         text.push_str(&format!("  traefik: {{image: traefik, {traefik}}}\n"));
     }
@@ -299,12 +305,82 @@ fn each_static_setting_is_followed_or_refused() {
 }
 
 #[test]
-fn labels_that_a_swarm_ignores_get_a_warning() {
+fn each_provider_reads_only_its_own_labels() {
+    let (both, second) = (
+        "deploy; q.rule=Host(`b.test`)",
+        "{host: b.test} # app.labels: are left out",
+    );
+    let office = "deploy; n.ipallowlist.sourcerange=10.0.0.0/8";
+    for (labels, flags, wanted) in [
+        (both, "", "{} # deploy.labels: are left out"),
+        (both, "--providers.docker.swarmMode", second),
+        (both, "--providers.docker=false --providers.swarm", second),
+        (both, "--providers.swarm", "{}, {host: b.test}"),
+        (both, "--providers.swarm.exposedByDefault=false", "{}"),
+        ("enable=false; deploy; enable=true", "", " # not enabled"),
+        (
+            "deploy; tags=a",
+            "--providers.docker.constraints=Label(`traefik.tags`,`a`)",
+            " # constraints",
+        ),
+        (
+            &format!("r.middlewares=n; {office}"),
+            "--providers.swarm",
+            "{auth: {use: 'n'}}",
+        ),
+        (
+            &format!("r.middlewares=n@swarm; {office}"),
+            "--providers.swarm",
+            "{allow: [10.0.0.0/8]}",
+        ),
+        ("frontend.rule=Host:a.test", "", " # this version"),
+    ] {
+        check(labels, &traefik_with(flags), &[], wanted);
+    }
+    let ignored = traefik_with("") + ", environment: [TRAEFIK_PROVIDERS_SWARM=true]";
+    check(both, &ignored, &[], "{}");
     check(
+        both,
         "",
-        &traefik_with("").replace("docker", "swarm"),
         &[],
-        "{} # only deploy.labels",
+        "{maintenance: true}, {host: b.test, maintenance: true} # only one kind",
+    );
+    check("deploy; r.rule=Host(`a.test`)", "", &[], "{}");
+}
+
+#[test]
+fn a_name_has_a_case_and_a_provider() {
+    check_labels(
+        r"
+        n.compress=true; r.middlewares=n@docker
+            {compress: true}
+        n.compress=true; r.middlewares=n@swarm
+            {maintenance: true}
+        http.middlewares.sso.compress=true; r.middlewares=SSO
+            {auth: {use: SSO}}
+        http.middlewares.sso@file.compress=true; r.middlewares=sso@file
+            {maintenance: true}
+        n.ipallowlist.sourcerange=10.0.0.0/8; http.routers.R.middlewares=n
+            {allow: [10.0.0.0/8]}
+        http.middlewares.a-b.basicauth.users=a:b; http.middlewares.a_b.basicauth.users=c:d; r.middlewares=a-b; q.middlewares=a_b; q.rule=Host(`a.test`)
+            refused: same host and path
+    ",
+    );
+    check("r.entrypoints=E", &traefik_with(""), &[], "{maintenance: true}");
+    let file = [("/named/d.yml", "tls: {options: {o: {sniStrict: true}}}")];
+    check("r.tls.options=o@file", "", &file, "{}");
+    check("r.tls.options=o", "", &file, "{maintenance: true}");
+}
+
+#[test]
+fn the_labels_of_version_1_are_converted() {
+    check_labels(
+        r"
+        frontend.rule=Host:a.test;PathPrefixStrip:/app; port=81; frontend.entryPoints=http,https; frontend.redirect.entryPoint=https; frontend.auth.basic.users=a:b
+            {path: /app, strip_path: true, port: 81, auth: {basic: app-basicauth-users}}
+        frontend.rule=Host:a.test; frontend.auth.digest.users=a:b:c
+            refused: cannot express
+    ",
     );
 }
 
