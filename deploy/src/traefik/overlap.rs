@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::candidate::{OmittedRouter, RouterRoute, Schemes};
+use super::expression::{RuleExpression, parse};
 use super::setting::Remark;
 use crate::problem::Report;
 
@@ -15,6 +16,7 @@ pub(super) fn join<'a>(
     let mut by_host: BTreeMap<String, Vec<RouterRoute<'a>>> = BTreeMap::new();
     // These add no route, but their priorities and prefixes count.
     let mut twins: Vec<RouterRoute<'a>> = Vec::new();
+    close_redirected(&mut all);
     // A router for HTTPS comes before its twin for plain HTTP.
     all.sort_by_key(|new| new.schemes);
     for mut new in all {
@@ -141,6 +143,53 @@ fn are_nested(a: (&str, bool), b: (&str, bool)) -> bool {
     a.0 == b.0 || (!b.1 && a.0.starts_with(b.0)) || (!a.1 && b.0.starts_with(a.0))
 }
 
+/// Whether a rule that no route can express may match a request for `host`.
+fn may_match_host(rule: &RuleExpression, host: &str) -> bool {
+    match rule {
+        RuleExpression::All(parts) => parts.iter().all(|part| may_match_host(part, host)),
+        RuleExpression::Any(parts) => parts.iter().any(|part| may_match_host(part, host)),
+        RuleExpression::Call(name, values) if name.eq_ignore_ascii_case("host") => values
+            .iter()
+            .map(|value| value.to_ascii_lowercase())
+            .any(|value| value.contains("{{") || covers(&value, host) || covers(host, &value)),
+        RuleExpression::Call(..) | RuleExpression::Not(_) => true,
+    }
+}
+
+/// Closes the routes for plain HTTP that would serve requests which Traefik redirects to HTTPS, where a login may wait.
+fn close_redirected(all: &mut [RouterRoute<'_>]) {
+    let redirects = all
+        .iter()
+        .filter(|one| one.wants_https && one.schemes != Schemes::Https);
+    let redirects: Vec<RouterRoute<'_>> = redirects.cloned().collect();
+    for redirect in redirects {
+        let theirs = &redirect.route;
+        let host = theirs.host.to_ascii_lowercase();
+        // A route for HTTPS with a longer path still redirects its own requests.
+        let is_replaced = all.iter().any(|one| {
+            one.schemes != Schemes::Http && (&one.route.host, &one.route.path) == (&theirs.host, &theirs.path)
+        });
+        for plain in all
+            .iter_mut()
+            .filter(|one| one.schemes == Schemes::Http && !one.wants_https && one.doubts.is_empty())
+        {
+            let own = &plain.route;
+            let still_redirects = is_replaced && theirs.path.len() > own.path.len();
+            if !still_redirects
+                && redirect.priority >= plain.priority
+                && covers(&host, &own.host.to_ascii_lowercase())
+                && are_nested((&own.path, own.exact), (&theirs.path, theirs.exact))
+            {
+                let why = format!(
+                    "Traefik may prefer {}, which redirects to HTTPS: check that plain HTTP should be served",
+                    redirect.rule.path
+                );
+                plain.doubts.push(plain.rule.remark(why));
+            }
+        }
+    }
+}
+
 /// Whether Traefik may give some requests of a route to a router that is left out.
 fn takes_requests(other: &OmittedRouter<'_>, found: &RouterRoute<'_>) -> bool {
     let are_apart = other.schemes != Schemes::Both
@@ -150,16 +199,23 @@ fn takes_requests(other: &OmittedRouter<'_>, found: &RouterRoute<'_>) -> bool {
     }
     let (route, host) = (&found.route, found.route.host.to_ascii_lowercase());
     let Some(matches) = &other.matches else {
-        let rule = other.rule.value.to_ascii_lowercase();
-        return rule.contains(host.trim_start_matches('*')) || rule.contains("{{") || !rule.contains("host(");
+        return parse(&other.rule.value)
+            .ok()
+            .is_none_or(|rule| may_match_host(&rule, &host));
     };
     matches.iter().any(|one| {
         let theirs = one.host.to_ascii_lowercase();
         let still_wins = covers(&host, &theirs) && (theirs != host || one.path().len() > route.path.len());
-        if other.is_converted_elsewhere && still_wins {
+        let is_further = one.has_further_hosts
+            && theirs != host
+            && (host.starts_with('*')
+                || host
+                    .replace('-', ".")
+                    .contains(&theirs.trim_start_matches('*').replace('-', ".")));
+        if other.is_converted_elsewhere && still_wins && !is_further {
             return false;
         }
-        (covers(&theirs, &host) || covers(&host, &theirs))
+        (is_further || covers(&theirs, &host) || covers(&host, &theirs))
             && are_nested((one.path(), one.exact), (&route.path, route.exact))
     })
 }

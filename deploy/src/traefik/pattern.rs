@@ -69,6 +69,16 @@ pub(super) fn hosts(regex: &str) -> Option<Vec<String>> {
     (is_wildcard || (class, rest) == (".", "")).then(|| vec![format!("*{rest}")])
 }
 
+/// Whether Traefik 3 matches further names with a pattern that [`hosts`] accepts, apart from further labels below a wildcard.
+pub(super) fn matches_further_hosts(regex: &str) -> bool {
+    let (has_start, rest) = match regex.split_once(['+', '*']) {
+        Some((_, rest)) => (true, rest.trim_start_matches(')')),
+        None => (regex.starts_with('^'), regex),
+    };
+    let is_exact = has_start && rest.ends_with('$') && !rest.replace(r"\.", "").contains('.');
+    !(is_exact || rest.is_empty() || regex.starts_with('{'))
+}
+
 /// Whether a redirect leads only the requests of plain HTTP to HTTPS.
 pub(super) fn redirects_to_https(regex: &str, replacement: &str) -> bool {
     bare(regex).starts_with("http://") && !regex.contains('|') && replacement.starts_with("https://")

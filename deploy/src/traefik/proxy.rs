@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::configuration::TraefikConfiguration;
 use super::provider::LabelProviders;
+use super::rule::RuleSyntax;
 use super::setting::{Remark, TraefikSetting, is_among};
 use crate::node::{YamlEntry, YamlNode};
 use crate::problem::Report;
@@ -13,7 +14,7 @@ const HARMLESS_SECTIONS: &str =
     "accesslog api certificatesresolvers configfile global log metrics ocsp pilot ping tracing
     acme c checknewversion debug loglevel retry sendanonymoususage traefiklog web";
 /// The same for the second word of a key. A plugin acts only through a middleware or a provider.
-const HARMLESS_PARTS: &str = "core.defaultrulesyntax experimental.fastproxy experimental.http3 experimental.localplugins
+const HARMLESS_PARTS: &str = "experimental.fastproxy experimental.http3 experimental.localplugins
     experimental.otlplogs experimental.plugins providers.providersthrottleduration serverstransport.forwardingtimeouts
     serverstransport.maxidleconnsperhost";
 /// The same for the options of the providers that read labels. A router without a rule gets no route.
@@ -66,6 +67,8 @@ pub(super) struct TraefikProxy<'a> {
     pub doubts: Vec<Remark>,
     /// Empty: they are unknown.
     entry_points: BTreeMap<String, TraefikEntryPoint<'a>>,
+    /// The syntax of the routers that name none, if it is known.
+    pub syntax: Option<RuleSyntax>,
     pub providers: LabelProviders,
     /// The first words of the labels that only other versions of Traefik read.
     pub unread_sections: &'static str,
@@ -94,6 +97,8 @@ impl<'a> TraefikProxy<'a> {
             ..Self::default()
         };
         let node = configuration.service.map(|service| &service.node);
+        let image = node.and_then(|node| node.text_of("image")?.split_once("traefik:"));
+        proxy.syntax = image.and_then(|(_, tag)| RuleSyntax::of_version(tag));
         for setting in &configuration.statics {
             if let Err(remark) = proxy.add(setting, node) {
                 remark.refuse(report);
@@ -136,6 +141,7 @@ impl<'a> TraefikProxy<'a> {
                 _ if is_among(option, HARMLESS_OF_PROVIDER) => {}
                 _ => return setting.fail(UNKNOWN),
             },
+            ["core", "defaultrulesyntax"] => self.syntax = RuleSyntax::of_version(&setting.value),
             ["constraints"] => self.constraints.push(setting),
             ["serverstransport", "insecureskipverify"] | ["insecureskipverify"] => {
                 self.skips_verification = setting.is_true()?

@@ -3,10 +3,11 @@
 use super::candidate::{OmittedRouter, RouterRoute, Schemes};
 use super::configuration::is_traefik;
 use super::draft::{DraftRoute, text};
+use super::expression::parse;
 use super::labels::{FRONTEND_KINDS, GroupOwner, LabelGroup, LabelGroups, ProtocolGroups};
 use super::middleware::MiddlewareWalk;
 use super::proxy::{EntryReach, TraefikEntryPoint, TraefikProxy};
-use super::rule::RuleMatch;
+use super::rule::{RuleMatch, RuleSyntax};
 use super::setting::{NO_EQUIVALENT, Remark, TraefikSetting, is_among};
 use super::{backend, rule};
 use crate::node::{YamlNode, YamlValue};
@@ -85,8 +86,15 @@ impl<'a> RouterContext<'a> {
                     .remark("its router leads to no service of this stack, and is left out with Traefik")
                     .warn(report);
             }
-            let omitted = self.omitted(name, router, target);
-            return Ok(RouterOutcome::Omitted(omitted.filter(|_| !is_dashboard)));
+            let is_converted_elsewhere = !is_dashboard
+                && matches!(target, GroupOwner::Foreign(..))
+                && (backend.is_some() || service_name(router).is_empty());
+            let mut omitted = self.omitted(name, router, is_converted_elsewhere);
+            // The dashboard's own host protects no service. Its paths hide those of a service with the same host.
+            if is_dashboard && let Some(matches) = omitted.as_mut().and_then(|one| one.matches.as_mut()) {
+                matches.retain(|one| !one.path().is_empty());
+            }
+            return Ok(RouterOutcome::Omitted(omitted));
         };
         let (entries, _) = self.entry_points(router);
         if self.is_tcp && (!has_tls(router) || entries.iter().all(|entry| entry.reach != EntryReach::Https)) {
@@ -118,7 +126,43 @@ impl<'a> RouterContext<'a> {
                 break;
             }
         }
+        self.check_syntax(name, router, &mut all)?;
         Ok(RouterOutcome::Routes(all))
+    }
+
+    /// Checks that the rule of these routes means the same to this version of Traefik.
+    fn check_syntax(
+        &self,
+        name: &str,
+        router: &LabelGroup<'_>,
+        all: &mut [RouterRoute<'a>],
+    ) -> Result<(), Remark> {
+        let rule = router.needs("rule")?;
+        let own = router.options.get("rulesyntax");
+        let syntax = own.map_or(self.proxy.syntax, |label| RuleSyntax::of_version(&label.value));
+        let is_dead =
+            syntax.is_some_and(|syntax| parse(&rule.value).is_ok_and(|parsed| syntax.rejects(&parsed)));
+        let needs_anchors = syntax != Some(RuleSyntax::V2) && !name.ends_with('.');
+        for found in all {
+            if is_dead {
+                let why = "has the syntax of another version of Traefik, and may never have matched: check that this service should be public";
+                found.doubts.push(rule.remark(why));
+            } else if needs_anchors && found.matched.has_further_hosts {
+                let (route, host) = (&found.route, &found.route.host);
+                // The route that gets the other names may belong to any stack.
+                if route.auth.is_some()
+                    || !route.allow.is_empty()
+                    || found.doubts.len() > self.proxy.doubts.len()
+                {
+                    return rule.fail(format!(
+                        "also protects other names than {host}, which another route may serve: begin the pattern with ^, end it with $, and write each dot as \\."
+                    ));
+                }
+                let why = format!("also matches other names, and its route serves only {host}");
+                found.notes.push(rule.remark(why));
+            }
+        }
+        Ok(())
     }
 
     /// The entry points whose settings the routes of a router get, and the schemes that the router serves there.
@@ -275,7 +319,7 @@ impl<'a> RouterContext<'a> {
         &self,
         name: &str,
         router: &'a LabelGroup<'a>,
-        target: GroupOwner<'_>,
+        is_converted_elsewhere: bool,
     ) -> Option<OmittedRouter<'a>> {
         let rule = router.options.get("rule")?;
         let (entries, schemes) = self.entry_points(router);
@@ -290,12 +334,15 @@ impl<'a> RouterContext<'a> {
             .and_then(|one| self.groups.middlewares.get(&router.owner.resolve(one)));
         let is_redirect = schemes == Schemes::Both
             && only.is_some_and(|group| group.options.contains_key("redirectscheme.scheme"));
-        entries.iter().any(|entry| entry.reach <= EntryReach::Http).then(|| OmittedRouter {
-            rule,
-            matches: rule::rule(&rule.value, name.ends_with('.')).ok(),
-            schemes: if is_redirect { Schemes::Http } else { schemes },
-            priority: priority(router, rule).unwrap_or(i64::MAX),
-            is_converted_elsewhere: matches!(target, GroupOwner::Foreign(service, _) if !is_traefik(service)),
-        })
+        entries
+            .iter()
+            .any(|entry| entry.reach <= EntryReach::Http)
+            .then(|| OmittedRouter {
+                rule,
+                matches: rule::rule(&rule.value, name.ends_with('.')).ok(),
+                schemes: if is_redirect { Schemes::Http } else { schemes },
+                priority: priority(router, rule).unwrap_or(i64::MAX),
+                is_converted_elsewhere,
+            })
     }
 }

@@ -10,6 +10,8 @@ const MATCHES_MAX: usize = 256;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct RuleMatch {
     pub host: String,
+    /// Whether the host comes from a pattern with which Traefik 3 also matches other names.
+    pub has_further_hosts: bool,
     /// The prefix as it is written. Traefik compares letters, not segments.
     pub prefix: String,
     /// Whether the prefix is the whole path.
@@ -26,6 +28,46 @@ impl RuleMatch {
     /// The path of the route.
     pub(super) fn path(&self) -> &str {
         self.prefix.trim_end_matches('/')
+    }
+}
+
+/// The versions of the language of rules.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum RuleSyntax {
+    V2,
+    V3,
+}
+
+impl RuleSyntax {
+    /// The syntax of a version such as `v3` or `2.11`.
+    pub(super) fn of_version(version: &str) -> Option<Self> {
+        match version.trim_start_matches('v').split('.').next()? {
+            "2" => Some(Self::V2),
+            "3" => Some(Self::V3),
+            _ => None,
+        }
+    }
+
+    /// Whether a rule has a call that only the other version understands.
+    pub(super) fn rejects(self, expression: &RuleExpression) -> bool {
+        match expression {
+            RuleExpression::Not(inner) => self.rejects(inner),
+            RuleExpression::All(parts) | RuleExpression::Any(parts) => {
+                parts.iter().any(|part| self.rejects(part))
+            }
+            RuleExpression::Call(name, values) => {
+                values
+                    .iter()
+                    .any(|value| match (self, name.to_ascii_lowercase().as_str()) {
+                        (Self::V2, "pathregexp") | (Self::V3, "hostheader") => true,
+                        (Self::V2, "host" | "hostregexp" | "hostsniregexp") => {
+                            !value.contains('{') && value.contains(['^', '\\', '(', '+', '*'])
+                        }
+                        (Self::V2, _) => false,
+                        (Self::V3, _) => values.len() > 1 || value.starts_with('{'),
+                    })
+            }
+        }
     }
 }
 
@@ -101,6 +143,7 @@ fn matcher(name: &str, value: &str) -> Matches {
     let kind = name.to_ascii_lowercase();
     let host = |host: String| RuleMatch {
         host,
+        has_further_hosts: kind.ends_with("regexp") && pattern::matches_further_hosts(value),
         ..RuleMatch::default()
     };
     let path = |prefix: String| RuleMatch {
@@ -161,6 +204,7 @@ fn both(left: &[RuleMatch], right: &[RuleMatch]) -> Matches {
         all.push(RuleMatch {
             host: one(&a.host, &b.host)?,
             prefix: one(&a.prefix, &b.prefix)?,
+            has_further_hosts: a.has_further_hosts || b.has_further_hosts,
             exact: a.exact || b.exact,
             strips: a.strips || b.strips,
             clients: [a.clients.as_slice(), b.clients.as_slice()].concat(),

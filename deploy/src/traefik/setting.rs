@@ -174,7 +174,13 @@ fn flatten(node: &YamlNode, key: &str, all: &mut Vec<TraefikSetting>) -> Result<
     if !node.entries().is_empty() {
         let dot = if key.is_empty() { "" } else { "." };
         for entry in node.entries() {
-            flatten(&entry.node, &format!("{key}{dot}{}", entry.key), all)?;
+            // A dot in the name of a router would hide its rule.
+            let name = if key.ends_with(".routers") {
+                entry.key.replace('.', "_")
+            } else {
+                entry.key.clone()
+            };
+            flatten(&entry.node, &format!("{key}{dot}{name}"), all)?;
         }
     } else if texts.len() < node.items().len() {
         for (i, item) in node.items().iter().enumerate() {

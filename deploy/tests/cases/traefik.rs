@@ -373,6 +373,73 @@ fn a_name_has_a_case_and_a_provider() {
 }
 
 #[test]
+fn a_rule_matches_what_it_matches_in_traefik() {
+    check_labels(
+        r"
+        m.basicauth.users=a:b; r.rule=HostRegexp(`^a\.test$`)
+            {auth: {basic: m-users}}
+        m.basicauth.users=a:b; r.rule=HostRegexp(`.+`)
+            {host: '*', auth: {basic: m-users}}
+        m.basicauth.users=a:b; r.rule=HostRegexp(`a.test`); r.ruleSyntax=v2
+            {auth: {basic: m-users}}
+        m.basicauth.users=a:b; r.rule=HostRegexp(`a\.test$`)
+            refused: also protects other names
+        m.basicauth.users=a:b; r.rule=HostRegexp(`^.+\.a\.test`)
+            refused: also protects other names
+        r.middlewares=sso@file; r.rule=HostRegexp(`^a.test$`)
+            refused: also protects other names
+        r.rule=HostRegexp(`a\.test`)
+            {} # serves only a.test
+        r.rule=HostRegexp(`^a\.test$`); r.ruleSyntax=v2
+            {maintenance: true} # another version
+    ",
+    );
+    for (flags, wanted) in [
+        ("", "{host: '*', maintenance: true}"),
+        ("--core.defaultRuleSyntax=v2", "{host: '*'}"),
+    ] {
+        let stack = format!(
+            "services: {{t: {{image: 'traefik:v3.1', {}}}}}",
+            traefik_with(flags)
+        );
+        check(
+            "r.rule=HostRegexp(`{any:.+}`)",
+            "",
+            &[("/named/s.yml", stack.as_str())],
+            wanted,
+        );
+    }
+}
+
+#[test]
+fn a_router_without_a_route_leaves_its_requests_to_no_other() {
+    check_labels(
+        r"
+        r.entrypoints=web; q.entrypoints=web; q.rule=HostRegexp(`.+`); q.middlewares=n; n.redirectscheme.scheme=https
+            {tls: 'off', maintenance: true} # redirects to HTTPS
+        q.rule=Host(`a.test`) && PathPrefix(`/api`); q.service=api@internal
+            {maintenance: true} # may prefer
+    ",
+    );
+    let closed = "{maintenance: true} # may prefer";
+    for (name, rule, wanted) in [
+        ("b", "Host(`b.test`) && Method(`PUT`)", "{}"),
+        ("b", "Host(`b.test`) || Method(`PUT`)", closed),
+        ("b", "HostRegexp(`test`)", closed),
+        ("a.test", "PathPrefix(`/admin`)", closed),
+    ] {
+        let text = format!("http: {{routers: {{{name}: {{rule: '{rule}', service: noop@internal}}}}}}");
+        check("", "", &[("/named/d.yml", text.as_str())], wanted);
+    }
+    let labels = json!({
+        "traefik.http.routers.b.rule": "Host(`a.test`) && PathPrefix(`/admin`)",
+        "traefik.http.routers.b.service": "noop@internal"
+    });
+    let stack = format!("services: {{b: {{image: x, labels: {labels}}}}}");
+    check("", "", &[("/named/s.yml", stack.as_str())], closed);
+}
+
+#[test]
 fn the_labels_of_version_1_are_converted() {
     check_labels(
         r"
