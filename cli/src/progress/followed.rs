@@ -149,6 +149,10 @@ impl Followed {
     pub(super) fn reason(&self) -> String {
         match &self.stranded {
             Some(text) => format!(" ({text})"),
+            None if self.service.earlier_logins().next().is_some() => {
+                let cause = reason(self.service.update.as_ref(), &self.tasks);
+                format!("{cause} (a route keeps its earlier login until all tasks are ready)")
+            }
             None => reason(self.service.update.as_ref(), &self.tasks),
         }
     }
@@ -237,6 +241,9 @@ impl Followed {
         if let Some(standing) = self.standing_of_routes() {
             return standing;
         }
+        if service.earlier_logins().next().is_some() && !self.was_rolled_back() {
+            return Standing::Busy;
+        }
         // The manager has already monitored a completed update for the `monitor` period.
         if self.is_done() || service.update.is_some() {
             return Standing::Ended(self.converged());
@@ -252,9 +259,13 @@ impl Followed {
             .tasks
             .values()
             .filter(|t| t.is_live() && t.is_ready() && service.is_current(t));
-        let (standing, error) = ready
-            .map(|task| (service.port_standing(task, &ports), &task.status.error))
-            .min()?;
+        let results = ready.map(|task| (service.port_standing(task, &ports), &task.status.error));
+        // One task serves a route, but a handover waits for all.
+        let (standing, error) = if service.open_handovers().next().is_some() {
+            results.max()?
+        } else {
+            results.min()?
+        };
         match standing {
             PortStanding::Open | PortStanding::Unreported => None,
             PortStanding::Pending => Some(Standing::Busy),

@@ -304,3 +304,23 @@ fn a_change_of_routes_succeeds_only_at_an_open_port() {
         assert_eq!(code, wanted, "port {port}");
     }
 }
+
+#[test]
+fn a_route_with_its_earlier_login_is_no_success() {
+    let mut service = services((Any, 0), None).remove(0);
+    let mut handover = model::object::RouteHandover::new(ServiceId(99), &Default::default());
+    handover.route.auth = Some(model::spec::RouteAuth::Basic { secret: "old".into() });
+    service.route_handovers = vec![handover];
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let output = ProgressOutput::Quiet;
+    let mut waiting = Waiting::new([(service.id, &target)].into(), &output, OnCrashes::KeepWaiting);
+    let objects = vec![task(&service, 1, Running, 0), Object::Service(Arc::new(service))];
+    assert!(waiting.apply(true, objects, &[]).is_ok());
+    waiting.pass_time(Instant::now() + std::time::Duration::from_secs(60));
+    assert_eq!(waiting.result(), None);
+}

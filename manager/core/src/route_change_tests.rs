@@ -453,3 +453,22 @@ fn a_pruned_service_replaces_its_tasks_while_it_answers_a_route() {
         assert!(sim.state.removed_services().is_empty());
     }
 }
+
+#[test]
+fn a_change_of_the_login_alone_applies_during_a_handover() {
+    let mut sim = Sim::new(2);
+    for (name, image, path) in [
+        ("s_a", "a", "all"),
+        ("s_b", "unready", "all"),
+        ("s_b", "unready", "few"),
+    ] {
+        let mut web = routed(name, image, &[80]);
+        web.routes[0].auth = Some(RouteAuth::Forward {
+            url: format!("http://s_sso/{path}"),
+            headers: Vec::new(),
+        });
+        deploy(&mut sim, vec![web, routed("s_sso", "a", &[])]);
+        assert_eq!(answering(&sim), "s_a 2");
+        assert!(sim.state.services().all(|s| s.earlier_logins().next().is_none()));
+    }
+}

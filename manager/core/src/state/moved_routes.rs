@@ -60,19 +60,31 @@ pub(super) fn handovers(
         let taken = |route: &Route| {
             let (was, handover) = earlier.get(&route.name()).filter(|(_, h)| h.from != service.id)?;
             let (mut route, mut handover) = (route.clone(), handover.clone());
-            handover.route.auth = None;
+            let kept = handover.route.auth.take();
+            // A later change of the login alone is meant for the tasks that answer, as it is without a handover.
+            let applies_at_once = kept.is_none()
+                && route.auth.is_some()
+                && before.service(service.id).is_some_and(|old| {
+                    old.spec.task.runs_like(&service.spec.task)
+                        && old.open_handovers().any(|h| h.route.name() == route.name())
+                });
             if let Some(login) = &was.auth {
                 // Each stack has its own name for the secret with the same users.
                 let is_same = route.auth == was.auth
                     || users(before, was).is_some_and(|old| users(after, &route) == Some(old));
-                if !is_same && !handover.is_switched {
+                if !is_same && !applies_at_once && !handover.is_switched {
                     handover.route.auth = Some(kept_login(before, after, login)?);
                 }
-                route.auth = Some(login.clone());
+                if !applies_at_once {
+                    route.auth = Some(login.clone());
+                }
             }
             let uncovers = removed
                 .iter()
                 .any(|(old, way)| way.from == handover.from && route.uncovers(old));
+            if applies_at_once {
+                route.auth.clone_from(&was.auth);
+            }
             (route.may_lead_to(was) && !uncovers).then_some(handover)
         };
         let handovers: Vec<RouteHandover> =
