@@ -65,7 +65,7 @@ pub(crate) struct VolumeRecord {
     pub(crate) mounts: bool,
     /// Whether `volume create` or a single container has made the volume, and not a task. Earlier versions did not store this.
     #[serde(default)]
-    pub(crate) is_made_by_hand: Option<bool>,
+    pub(crate) is_made_by_hand: bool,
     /// Whether a new volume must be a folder of this host, even if a plugin has a volume with its name.
     #[serde(skip)]
     pub(crate) must_be_local: bool,

@@ -20,7 +20,7 @@ fn volume(volumes: &Volumes, servers: &FileServers, record: VolumeRecord, users:
         .is_err();
     w::Volume {
         is_reported: false,
-        is_unmanaged: is_silent || volumes.is_unmanaged(&record),
+        is_unmanaged: record.is_made_by_hand && (is_silent || volumes.is_unmanaged(&record)),
         anonymous: record.anonymous_of.is_some(),
         // A prune would take the copies and snapshots with it.
         is_home: is_silent || volumes.is_home(&record.name) || volumes.has_copies(&record.name),
@@ -73,7 +73,7 @@ pub(super) async fn create(host: &HostService, mut r: w::Volume) -> Result<w::Vo
         created_ms: now().0,
         anonymous_of: (!has_name).then(String::new),
         mounts: true,
-        is_made_by_hand: Some(true),
+        is_made_by_hand: true,
         must_be_local: r.driver == model::spec::LOCAL_DRIVER,
     };
     let (volumes, wanted) = (host.volumes.clone(), record.clone());

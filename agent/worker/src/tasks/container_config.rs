@@ -570,7 +570,7 @@ pub(super) fn volume_use(
             created_ms: now().0,
             anonymous_of: is_anonymous.then(|| of.number().to_string()),
             mounts: true,
-            is_made_by_hand: Some(of.task().is_none()),
+            is_made_by_hand: of.task().is_none(),
             must_be_local: driver == model::spec::LOCAL_DRIVER,
         },
         target: of.expand(&mount.target, facts)?,

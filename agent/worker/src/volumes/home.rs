@@ -76,11 +76,10 @@ impl Volumes {
             .is_some_and(|record| record.is_mount() || !self.is_home(name))
     }
 
-    /// Whether no task has made a volume, and it never was a home here. Where an earlier version has not stored the maker, an empty
-    /// folder counts as made by hand: the managers know and judge all others.
+    /// Whether no task has made a volume, and it never was a home here. An unknown maker counts as a task, because a service
+    /// may depend on the folder.
     pub(crate) fn is_unmanaged(&self, record: &VolumeRecord) -> bool {
-        let is_unreported = || !record.is_mount() && is_empty(&self.path(&record.name));
-        record.is_made_by_hand.unwrap_or_else(is_unreported) && self.is_stray(&record.name)
+        record.is_made_by_hand && self.is_stray(&record.name)
     }
 
     /// Whether nothing may write to the folder of a volume, because it is leaving or arriving. A folder with copies or snapshots
@@ -411,13 +410,18 @@ mod tests {
         // A former home gets the files back.
         volumes.remove("data", false).unwrap();
         volumes.ensure(&record).unwrap();
-        assert!(volumes.is_unmanaged(&record), "empty, and of an unknown maker");
+        assert!(!volumes.is_unmanaged(&record), "empty, and of an unknown maker");
+        let by_hand = VolumeRecord {
+            is_made_by_hand: true,
+            ..record.clone()
+        };
+        assert!(volumes.is_unmanaged(&by_hand));
         volumes.claim_late(&VolumeClaim {
             name: "data".into(),
             epoch: 4,
             role: VolumeRole::Adopt,
         });
-        assert!(volumes.is_home("data") && !volumes.is_unmanaged(&record));
+        assert!(volumes.is_home("data") && !volumes.is_unmanaged(&by_hand));
         claim(4, VolumeRole::Home).unwrap();
 
         // The managers have removed the volume, and their successor has missed that.

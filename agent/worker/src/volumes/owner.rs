@@ -49,7 +49,7 @@ mod tests {
         };
         let confined = |driver| volume(VOLUME_OWNER_LABEL, "shop", driver);
         let by_hand = |label| VolumeRecord {
-            is_made_by_hand: Some(true),
+            is_made_by_hand: true,
             ..volume(label, "shop", "")
         };
         assert_eq!(check(&confined(""), Some(&by_hand("adopted")), |_| false), Ok(()));
@@ -75,7 +75,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check(&wanted, stored.as_ref(), |own| own.is_made_by_hand == Some(true)).is_ok(),
+                check(&wanted, stored.as_ref(), |own| own.is_made_by_hand).is_ok(),
                 is_allowed,
                 "{wanted:?} {stored:?}"
             );
