@@ -6,6 +6,7 @@ use std::fs::File;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, OFlags, StatxFlags, fcntl_setfl, statx};
+use serde::{Deserialize, Serialize};
 
 use crate::blocks::{CHUNK, PAGE, SEGMENT, hash_segment, segment_hash, segment_length, segments_with_data};
 use crate::entry::{Entry, order};
@@ -15,11 +16,15 @@ use crate::replica::{Replica, now_ms};
 use crate::scan::uncache;
 use crate::state::mark_damaged;
 
+/// The file in the folder of a replica with the time and the cursor of an unfinished proof for a promotion.
+const PAUSED_PROOF: &str = "proof.json";
+/// After a longer pause, that proof begins again.
+const PAUSE_MAX_MS: u64 = 60 * 60 * 1000;
 /// Bytes of one read past the cache. A sync of a task waits behind at most one of them.
 const DIRECT_READ: usize = 256 << 10;
 
 /// How far a pass of [`Replica::verify_part`] is. The default is its beginning.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ProofCursor {
     began_ms: Option<u64>,
     /// The next segment to read, and its file.
@@ -58,6 +63,31 @@ impl Replica {
             Ok(false) | Err(_) => {}
         }
         compared
+    }
+
+    /// [`Self::verify_part`] for a promotion. Its cursor is on disk, so the pass ends in spite of restarts and short returns of the home.
+    ///
+    /// # Errors
+    /// Those of [`Self::check`].
+    pub fn prove_part(
+        &mut self,
+        paused: &mut Option<(u64, ProofCursor)>,
+        time: Duration,
+        progress: &CopyProgress,
+    ) -> Result<bool> {
+        let file = self.folder.join(PAUSED_PROOF);
+        let mut cursor = (paused.take())
+            .or_else(|| serde_json::from_slice(&std::fs::read(&file).ok()?).ok())
+            .filter(|(at_ms, _)| now_ms().abs_diff(*at_ms) < PAUSE_MAX_MS)
+            .map_or_else(ProofCursor::default, |(_, cursor)| cursor);
+        let part = self.verify_part(&mut cursor, time, progress);
+        *paused = cursor.began_ms.is_some().then(|| (now_ms(), cursor));
+        // A full disk must not stop the pass, so `paused` has the cursor too.
+        let _ = match paused.as_ref().and_then(|paused| serde_json::to_vec(paused).ok()) {
+            Some(bytes) => std::fs::write(&file, bytes),
+            None => std::fs::remove_file(&file),
+        };
+        part
     }
 
     fn compare_from(

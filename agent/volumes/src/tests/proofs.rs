@@ -21,6 +21,11 @@ fn a_proof_goes_on_after_a_pull_and_finds_damage_ahead_of_it() {
     assert_eq!(ends, [false, false, true]);
     assert!(copy.status().proven_at_ms.is_some());
 
+    for _ in 0..2 {
+        let ends = [(); 3].map(|()| copy.prove_part(&mut None, Duration::ZERO, &idle()).unwrap());
+        assert_eq!(ends, [false, false, true], "a restart before each part");
+    }
+
     assert!(!copy.verify_part(&mut cursor, Duration::ZERO, &idle()).unwrap());
     fs::write(copy.files().join("c"), "x").unwrap();
     let found = copy.verify_part(&mut cursor, Duration::MAX, &idle());

@@ -75,6 +75,7 @@ impl KeptGroup {
             copy_turn: Mutex::default(),
             scans: Mutex::default(),
             proof: Mutex::default(),
+            promotion_proof: Mutex::default(),
         };
         let view = GroupView {
             me,
@@ -145,6 +146,16 @@ pub(super) struct KeptVolume {
     scans: Mutex<FolderScans>,
     /// The number of the last check of the copy, and how far it is.
     pub(super) proof: Mutex<(u64, ProofCursor)>,
+    pub(super) promotion_proof: Mutex<PromotionProof>,
+}
+
+/// How far the check of a copy for a promotion is.
+#[derive(Debug, Default)]
+pub(super) struct PromotionProof {
+    /// The time in milliseconds and the cursor at which the pass has paused.
+    pub(super) paused: Option<(u64, ProofCursor)>,
+    /// Whether a pass has ended since the loss of the home. Pulls hash what they write, so a later round needs no second one.
+    pub(super) has_ended: bool,
 }
 
 impl KeptVolume {

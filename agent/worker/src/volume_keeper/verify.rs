@@ -14,10 +14,6 @@ use crate::blocking::blocking;
 const PART: Duration = Duration::from_secs(3);
 /// Bytes per second that the scheduled checks of a node read. That is a small part of any disk, and 2.7 TB in a day.
 pub(super) const SCHEDULED_RATE: u64 = 32_000_000;
-/// The number of the check for a promotion while it reads. No order has such a number.
-const PROVING: u64 = u64::MAX - 1;
-/// Its number after the last byte. Pulls hash what they write, so a later round needs no second pass.
-const PROVEN: u64 = u64::MAX;
 
 impl RunningStep {
     pub(super) async fn verify(self: Arc<Self>, name: String, number: u64) -> StepResult {
@@ -42,18 +38,18 @@ impl RunningStep {
         self.begin("checking the copy");
         for name in volumes {
             let volume = self.group.volume(name).map_err(lasting)?;
-            let mut proof = volume.proof.lock();
-            if proof.0 < PROVING {
-                *proof = (PROVING, ProofCursor::default());
-            }
-            let part = volume.with_copy(|copy| match proof.0 {
-                PROVEN => copy.check(&self.progress).map(|_| true),
-                _ => copy.verify_part(&mut proof.1, PART, &self.progress),
+            let mut proof = volume.promotion_proof.lock();
+            let part = volume.with_copy(|copy| {
+                if proof.has_ended {
+                    copy.check(&self.progress).map(|_| true)
+                } else {
+                    copy.prove_part(&mut proof.paused, PART, &self.progress)
+                }
             });
             if !part.map_err(copy_failure)? {
                 return Ok(StepSuccess::default());
             }
-            proof.0 = PROVEN;
+            proof.has_ended = true;
         }
         Ok(StepSuccess {
             is_proven: true,
@@ -61,14 +57,11 @@ impl RunningStep {
         })
     }
 
-    /// Forgets the proof for a promotion when the volume has a home again.
+    /// Forgets a finished proof for a promotion when the volume has a home again.
     pub(super) fn forget_proofs(&self) {
         for duty in self.view.duties.iter().filter(|duty| !duty.is_home_away) {
             if let Ok(volume) = self.group.volume(&duty.volume.name) {
-                let mut proof = volume.proof.lock();
-                if proof.0 >= PROVING {
-                    *proof = (0, ProofCursor::default());
-                }
+                volume.promotion_proof.lock().has_ended = false;
             }
         }
     }

@@ -52,7 +52,9 @@ fn way_out(name: &str) -> String {
 fn not_ready(name: &str, folder: Folder) -> String {
     match folder {
         Folder::Claimed { is_sealed: true, .. } => format!("volume {name} is sealed for a move or a restore"),
-        _ => format!("volume {name} has not arrived on this node yet"),
+        _ => {
+            format!("volume {name} has not arrived on this node yet, or the node is still checking its files")
+        }
     }
 }
 
