@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{Handover, HandoverPhase, WorkKind};
+use model::object::{Handover, HandoverPhase, VolumeRole, WorkKind};
 
 use super::choice::Choice;
 use super::folders::mounted;
@@ -60,16 +60,19 @@ fn standby_time(group: &VolumeGroup, members: &[GroupMember]) -> Option<Timestam
 /// Why the node cannot become the home.
 fn refusal(group: &VolumeGroup, handover: &Handover, member: GroupMember) -> Option<String> {
     let name = member.name();
+    let is_home = group.is_home(member);
+    let is_new = matches!(member.volume().role, VolumeRole::Create | VolumeRole::Reset);
+    let other_files = || {
+        format!(
+            "the target has other files in a volume {name}: save them and run `rswarm volume rm {name}` there, or choose another node"
+        )
+    };
     match member.local.folder {
         DataFolder::Mounted => Some(mounted(&name)),
+        // These files only have the same name. As a diverged copy, they would belong to the owner of the volume.
+        DataFolder::Stray if !is_home || is_new => Some(other_files()),
         // A restore keeps such files as a diverged copy.
-        DataFolder::Stray | DataFolder::Claimed(_)
-            if handover.kind != WorkKind::Restore && !group.is_home(member) =>
-        {
-            Some(format!(
-                "the target has other files in a volume {name}: save them and run `rswarm volume rm {name}` there, or choose another node"
-            ))
-        }
+        DataFolder::Claimed(_) if handover.kind != WorkKind::Restore && !is_home => Some(other_files()),
         DataFolder::Stray
         | DataFolder::Claimed(_)
         | DataFolder::Missing

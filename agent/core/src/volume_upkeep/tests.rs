@@ -465,11 +465,8 @@ fn a_target_is_prepared_when_more_copying_gains_nothing() {
     let shrinking = |passes| (0..passes).fold(target(), |node, pass| node.does(1 << (20 - pass)));
     let unread = |seconds| standby().copy(2, seconds).moves(ME, Copying);
     let near = |seconds| unread(seconds).does(0);
-    let restore = || {
-        node(PEER)
-            .place(DataFolder::Stray)
-            .handover(WorkKind::Restore, ME, Copying)
-    };
+    let restore = || node(PEER).handover(WorkKind::Restore, ME, Copying);
+    let stray = |home| restore().duty(|v| v.home = Some(home)).place(DataFolder::Stray);
     #[rustfmt::skip]
     let rows = [
         ("images first", target().images(), "FetchImages…number: 90000", false),
@@ -491,6 +488,9 @@ fn a_target_is_prepared_when_more_copying_gains_nothing() {
         ("the last pass", node(PEER).moves(ME, Finishing), "Sealed(90000)", false),
         ("once", near(95).moves(ME, Finishing).does(1), REST, true),
         ("a restore", restore().second(|n| n.restored(WORK, true)), "Restore { volume: a", false),
+        ("over foreign files", stray(PEER), "Conclude…volume rm a", false),
+        ("under a name that is only claimed", stray(ME).duty(|v| v.role = VolumeRole::Create), "Conclude…volume rm a", false),
+        ("over its own files without a record", stray(ME), "Restore { volume: a", false),
         ("that is whole", restore().restored(WORK, true), REST, true),
         ("or fails", restore().fails(false), "Conclude…broken", false),
     ];
